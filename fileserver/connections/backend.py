@@ -103,10 +103,12 @@ class Requester(Protocol):
 def command_of(change: Request, content: Field, author: tuple[Field, ...]) -> tuple[Field, ...]:
     """Return the fields of the commands for a change, behind those that say who makes it."""
     operation, name, argument, exptime, _, once, commands, _ = change
-    command: tuple[Field, ...] = (operation, name, argument, exptime, content, *commands)
-    if once is not None:
-        command = ONCE, *once, 0, b"", *command
-    return author + command if author else command
+    command: tuple[Field, ...]
+    if once is None:
+        command = operation, name, argument, exptime, content
+    else:
+        command = ONCE, once[0], once[1], 0, b"", operation, name, argument, exptime, content
+    return author + command + commands
 
 
 class ChangeBatch:

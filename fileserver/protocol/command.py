@@ -6,14 +6,14 @@ from collections.abc import Callable
 from typing import Final, TypeAlias
 
 from fileserver.protocol.fields import LineError, change_number, client_name
-from fileserver.protocol.requests import Once, Part
-from fileserver.store.commands import FLAGS, FLAGS_MAX, Field
+from fileserver.protocol.requests import Part
+from fileserver.store.commands import FLAGS, FLAGS_MAX, Field, Identity
 from fileserver.store.users import SETTINGS_BYTES_MAX
 
 RequestHead: TypeAlias = tuple[int, bytes, int, int]
 """The first fields of a :class:`~fileserver.protocol.requests.Request`: operation, name, argument and exptime."""
 
-RequestTail: TypeAlias = tuple[Once | None, tuple[Field, ...], Part | None]
+RequestTail: TypeAlias = tuple[Identity | None, tuple[Field, ...], Part | None]
 """The last three fields."""
 
 NO_TAIL: Final[RequestTail] = (None, (), None)
@@ -80,7 +80,7 @@ class RepeatableChange(Command):
     def parse(self, words: list[bytes], max_file_bytes: int) -> tuple[RequestHead, RequestTail]:
         """See :class:`Command`."""
         head, _ = super().parse(words, max_file_bytes)
-        return head, (Once(client_name(words[1]), change_number(words[2])), (), None)
+        return head, ((client_name(words[1]), change_number(words[2])), (), None)
 
 
 class FlaggedChange(Command):

@@ -24,7 +24,6 @@ from fileserver.protocol.requests import (
     READ,
     BadRequest,
     Request,
-    make_once,
     make_request,
 )
 from fileserver.protocol.telnet import ESCAPE, match_sequences
@@ -106,7 +105,7 @@ class RequestParser(InputBuffer):
         if read_name is not None:
             self._position = start
             return make_request((READ, read_name, 0, 0, b"", None, (), None))
-        once = None if client is None else make_once((client, int(number)))
+        once = None if client is None else (client, int(number))
         end = start + int(numbytes)
         if data[end : end + 2] != _CRLF or end - start > self._plain_bytes_max:
             return None

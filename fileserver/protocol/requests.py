@@ -10,7 +10,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import Final, NamedTuple, TypeAlias
 
-from fileserver.store.commands import OPERATIONS, STAGED, TOGETHER, Field
+from fileserver.store.commands import OPERATIONS, STAGED, TOGETHER, Field, Identity
 from fileserver.store.contents import Content
 
 LAST_CHANGE: Final = 15
@@ -61,19 +61,6 @@ VERSION_MAX: Final = 2**63 - 1
 """Greater versions in a request are replaced by this one. No file has either."""
 
 
-class Once(NamedTuple):
-    """Who makes a change, so that it is made once even if it is sent again."""
-
-    client: bytes
-    """The name that the client has given itself: 1 to 64 bytes."""
-    number: int
-    """1 or more; each change of a client has a higher one."""
-
-
-make_once: Final[Callable[[tuple[bytes, int]], Once]] = partial(tuple.__new__, Once)
-"""Make a Once from its fields in half the time that its constructor takes."""
-
-
 class Part(NamedTuple):
     """A part of a file or of a list."""
 
@@ -100,7 +87,7 @@ class Request(NamedTuple):
     or 0."""
     content: Content
     """The content of a write, cas or append, in pieces if it is longer than `PART_BYTES`; otherwise empty."""
-    once: Once | None = None
+    once: Identity | None = None
     """Set for a change that may be sent again."""
     commands: tuple[Field, ...] = ()
     """The commands of a transaction, five fields each (:mod:`fileserver.store.commands`)."""
@@ -113,7 +100,7 @@ class Request(NamedTuple):
         return self.commands[1::5]  # type: ignore[return-value]
 
 
-RequestFields: TypeAlias = tuple[int, bytes, int, int, Content, Once | None, tuple[Field, ...], Part | None]
+RequestFields: TypeAlias = tuple[int, bytes, int, int, Content, Identity | None, tuple[Field, ...], Part | None]
 
 make_request: Final[Callable[[RequestFields], Request]] = partial(tuple.__new__, Request)
 """Make a Request from its fields in half the time that its constructor takes."""

@@ -186,6 +186,8 @@ Columns: TypeAlias = tuple[bytes, list[Name], Sequence[int], Sequence[int], list
 All columns have the same length, except that arguments or exptimes are empty if all of them are 0. Operations include
 `STAGED` if the content is the number of an upload; the size is meaningless then.
 """
+Identity: TypeAlias = tuple[bytes, int]
+"""What makes a change unique: the name that its client has given itself, and its number, 1 or more."""
 
 
 class BadBatch(ValueError):

@@ -6,8 +6,8 @@ from typing import Final
 
 from fileserver.connections.upload_memory import UploadMemory
 from fileserver.protocol.replies import bad_request_reply
-from fileserver.protocol.requests import BadRequest, Once, Request
-from fileserver.store.commands import APPEND, CAS, CHECK, DELETE, TOGETHER, TOUCH, WRITE, Field
+from fileserver.protocol.requests import BadRequest, Request
+from fileserver.store.commands import APPEND, CAS, CHECK, DELETE, TOGETHER, TOUCH, WRITE, Field, Identity
 from fileserver.store.contents import Content, add_piece, content_of, pieces_of, size_of
 
 REQUESTS_MAX: Final = 1000
@@ -54,7 +54,7 @@ class Transaction:
         self._why_refused = self._why_refused or why
         return bad_request_reply(why)
 
-    def commit(self, once: Once | None) -> Request | BadRequest:
+    def commit(self, once: Identity | None) -> Request | BadRequest:
         """Return one request that carries out everything."""
         if self._why_refused:
             return BadRequest(f"nothing was changed, because a request was refused: {self._why_refused}", close=False)

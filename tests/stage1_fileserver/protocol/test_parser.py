@@ -26,7 +26,6 @@ from fileserver.protocol.requests import (
     WATCH,
     WITHOUT_CONTENTS,
     BadRequest,
-    Once,
     Part,
     Request,
 )
@@ -68,7 +67,7 @@ def whys(requests: Sequence[Request | BadRequest]) -> list[tuple[str, bool]]:
     return [(fault.why, fault.close) for fault in faults]
 
 
-_DELETE_WITH_HIGHEST_NUMBER = Request(DELETE, b"x", ANY_VERSION, 0, b"", Once("é".encode(), 2**63 - 1))
+_DELETE_WITH_HIGHEST_NUMBER = Request(DELETE, b"x", ANY_VERSION, 0, b"", ("é".encode(), 2**63 - 1))
 GOOD = [
     (b"stop\r\n", Request(STOP, b"", 0, 0, b"")),
     (b"read x\r\n", Request(READ, b"x", 0, 0, b"")),
@@ -132,14 +131,14 @@ GOOD = [
     (b"delete x " + b"0" * 100 + b"7\r\n", Request(DELETE, b"x", 7, 0, b"")),
     (b"delete x " + b"7" * 100 + b"\r\n", Request(DELETE, b"x", VERSION_MAX, 0, b"")),
     (b"delete x 9999999999999999999\r\n", Request(DELETE, b"x", VERSION_MAX, 0, b"")),
-    (b"once me 1 write x 3\r\nabc\r\n", Request(WRITE, b"x", 0, 0, b"abc", Once(b"me", 1))),
-    (b"once me 1 write x 3 9\nabc\n", Request(WRITE, b"x", 0, 9, b"abc", Once(b"me", 1))),
-    (b"ONCE\tMe  007 Cas x 5 3\r\nabc\r\n", Request(CAS, b"x", 5, 0, b"abc", Once(b"Me", 7))),
-    (b"once me 2 append x 3\r\nabc\r\n", Request(APPEND, b"x", MAX_FILE_BYTES, KEEP_EXPTIME, b"abc", Once(b"me", 2))),
-    (b"once me 3 delete x\r\n", Request(DELETE, b"x", ANY_VERSION, 0, b"", Once(b"me", 3))),
-    (b"once me 4 delete x 7\r\n", Request(DELETE, b"x", 7, 0, b"", Once(b"me", 4))),
-    (b"once me 5 touch x 0\r\n", Request(TOUCH, b"x", 0, 0, b"", Once(b"me", 5))),
-    (b"once %d 1 write once 1\r\ny\r\n" % 10**63, Request(WRITE, b"once", 0, 0, b"y", Once(b"%d" % 10**63, 1))),
+    (b"once me 1 write x 3\r\nabc\r\n", Request(WRITE, b"x", 0, 0, b"abc", (b"me", 1))),
+    (b"once me 1 write x 3 9\nabc\n", Request(WRITE, b"x", 0, 9, b"abc", (b"me", 1))),
+    (b"ONCE\tMe  007 Cas x 5 3\r\nabc\r\n", Request(CAS, b"x", 5, 0, b"abc", (b"Me", 7))),
+    (b"once me 2 append x 3\r\nabc\r\n", Request(APPEND, b"x", MAX_FILE_BYTES, KEEP_EXPTIME, b"abc", (b"me", 2))),
+    (b"once me 3 delete x\r\n", Request(DELETE, b"x", ANY_VERSION, 0, b"", (b"me", 3))),
+    (b"once me 4 delete x 7\r\n", Request(DELETE, b"x", 7, 0, b"", (b"me", 4))),
+    (b"once me 5 touch x 0\r\n", Request(TOUCH, b"x", 0, 0, b"", (b"me", 5))),
+    (b"once %d 1 write once 1\r\ny\r\n" % 10**63, Request(WRITE, b"once", 0, 0, b"y", (b"%d" % 10**63, 1))),
     ("once é 9223372036854775807 delete x\n".encode(), _DELETE_WITH_HIGHEST_NUMBER),
     (b"touch x 9\r\n", Request(TOUCH, b"x", 0, 9, b"")),
     (b"touch x 0\r\n", Request(TOUCH, b"x", 0, 0, b"")),

@@ -109,6 +109,31 @@ def test_one_change_of_a_batch_that_was_made_before() -> None:
     assert [content_of_file(store, name) for name in (b"anna", b"ben")] == [b"3", b"1"]
 
 
+def test_writes_with_and_without_an_identity_in_one_batch() -> None:
+    store = Store()
+    changes = (write(b"x"), once(b"anna", 1), write(b"y"), write(b"x"), once(b"anna", 2), write(b"z"))
+    assert run(store, *changes) == [1, 2, 3, 4]
+    assert run(store, *changes) == [5, (Refusal.NUMBER_PASSED, 2), 6, 4]
+
+
+def test_a_new_client_inherits_nothing_from_a_forgotten_one() -> None:
+    store = Store()
+    run(store, once(b"anna", 1), write(b"x"), once(b"anna", 9), write(b"x"))
+    snapshot = store.snapshot()
+    assert run(store, once(b"ben", 1), write(b"x"), once(b"ben", 2), write(b"x"), clock_us=HOUR_US) == [3, 4]
+    assert run(store, once(b"anna", 10), write(b"x")) == [(Refusal.CLIENT_UNKNOWN, 0)]
+    assert run(restored(snapshot), once(b"anna", 9), write(b"x")) == [2]
+
+
+def test_a_client_that_keeps_writing_is_forgotten_an_hour_after_its_last_change() -> None:
+    store = Store()
+    for number in range(1, 6):
+        assert run(store, once(b"anna", number), write(b"x"), clock_us=number * HOUR_US // 3) == [number]
+    last_us = store.clock_us
+    assert run(store, once(b"anna", 5), write(b"x"), clock_us=last_us + HOUR_US - 1) == [5]
+    assert run(store, once(b"anna", 6), write(b"x"), clock_us=last_us + HOUR_US) == [(Refusal.CLIENT_UNKNOWN, 0)]
+
+
 def test_new_clients_are_the_same_whether_their_changes_are_run_together_or_one_by_one() -> None:
     """Only a batch of nothing but writes is run together. Clients of earlier batches are forgotten meanwhile."""
     at_once, one_by_one = Store(), Store()

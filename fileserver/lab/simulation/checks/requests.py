@@ -2,9 +2,18 @@
 
 from __future__ import annotations
 
+from typing import NamedTuple
+
 import attrs
 
-from fileserver.protocol.requests import ENTRY, LOG, READ, Once
+from fileserver.protocol.requests import ENTRY, LOG, READ
+
+
+class Once(NamedTuple):
+    """The identity of a change."""
+
+    client: bytes
+    number: int
 
 
 class Violation(AssertionError):

@@ -8,10 +8,10 @@ from random import Random
 
 import attrs
 
-from fileserver.lab.simulation.checks.requests import Request
+from fileserver.lab.simulation.checks.requests import Once, Request
 from fileserver.lab.simulation.environment import Environment
 from fileserver.lab.simulation.options import OPERATIONS
-from fileserver.protocol.requests import ENTRY, LAST_CHANGE, LIST, LOG, READ, Once
+from fileserver.protocol.requests import ENTRY, LAST_CHANGE, LIST, LOG, READ
 from fileserver.store.commands import ANY_VERSION, APPEND, CAS, DELETE, KEEP_EXPTIME, TOGETHER, TOUCH, WRITE
 
 BULK = 500

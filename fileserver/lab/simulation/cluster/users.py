@@ -7,14 +7,14 @@ from random import Random
 from typing import Final
 
 from fileserver.lab.replies import Reply
-from fileserver.lab.simulation.checks.requests import Request, Violation
+from fileserver.lab.simulation.checks.requests import Once, Request, Violation
 from fileserver.lab.simulation.cluster.clients import SimulatedClient
 from fileserver.lab.simulation.cluster.connected_client import ConnectedClient
 from fileserver.lab.simulation.cluster.request_source import RequestSource
 from fileserver.lab.simulation.cluster.server import OPERATOR_TOKEN, SimulatedServer
 from fileserver.lab.simulation.environment import Environment
 from fileserver.protocol.replies import CLIENT_UNKNOWN
-from fileserver.protocol.requests import LAST_CHANGE, Once
+from fileserver.protocol.requests import LAST_CHANGE
 from fileserver.store.users import hash_token
 
 FIRST_NUMBER: Final = 1_000
