@@ -101,6 +101,8 @@ class ClusterBackend:
         self._next_batch: ChangeBatch | None = None
         self._waiting_since_us = 0
         """When the first change of the next batch arrived."""
+        self._overhead_bytes = 0
+        """How much each change of the last batch took in the log in addition to its content."""
         self._changes: dict[_Changes, Submission] = {}
         self._reads: dict[_Reads, BarrierPassed] = {}
         self._clock_waiters = ClockWaiters()
@@ -148,15 +150,18 @@ class ClusterBackend:
 
     @property
     def waiting_bytes(self) -> int | None:
-        """The size of the changes that have arrived; None if there are none."""
-        return None if self._next_batch is None else self._next_batch.content_bytes
+        """About how much the changes that have arrived will take in the log; None if there are none."""
+        batch = self._next_batch
+        return None if batch is None else batch.content_bytes + len(batch) * self._overhead_bytes
 
     def next_batch(self) -> Submission:
         """Return these changes as one batch."""
         batch, self._next_batch = self._next_batch, None
         assert batch is not None, "there are changes"
         changes = _Changes(batch, self._waiting_since_us)
-        submission = Submission(encode_batch(batch.fields), partial(self._applied, changes))
+        payload = encode_batch(batch.fields)
+        self._overhead_bytes = max(len(payload) - batch.content_bytes, 0) // len(batch)
+        submission = Submission(payload, partial(self._applied, changes))
         self._changes[changes] = submission
         return submission
 
@@ -178,7 +183,7 @@ class ClusterBackend:
             self._next_batch, self._waiting_since_us = batch, self._now_us()
         else:
             self._next_batch.absorb(batch)
-        if self._node.takes_batch(self._next_batch.content_bytes):
+        if self._node.takes_batch(self.waiting_bytes):
             self._node.wake()
 
     def submit_upload(self, upload: Upload) -> None:

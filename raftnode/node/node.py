@@ -83,7 +83,7 @@ class Application(Protocol):
 
     @property
     def waiting_bytes(self) -> int | None:
-        """The size of the changes that have arrived; None if there are none."""
+        """About how much the changes that have arrived will take in the log; None if there are none."""
 
     def next_batch(self) -> Submission:
         """Return these changes as one batch."""

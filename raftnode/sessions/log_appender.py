@@ -26,7 +26,7 @@ from statemachine.raft import Raft
 
 ROUND_BYTES_ENOUGH: Final = 64 << 10
 """Batches of this size together go into the log although the last round isn't committed."""
-RETURNING: Final = 0.9
+RETURNING: Final = 0.95
 """A round needs no further clients when it has this share of the last one's bytes."""
 WAIT_FRACTION: Final = 3
 WAIT_US_MAX: Final = 2_000

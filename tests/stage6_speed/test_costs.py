@@ -142,10 +142,10 @@ class CountingSimulation(Simulation):
         """The number of entries that the leader's log has had."""
         return self.leader.node.raft.log.last_index
 
-    def write(self, client: int) -> bytes:
+    def write(self, client: int, size_bytes: int = 64) -> bytes:
         """Return a request to write a new content to a file of this client's own."""
         self._written += 1
-        name, content = b"file-%d" % client, b"%064d" % self._written
+        name, content = b"file-%d" % client, b"%0*d" % (size_bytes, self._written)
         # The checkers of the simulation have to know of every write.
         request = Request(client, WRITE, name, 0, 0, content, self.loop.now_us, 0)
         self.environment.asks(request, self.leader.server_id)
@@ -199,6 +199,17 @@ def test_writes_that_keep_coming_share_messages_and_flushes(cluster: CountingSim
         cost = cluster.cost_of(cluster.write, server, clients=64, each=20, think_us=1_000)
         assert cost["flushes"] <= 400, "16 writes or more share each flush of the five servers"
         assert cost["messages"] <= 1_280, "fewer than there are writes"
+
+
+def test_a_lone_client_never_waits_for_others(cluster: CountingSimulation) -> None:
+    """Even if the content is only a small part of what its change takes in the log."""
+
+    def time_us(size_bytes: int) -> int:
+        begun_us = cluster.loop.now_us
+        cluster.cost_of(partial(cluster.write, size_bytes=size_bytes), cluster.leader, clients=1, each=100)
+        return cluster.loop.now_us - begun_us
+
+    assert time_us(8) < 1.1 * time_us(1000)
 
 
 def test_an_idle_cluster_sends_heartbeats_and_flushes_nothing() -> None:
