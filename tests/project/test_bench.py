@@ -176,6 +176,14 @@ async def test_a_short_load(nursery: trio.Nursery, read_percent: int, in_flight:
     assert outcome.server_us_per_operation() is None, "the process isn't known"
 
 
+async def test_numbered_writes_are_all_made(nursery: trio.Nursery) -> None:
+    load, outcome = await load_alone(nursery, once=True, read_percent=50, clients=3, in_flight=2, seconds=0.05)
+    assert not outcome.errors
+    with Client(load.servers) as client:
+        status = await trio.to_thread.run_sync(client.status)
+    assert status["version"] == load.files + len(outcome.latencies_us(Kind.WRITE)) > load.files
+
+
 async def test_files_are_deleted_through_a_server_that_runs(nursery: trio.Nursery) -> None:
     load, _ = await load_alone(nursery, seconds=0.01)
     with trio.socket.socket() as bound:

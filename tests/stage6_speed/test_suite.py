@@ -113,6 +113,12 @@ def test_comparisons(normal: float, strained: float, is_ok: bool) -> None:
     assert not Comparison(rounds, others).result("x", "under strain", 0.5).is_ok
 
 
+def test_what_a_strain_adds_to_the_cpu_time() -> None:
+    normal = [attrs.evolve(ROUND, server_us=each) for each in (10.0, 20.0, 30.0)]
+    strained = [attrs.evolve(ROUND, server_us=each) for each in (11.0, 20.0, 90.0)]
+    assert Comparison(normal, strained).cpu_growth == pytest.approx(0.1)
+
+
 def test_a_case_connects_to_the_leader_or_to_all_servers() -> None:
     leader, other = Address("a", 1), Address("b", 2)
     assert WRITE_64.name == "write-64"
@@ -220,15 +226,16 @@ def test_a_run_with_its_own_cluster(tmp_path: Path) -> None:
 
 @pytest.mark.slow
 def test_a_suite(tmp_path: Path) -> None:
-    """Two servers, two cases, and the cost of an idle cluster."""
+    """Two servers, two cases, and the costs of numbered writes and of an idle cluster."""
     page, file = tmp_path / "performance.md", tmp_path / "result.json"
-    only = "write-1,read-64-any-server,idle-cpu"
+    only = "write-1,read-64-any-server,once,idle-cpu"
     options = ("--secs", "0.2", "--rounds", "1", "--only", only, "--servers-count", "2")
     done = run_bench("suite", *options, "--write", page, "--json", file)
     assert done.returncode in (0, 1), done.stderr
     result = json.loads(file.read_text())
     assert [each["name"] for each in result["cases"]] == ["write-1", "read-64-any-server"]
     assert all(each["median"]["per_second"] > 0 and each["median"]["errors"] == 0 for each in result["cases"])
-    assert [each["name"] for each in result["growth"]] == ["idle-cpu"]
+    assert [each["name"] for each in result["growth"]] == [*["once"] * 4, "idle-cpu"]
+    assert not any(each["errors"] for each in result["growth"])
     assert "| read-64-any-server |" in page.read_text()
     assert f"`bin/bench suite --secs 0.2 --rounds 1 --servers-count 2 --only {only}`" in page.read_text()

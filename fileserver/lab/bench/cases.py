@@ -55,6 +55,7 @@ CASES = (
 )
 """Files have 256 random bytes, and there are 10,000 of them, unless a case says otherwise."""
 WRITE_64 = CASES[2]
+WRITE_64_ANY_SERVER = CASES[4]
 READ_64 = CASES[6]
 
 

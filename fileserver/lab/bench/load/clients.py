@@ -8,6 +8,7 @@ import socket
 from collections import deque
 from collections.abc import Iterator, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
+from secrets import token_urlsafe
 from typing import Final
 
 from fileserver.config import Address
@@ -17,6 +18,8 @@ from raftnode.network.sockets.tcp import is_self_connection
 CONNECT_SECONDS: Final = 5.0
 RECONNECT_SECONDS: Final = 2.0
 RECONNECT_THREADS: Final = 8
+NAME_BYTES: Final = 9
+"""How many random bytes the name of a client has, as in `fileserver.client`."""
 OTHER_FILES: Final = 200
 """How many files this process may have open in addition to its clients' sockets."""
 
@@ -24,7 +27,7 @@ OTHER_FILES: Final = 200
 class Client:
     """One client: its socket, the requests it has yet to send, and the replies it waits for."""
 
-    __slots__ = ("fd", "missing", "received", "recv", "send", "server", "socket", "unsent", "waiting")
+    __slots__ = ("fd", "missing", "number", "once", "received", "recv", "send", "server", "socket", "unsent", "waiting")
 
     def __init__(self, connected: socket.socket, server: int) -> None:
         """Take over a connection to the server with this position in the list."""
@@ -33,6 +36,9 @@ class Client:
         self.fd = connected.fileno()
         self.recv = connected.recv
         self.send = connected.send
+        self.once = b"once %b %%d %%b" % token_urlsafe(NAME_BYTES).encode()
+        """The template for a numbered write."""
+        self.number = 0
         self.unsent = b""
         self.received: list[bytes] = []
         """The parts of an incomplete reply."""

@@ -84,19 +84,22 @@ def delete(load: Load, names: Iterable[bytes]) -> Outcome:
     return _Generator(load.to_fill(), requests, _ignore, ()).run()
 
 
-def run(load: Load, progress: Progress = _ignore, pids: Sequence[int] = ()) -> Outcome:
+def run(
+    load: Load, progress: Progress = _ignore, pids: Sequence[int] = (), requests: Sequence[Request] = ()
+) -> Outcome:
     """Put the load on its servers for as long as it says.
 
     Args:
         load: what to send.
         progress: called now and then.
         pids: the servers' processes, to measure their CPU time.
+        requests: those of the load, if they are prepared already. That takes longer than a short run.
 
     Raises:
         OSError: a client can't connect.
         ProcessGone: a server has ended before the measurement began.
     """
-    return _Generator(load, cycle(prepared(load)), progress, pids).run()
+    return _Generator(load, cycle(requests or prepared(load)), progress, pids).run()
 
 
 class _Generator:
@@ -196,8 +199,12 @@ class _Generator:
             if request is None:
                 self._is_over = True
                 break
-            client.waiting.append((request[0], now_ns))
-            datas.append(request[1])
+            kind, data = request
+            client.waiting.append((kind, now_ns))
+            if self._load.once and kind is Kind.WRITE:
+                client.number += 1
+                data = client.once % (client.number, data)
+            datas.append(data)
         if datas:
             self._under_way += len(datas)
             self._put(client, datas[0] if len(datas) == 1 else b"".join(datas))

@@ -59,6 +59,8 @@ class Load:
     seed: int = 1
     sample: Path | None = None
     """Where contents come from (:func:`fileserver.lab.bench.load.contents.contents`); None for random bytes."""
+    once: bool = False
+    """Whether clients number their writes, as `fileserver.client` does."""
     folder: str = "bench"
     """The first part of all file names."""
 
@@ -72,6 +74,7 @@ class Load:
         return attrs.evolve(
             self,
             read_percent=0,
+            once=False,
             clients=min(_FILL_CLIENTS_MAX, at_a_time),
             in_flight=min(_FILL_IN_FLIGHT_MAX, at_a_time),
             rate=None,

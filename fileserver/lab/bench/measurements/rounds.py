@@ -86,13 +86,19 @@ class Comparison:
         pairs = zip(self.normal, self.strained, strict=True)
         return 1 - statistics.median(strained.per_second / normal.per_second for normal, strained in pairs)
 
-    def result(self, name: str, strain: str, loss_max: float) -> GrowthResult:
+    @property
+    def cpu_growth(self) -> float:
+        """The share that the strain adds to the servers' CPU time per request."""
+        pairs = zip(self.normal, self.strained, strict=True)
+        return statistics.median(strained.server_us / normal.server_us for normal, strained in pairs) - 1
+
+    def result(self, name: str, strain: str, loss_max: float, case: str = "write-64") -> GrowthResult:
         """Return the row of the table."""
         normal, strained = median_of(self.normal), median_of(self.strained)
         errors = normal.errors + strained.errors
         return GrowthResult(
             name=name,
-            what=f"throughput of write-64 {strain}",
+            what=f"throughput of {case} {strain}",
             value=f"{-self.loss:+.1%} ({normal.per_second:,.0f} and {strained.per_second:,.0f} op/s, "
             f"{normal.server_us:.0f} and {strained.server_us:.0f} us of server CPU)",
             limit=f"-{loss_max:.0%}",
