@@ -78,45 +78,46 @@ class _Kind(Enum):
     """Without the backend."""
 
 
+_CHANGE, _READ, _STATUS, _UPLOAD, _HERE = _Kind  # Python 3.11 is slow to look up members, and each request needs many.
 _KINDS: Final = {
-    READ: _Kind.READ,
-    STAT: _Kind.READ,
-    LIST: _Kind.READ,
-    DUMP: _Kind.READ,
-    STATUS: _Kind.STATUS,
-    LOG: _Kind.READ,
-    ENTRY: _Kind.READ,
-    WATCH: _Kind.READ,
-    PROGRESS: _Kind.READ,
-    AUTH: _Kind.READ,
-    USERS: _Kind.READ,
-    QUOTAS: _Kind.READ,
-    SET_QUOTA: _Kind.CHANGE,
-    CHECKPOINT: _Kind.CHANGE,
-    SET_USER: _Kind.CHANGE,
-    REMOVE_USER: _Kind.CHANGE,
-    UNWATCH: _Kind.HERE,
-    BEGIN: _Kind.HERE,
-    COMMIT: _Kind.HERE,
-    ABORT: _Kind.HERE,
-    CLIENT: _Kind.HERE,
-    HELP: _Kind.HERE,
-    QUIT: _Kind.HERE,
-    STOP: _Kind.HERE,
-    MEMBERS: _Kind.HERE,
-    LEADER: _Kind.HERE,
-    COMPARE: _Kind.HERE,
-    OPERATOR_AUTH: _Kind.HERE,
+    READ: _READ,
+    STAT: _READ,
+    LIST: _READ,
+    DUMP: _READ,
+    STATUS: _STATUS,
+    LOG: _READ,
+    ENTRY: _READ,
+    WATCH: _READ,
+    PROGRESS: _READ,
+    AUTH: _READ,
+    USERS: _READ,
+    QUOTAS: _READ,
+    SET_QUOTA: _CHANGE,
+    CHECKPOINT: _CHANGE,
+    SET_USER: _CHANGE,
+    REMOVE_USER: _CHANGE,
+    UNWATCH: _HERE,
+    BEGIN: _HERE,
+    COMMIT: _HERE,
+    ABORT: _HERE,
+    CLIENT: _HERE,
+    HELP: _HERE,
+    QUIT: _HERE,
+    STOP: _HERE,
+    MEMBERS: _HERE,
+    LEADER: _HERE,
+    COMPARE: _HERE,
+    OPERATOR_AUTH: _HERE,
 }
 
 
 def _kind(request: Request | BadRequest | Answer) -> _Kind:
     if not isinstance(request, Request):
-        return _Kind.HERE
+        return _HERE
     if request[0] == CHECK:
-        return _Kind.HERE
+        return _HERE
     if request[0] <= LAST_CHANGE:
-        return _Kind.CHANGE if type(request[4]) is bytes else _Kind.UPLOAD
+        return _CHANGE if type(request[4]) is bytes else _UPLOAD
     return _KINDS[request[0]]
 
 
@@ -157,7 +158,7 @@ class Connection(Conversation[Request | BadRequest]):
         count = 1
         if self._end_watch is not None and isinstance(request, Request) and request[0] not in _WHILE_WATCHING:
             self._send(_WATCHING_REPLY)
-        elif kind is _Kind.HERE or not isinstance(request, Request):
+        elif kind is _HERE or not isinstance(request, Request):
             self._answer_here(request)
         elif (self._refuses_input or batches.refusal is not None or self._reader.store.users.by_name) and (
             failure := self._refusal(request)
@@ -165,25 +166,19 @@ class Connection(Conversation[Request | BadRequest]):
             batches.upload_memory.leave(self)
             batches.failures[failure.kind] += 1
             self._send(failure.reply())
-        elif kind is _Kind.CHANGE or kind is _Kind.READ:
-            count_max = min(len(requests), batches.share) if kind is _Kind.READ or batches.refusal is None else 1
-            if self._transaction_names or self._end_watch is not None:
-                count_max = 1
-            has_limit = bool(self._reader.store.users.by_name)
-            while count < count_max and _kind(requests[count]) is kind and requests[count - 1][0] != WATCH:
-                if has_limit and self._over_limit() is not None:
-                    break  # The next group begins with a refusal.
-                count += 1
+        elif kind is _CHANGE or kind is _READ:
+            if len(requests) > 1:
+                count = self._count_group(kind)
             self._under_way = count
             group: Sequence[Request] = requests[:count]  # type: ignore[assignment]  # as their kind tells
-            if kind is _Kind.CHANGE:
+            if kind is _CHANGE:
                 self._asked = group
                 batches.add_changes(self, group)
             else:
                 batches.add_reads(self, group)
         else:
             self._under_way = 1
-            if kind is _Kind.UPLOAD:
+            if kind is _UPLOAD:
                 self._asked = (request,)
                 batches.add_upload(self, request)
             else:
@@ -191,6 +186,19 @@ class Connection(Conversation[Request | BadRequest]):
         batches.requests += count
         batches.groups += 1
         del requests[:count]
+
+    def _count_group(self, kind: _Kind) -> int:
+        """Count the next requests that can be carried out together. The first is a change or a read of this kind."""
+        batches, requests = self._batches, self._requests
+        if self._transaction_names or self._end_watch is not None or (kind is _CHANGE and batches.refusal is not None):
+            return 1
+        count, count_max = 1, min(len(requests), batches.share)
+        has_limit = bool(self._reader.store.users.by_name)
+        while count < count_max and _kind(requests[count]) is kind and requests[count - 1][0] != WATCH:
+            if has_limit and self._over_limit() is not None:
+                break  # The next group begins with a refusal.
+            count += 1
+        return count
 
     def _answer_here(self, request: Request | BadRequest | Answer) -> None:
         """Answer a request that needs no backend."""

@@ -43,20 +43,17 @@ from fileserver.store.store import Store
 class StoreReader:
     """Answers requests that look at files. The caller knows that the store is recent enough."""
 
-    __slots__ = ("_backend", "_flush", "_long_replies", "access")
+    __slots__ = ("_backend", "_flush", "_long_replies", "access", "store")
 
     def __init__(
         self, backend: Backend, flush: Flush, long_replies: LongReplies, access: AccessControl | None = None
     ) -> None:
         self.access: Final = access or AccessControl()
+        self.store: Final[Store] = backend.store
+        """For reading only."""
         self._backend: Final = backend
         self._flush: Final = flush
         self._long_replies: Final = long_replies
-
-    @property
-    def store(self) -> Store:
-        """The store, for reading only."""
-        return self._backend.store
 
     @property
     def clock_us(self) -> int:
@@ -65,7 +62,7 @@ class StoreReader:
 
     def answer(self, requester: Watcher, request: Request) -> None:
         """Answer a request: right away if possible."""
-        store = self._backend.store
+        store = self.store
         if request.operation == AUTH:
             name, _, token = request.name.partition(b" ")
             self.access.sign_in(store, requester, name, token, OK)
@@ -118,7 +115,7 @@ class StoreReader:
 
     def _answer_from_history(self, requester: Watcher, request: Request) -> None:
         """Answer an `entry`, or a `read` of an earlier version."""
-        store = self._backend.store
+        store = self.store
         history, version = store.history, request.argument
         current = store.lookup(request.name)
         if request.operation == READ and current is not None and current.version == version:
@@ -140,7 +137,7 @@ class StoreReader:
             requester.answer(FILE_NOT_FOUND if record is None else _read_reply(request, record, change.clock_us))
 
     def _answer_from_files(self, requester: Watcher, request: Request) -> None:
-        record = self._backend.store.lookup(request.name)
+        record = self.store.lookup(request.name)
         if record is None:
             requester.answer(FILE_NOT_FOUND)
             return
