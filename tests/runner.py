@@ -60,10 +60,6 @@ ALONE = ("tests/stage6_speed/test_growth.py",)
 """A measurement, which other tests would disturb."""
 INSTALLATION = "tests/project/test_installation.py"
 """It creates environments and installs packages, which is too slow for every run of ``bin/test``."""
-FAILED_TESTS = 1
-"""Pytest's exit status if it has run to the end and some tests have failed."""
-FAILED_TESTS_ALONE = ("pytest", "--last-failed", "--last-failed-no-failures", "none")
-"""Some tests start five servers, and time out when another worker takes the processor. A real fault fails again."""
 SEEDS = int(os.environ.get("SIMULATED_SEEDS", "300"))
 WORKERS = 3
 """More than the two processors of CI, as many tests mostly wait."""
@@ -170,12 +166,7 @@ def run_all(steps: list[tuple[str, list[str]]], seconds_max: float) -> int:
         print(f"\n=== {title}", flush=True)
         started_at = time.monotonic()
         status = run_with_limit([sys.executable, "-m", *command], seconds_max)
-        seconds = time.monotonic() - started_at
-        if status == FAILED_TESTS and command[0] == "pytest" and command[1:2] == ["-n"]:
-            print("\n=== the failed tests again, one at a time", flush=True)
-            status = run_with_limit([sys.executable, "-m", *FAILED_TESTS_ALONE], seconds_max - seconds)
-            seconds = time.monotonic() - started_at
-        outcomes.append((title, status, seconds))
+        outcomes.append((title, status, time.monotonic() - started_at))
     print("\n=== summary")
     for title, status, seconds in outcomes:
         why = f"killed after {seconds:.0f} s" if status is None else f"{seconds:.0f} s"

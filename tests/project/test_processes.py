@@ -7,7 +7,17 @@ from pathlib import Path
 import pytest
 
 from tests.processes import Process, run_with_limit
+from tests.runner import pytest as pytest_command
 from tests.runner import run_all
+
+FAILS_ONCE = """
+from pathlib import Path
+
+def test_flaky():
+    has_run = Path("ran").exists()
+    Path("ran").touch()
+    assert has_run
+"""
 
 
 def test_a_process_ends_when_its_block_fails() -> None:
@@ -31,3 +41,11 @@ def test_a_run_goes_on_after_a_step_that_hangs(capfd: pytest.CaptureFixture[str]
     assert run_all(steps, seconds_max=1.5) == 1
     summary = capfd.readouterr().out.splitlines()[-2:]
     assert [line.partition(" (")[0] for line in summary] == ["FAILED  hanging", "passed  quick"]
+
+
+def test_a_test_that_fails_only_the_first_time_fails_the_run(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """A race looks exactly like that."""
+    (tmp_path / "test_flaky.py").write_text(FAILS_ONCE)
+    monkeypatch.chdir(tmp_path)
+    assert run_all([("flaky", pytest_command(2))], seconds_max=100) == 1
+    assert (tmp_path / "ran").exists()
