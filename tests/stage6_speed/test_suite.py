@@ -237,5 +237,6 @@ def test_a_suite(tmp_path: Path) -> None:
     assert all(each["median"]["per_second"] > 0 and each["median"]["errors"] == 0 for each in result["cases"])
     assert [each["name"] for each in result["growth"]] == [*["once"] * 4, "idle-cpu"]
     assert not any(each["errors"] for each in result["growth"])
+    assert {(each["limit"], each["is_ok"]) for each in result["growth"][:4]} == {("none", True)}
     assert "| read-64-any-server |" in page.read_text()
     assert f"`bin/bench suite --secs 0.2 --rounds 1 --servers-count 2 --only {only}`" in page.read_text()

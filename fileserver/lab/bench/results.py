@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Any
+from typing import Any, Final
 
 import attrs
 
 from fileserver.lab.bench.cases import CaseResult
+
+NO_LIMIT: Final = "none"
 
 
 @attrs.frozen(slots=True, kw_only=True)

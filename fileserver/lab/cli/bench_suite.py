@@ -71,9 +71,9 @@ def suite(
     connect to the leader unless the name says any-server; -pipelined has 16 requests in flight for each client, and
     mixed has 80 % reads. Each load is compared with one server alone, without a disk.
 
-    Then come things that should cost little: many files, snapshots, idle connections, clients that watch, writes
-    with once, a greedy client next to others, idle servers, memory, the death of the leader. Each has a limit. The last
-    measurements are of three and seven servers.
+    Then come things that should cost little: many files, snapshots, idle connections, clients that watch, a greedy
+    client next to others, idle servers, memory, the death of the leader. Each has a limit. The cost of once is shown
+    too. The last measurements are of three and seven servers.
 
     Everything runs on this machine, including the load generator, so all servers share its CPUs. The exit status is 1
     if there were errors or a limit was exceeded.

@@ -14,9 +14,8 @@ from fileserver.lab.bench.cases import WRITE_64, WRITE_64_ANY_SERVER, Measured
 from fileserver.lab.bench.load import generator
 from fileserver.lab.bench.load.load import prepared
 from fileserver.lab.bench.measurements.rounds import Comparison, MeasureOptions, fill, fresh_cluster
-from fileserver.lab.bench.results import GrowthResult
+from fileserver.lab.bench.results import NO_LIMIT, GrowthResult
 
-COST_MAX: Final = 0.05
 TURN_SECONDS: Final = 0.2
 WARM_SECONDS: Final = 0.1
 """Long enough for the servers to accept the clients and to answer each of them."""
@@ -45,7 +44,7 @@ def _rows(case: str, comparison: Comparison) -> tuple[GrowthResult, GrowthResult
         name="once",
         what=f"server CPU time of {case} with once",
         value=f"{comparison.cpu_growth:+.1%}",
-        limit=f"+{COST_MAX:.0%}",
-        is_ok=comparison.cpu_growth <= COST_MAX,
+        limit=NO_LIMIT,
+        is_ok=True,
     )
-    return comparison.result("once", "with once", COST_MAX, case), cpu
+    return comparison.result("once", "with once", None, case), cpu

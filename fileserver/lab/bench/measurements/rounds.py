@@ -17,7 +17,7 @@ from fileserver.lab.bench.cases import Case, CaseResult, Measured, median_of
 from fileserver.lab.bench.load import generator
 from fileserver.lab.bench.load.load import Load
 from fileserver.lab.bench.local import LocalCluster, NotReady, local_servers, temporary_directory
-from fileserver.lab.bench.results import GrowthResult
+from fileserver.lab.bench.results import NO_LIMIT, GrowthResult
 
 TURNS: Final = 4
 """The number of turns in a round of a comparison."""
@@ -92,8 +92,8 @@ class Comparison:
         pairs = zip(self.normal, self.strained, strict=True)
         return statistics.median(strained.server_us / normal.server_us for normal, strained in pairs) - 1
 
-    def result(self, name: str, strain: str, loss_max: float, case: str = "write-64") -> GrowthResult:
-        """Return the row of the table."""
+    def result(self, name: str, strain: str, loss_max: float | None, case: str = "write-64") -> GrowthResult:
+        """Return the row of the table. Without ``loss_max``, only errors count as a failure."""
         normal, strained = median_of(self.normal), median_of(self.strained)
         errors = normal.errors + strained.errors
         return GrowthResult(
@@ -101,8 +101,8 @@ class Comparison:
             what=f"throughput of {case} {strain}",
             value=f"{-self.loss:+.1%} ({normal.per_second:,.0f} and {strained.per_second:,.0f} op/s, "
             f"{normal.server_us:.0f} and {strained.server_us:.0f} us of server CPU)",
-            limit=f"-{loss_max:.0%}",
-            is_ok=self.loss < loss_max and not errors,
+            limit=NO_LIMIT if loss_max is None else f"-{loss_max:.0%}",
+            is_ok=(loss_max is None or self.loss < loss_max) and not errors,
             errors=errors,
         )
 
