@@ -127,11 +127,14 @@ class AccessControl:
         self._second = 0
         self._asked: Counter[Name] = Counter()  # How many requests each user has sent in this second.
 
+    def is_operator_token(self, token: bytes) -> bool:
+        """Return whether this is the operator's token at this server."""
+        return hmac.compare_digest(token, self._operator_token) and bool(token)
+
     def sign_in(self, store: Store, client: Requester, name: Name, token: bytes, reply: bytes) -> None:
         """Give a client the permissions of a user, and this reply; or none if the token is wrong."""
         if name == OPERATOR:
-            is_right = hmac.compare_digest(token, self._operator_token) and bool(token)
-            credential = BY_SERVER if is_right else 0
+            credential = BY_SERVER if self.is_operator_token(token) else 0
         elif not store.users.by_name:
             client.answer(reply)  # Everything is allowed, also to programs that still have a token.
             return

@@ -46,17 +46,14 @@ class Change(NamedTuple):
     """Whether the client expects no reply, not even an error."""
     has_steps: bool = False
     """Whether ``reply`` may return another step."""
+    value: bytes | None = None
+    """The value of a storage command, until it is known not to be a sign-in. None if it is too large for a batch."""
+    is_set: bool = False
+    """Whether the command is `set`, the only one that can sign in."""
 
 
 class Statistics(NamedTuple):
     """A request for the server's statistics."""
-
-
-class SignIn(NamedTuple):
-    """The first `set` of a client that has a user and a token: these are its value."""
-
-    user: bytes
-    token: bytes
 
 
 class Parts(NamedTuple):

@@ -49,7 +49,7 @@ _REPLIES: Final = {
 Words: TypeAlias = list[bytes]
 Parse: TypeAlias = Callable[[Words, float], Call | Parts]
 """Turns the words of a line into a call. Gets the time of day as well."""
-ParseStorage: TypeAlias = Callable[[Words, float, int], Callable[[Content], Call]]
+ParseStorage: TypeAlias = Callable[[Words, float, int], Callable[[Content], Change]]
 """Does the same for a line that is followed by a value, from which the call is made. Gets the maximum size of files."""
 
 
@@ -71,9 +71,11 @@ def _reply(replies: Mapping[int, bytes], results: Sequence[Result], _: int) -> b
 # Storage
 
 
-def make_set(name: Name, content: Content) -> Change:
+def make_set(name: Name, content: bytes) -> Change:
     """Return the call for a plain set: without flags, exptime and noreply."""
-    return Change((make_request((WRITE, name, 0, 0, content, None, (), None)),), _set_reply)
+    return Change(
+        (make_request((WRITE, name, 0, 0, content, None, (), None)),), _set_reply, False, False, content, True
+    )
 
 
 def _set_reply(results: Sequence[Result], _: int) -> bytes:
@@ -81,20 +83,20 @@ def _set_reply(results: Sequence[Result], _: int) -> bytes:
     return b"STORED\r\n" if type(result) is int else error_reply(refusal_in(result))
 
 
-def _store(mode: storing.Mode, words: Words, now: float, max_file_bytes: int) -> Callable[[Content], Call]:
+def _store(mode: storing.Mode, words: Words, now: float, max_file_bytes: int) -> Callable[[Content], Change]:
     name = name_of(words[1])
     flags = number_of(words[2], "the flags field", CLIENT_FLAGS)
     exptime = seconds_to_live(words[3], now)
     reply = partial(_reply, {refusal: _REPLIES[outcome] for refusal, outcome in mode.outcomes.items()})
 
-    def finish(content: Content) -> Call:
+    def finish(content: Content) -> Change:
         request = storing.store_request(mode, name, exptime, flags, content, max_file_bytes)
         return Change((request,), reply, words[-1] == NOREPLY)
 
     return finish
 
 
-def _cas(words: Words, now: float, max_file_bytes: int) -> Callable[[Content], Call]:
+def _cas(words: Words, now: float, max_file_bytes: int) -> Callable[[Content], Change]:
     return _store(storing.replace_version(version_of(words[5])), words, now, max_file_bytes)
 
 

@@ -12,23 +12,24 @@ from collections.abc import Sequence
 from functools import partial
 from typing import Any, cast
 
-from fileserver.connections.access import is_stranger
 from fileserver.connections.backend import Failure
 from fileserver.connections.requests.conversation import OUTPUT_BYTES_MAX, Answer, Conversation
 from fileserver.connections.requests.open_batches import OpenBatches
 from fileserver.connections.requests.reading import StoreReader
 from fileserver.connections.sockets.socket_connection import SocketConnection
-from fileserver.memcached.calls import Call, Change, Lookup, SignIn, Statistics, client_error, translated
+from fileserver.memcached.calls import Call, Change, Lookup, Statistics, Step, client_error, translated
 from fileserver.memcached.classic_commands import VERSION
 from fileserver.memcached.parser import MemcachedParser
+from fileserver.memcached.sign_in import Verdict, classify, credentials_in, may_be_sign_in
 from fileserver.protocol.requests import READ, Request
-from fileserver.store.commands import FLUSH, WRITE, Result
+from fileserver.store.commands import FLUSH, Result
 from fileserver.store.records import FlaggedRecord
 
 _ANY_READ = Request(READ, b"", 0, 0, b"")
 _FEW_KEYS = 10
 _STEPS = (Change, Lookup)
 _FLUSH_REFUSED = client_error('flush_all is not allowed; the configuration would need "allow_flush": true')
+_TOKEN_REFUSED = client_error('not stored, because the value contains a token; sign in with a set of "<user> <token>"')
 
 
 class MemcachedConnection(Conversation[Call]):
@@ -47,6 +48,8 @@ class MemcachedConnection(Conversation[Call]):
         self.allow_flush = allow_flush
         """Whether the client may delete all files at once."""
         self._changes: Sequence[Change] = ()  # Those that are under way.
+        self._next_step: Step | None = None  # Continues a request that has already counted towards the user's limit.
+        self._is_muted = False  # Set while a possible sign-in with noreply is in flight.
 
     def _new_parser(self, max_file_bytes: int) -> MemcachedParser:
         return MemcachedParser(max_file_bytes)
@@ -57,25 +60,29 @@ class MemcachedConnection(Conversation[Call]):
         call = calls[0]
         count = 1
         change = call if isinstance(call, Change) else None
-        has_users = bool(self._reader.store.users.by_name)
+        store = self._reader.store
+        has_users = bool(store.users.by_name)
+        needs_verdict = change is not None and may_be_sign_in(store, self, change)
         if isinstance(call, Answer):
             self._send(call.reply)
             if call.is_last:
                 self.closing = True
                 self._drop_input()
                 return
-        elif refusal := self._refusal_of(call, has_users=has_users):
+        elif refusal := self._refusal_of(None if needs_verdict else change, has_users=has_users):
             batches.upload_memory.leave(self)
             self._send(b"" if change is not None and change.is_silent else refusal)
-        elif has_users and (sign_in := self._sign_in_by(call)):
-            self._under_way = 1
-            batches.add_reads(self, [cast("Request", sign_in)])
+        elif change is not None and needs_verdict:
+            self._under_way, self._is_muted = 1, change.is_silent
+            batches.add_reads(self, [cast("Request", call)])
         elif change is not None and type(change.requests[0].content) is not bytes:
             self._changes, self._under_way = [change], 1
             batches.add_upload(self, change.requests[0])
         else:
             count_max = min(len(calls), batches.share)
             while count < count_max and _go_together(calls[count - 1], calls[count]) and batches.refusal is None:
+                if change is not None and may_be_sign_in(store, self, cast("Change", calls[count])):
+                    break
                 if has_users and self._over_limit() is not None:
                     break
                 count += 1
@@ -92,29 +99,39 @@ class MemcachedConnection(Conversation[Call]):
         batches.groups += 1
         del calls[:count]
 
-    def _refusal_of(self, call: Call, *, has_users: bool) -> bytes:
-        """Return the reply if a call isn't carried out, or else an empty one."""
-        is_flush = isinstance(call, Change) and call.has_steps and call.requests[0].operation == FLUSH
-        if is_flush and not self.allow_flush:
+    def _refusal_of(self, change: Change | None, *, has_users: bool) -> bytes:
+        """Return the reply if a call isn't executed, or else an empty one. Without ``change`` it counts as a read."""
+        if change is not None and change.has_steps and change.requests[0].operation == FLUSH and not self.allow_flush:
             return _FLUSH_REFUSED
-        if not (has_users or self._refuses_input or self._batches.refusal is not None):
-            return b""
-        failure = self._refusal(call.requests[0] if isinstance(call, Change) else _ANY_READ)
+        failure = None
+        if has_users or self._refuses_input or self._batches.refusal is not None:
+            failure = self._refusal(_ANY_READ if change is None else change.requests[0])
+        self._next_step = None
         if failure is None:
             return b""
         self._batches.failures[failure.kind] += 1
         return failure.reply()
 
-    def _sign_in_by(self, call: Call) -> SignIn | None:
-        """Return the user and token if the call is a `set` with these: that is how memcached's clients sign in."""
-        if not isinstance(call, Change) or call.requests[0].operation != WRITE:
-            return None
-        content = call.requests[0].content
-        name, _, token = content.strip().partition(b" ") if isinstance(content, bytes) else (b"", b"", b"")
-        # While everybody may write, a client needn't sign in, and this may be a value.
-        users = self._reader.store.users.by_name
-        is_sign_in = is_stranger(self._reader.store, self) or (not self.user and name in users and token != b"")
-        return SignIn(name, token) if is_sign_in else None
+    def _over_limit(self) -> Failure | None:
+        return super()._over_limit() if self._next_step is None else None
+
+    def _continue_with(self, step: Step) -> None:
+        """Execute the next step of a request before any later request."""
+        self._next_step = step
+        self._requests[:0] = [step, *self._reads]
+        self._reads.clear()
+
+    def _sign_in_or_store(self, change: Change) -> None:
+        """Sign in with the value of a storage command, or go on to store it."""
+        store, access = self._reader.store, self._reader.access
+        verdict = classify(store, access, self, change)
+        if verdict is Verdict.STORE:
+            self._continue_with(change._replace(value=None))
+            self.answer(b"")
+        elif verdict is Verdict.SIGN_IN:
+            access.sign_in(store, self, *credentials_in(store, change.value or b""), b"STORED\r\n")
+        else:
+            self.answer(_TOKEN_REFUSED)
 
     # Outcomes
 
@@ -124,14 +141,14 @@ class MemcachedConnection(Conversation[Call]):
         are_versions = type(results) is range  # Then all were carried out.
         pieces: list[bytes] = []
         start = 0
-        for requests, make_reply, is_silent, _ in self._changes:
+        for requests, make_reply, is_silent, _, _, _ in self._changes:
             own_results = results[start : start + len(requests)]
             start += len(requests)
             if not are_versions:
                 self._reader.access.note_results(self, requests, own_results)
             reply = make_reply(own_results, clock_us)
             if isinstance(reply, _STEPS):
-                self._requests.insert(0, reply)
+                self._continue_with(reply)
             elif not is_silent:
                 pieces += [reply] if isinstance(reply, bytes) else reply
         self._changes = ()
@@ -148,12 +165,12 @@ class MemcachedConnection(Conversation[Call]):
 
     def _answer_reads(self) -> None:
         while self._reads and not self._under_way and self.unsent_bytes <= OUTPUT_BYTES_MAX:
-            call = cast("Lookup | Statistics | SignIn", self._reads.popleft())
+            call = cast("Step | Statistics", self._reads.popleft())
             self._under_way = 1
             if isinstance(call, Lookup):
                 self._reader.look_up(self, call.names, partial(self._found, call))
-            elif isinstance(call, SignIn):
-                self._reader.access.sign_in(self._reader.store, self, *call, b"STORED\r\n")
+            elif isinstance(call, Change):
+                self._sign_in_or_store(call)
             else:
                 self.answer(self._statistics())
 
@@ -161,13 +178,14 @@ class MemcachedConnection(Conversation[Call]):
         """Reply to a lookup, or take the next step before anything else."""
         reply = lookup.reply(files, clock_us)
         if isinstance(reply, _STEPS):
-            self._requests[:0] = [reply, *self._reads]
-            self._reads.clear()
+            self._continue_with(reply)
             self.answer(b"")
         else:
             self.answer(reply)
 
     def _send(self, reply: bytes | Sequence[bytes]) -> None:
+        if self._is_muted:
+            reply, self._is_muted = b"", False
         super()._send(translated(reply) if isinstance(reply, bytes) else reply)
 
     def _statistics(self) -> bytes:

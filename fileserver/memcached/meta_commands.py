@@ -226,7 +226,7 @@ def _vivify(line: MetaLine) -> Step:
 # ms
 
 
-def _store(line: MetaLine, max_file_bytes: int) -> Callable[[Content], Step]:
+def _store(line: MetaLine, max_file_bytes: int) -> Callable[[Content], Change]:
     mode = _MODES.get(line.flags.get("M", b"S"))
     if mode is None:
         raise BadLine("invalid mode for ms M token")
@@ -239,7 +239,7 @@ def _store(line: MetaLine, max_file_bytes: int) -> Callable[[Content], Step]:
 
 def _storing(
     line: MetaLine, mode: storing.Mode, exptime: int, flags: int, content: Content, max_file_bytes: int
-) -> Step:
+) -> Change:
     again = partial(_storing, line, mode, exptime, flags, content, max_file_bytes)
     creates = "N" in line.flags and mode.operation in (EXTEND, PREPEND)
     invalidates = "I" in line.flags and "C" in line.flags
@@ -332,7 +332,7 @@ def _parsed(allowed: str, call: Callable[[MetaLine], Step], words: Sequence[byte
     return call(MetaLine.parse(words[1], words[2:], allowed, now))
 
 
-def _parsed_store(words: Sequence[bytes], now: float, max_file_bytes: int) -> Callable[[Content], Step]:
+def _parsed_store(words: Sequence[bytes], now: float, max_file_bytes: int) -> Callable[[Content], Change]:
     return _store(MetaLine.parse(words[1], words[3:], "bcCFIkOqTMN", now), max_file_bytes)
 
 

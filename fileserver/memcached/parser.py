@@ -10,11 +10,12 @@ import re
 import time
 from collections import deque
 from collections.abc import Callable
+from functools import partial
 from typing import Final
 
 from fileserver.connections.requests.conversation import Answer
 from fileserver.memcached import classic_commands, meta_commands
-from fileserver.memcached.calls import ERROR, TOO_LARGE, Call, Lookup, Parts, answer, client_error
+from fileserver.memcached.calls import ERROR, TOO_LARGE, Call, Change, Lookup, Parts, answer, client_error
 from fileserver.memcached.classic_commands import Words, make_get, make_set, silenced
 from fileserver.memcached.fields import BadLine, number_of
 from fileserver.protocol.input_buffer import InputBuffer
@@ -148,7 +149,7 @@ class MemcachedParser(InputBuffer):
             return Answer(error.reply)
         self._finish = _skip
         try:
-            self._finish = parse(words, self._now(), self._max_file_bytes)
+            self._finish = partial(_with_value, words[0], parse(words, self._now(), self._max_file_bytes))
         except BadLine as error:
             self._fault = silenced(words, error.reply)
         if size_bytes > self._max_file_bytes:
@@ -171,6 +172,12 @@ class MemcachedParser(InputBuffer):
     def _stop(self, why: str) -> Answer:
         self.close()
         return Answer(client_error(why))
+
+
+def _with_value(command: bytes, make_change: Callable[[Content], Change], content: Content) -> Change:
+    """Make the call for a storage command, with what is needed to tell whether it is a sign-in."""
+    change = make_change(content)
+    return change._replace(value=content, is_set=command == b"set") if isinstance(content, bytes) else change
 
 
 def _skip(_: Content) -> Call:
