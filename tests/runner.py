@@ -29,7 +29,14 @@ PARTS = {
     "stage6": "tests/stage6_speed",
     "simulation": "tests/simulation",
 }
-STEPS = ("lint", "types", "tests", "evidence")
+STEPS = ("quick", "lint", "types", "tests", "evidence")
+QUICK = (
+    *(f"tests/stage4_cluster/test_{name}.py" for name in ("failures", "protocol_everywhere", "transactions")),
+    PARTS["stage1"],
+    PARTS["stage2"],
+    "tests/test_layering.py",
+)
+"""A single server with all its protocols, Raft, and a cluster of real processes that are killed."""
 COVERED = (
     "tests/stage1_fileserver/connections/long_replies/test_dumps.py",
     "tests/stage1_fileserver/connections/long_replies/test_past_changes.py",
@@ -72,11 +79,13 @@ def main(arguments: list[str] | None = None) -> int:
     os.environ.pop("PYTHONDONTWRITEBYTECODE", None)  # The tests start hundreds of processes with the same modules.
     wanted = options.what or ["lint", "types", "tests"]
     steps: list[tuple[str, list[str]]] = []
-    if "lint" in wanted:
+    if "lint" in wanted or "quick" in wanted:
         steps.append(("ruff check", ["ruff", "check", "."]))
         steps.append(("ruff format --check", ["ruff", "format", "--check", "."]))
     if "types" in wanted:
         steps.append(("mypy --strict", ["mypy"]))
+    if "quick" in wanted:
+        steps.append(("pytest: quick", pytest(options.workers + 1, "--no-loadscope-reorder", *QUICK, *pytest_options)))
     if "tests" in wanted:
         steps += test_steps(options.workers, pytest_options)
     if paths := [PARTS.get(each, each) for each in wanted if each not in STEPS]:
@@ -132,7 +141,8 @@ def parse(arguments: list[str]) -> tuple[argparse.Namespace, list[str]]:
     """Divide the command line into our options and, behind ``--``, those for pytest."""
     parser = argparse.ArgumentParser(
         prog="bin/test",
-        description="Run ruff, mypy --strict and the tests, or only the named parts.",
+        description="Run ruff, mypy --strict and the tests, or only the named parts. "
+        "quick runs ruff and the most important tests in under two minutes.",
         epilog="Options after -- go to pytest, as in: bin/test stage1 -- -k parser -x",
     )
     parser.add_argument(
