@@ -23,6 +23,11 @@ class Commit(Request):
         return (1 if self.author else 0) + 1 + len(self.requests)
 
     @property
+    def needs_memory(self) -> bool:
+        """Whether a server refuses it when memory is nearly full."""
+        return any(each.content is not None for each in self.requests)
+
+    @property
     def is_long(self) -> bool:
         """Whether it can take the servers seconds."""
         return any(each.is_long for each in self.requests)

@@ -18,7 +18,7 @@ import attrs
 
 from fileserver.connections.upload_memory import UploadMemory
 from fileserver.protocol.requests import Request
-from fileserver.store.commands import ONCE, Field, Result
+from fileserver.store.commands import CHECK, ONCE, Field, Result
 from fileserver.store.contents import pieces_of
 from fileserver.store.store import Store
 
@@ -54,6 +54,11 @@ class Failure:
     """For the backend's refusal of changes: operations that are accepted all the same."""
     timed_out: bool = False
     """True if the request had to wait too long."""
+
+    def spares(self, change: Request) -> bool:
+        """Return whether a change is accepted all the same; a transaction is if all of its changes are."""
+        operations = {*change.commands[::5]} - {CHECK} or {change.operation}
+        return operations <= self.spared
 
     def reply(self) -> bytes:
         """Return the reply line that tells the client."""

@@ -229,7 +229,7 @@ class Conversation(Generic[RequestT_co]):
         if self._refuses_input:
             return None if request.operation == STATUS else _BEHIND_TIMEOUT
         refusal = self._batches.refusal
-        if refusal is None or request.operation in THAT_CHANGE_NOTHING or request.operation in refusal.spared:
+        if refusal is None or request.operation in THAT_CHANGE_NOTHING or refusal.spares(request):
             return self._over_limit()
         return refusal
 

@@ -190,5 +190,9 @@ async def test_clients_can_still_read_touch_and_delete(nursery: trio.Nursery, mo
         assert (await client.ask(refused)).startswith(b"ERR_INTERNAL not applied: this server's memory is nearly full")
     assert await client.ask(b"read x\r\n") == b"CONTENTS 1 1 100\r\n1\r\n"
     assert await client.ask(b"touch x 50\r\n") == b"OK 1\r\n"
+    for change, outcome in (b"touch x 50", b"OK 1\r\n"), (b"write x 1\r\n2", b"ERR_INTERNAL not applied"):
+        for request in b"begin", b"check x 1", change:  # Locks are renewed in a transaction.
+            await client.ask(request + b"\r\n")
+        assert (await client.ask(b"commit\r\n")).startswith(outcome)
     assert await client.ask(b"delete x\r\n") == b"OK\r\n"
     await close_clients()
