@@ -15,6 +15,7 @@ each.
 from __future__ import annotations
 
 import json
+import math
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import partial
@@ -41,7 +42,7 @@ from fileserver.client.connections.messages import Reply, Request
 from fileserver.client.connections.retries import Patience, Retries
 from fileserver.client.connections.servers import Auth, Servers
 from fileserver.client.errors import ClientError, NoSuchFileError, ProtocolError, VersionError
-from fileserver.client.lock import RENEWALS, Lock
+from fileserver.client.lock import Lock, LockClient
 from fileserver.client.transactions import Commit, Transaction
 from fileserver.client.watch import Watch
 from fileserver.config import Address
@@ -266,8 +267,16 @@ class Client:
         """
         if int(encode_seconds(lease_seconds)) < 1:
             raise ValueError(f"lease_seconds must be 1 or more, not {lease_seconds}")
-        renewing = Client(self._addresses, timeout_seconds=lease_seconds / RENEWALS, **self._options)
-        return Lock(self, renewing, encode_name(name), lease_seconds, wait_seconds)
+        if wait_seconds is not None and math.isnan(wait_seconds):
+            raise ValueError("wait_seconds must be a number or None, not nan")
+        return Lock(self._for_lock, encode_name(name), lease_seconds, wait_seconds)
+
+    def _for_lock(self, timeout_seconds: float) -> LockClient:
+        """Return this client, or a copy of it if its timeout is longer than ``timeout_seconds``."""
+        if timeout_seconds >= self._timeout_seconds:
+            return LockClient(self._call, self.watch, close=lambda: None)
+        copy = Client(self._addresses, timeout_seconds=timeout_seconds, **self._options)
+        return LockClient(copy._call, copy.watch, copy.close)
 
     @property
     def users(self) -> Users:

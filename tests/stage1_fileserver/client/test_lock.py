@@ -2,14 +2,27 @@
 
 from __future__ import annotations
 
+import math
+import socket
 import threading
 import time
 from collections.abc import AsyncIterator
+from contextlib import suppress
 
 import pytest
 import trio
 
-from fileserver.client import BadRequestError, Client, HeldLock, LockHeldError, LockLostError, NoSuchFileError
+from fileserver.client import (
+    BadRequestError,
+    Client,
+    HeldLock,
+    LockHeldError,
+    LockLostError,
+    NoSuchFileError,
+    NotAppliedError,
+)
+from fileserver.client.connections.messages import Reply
+from fileserver.client.lease import Lease
 from fileserver.config import Address
 from fileserver.server.alone import serve_alone
 from tests.stage1_fileserver.client.scripted_server import Script, in_thread, scripted
@@ -76,6 +89,55 @@ async def test_a_lost_lock_is_noticed(client: Client, successor: bytes) -> None:
         await in_thread(work)
     if successor:
         assert (await in_thread(lambda: client.read("x"))).content == successor
+
+
+async def test_a_former_holder_does_not_change_the_next_lease(client: Client) -> None:
+    def work() -> None:
+        with suppress(LockLostError), client.lock("x", lease_seconds=2) as held:
+            with client.transaction() as transaction:
+                transaction.delete("x")
+                transaction.write("x", "the next holder", expires_in_seconds=1000)
+            wait_until_lost(held)
+        assert client.stat("x").expires_in_seconds > 2
+
+    await in_thread(work)
+
+
+def test_a_lease_counts_from_the_request() -> None:
+    lease = Lease(b"x", 10, b"me")
+    for requested_at in 100, 105:
+        lease.request(requested_at)
+        lease.granted(Reply((b"7",)))
+        assert [lease.seconds_left(requested_at + seconds) for seconds in (4, 10)] == [6, 0]
+
+
+async def test_the_limit_on_waiting_holds_while_files_with_longer_names_change(client: Client) -> None:
+    has_given_up = threading.Event()
+
+    def change() -> None:
+        while not has_given_up.is_set():
+            with client.transaction() as transaction:
+                for number in range(200):
+                    transaction.write(f"x{number}", "")
+
+    def wait() -> None:
+        try:
+            with pytest.raises(LockHeldError), client.lock("x", wait_seconds=0.5):
+                pass
+        finally:
+            has_given_up.set()
+
+    await in_thread(lambda: client.write("x", "somebody", expires_in_seconds=30))
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(in_thread, change)
+        nursery.start_soon(in_thread, wait)
+
+
+def test_the_limit_on_waiting_holds_if_no_server_replies() -> None:
+    with socket.create_server(("127.0.0.1", 0)) as silent:
+        client = Client(Address(*silent.getsockname()), timeout_seconds=math.inf)
+        with pytest.raises(NotAppliedError), client.lock("x", wait_seconds=0):
+            pass
 
 
 async def test_a_lock_is_lost_when_it_cannot_be_renewed() -> None:

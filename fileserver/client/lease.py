@@ -1,0 +1,59 @@
+"""The rules of a lock, without I/O or a clock: which request to send, and how long the lock is held.
+
+A lock is a file that only one client can create, and that expires if its holder is gone. Two rules keep holders apart:
+
+* A lease counts from before the request that began or renewed it, so it ends before the file expires.
+* Renewal and release are conditional on the file's version, so they never affect a later holder, however late they are.
+"""
+
+from __future__ import annotations
+
+import math
+from typing import Final
+
+from fileserver.client.connections.messages import Reply, Request
+from fileserver.client.transactions import Commit
+
+RENEWALS: Final = 5
+"""How often a lease is renewed in the time that it lasts."""
+
+
+class Lease:
+    """One attempt to acquire a lock, and the time for which it is then held. Times are seconds on any steady clock."""
+
+    def __init__(self, name: bytes, seconds: int, holder: bytes) -> None:
+        """Prepare a lease of this many seconds. ``holder`` tells waiting clients who has the lock."""
+        self.name: Final = name
+        self.seconds: Final = seconds
+        self.version = 0
+        """The version of the lock's file; 0 until the lock is acquired."""
+        self._holder = holder
+        self._requested_at = -math.inf
+        self._ends_at = -math.inf
+
+    def seconds_left(self, now: float) -> float:
+        """Return for how long nobody else can acquire the lock; 0 if it isn't held."""
+        return max(self._ends_at - now, 0.0)
+
+    def seconds_until_renewal(self, now: float) -> float:
+        """Return when to send the next renewal; 0 if it is due."""
+        return max(self._ends_at - self.seconds + self.seconds / RENEWALS - now, 0.0)
+
+    def request(self, now: float) -> Request:
+        """Return the request that acquires the lock, or renews it once it is acquired. Send one at a time."""
+        self._requested_at = now
+        seconds = b"%d" % self.seconds
+        if not self.version:
+            return Request([b"cas", self.name, b"0", b"%d" % len(self._holder), seconds], self._holder, changes=True)
+        requests = Request([b"check", self.name, b"%d" % self.version]), Request([b"touch", self.name, seconds])
+        return Commit([b"commit"], changes=True, requests=requests)
+
+    def granted(self, reply: Reply) -> None:
+        """Begin or extend the lease, since the last request has succeeded."""
+        self.version = self.version or reply.numbers(1)[0]
+        self._ends_at = self._requested_at + self.seconds
+
+    def end(self) -> Request:
+        """End the lease, and return the request that lets others have the lock at once."""
+        self._ends_at = -math.inf
+        return Request([b"delete", self.name, b"%d" % self.version], changes=True)
