@@ -2,26 +2,27 @@
 
 from __future__ import annotations
 
+import errno
 import os
 import signal
 import subprocess
 import sys
 from collections.abc import Sequence
 from contextlib import suppress
+from multiprocessing.connection import Connection, Pipe
 from types import FrameType
 from typing import Final
 
 import click
 
 from fileserver.cli.common import FiniteRange, fail, handled_signals
+from fileserver.cli.fs_commands import lock_guard as guard
 from fileserver.cli.fs_commands.connection import connected
 from fileserver.cli.terminal import is_terminal
-from fileserver.client import HeldLock
+from fileserver.client import HeldLock, LockLostError
 
-VERSION_VARIABLE: Final = "QUINTET_LOCK_VERSION"
-_CHECK_SECONDS: Final = 0.2
-_END_SECONDS: Final = 5.0
-"""How long a command may take to end after it has lost the lock."""
+VERSION_VARIABLE: Final = b"QUINTET_LOCK_VERSION"
+_LEASE_SECONDS_MAX: Final = 86_400
 _NOT_EXECUTABLE: Final = 126
 _NOT_FOUND: Final = 127
 _KILLED: Final = 128
@@ -34,65 +35,81 @@ _KILLED: Final = 128
 @click.option(
     "--wait", type=FiniteRange(min=0), metavar="SECONDS", help="Wait no longer for the lock. Default: forever."
 )
+@click.option(
+    "--lease",
+    type=click.IntRange(1, _LEASE_SECONDS_MAX),
+    default=10,
+    metavar="SECONDS",
+    help="Let others have the lock this long after its last renewal. Default: 10.",
+)
 @click.pass_context
-def lock(context: click.Context, name: str, command: Sequence[str], wait: float | None) -> None:
+def lock(context: click.Context, name: str, command: Sequence[str], wait: float | None, lease: int) -> None:
     """Run a command on one machine at a time.
 
     COMMAND runs while this client holds the lock NAME, which nobody else can have then. Put -- before COMMAND. The exit
-    status is that of COMMAND, or 3 if another client has the lock for longer than --wait. If the lock is lost, for
-    example because no server can be reached for 10 seconds, COMMAND is ended, and the exit status is 5. The environment
-    variable QUINTET_LOCK_VERSION has the lock's version, which is a fencing token.
+    status is that of COMMAND, or 3 if another client has the lock for longer than --wait. If the lock can't be renewed,
+    COMMAND is ended before others can have it, and the exit status is 5. Processes that COMMAND leaves behind are
+    always ended. The environment variable QUINTET_LOCK_VERSION has the lock's version, which is a fencing token.
     """
-    with connected(context) as client, client.lock(os.fsencode(name), wait_seconds=wait) as held:
-        status = _run(command, held)
-    sys.exit(status)
+    with connected(context) as client, client.lock(os.fsencode(name), lease_seconds=lease, wait_seconds=wait) as held:
+        outcome, number = _run(command, held, lease)
+        if outcome == guard.LOST:
+            held.check()
+            raise LockLostError(f"the lock {name} was lost: it couldn't be renewed in time")
+        if outcome == guard.NOT_STARTED:
+            fail(f"{command[0]}: {os.strerror(number)}", _NOT_FOUND if number == errno.ENOENT else _NOT_EXECUTABLE)
+    sys.exit(number if number >= 0 else _KILLED - number)
 
 
-def _run(command: Sequence[str], held: HeldLock) -> int:
-    """Run a command until it ends or the lock is lost, and return its exit status."""
-    # In a group of its own it can be ended with all its children. But then it couldn't read from a terminal.
-    has_group = not is_terminal(sys.stdin)
-    process: subprocess.Popen[bytes] | None = None
-    early: list[int] = []
-    """Signals that came before the command had started."""
+def _run(command: Sequence[str], held: HeldLock, lease_seconds: int) -> tuple[str, int]:
+    """Run a command under a guard, and return the guard's message once none of the command's processes is left."""
+    # Only the foreground process group can read from a terminal.
+    group = os.getpgrp() if is_terminal(sys.stdin) else 0
+    environment = {**os.environb, VERSION_VARIABLE: b"%d" % held.version}
+    signals: list[int] = []
 
-    def send(number: int) -> None:
-        if process is None:
-            early.append(number)
-            return
-        with suppress(ProcessLookupError):
-            if has_group:
-                os.killpg(process.pid, number)
-            else:
-                process.send_signal(number)
+    def forward(number: int, _frame: FrameType | None) -> None:
+        if not group or number != signal.SIGINT:  # The terminal sends ^C to both.
+            signals.append(number)
 
-    def pass_on(number: int, _frame: FrameType | None) -> None:
-        if has_group or number != signal.SIGINT:  # The terminal sends ^C to both.
-            send(number)
-
-    with handled_signals(pass_on, signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
-        process = _start(command, held, has_group=has_group)
-        for number in early:
-            send(number)
-        while held.is_held:
-            with suppress(subprocess.TimeoutExpired):
-                process.wait(_CHECK_SECONDS)
-                break
-        else:
-            send(signal.SIGTERM)
-            with suppress(subprocess.TimeoutExpired):
-                process.wait(_END_SECONDS)
-            send(signal.SIGKILL)
-        status = process.wait()
-    return status if status >= 0 else _KILLED - status
+    guard.adopt_orphans()
+    unrelated = guard.descendants()  # A shell may have started these before it executed this program.
+    ours, theirs = Pipe()
+    with handled_signals(forward, *guard.FORWARDED), ours:
+        with theirs:
+            # In a group of its own, the guard survives what is sent to this one: ^Z, or the SIGKILL of timeout(1).
+            arguments = [sys.executable, "-I", "-S", guard.__file__, str(theirs.fileno())]
+            process = subprocess.Popen(arguments, pass_fds=[theirs.fileno()], process_group=0)
+        with suppress(EOFError, ConnectionError):
+            ends_at = guard.now() + held.seconds_left
+            ours.send(([*map(os.fsencode, command)], environment, group, lease_seconds, ends_at))
+            outcome = _supervise(ours, held, lease_seconds, ends_at, signals)
+            if outcome is not None:
+                process.wait()
+                return outcome
+        # The guard was killed or stopped, so its work is left to this process.
+        is_late = process.poll() is None and held.seconds_left < guard.TERMINATE_AT * lease_seconds
+        guard.end_descendants(0, os.getpgrp(), unrelated)
+        return (guard.LOST, 0) if is_late else (guard.EXITED, -signal.SIGKILL)
 
 
-def _start(command: Sequence[str], held: HeldLock, *, has_group: bool) -> subprocess.Popen[bytes]:
-    try:
-        return subprocess.Popen(
-            command,
-            env={**os.environ, VERSION_VARIABLE: str(held.version)},
-            process_group=0 if has_group else None,
-        )
-    except OSError as error:
-        fail(f"{command[0]}: {error.strerror}", _NOT_FOUND if isinstance(error, FileNotFoundError) else _NOT_EXECUTABLE)
+def _supervise(
+    connection: Connection, held: HeldLock, lease_seconds: int, ends_at: float, signals: list[int]
+) -> tuple[str, int] | None:
+    """Tell the guard of renewals and signals. Return its message, or None if that hasn't come when the lease ends."""
+    is_lost = False
+    while not connection.poll(guard.POLL_SECONDS):
+        now, seconds_left = guard.now(), held.seconds_left
+        with suppress(ConnectionError):  # The guard has just exited, and its message can still be read.
+            if now + seconds_left > ends_at + guard.POLL_SECONDS and seconds_left:
+                ends_at = now + seconds_left
+                connection.send((guard.RENEWED, ends_at))
+            elif not seconds_left and not is_lost:
+                is_lost = True
+                connection.send((guard.LOST, 0))
+            while signals:
+                connection.send((guard.SIGNAL, signals.pop(0)))
+        if now >= ends_at - guard.KILL_AT / 2 * lease_seconds:
+            return None
+    outcome: tuple[str, int] = connection.recv()
+    return outcome

@@ -2,12 +2,22 @@
 
 from __future__ import annotations
 
+import fcntl
+import os
+import select
 import signal
+import socket
+import socketserver
 import subprocess
 import sys
+import threading
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from pathlib import Path
 
 import pytest
 
+from fileserver.client import Client
 from fileserver.config import Address
 from tests.processes import Process
 from tests.project.running import Run, one_line
@@ -68,3 +78,89 @@ def test_signals_reach_the_command(fs: Run, alone: Address) -> None:
         process.send_signal(signal.SIGINT)
         assert process.wait(timeout=60) == 9
     assert fs("stat", "job").returncode == 1
+
+
+STUBBORN = """
+trap '' TERM HUP
+exec 9>>"$0"
+flock 9
+(setsid sleep 60 &)
+sleep 60 &
+echo $PPID
+"""
+"""Starts processes that ignore SIGTERM, one of them an orphan in its own session. All keep the file ``$0`` locked."""
+
+
+@contextmanager
+def stubborn_holder(server: Address, file: Path, rest: str = "wait") -> Iterator[tuple[Process, int]]:
+    """Run that script under the lock, and yield ``bin/fs lock`` and the process id of the script's parent."""
+    command = ["fs", "--servers", str(server), "lock", "--lease", "3", "job", "--", "sh", "-c", STUBBORN + rest, file]
+    with Process(
+        [sys.executable, "-m", "fileserver.cli", *command],
+        stdin=subprocess.DEVNULL,
+        stdout=subprocess.PIPE,
+        process_group=0,
+    ) as process:
+        assert process.stdout is not None
+        yield process, int(process.stdout.readline())
+
+
+def check_next_holder_is_alone(server: Address, file: Path) -> None:
+    with Client(server) as client, client.lock("job"), file.open() as opened:
+        fcntl.flock(opened, fcntl.LOCK_EX | fcntl.LOCK_NB)
+
+
+def test_what_the_command_leaves_behind_ends_before_the_lock_is_released(alone: Address, tmp_path: Path) -> None:
+    with stubborn_holder(alone, tmp_path / "running", "exit 7") as (process, _):
+        check_next_holder_is_alone(alone, tmp_path / "running")
+    assert process.returncode == 7
+
+
+@pytest.mark.parametrize(("number", "status"), [(signal.SIGKILL, -signal.SIGKILL), (signal.SIGSTOP, 5)])
+def test_the_command_does_not_outlive_the_lock(alone: Address, tmp_path: Path, number: int, status: int) -> None:
+    with stubborn_holder(alone, tmp_path / "running") as (process, _):
+        os.killpg(process.pid, number)
+        try:
+            check_next_holder_is_alone(alone, tmp_path / "running")
+        finally:
+            process.send_signal(signal.SIGCONT)
+    assert process.returncode == status
+
+
+def test_the_command_ends_if_its_parent_is_killed(alone: Address, tmp_path: Path) -> None:
+    with stubborn_holder(alone, tmp_path / "running") as (process, parent):
+        os.kill(parent, signal.SIGKILL)
+        check_next_holder_is_alone(alone, tmp_path / "running")
+    assert process.returncode == 128 + signal.SIGKILL
+
+
+def test_the_command_of_a_holder_that_is_cut_off_ends_in_time(alone: Address, tmp_path: Path) -> None:
+    is_cut = threading.Event()
+
+    class Relay(socketserver.BaseRequestHandler):
+        def handle(self) -> None:
+            with socket.create_connection((alone.host, alone.port)) as server, suppress(OSError):
+                other = {self.request: server, server: self.request}
+                while data := (ready := select.select([*other], [], [])[0][0]).recv(65536):
+                    if not is_cut.is_set():
+                        other[ready].sendall(data)
+
+    with socketserver.ThreadingTCPServer(("127.0.0.1", 0), Relay) as relay:
+        threading.Thread(target=relay.serve_forever, daemon=True).start()
+        try:
+            with stubborn_holder(Address(*relay.socket.getsockname()), tmp_path / "running") as (process, _):
+                is_cut.set()
+                check_next_holder_is_alone(alone, tmp_path / "running")
+        finally:
+            relay.shutdown()
+    assert process.returncode == 5
+
+
+def test_the_command_can_read_from_the_terminal(alone: Address) -> None:
+    keyboard, terminal = os.openpty()
+    command = ["fs", "--servers", str(alone), "lock", "job", "--", "sh", "-c", "read status; exit $status"]
+    with Process(["setsid", "--ctty", sys.executable, "-m", "fileserver.cli", *command], stdin=terminal) as process:
+        os.write(keyboard, b"7\n")
+        assert process.wait(timeout=60) == 7
+    os.close(keyboard)
+    os.close(terminal)
