@@ -15,6 +15,7 @@ from typing import Final
 
 from fileserver.config import ClusterConfig, ServerConfig
 from raftnode.network.tls.files import TlsFiles
+from raftnode.network.tls.names import certified_name
 
 CA_DAYS: Final = 3650
 DAYS: Final = 825
@@ -100,7 +101,7 @@ def _extensions(server: ServerConfig, config: ClusterConfig | None) -> str:
     if all(_is_loopback(host) for host in hosts):
         hosts |= {"localhost", "127.0.0.1", "::1"}
     hosts |= {*config.http_hosts} - {"*"} if config else set()
-    names = ",".join(f"{'DNS' if _ip(host) is None else 'IP'}:{host}" for host in sorted(hosts))
+    names = ",".join(f"{'DNS' if _ip(host) is None else 'IP'}:{host}" for host in sorted({*map(certified_name, hosts)}))
     return f"extendedKeyUsage=serverAuth,clientAuth\nsubjectAltName={names}"
 
 

@@ -151,7 +151,7 @@ async def _serve(
                 backend.status,
                 Metrics(backend, node, storage, transport, clients, encryption).text,
                 clients.serve,
-                encryption.ports.get("http"),
+                encryption,
             )
 
             def turn() -> None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from functools import partial
+from ssl import SSLContext
 
 from starlette.applications import Starlette
 from starlette.middleware import Middleware
@@ -25,10 +26,12 @@ from fileserver.web.routes.resources import Handler, Resource
 from fileserver.web.upstream.line_client import Connect, LineClient
 
 
-def make_app(config: ClusterConfig, server_id: int, probes: Probes, connect: Connect) -> Starlette:
+def make_app(
+    config: ClusterConfig, server_id: int, probes: Probes, connect: Connect, tls: SSLContext | None = None
+) -> Starlette:
     """Make the application that serves HTTP for one server of a cluster.
 
-    ``connect`` opens connections to that server for the line protocol.
+    ``connect`` opens connections to that server for the line protocol. ``tls`` is for those to other servers.
     """
     client = LineClient(config, connect)
     # The server has the same patience with the connection to it. This process is to notice first.
@@ -65,7 +68,12 @@ def make_app(config: ClusterConfig, server_id: int, probes: Probes, connect: Con
 
     routes = [*(Route(path, Resource(client, methods)) for path, methods in resources.items()), session_route(client)]
     app = Starlette(
-        routes=[*probes.routes(), *routes, Route("/openapi.json", describe), *page_routes(config, server_id, client)],
+        routes=[
+            *probes.routes(),
+            *routes,
+            Route("/openapi.json", describe),
+            *page_routes(config, server_id, client, tls),
+        ],
         middleware=[Middleware(Guard, config=config, client=client)],
         exception_handlers=problems.handlers(client),
         lifespan=lifespan,

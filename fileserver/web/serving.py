@@ -37,16 +37,20 @@ async def serve(server_id: int, channel: socket.socket) -> None:
     if not received:
         return  # The server process has ended.
     reader, writer = await asyncio.open_unix_connection(sock=channel, limit=_ANSWER_BYTES_MAX)
-    text, directory = json.loads(await reader.readline())
+    text, directory, certificates = json.loads(await reader.readline())
     config = attrs.evolve(parse_config(text), directory=Path(directory))
     metrics = HttpMetrics()
     probes = Probes(reader, writer, metrics.text)
-    app = make_app(config, server_id, probes, partial(connect_privately, channel, writer))
     make: Callable[[uvicorn.Config], uvicorn.Server] = uvicorn.Server
-    if config.tls_of("http"):
-        from fileserver.web.connections.https import HttpsServer  # noqa: PLC0415 - few servers need it, and it takes memory
+    to_other_servers = None
+    if certificates:
+        from fileserver.web.connections.https import HttpsServer, follow_certificates  # noqa: PLC0415 - it takes memory
 
-        make = partial(HttpsServer, cluster=config, server_id=server_id)
+        encryption = follow_certificates(config, server_id, certificates)
+        to_other_servers = encryption.dialling("client")
+        if "http" in encryption.ports:
+            make = partial(HttpsServer, port=encryption.ports["http"])
+    app = make_app(config, server_id, probes, partial(connect_privately, channel, writer), to_other_servers)
     server = make_server(metrics.counting(app), make)
 
     async def follow_server() -> None:

@@ -11,6 +11,7 @@ from fileserver.client.connections.failures import NoConnectionError, NotAServer
 from fileserver.config import Address
 from raftnode.network.tls.certificates import RenewedContext, client_context, explain
 from raftnode.network.tls.files import CertificateError, TlsFiles
+from raftnode.network.tls.names import certified_name
 
 Tls: TypeAlias = ssl.SSLContext | TlsFiles
 
@@ -31,7 +32,7 @@ class Encryption:
         context = self._context or self._files
         assert context is not None, "there is one or the other"
         try:
-            return context.wrap_socket(connected, server_hostname=server.host)
+            return context.wrap_socket(connected, server_hostname=certified_name(server.host))
         except OSError as error:
             connected.close()
             if isinstance(error, ssl.SSLError):

@@ -21,7 +21,8 @@ import trio
 from fileserver.protocol.replies import bad_request_reply
 from fileserver.store.users import USER_BYTES_MAX
 from raftnode.network.tls.certificates import explain
-from raftnode.network.tls.tls_socket import FIRST_RECORD, TlsSocket, common_name, shake_hands
+from raftnode.network.tls.names import common_name
+from raftnode.network.tls.tls_socket import FIRST_RECORD, TlsSocket, shake_hands
 
 HANDSHAKE_SECONDS: Final = 30.0
 """How long a client may take for its part of the handshake."""

@@ -36,11 +36,11 @@ import h11
 import trio
 
 from fileserver.config import ClusterConfig
-from fileserver.connections.sockets.entrance import TlsPort
 from fileserver.server.http.fallback import serve_http
 from fileserver.server.http.introductions import receive_introduction
 from fileserver.server.http.origins import Origins
 from fileserver.server.monitoring.probes import Metrics, Response, Status, problem, respond
+from fileserver.server.network.encryption import Encryption
 from fileserver.server.process.programs import how_it_ended, module_command
 
 SILENCE_SECONDS: Final = 2.0
@@ -72,7 +72,7 @@ class WebProcess:
         status: Status,
         metrics: Metrics,
         serve_client: Callable[[socket.socket, str, bytes], None],
-        tls: TlsPort | None,
+        encryption: Encryption,
     ) -> None:
         """Prepare it. ``listeners`` are the sockets of the HTTP port, which `run` closes.
 
@@ -85,7 +85,8 @@ class WebProcess:
         self._status: Final = status
         self._metrics: Final = metrics
         self._serve_client: Final = serve_client
-        self._tls: Final = tls
+        self._encryption: Final = encryption
+        self._tls: Final = encryption.ports.get("http")
         self._origins: Final = Origins(config)
         self._running = trio.CancelScope()
         self._process: subprocess.Popen[bytes] | None = None
@@ -243,7 +244,7 @@ class WebProcess:
                 if not has_listeners:
                     descriptors = array("i", [each.fileno() for each in self._listeners])
                     await channel.socket.sendmsg([b"\n"], [(socket.SOL_SOCKET, socket.SCM_RIGHTS, descriptors)])
-                    settings = [self._config.to_json(), str(self._config.directory)]
+                    settings = [self._config.to_json(), str(self._config.directory), self._encryption.in_use]
                     await channel.send_all(json.dumps(settings).encode() + b"\n")
                     has_listeners = True
                 *lines, unread = (unread + received).split(b"\n")

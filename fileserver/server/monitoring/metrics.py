@@ -135,7 +135,8 @@ class Metrics(Collector):
 
     def _certificate_metrics(self) -> Iterator[Metric]:
         name = "quintet_certificate_expiry_timestamp_seconds"
-        expiry = GaugeMetricFamily(name, "When the certificate of a port expires, as a Unix time.", labels=["port"])
+        meaning = "When the certificate of a port or one of its authorities expires, as a Unix time."
+        expiry = GaugeMetricFamily(name, meaning, labels=["port"])
         for port, expires_at in self._encryption.expires_at.items():
             expiry.add_metric([port], expires_at)
         yield expiry

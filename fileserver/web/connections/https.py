@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import socket
+import threading
+import time
 from collections.abc import Coroutine
 from contextlib import suppress
 from functools import partial
@@ -13,14 +15,27 @@ from typing import Any, Final
 import uvicorn
 
 from fileserver.config import ClusterConfig
-from fileserver.connections.sockets.entrance import user_of
+from fileserver.connections.sockets.entrance import TlsPort, user_of
 from fileserver.server.monitoring.probes import NEEDS_HTTPS
-from fileserver.server.network.encryption import CHECK_SECONDS, Encryption
+from fileserver.server.network.encryption import CHECK_SECONDS, Encryption, InUse
 from fileserver.web.connections.http import CERTIFIED_USER, REQUEST_SECONDS, HttpConnection
 from raftnode.network.tls.tls_socket import FIRST_RECORD
 
 _PAUSE_SECONDS: Final = 0.1
 """How long to accept nobody after the system ran out of files."""
+
+
+def follow_certificates(config: ClusterConfig, server_id: int, in_use: InUse) -> Encryption:
+    """Begin with the certificates that the server uses, and renew them in a thread for as long as the process runs."""
+    encryption = Encryption(config, server_id, in_use)
+
+    def follow() -> None:
+        while True:
+            time.sleep(CHECK_SECONDS)
+            encryption.renew()
+
+    threading.Thread(target=follow, daemon=True).start()
+    return encryption
 
 
 class HttpsServer(uvicorn.Server):
@@ -30,17 +45,14 @@ class HttpsServer(uvicorn.Server):
     transition.
     """
 
-    def __init__(self, config: uvicorn.Config, cluster: ClusterConfig, server_id: int) -> None:
-        """Read the certificates. Raises ConfigError."""
+    def __init__(self, config: uvicorn.Config, port: TlsPort) -> None:
         super().__init__(config)
-        self._encryption: Final = Encryption(cluster, server_id, ["http"])
-        self._port: Final = self._encryption.ports["http"]
+        self._port: Final = port
         self._tasks: Final[set[asyncio.Task[None]]] = set()
 
     async def startup(self, sockets: list[socket.socket] | None = None) -> None:
         """Start to accept connections on the sockets."""
         await super().startup([])
-        self._begin(self._follow_certificates())
         for each in sockets or ():
             self._begin(self._accept_from(each))
 
@@ -54,11 +66,6 @@ class HttpsServer(uvicorn.Server):
         task = asyncio.create_task(work)
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
-
-    async def _follow_certificates(self) -> None:
-        while True:
-            await asyncio.sleep(CHECK_SECONDS)
-            self._encryption.renew()
 
     async def _accept_from(self, listener: socket.socket) -> None:
         loop = asyncio.get_running_loop()

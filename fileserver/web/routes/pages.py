@@ -10,6 +10,7 @@ from functools import partial
 from hashlib import sha256
 from http import HTTPStatus
 from pathlib import Path
+from ssl import SSLContext
 from typing import Any, Final
 
 import attrs
@@ -21,7 +22,7 @@ from starlette.routing import BaseRoute, Route
 from fileserver.config import Address, ClusterConfig
 from fileserver.web.upstream.line_client import LineClient, Requester
 from fileserver.web.upstream.status import ask_status
-from raftnode.network.tls.certificates import client_context
+from raftnode.network.tls.names import certified_name
 
 _FOLDER: Final = Path(__file__).parents[1] / "page"
 _TYPES: Final = {"css": "text/css", "html": "text/html", "js": "text/javascript", "svg": "image/svg+xml"}
@@ -33,7 +34,7 @@ _CONTENT_SECURITY_POLICY: Final = (
 )
 
 
-def page_routes(config: ClusterConfig, server_id: int, client: LineClient) -> list[BaseRoute]:
+def page_routes(config: ClusterConfig, server_id: int, client: LineClient, tls: SSLContext | None) -> list[BaseRoute]:
     """Return the routes of the page. ``client`` is that of this server."""
     files = {str(path.relative_to(_FOLDER)): path.read_bytes() for path in sorted(_FOLDER.rglob("*.*"))}
     # The files have another address when one of them changes, so browsers can keep them.
@@ -61,7 +62,7 @@ def page_routes(config: ClusterConfig, server_id: int, client: LineClient) -> li
     return [
         Route("/", index),
         Route(f"/{folder}/{{name:path}}", file),
-        Route("/cluster", ClusterStates(config, server_id, client).respond),
+        Route("/cluster", ClusterStates(config, server_id, client, tls).respond),
     ]
 
 
@@ -72,6 +73,7 @@ class ClusterStates:
     _config: ClusterConfig
     _server_id: int
     _client: LineClient
+    _tls: SSLContext | None
     _members: list[dict[str, Any]] = attrs.field(factory=list, init=False)
     """The servers as this one last knew them."""
     _clients: dict[str, LineClient] = attrs.field(factory=dict, init=False)
@@ -117,6 +119,5 @@ class ClusterStates:
 
     async def _connect(self, address: Address, _: Requester) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
         """Connect to another server. This server's certificate is also good for a client."""
-        files = self._config.tls_files("client", self._server_id)
-        context = None if files is None else client_context(files)
-        return await asyncio.open_connection(address.host, address.port, ssl=context)
+        name = None if self._tls is None else certified_name(address.host)
+        return await asyncio.open_connection(address.host, address.port, ssl=self._tls, server_hostname=name)

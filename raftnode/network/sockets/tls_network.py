@@ -9,11 +9,9 @@ from __future__ import annotations
 import re
 import socket
 import ssl
-from collections.abc import Callable, Collection, Iterable, Mapping
-from contextlib import suppress
+from collections.abc import Callable, Iterable
 from functools import partial
-from ipaddress import ip_address
-from typing import Any, Final
+from typing import Final
 
 import attrs
 import trio
@@ -23,6 +21,7 @@ from raftnode.network.handshake import BadHello
 from raftnode.network.links import Address, Link, Poller
 from raftnode.network.sockets.os_network import OsNetwork, TcpLink, TcpListener
 from raftnode.network.tls.certificates import explain
+from raftnode.network.tls.names import is_named
 from raftnode.network.tls.tls_socket import FIRST_RECORD, shake_hands
 
 _WORKERS: Final = 2
@@ -86,7 +85,7 @@ class TlsLink(TcpLink):
             self._socket = encrypted = await shake_hands(self._socket, self._tls.accepting, self._tls.workers)
         except ssl.SSLError as error:
             raise BadHello(explain(error)) from error
-        names = names_of(encrypted.peer_certificate)
+        names = encrypted.peer_hosts
         if not (_is_server(encrypted.peer_name) or any(is_named(host, names) for host in self._tls.hosts())):
             raise BadHello(f"its certificate is for {' '.join(names) or 'a client'}, and not for the host of a server")
 
@@ -141,22 +140,3 @@ class TlsNetwork:
     def open_poller(self) -> Poller:
         """See :class:`raftnode.network.links.Network`."""
         return self._tcp.open_poller()
-
-
-def names_of(certificate: Mapping[str, Any]) -> list[str]:
-    """Return the hosts that a certificate is for: names, and IP addresses in their usual form."""
-    names = []
-    for kind, value in certificate.get("subjectAltName", ()):
-        if kind == "DNS":
-            names.append(str(value).lower())
-        elif kind == "IP Address":
-            names.append(str(ip_address(value.strip())))
-    return names
-
-
-def is_named(host: str, names: Collection[str]) -> bool:
-    """Return whether a certificate with these names is for a host. ``*`` stands for the first part of a name."""
-    host = host.lower().rstrip(".")
-    with suppress(ValueError):
-        return str(ip_address(host)) in names
-    return host in names or f"*.{host.partition('.')[2]}" in names

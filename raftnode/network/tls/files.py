@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import codecs
 import os
 from contextlib import suppress
 from pathlib import Path
@@ -36,9 +37,37 @@ class TlsFiles:
     ca: Path | None = attrs.field(default=None, converter=_to_path)
     """The authorities to trust; None means those of the system."""
 
+    def read(self) -> TlsContents:
+        """Read the files. Raises CertificateError."""
+        return TlsContents(self, _read("cert", self.cert), _read("key", self.key), _read("ca", self.ca))
+
     def stamp(self) -> tuple[object, ...]:
         """Return a value that changes with the files."""
         return tuple(_stamp(each) for each in (self.cert, self.key, self.ca) if each is not None)
+
+
+@attrs.frozen(slots=True)
+class TlsContents:
+    """What the files contained at one moment, so that the certificates in use are those that were checked."""
+
+    files: TlsFiles
+    cert: str = attrs.field(repr=False)
+    key: str = attrs.field(repr=False)
+    ca: str = attrs.field(repr=False)
+
+
+def _read(key: str, path: Path | None) -> str:
+    """Return the text of a PEM file without what editors add: byte order marks, CR, and UTF-16 on Windows."""
+    if path is None:
+        return ""
+    try:
+        data = path.read_bytes()
+    except OSError as error:
+        raise CertificateError(key, f"{path}: {error.strerror or error}") from error
+    encoding = "utf-16" if data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)) else "utf-8"
+    text = data.decode(encoding, "ignore").encode("ascii", "ignore").decode()
+    # Concatenating files that lack a final newline puts two markers on one line.
+    return "\n".join(text.splitlines()).replace("----------BEGIN", "-----\n-----BEGIN") + "\n"
 
 
 def _stamp(path: Path) -> tuple[int, ...]:

@@ -10,7 +10,7 @@ from __future__ import annotations
 import math
 import socket
 import ssl
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable
 from contextlib import suppress
 from functools import partial
 from typing import Any, Final
@@ -18,6 +18,7 @@ from typing import Any, Final
 import trio
 
 from raftnode.buffers import Chunk
+from raftnode.network.tls.names import certified_name, common_name, names_of
 
 RECORD_BYTES_MAX: Final = 17 * 1024
 """No TLS record is longer. :meth:`TlsSocket.recv_into` needs room for more than one."""
@@ -26,12 +27,6 @@ FIRST_RECORD: Final = 0x16
 _RECEIVE_BYTES: Final = 64 * 1024
 _SEND_BYTES: Final = 64 * 1024
 """How much to encrypt at once. So this much memory is taken for a client that doesn't read."""
-
-
-def common_name(certificate: Mapping[str, Any]) -> str:
-    """Return the common name in what :meth:`ssl.SSLObject.getpeercert` returns; empty if it has no such name."""
-    fields = certificate.get("subject", ())
-    return next((str(value) for field in fields for key, value in field if key == "commonName"), "")
 
 
 class TlsSocket:
@@ -63,6 +58,11 @@ class TlsSocket:
     def peer_name(self) -> str:
         """The common name in that certificate; empty if there is none."""
         return common_name(self.peer_certificate)
+
+    @property
+    def peer_hosts(self) -> list[str]:
+        """The hosts that this certificate is for."""
+        return names_of(self.peer_certificate, self._tls.getpeercert(binary_form=True) or b"")
 
     def getpeername(self) -> Any:
         """Return the address of the other side."""
@@ -201,7 +201,7 @@ async def shake_hands(
         trio.TooSlowError: it has taken too long.
     """
     incoming, outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
-    tls = context.wrap_bio(incoming, outgoing, server_side=host is None, server_hostname=host)
+    tls = context.wrap_bio(incoming, outgoing, server_side=host is None, server_hostname=host and certified_name(host))
     is_complete = False
     needs_input = host is None
     step = partial(_answer, tls, connected) if host is None else tls.do_handshake

@@ -12,9 +12,10 @@ import trio
 from raftnode.network.handshake import BadHello, Hello, receive_hello, send_hello
 from raftnode.network.links import Address, Network
 from raftnode.network.sockets.os_network import OsNetwork
-from raftnode.network.sockets.tls_network import PeerTls, TlsNetwork, is_named, names_of
+from raftnode.network.sockets.tls_network import PeerTls, TlsNetwork
 from raftnode.network.tls.certificates import client_context, server_context
 from raftnode.network.tls.files import TlsFiles
+from raftnode.network.tls.names import is_named, names_of
 from tests.stage3_raftnode.network.transports import Member, start_on_ports
 
 PATIENCE_SECONDS = 60

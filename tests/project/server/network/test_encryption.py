@@ -77,13 +77,13 @@ def test_files_that_cannot_be_used_change_nothing(config: ClusterConfig, caplog:
     renew(encryption)
     assert certificate_of(client, directory / "ca.pem") == before
     why = f"{directory}/server-1.key isn't the key of the certificate in {directory}/server-1.pem"
-    assert {line.why for line in caplog.records} == {why}
-    assert len(caplog.records) == 5, "once for each context"
+    (line,) = caplog.records
+    assert line.why.startswith(why)
 
 
 def test_an_authority_can_be_removed(config: ClusterConfig) -> None:
     directory = config.directory / "certificates"
-    encryption = Encryption(attrs.evolve(config, tls={**LOCAL_TLS, "client_cert": "required"}), 1)
+    encryption = Encryption(attrs.evolve(config, tls={**LOCAL_TLS, "client_cert": "required", "peer": False}), 1)
     shutil.copy(directory / "other" / "ca.pem", directory / "ca.pem")
     renew(encryption)
     anna = TlsFiles(directory / "anna.pem", directory / "anna.key")

@@ -1,0 +1,169 @@
+"""Try a server's certificate files in handshakes with itself, in memory, before anyone depends on them."""
+
+from __future__ import annotations
+
+import ssl
+from contextlib import suppress
+from enum import Enum, auto
+from typing import Any, Final
+
+import attrs
+
+from raftnode.network.tls.certificates import UNTRUSTED, client_context, server_context, trust
+from raftnode.network.tls.files import CertificateError, TlsContents
+from raftnode.network.tls.names import certified_name
+
+_IGNORE_DATES: Final = 0x200000
+"""``X509_V_FLAG_NO_CHECK_TIME``, which the :mod:`ssl` module has no name for."""
+_BAD_SIGNATURE: Final = 7
+_WRONG_PURPOSE: Final = 26
+_ROUND_TRIPS_MAX: Final = 4
+
+
+class Check(Enum):
+    """Something that a certificate can fail although it loads. Not every port needs all of them."""
+
+    AUTHORITY = auto()
+    """It comes from an authority in ``ca``."""
+    CLIENT_ROLE = auto()
+    """The server can use it to connect to others."""
+    HOST = auto()
+    """It names the server's host."""
+    DATES = auto()
+    """It is valid now, and so are its authorities."""
+
+
+@attrs.frozen(slots=True)
+class Trial:
+    """What handshakes have shown about a server's certificate files."""
+
+    contents: TlsContents
+    failures: dict[Check, CertificateError]
+    """The checks that failed, the most basic one first."""
+    expires_at: int
+    """When the certificate or one of its authorities expires, whichever is first, in seconds since 1970."""
+    authorities_expire_at: int | None
+    """When the first authority in ``ca`` expires, whether or not it has signed this certificate."""
+
+
+def try_certificate(contents: TlsContents, host: str | None) -> Trial:
+    """Use the files as a server at ``host`` and as its client. Raises CertificateError if no client would accept them.
+
+    Each handshake verifies one more thing than the first, so a failure has one cause.
+    """
+    cert, ca = contents.files.cert, contents.files.ca
+    server = server_context(contents)
+    pinning = _verifier(contents.cert)
+    try:
+        certificate = _handshake(pinning, server)
+    except ssl.SSLError as error:
+        raise CertificateError("cert", f"{cert} isn't for servers: {_why(error, 'serverAuth')}") from error
+
+    failures: dict[Check, CertificateError] = {}
+    trusting = pinning
+    if ca is not None:
+        try:
+            _handshake(by_authority := _verifier(contents.ca), server)
+            trusting = by_authority
+        except ssl.SSLError as error:
+            failures[Check.AUTHORITY] = _untrusted(contents, error)
+    try:
+        demanding = server_context(contents, ssl.CERT_REQUIRED)
+        demanding.verify_flags |= _IGNORE_DATES
+        if trusting is pinning:
+            trust(demanding, contents.cert)
+        client = client_context(contents)
+        client.check_hostname = False
+        client.verify_mode = ssl.CERT_NONE
+        _handshake(client, demanding)
+    except ssl.SSLError as error:
+        why = f"{cert} can't be used to connect to other servers: {_why(error, 'clientAuth')}"
+        failures[Check.CLIENT_ROLE] = CertificateError("cert", why)
+    try:
+        pinning.check_hostname = host is not None
+        _handshake(pinning, server, host)
+    except ssl.SSLError:
+        why = f"{cert} isn't valid for this server's host, {host}: have a certificate issued that names it"
+        failures[Check.HOST] = CertificateError("cert", why)
+    try:
+        trusting.check_hostname = False
+        trusting.verify_flags &= ~ssl.VerifyFlags(_IGNORE_DATES)
+        _handshake(trusting, server)
+    except ssl.SSLError as error:
+        why = f"{cert} or one of its authorities isn't valid at this time: {_why(error)}"
+        failures[Check.DATES] = CertificateError("cert", why)
+
+    known = _authorities(contents.ca)
+    chain = _signers({**_authorities(contents.cert), **known}, certificate, server)
+    expires_at = min([_expiry(certificate), *_expiries(chain)])
+    return Trial(contents, failures, expires_at, min(_expiries([*known.values()]), default=None))
+
+
+def _verifier(pem: str) -> ssl.SSLContext:
+    """Return a client's context that trusts these certificates, and ignores names and dates."""
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.check_hostname = False
+    context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN | _IGNORE_DATES
+    trust(context, pem)
+    return context
+
+
+def _handshake(client: ssl.SSLContext, server: ssl.SSLContext, host: str | None = None) -> dict[str, Any]:
+    """Connect two contexts, and return the server's certificate. Raises the SSLError of the side that objects."""
+    to_server, to_client = ssl.MemoryBIO(), ssl.MemoryBIO()
+    connecting = client.wrap_bio(to_client, to_server, server_hostname=host and certified_name(host))
+    accepting = server.wrap_bio(to_server, to_client, server_side=True)
+    for side in (connecting, accepting) * _ROUND_TRIPS_MAX:
+        with suppress(ssl.SSLWantReadError):
+            side.do_handshake()
+    return dict(connecting.getpeercert() or {})
+
+
+def _why(error: ssl.SSLError, usage: str = "") -> str:
+    if not isinstance(error, ssl.SSLCertVerificationError):
+        return f"the handshake fails with {error.reason}; use an RSA, P-256, P-384, P-521 or Ed25519 key"
+    if error.verify_code == _WRONG_PURPOSE and usage:
+        return f"it and its authorities must allow {usage} (extendedKeyUsage) and signatures (keyUsage)"
+    return error.verify_message
+
+
+def _untrusted(contents: TlsContents, error: ssl.SSLError) -> CertificateError:
+    cert, ca = contents.files.cert, contents.files.ca
+    if getattr(error, "verify_code", None) in {*UNTRUSTED, _BAD_SIGNATURE}:
+        advice = "add that authority, or append the intermediate ones to the certificate"
+        return CertificateError("ca", f"{ca} has no authority that has signed {cert}: {advice}")
+    return CertificateError("ca", f"{ca} doesn't verify {cert}: {_why(error, 'serverAuth')}")
+
+
+def _authorities(pem: str) -> dict[bytes, dict[str, Any]]:
+    """Return the certificates of the authorities in a PEM file, by their binary form."""
+    if not pem:
+        return {}
+    context = _verifier(pem)
+    return dict(zip(context.get_ca_certs(binary_form=True), context.get_ca_certs(), strict=True))
+
+
+def _signers(
+    authorities: dict[bytes, dict[str, Any]], certificate: dict[str, Any], server: ssl.SSLContext
+) -> list[dict[str, Any]]:
+    """Return the authorities in the chain of a server's certificate.
+
+    Names aren't enough to tell: an authority and its successor often have the same one.
+    """
+    issuers = {each["issuer"] for each in authorities.values() if each["issuer"] != each["subject"]}
+    found = []
+    for der, authority in authorities.items():
+        if authority["subject"] in {certificate["issuer"], *issuers}:
+            with suppress(ssl.SSLError):
+                _handshake(_verifier(ssl.DER_cert_to_PEM_cert(der)), server)
+                found.append(authority)
+    return found
+
+
+def _expiries(authorities: list[dict[str, Any]]) -> list[int]:
+    """Return when each authority expires. If one has several certificates, the last to expire counts."""
+    return [*{each["subject"]: _expiry(each) for each in sorted(authorities, key=_expiry)}.values()]
+
+
+def _expiry(certificate: dict[str, Any]) -> int:
+    return int(ssl.cert_time_to_seconds(certificate["notAfter"]))
