@@ -12,7 +12,7 @@ from collections.abc import Callable, Sequence
 from typing import Final, TypeAlias
 
 from fileserver.connections.backend import Failure, FailureKind, Requester
-from fileserver.protocol.replies import DENIED, WRONG_TOKEN
+from fileserver.protocol.replies import DENIED, WRONG_TOKEN, refused_name
 from fileserver.protocol.requests import (
     COMPARE,
     DUMP,
@@ -41,7 +41,6 @@ from fileserver.store.commands import (
     REMOVE_USER,
     SET_QUOTA,
     SET_USER,
-    TOGETHER,
     TOUCH,
     WRITE,
     Name,
@@ -52,8 +51,6 @@ from fileserver.store.records import FlaggedRecord
 from fileserver.store.store import Store
 from fileserver.store.users import ANYONE, BY_SERVER, NO_RIGHTS, NOT_SIGNED_IN, OPERATOR, Rights
 
-NEVER_VALID: Final = 2**62
-"""The credential of a client that has failed to sign in."""
 _WORDS: Final = {
     READ: "read",
     STAT: "stat",
@@ -98,6 +95,15 @@ def is_stranger(store: Store, client: Requester) -> bool:
     return bool(store.users.by_name) and rights_of(store, client) == NO_RIGHTS
 
 
+def signed_in_user(store: Store, client: Requester) -> Name:
+    """Return the user that a client is signed in as; empty if there is none, or its token has been revoked since."""
+    if client.credential > 0:
+        user = store.users.by_name.get(client.user)
+        if user is None or user.credential != client.credential:
+            return b""
+    return client.user
+
+
 def strangers_may_nothing(store: Store) -> bool:
     """Return whether clients have to sign in before they may do anything."""
     return bool(store.users.by_name) and store.users.rights(b"", NOT_SIGNED_IN) == NO_RIGHTS
@@ -132,7 +138,7 @@ class AccessControl:
         return hmac.compare_digest(token, self._operator_token) and bool(token)
 
     def sign_in(self, store: Store, client: Requester, name: Name, token: bytes, reply: bytes) -> None:
-        """Give a client the permissions of a user, and this reply; or none if the token is wrong."""
+        """Give a client the permissions of a user, and this reply. A wrong token leaves the client as it was."""
         if name == OPERATOR:
             credential = BY_SERVER if self.is_operator_token(token) else 0
         elif not store.users.by_name:
@@ -140,12 +146,12 @@ class AccessControl:
             return
         else:
             credential = store.users.sign_in(name, token)
-        # Requests that follow a wrong token must not be carried out as those of somebody else.
-        client.user, client.credential = name, credential or NEVER_VALID
-        self._note("signed in" if credential else "sign-in failed", client)
         if credential:
+            client.user, client.credential = name, credential
+            self._note("signed in", client)
             client.answer(reply)
         else:
+            self._note("sign-in failed", client, user=name.decode("utf-8", "replace"))
             self._failed.append(client)
 
     def answer_failures(self) -> None:
@@ -157,8 +163,8 @@ class AccessControl:
     def refusal(self, store: Store, client: Requester, clock_us: int) -> Failure | None:
         """Return why a client has to wait before its next request, if so. Otherwise count that request."""
         users = store.users.by_name
-        user = users.get(client.user) or users.get(ANYONE)
-        if user is None or not user.requests_per_second:
+        user = users.get(signed_in_user(store, client)) or users.get(ANYONE)
+        if user is None or not user.requests_per_second or client.credential == BY_SERVER:
             return None
         second = clock_us // 1_000_000
         if second != self._second:
@@ -187,8 +193,7 @@ class AccessControl:
         for change, result in zip(changes, results, strict=True):
             if not isinstance(result, int | FlaggedRecord):
                 if result[0] == Refusal.DENIED:
-                    place = result[2] if len(result) > 2 else 0
-                    name = change.names_of_commands[place] if change.operation == TOGETHER else change.name
+                    name = refused_name(result, change.names_of_commands) or change.name
                     self.note_denied(client, change.operation, name)
             elif change.operation in (SET_USER, REMOVE_USER):
                 what = "user removed" if change.operation == REMOVE_USER else "user set"
@@ -198,6 +203,5 @@ class AccessControl:
 
     def _note(self, event: str, client: Requester, **details: str) -> None:
         if self._record is not None:
-            is_known = client.user and client.credential != NEVER_VALID
-            user = client.user.decode("utf-8", "replace") if is_known or event == "sign-in failed" else ""
+            user = client.user.decode("utf-8", "replace")
             self._record(event, {"user": user, "address": client.address, **details})

@@ -144,9 +144,19 @@ def commit_reply(result: Result, names: Sequence[bytes]) -> bytes:
     if isinstance(result, int):
         return b"OK %d\r\n" % result
     reply = change_reply(result)
-    if len(result) < 3 or result[0] == Refusal.OVER_QUOTA:  # All changes together exceed a quota, not one of them.
+    name = refused_name(result, names)
+    if not name or result[0] == Refusal.OVER_QUOTA:  # All changes together exceed a quota, not one of them.
         return reply
-    return b"%b %b\r\n" % (reply[:-2], names[result[2]])
+    return b"%b %b\r\n" % (reply[:-2], name)
+
+
+def refused_name(result: Sequence[object], names: Sequence[bytes]) -> bytes:
+    """Return the file at which a transaction was refused; empty if the result names none of these.
+
+    A client that reuses a ``once`` number gets the result of another request, which may have had more files.
+    """
+    place = result[2] if len(result) > 2 else None
+    return names[place] if isinstance(place, int) and place < len(names) else b""
 
 
 def bad_request_reply(why: str) -> bytes:

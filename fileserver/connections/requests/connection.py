@@ -61,6 +61,8 @@ from fileserver.store.commands import CHECK, CHECKPOINT, REMOVE_USER, SET_QUOTA,
 _WATCHING_REPLY: Final = bad_request_reply("this connection is watching; send unwatch first")
 _NO_TRANSACTION_REPLY: Final = bad_request_reply("there is no transaction; start one with begin")
 _WHILE_WATCHING: Final = frozenset({UNWATCH, PROGRESS, QUIT})
+_ENDING_GROUP: Final = (WATCH, AUTH)
+"""They change how the requests after them are treated."""
 _MAY_NOT_STOP_REPLY: Final = bad_request_reply(
     'this server can\'t be stopped by clients: set "allow_stop": true in its configuration, or send it SIGTERM'
 )
@@ -194,8 +196,8 @@ class Connection(Conversation[Request | BadRequest]):
             return 1
         count, count_max = 1, min(len(requests), batches.share)
         has_limit = bool(self._reader.store.users.by_name)
-        while count < count_max and _kind(requests[count]) is kind and requests[count - 1][0] != WATCH:
-            if has_limit and self._over_limit() is not None:
+        while count < count_max and _kind(requests[count]) is kind and requests[count - 1][0] not in _ENDING_GROUP:
+            if has_limit and requests[count][0] != AUTH and self._over_limit() is not None:
                 break  # The next group begins with a refusal.
             count += 1
         return count

@@ -24,7 +24,7 @@ from fileserver.connections.backend import Failure, FailureKind
 from fileserver.connections.requests.open_batches import OpenBatches
 from fileserver.connections.requests.reading import StoreReader
 from fileserver.protocol.replies import SIGN_IN_FIRST, bad_request_reply
-from fileserver.protocol.requests import MAX_FILE_BYTES_DEFAULT, STATUS, THAT_CHANGE_NOTHING, Request
+from fileserver.protocol.requests import AUTH, MAX_FILE_BYTES_DEFAULT, STATUS, THAT_CHANGE_NOTHING, Request
 from fileserver.store.commands import BY, Field, Result
 from fileserver.store.users import BY_CERTIFICATE, NOT_SIGNED_IN
 
@@ -230,7 +230,7 @@ class Conversation(Generic[RequestT_co]):
             return None if request.operation == STATUS else _BEHIND_TIMEOUT
         refusal = self._batches.refusal
         if refusal is None or request.operation in THAT_CHANGE_NOTHING or refusal.spares(request):
-            return self._over_limit()
+            return None if request.operation == AUTH else self._over_limit()  # It doesn't belong to a user yet.
         return refusal
 
     def _over_limit(self) -> Failure | None:

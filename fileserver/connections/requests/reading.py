@@ -6,7 +6,7 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Final
 
-from fileserver.connections.access import AccessControl, may_read, readable, rights_of
+from fileserver.connections.access import AccessControl, may_read, readable, rights_of, signed_in_user
 from fileserver.connections.backend import Backend, Failure, Flush, Requester
 from fileserver.connections.long_replies.long_replies import LongReplies
 from fileserver.connections.long_replies.watches import Watcher
@@ -107,7 +107,8 @@ class StoreReader:
         """Show those whose permissions the client could change, and itself."""
         rights = rights_of(self.store, requester)
         users = [user for _, user in sorted(self.store.users.by_name.items())]
-        visible = [user for user in users if user.name == requester.user or rights.cover(user.permissions)]
+        own_name = signed_in_user(self.store, requester)
+        visible = [user for user in users if user.name == own_name or rights.cover(user.permissions)]
         if users and not visible:
             self.access.deny(requester, request)
         else:

@@ -10,6 +10,7 @@ from collections import deque
 from collections.abc import Callable
 from typing import Any, Final, TypeAlias
 
+from fileserver.connections.access import signed_in_user
 from fileserver.connections.limits import Limits
 from fileserver.connections.requests.connection import Connection
 from fileserver.connections.requests.conversation import Conversation
@@ -97,7 +98,7 @@ class SocketConnection(Conversation[Any]):
         if self.output:
             return now - self.sent_at > limits.request_progress_timeout_seconds
         idle_seconds = now - max(self.received_at, self.sent_at)
-        if must_sign_in and not self.user and idle_seconds > limits.stranger_seconds:
+        if must_sign_in and idle_seconds > limits.stranger_seconds and not signed_in_user(self._reader.store, self):
             return self.is_idle or self.awaits_input
         return self.is_idle and 0 < limits.idle_timeout_seconds < idle_seconds
 

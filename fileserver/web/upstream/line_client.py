@@ -95,9 +95,7 @@ class LineConnection:
         self._is_busy = False  # A request has been begun, and its reply hasn't arrived.
         self.requester: Final = requester
         """For whom it is."""
-        if requester.credentials:
-            writer.write(b"auth %b\r\n" % requester.credentials)
-            self._early_replies = 1
+        self._must_sign_in = bool(requester.credentials)
 
     @property
     def is_usable(self) -> bool:
@@ -123,6 +121,10 @@ class LineConnection:
             Refused: the reply is an error.
             NoReplyError: there is none.
         """
+        if self._must_sign_in and fields[0] != b"auth":
+            # Wait for the reply: a request behind a wrong token would be executed as one of `anyone`.
+            await self.request(b"auth", self.requester.credentials)
+            self._must_sign_in = False
         self._is_busy = True
         line = b" ".join(fields) + b"\r\n"
         seconds = self._reply_seconds

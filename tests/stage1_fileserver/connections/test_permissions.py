@@ -160,7 +160,7 @@ def test_a_user_who_is_removed_while_connected(anna: Client, root: Client) -> No
     assert ask(root, b"stat conf/b/c") == b"STAT 6 1 0\r\n"
 
 
-def test_a_wrong_token_is_answered_late_and_ends_earlier_permissions(anna: Client, root: Client) -> None:
+def test_a_wrong_token_is_answered_late_and_leaves_the_connection_as_it_was(anna: Client, root: Client) -> None:
     client = signed_in(root.server, b"anna")
     for name, token in ((b"root", b"wrong"), (b"nobody", b"x"), (b"anyone", b""), (b"operator", b"x")):
         assert ask(client, b"auth %b %b\r\nread conf/a\r\nread other" % (name, token or b"-")) == b""
@@ -168,7 +168,7 @@ def test_a_wrong_token_is_answered_late_and_ends_earlier_permissions(anna: Clien
         access.answer_failures()
         assert client.takes() == b""
         access.answer_failures()
-        assert client.takes_all() == WRONG_TOKEN + DENIED * 2
+        assert client.takes_all() == WRONG_TOKEN + b"CONTENTS 2 1 0\r\nx\r\n" + DENIED
     assert ask(client, b"auth anna token-of-anna\r\nread conf/a") == OK + b"CONTENTS 2 1 0\r\nx\r\n"
 
 

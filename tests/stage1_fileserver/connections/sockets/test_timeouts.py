@@ -308,7 +308,10 @@ async def test_strangers_have_to_sign_in_soon(server: Server, autojump_clock: tr
     await admin.send(request)
     assert await admin.replies(3) == [b"OK\r\n"] * 3
     await half.send(b"auth ro")
+    wrong = await server.connect()
+    assert (await wrong.ask(b"auth root wrong\r\n")).startswith(b"ERR_DENIED")
     begun_at = trio.current_time()
+    assert await wrong.ends()
     assert await idle.ends()
     assert await half.ends()
     assert trio.current_time() - begun_at < MINUTE

@@ -1,0 +1,63 @@
+"""Clients get no more than their permissions, whatever they have tried before and whatever state the server is in."""
+
+from __future__ import annotations
+
+import base64
+
+import pytest
+import trio
+
+from tests.stage4_cluster.accounts import OK, require_sign_in, set_user, signed_in
+from tests.stage4_cluster.conftest import MakeCluster
+from tests.stage4_cluster.harness import QUICK_ELECTIONS, Cluster
+from tests.stage4_cluster.line_client import change, connected
+
+
+@pytest.fixture
+async def one(make_cluster: MakeCluster) -> Cluster:
+    """A single server on which everybody has to sign in."""
+    cluster = make_cluster(1, **QUICK_ELECTIONS)
+    await cluster.start()
+    await require_sign_in(cluster)
+    return cluster
+
+
+async def test_a_failed_sign_in_gives_a_client_nothing_of_the_user(one: Cluster) -> None:
+    async with signed_in(one, "anna") as anna, connected(one.port(1)) as other:
+        assert await anna.ask(b"once cron 1 " + change("write", "anna/a", b"x")) == b"OK 1\r\n"
+        assert (await other.ask(b"auth anna wrong\r\n")).startswith(b"ERR_DENIED")
+        assert (await other.ask(b"users\r\n")).startswith(b"ERR_DENIED")
+        assert (await other.ask(b"once cron 1 delete x\r\n")).startswith(b"ERR_DENIED")
+        await other.send(b"begin\r\nonce backup 1 commit\r\n")
+        await other.replies(2)
+        assert await anna.ask(b"once backup 1 " + change("write", "anna/b", b"y")) == b"OK 2\r\n"
+        assert await anna.read("anna/b") is not None
+
+
+async def test_a_revoked_token_neither_shows_the_user_nor_counts_for_its_limit(one: Cluster) -> None:
+    async with signed_in(one, "anna") as revoked, signed_in(one, "root") as root:
+        assert await root.ask(set_user("change-user", "anna", "requests 2")) == OK
+        for _ in range(10):
+            assert (await revoked.ask(b"users\r\n")).startswith(b"ERR_DENIED")
+    async with signed_in(one, "anna") as anna:
+        assert await anna.write("anna/a", b"x") == 1
+
+
+async def test_the_limit_of_anyone_keeps_nobody_from_signing_in(one: Cluster) -> None:
+    async with signed_in(one, "root") as root:
+        assert await root.ask(change("add-user", "anyone", b"read\nrequests 1")) == OK
+    async with connected(one.port(1)) as client:
+        await client.send(b"stat x\r\n" * 5 + b"auth anna token-of-anna\r\n" + b"stat x\r\n" * 5)
+        assert (await client.replies(11))[5:] == [OK, *[b"ERR_FILE_NOT_FOUND\r\n"] * 5]
+    async with signed_in(one, "operator") as operator:
+        assert [await operator.stat("x") for _ in range(5)] == [None] * 5
+
+
+async def test_an_http_request_with_a_wrong_token_is_not_executed_as_anyone(one: Cluster) -> None:
+    async with signed_in(one, "root") as root:
+        assert await root.ask(change("add-user", "anyone", b"write")) == OK
+        head = b"PUT /files/x HTTP/1.1\r\nHost: localhost\r\nAuthorization: Basic %b\r\nContent-Length: 1\r\n\r\n"
+        async with await trio.open_tcp_stream("127.0.0.1", one.port(1) + 100) as http:
+            await http.send_all(head % base64.b64encode(b"anna:wrong") + b"x")
+            assert (await http.receive_some()).startswith(b"HTTP/1.1 401")
+        assert await root.read("x") is None
