@@ -190,6 +190,10 @@ class Connection:
             except TimeoutError:
                 if time.monotonic() >= sent_at + reply_seconds:
                     raise
+            except OSError as error:
+                if self._encryption is not None and (refusal := self._encryption.refusal(error, self.server)):
+                    raise refusal from error
+                raise
             if self._has_leader(silence_seconds):
                 led_at = time.monotonic()
             elif time.monotonic() >= led_at + _ELECTION_SECONDS:

@@ -7,9 +7,9 @@ import ssl
 from contextlib import suppress
 from typing import Final, TypeAlias
 
-from fileserver.client.connections.failures import NoConnectionError, NotAServerError
+from fileserver.client.connections.failures import CertificateRefusedError, NoConnectionError, NotAServerError
 from fileserver.config import Address
-from raftnode.network.tls.certificates import RenewedContext, client_context, explain
+from raftnode.network.tls.certificates import RenewedContext, client_context, explain, is_refusal
 from raftnode.network.tls.files import CertificateError, TlsFiles
 from raftnode.network.tls.names import certified_name
 
@@ -35,6 +35,18 @@ class Encryption:
             return context.wrap_socket(connected, server_hostname=certified_name(server.host))
         except OSError as error:
             connected.close()
+            if refusal := self.refusal(error, server):
+                raise refusal from error
             if isinstance(error, ssl.SSLError):
                 raise NotAServerError(f"{server}: {explain(error)}") from error
             raise NoConnectionError(explain(error)) from error
+
+    def refusal(self, error: OSError, server: Address) -> CertificateRefusedError | None:
+        """Return the server's objection to our certificate, if that is the error.
+
+        With TLS 1.3 it arrives after the handshake, in place of the first reply.
+        """
+        if not is_refusal(error):
+            return None
+        advice = "name a valid one with --cert and --key, or with TlsFiles(cert=..., key=...)"
+        return CertificateRefusedError(f"{server}: {explain(error)}; {advice}")

@@ -44,6 +44,12 @@ class NotAServerError(NoReplyError):
     patience_seconds = 2.0
 
 
+class CertificateRefusedError(NotAServerError):
+    """The server wants a client certificate, or another one. It hasn't read any request."""
+
+    patience_seconds = 0.0
+
+
 class NoConnectionError(AttemptError):
     """The server didn't accept a connection."""
 
