@@ -43,7 +43,7 @@ from fileserver.connections.sockets.socket_connection import (
     SocketConnection,
 )
 from fileserver.connections.upload_memory import UploadMemory
-from fileserver.protocol.replies import STOPPING, TOO_MANY_FROM_ADDRESS, UPLOAD_TOO_SLOW
+from fileserver.protocol.replies import STOPPING, TOO_MANY_CONNECTIONS, TOO_MANY_FROM_ADDRESS, UPLOAD_TOO_SLOW
 from raftnode.eventloop.loop import EventLoop
 from raftnode.eventloop.polling import READABLE, WRITABLE
 from raftnode.network.tls.tls_socket import TlsSocket
@@ -333,18 +333,19 @@ class ClientLoop:
 
     def _welcome(self, client: socket.socket, listener_fd: int) -> None:
         """Serve a new client, or refuse it. Raises OSError if the system can't watch another socket."""
-        if self._refuses(client):
+        if self._refuses(client, listener_fd):
             return
         address = other_machine(client) if self._limits.connections_per_address else ""
-        if address and self._from_address[address] >= self._limits.connections_per_address:
-            self._refused.refuse(client, self._now, TOO_MANY_FROM_ADDRESS)
+        count = self._from_address[address] + self._entrance.from_address[address]
+        if address and count >= self._limits.connections_per_address:
+            self._refuse(client, listener_fd, TOO_MANY_FROM_ADDRESS)
             return
         try:
             client.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         except OSError:  # Either it isn't a TCP socket, or the client has disconnected, which `recv` will tell.
             pass
         if listener_fd in self._entrance.ports:
-            self._entrance.welcome(client, listener_fd)
+            self._entrance.welcome(client, listener_fd, address)
         else:
             self._add(client, listener_fd)
 
@@ -359,7 +360,7 @@ class ClientLoop:
             connection.end_with(STOPPING)
             self.flush()
 
-    def _refuses(self, client: socket.socket) -> bool:
+    def _refuses(self, client: socket.socket, listener_fd: int = _NO_PORT) -> bool:
         """Refuse a new client if there are too many connections."""
         client.setblocking(False)
         self._now = self._loop.now_us() / 1e6
@@ -368,8 +369,12 @@ class ClientLoop:
         if self._is_full:
             if not was_full:
                 _log.warning("too many connections: refusing new ones", extra={"connections": count})
-            self._refused.refuse(client, self._now)
+            self._refuse(client, listener_fd, TOO_MANY_CONNECTIONS)
         return self._is_full
+
+    def _refuse(self, client: socket.socket, listener_fd: int, reply: bytes) -> None:
+        if not self._entrance.refuse(client, listener_fd, reply):
+            self._refused.refuse(client, self._now, reply)
 
     def _let_in(self, client: ClientSocket, listener_fd: int, last_reply: bytes) -> None:
         """Serve a client of a port with TLS. Its first request may have arrived together with its handshake."""

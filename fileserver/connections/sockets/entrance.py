@@ -10,6 +10,8 @@ import logging
 import math
 import socket
 import ssl
+import threading
+from collections import Counter
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from functools import partial
@@ -22,11 +24,17 @@ from fileserver.protocol.replies import bad_request_reply
 from fileserver.store.users import USER_BYTES_MAX
 from raftnode.network.tls.certificates import explain
 from raftnode.network.tls.names import common_name
-from raftnode.network.tls.tls_socket import FIRST_RECORD, TlsSocket, shake_hands
+from raftnode.network.tls.tls_socket import FIRST_RECORD, RECORD_BYTES_MAX, TlsSocket, shake_hands
 
 HANDSHAKE_SECONDS: Final = 30.0
 """How long a client may take for its part of the handshake."""
 NEEDS_TLS: Final = bad_request_reply("this port requires TLS: use bin/fs --ca FILE, or openssl s_client -connect")
+REFUSALS_MAX: Final = 16
+"""How many clients over a limit get a handshake at a time, so that they can read why they are refused."""
+_GREETING_SECONDS: Final = 0.2
+"""How long those may take to begin it."""
+_FAREWELL_SECONDS: Final = 1.0
+"""How long they may take for all of it, and to read the reason."""
 
 _log: Final = logging.getLogger(__name__)
 
@@ -63,18 +71,34 @@ class Entrance:
         self.ports: Final = ports
         self.count = 0
         """How many clients are waiting to be let in."""
+        self.from_address: Final[Counter[str]] = Counter()
+        """How many of them come from each address."""
+        self._addresses: Final[dict[int, str]] = {}  # By file descriptor.
+        self._refusals: Final = threading.Semaphore(REFUSALS_MAX)
         self._let_in: Final = let_in
         self._waiting_room: _WaitingRoom | None = None  # Set while clients can come.
         self._left: Final = trio.lowlevel.ParkingLot()
         self._last_failure = ("", "")
 
-    def welcome(self, client: socket.socket, listener_fd: int) -> None:
-        """Take over the socket of a new client."""
+    def welcome(self, client: socket.socket, listener_fd: int, address: str) -> None:
+        """Take over the socket of a new client, which counts towards the limit of ``address``."""
         if self._waiting_room is None:
             client.close()
             return
         self.count += 1
+        self.from_address[address] += 1
+        self._addresses[client.fileno()] = address
         self._waiting_room.call(self._waiting_room.enter, client, listener_fd)
+
+    def refuse(self, client: socket.socket, listener_fd: int, reply: bytes) -> bool:
+        """Take over a client that is over a limit, and send it the reply after a handshake.
+
+        Return False, and leave the client to the caller, if the port has no TLS or too many are being refused.
+        """
+        if listener_fd not in self.ports or self._waiting_room is None or not self._refusals.acquire(blocking=False):
+            return False
+        self._waiting_room.call(self._waiting_room.refuse, client, listener_fd, reply, self._refusals.release)
+        return True
 
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
         """Let clients in until cancelled."""
@@ -116,6 +140,10 @@ class Entrance:
     def _leave(self, client: socket.socket | TlsSocket, listener_fd: int, last_reply: bytes, why_not: str) -> None:
         """Let a client in that has left the waiting room, unless there is a reason not to."""
         self.count -= 1
+        address = self._addresses.pop(client.fileno())
+        self.from_address[address] -= 1
+        if not self.from_address[address]:
+            del self.from_address[address]
         self._left.unpark_all()
         if why_not:
             self._report(client, why_not)
@@ -157,6 +185,10 @@ class _WaitingRoom:
         """Take over the socket of a new client."""
         self._nursery.start_soon(self._receive, client, listener_fd)
 
+    def refuse(self, client: socket.socket, listener_fd: int, reply: bytes, done: Callable[[], None]) -> None:
+        """Take over the socket of a client that only gets this reply."""
+        self._nursery.start_soon(self._refuse, client, listener_fd, reply, done)
+
     def end_silence(self) -> None:
         """Wait no longer for clients that have sent nothing."""
         self._is_silence_over = True
@@ -184,6 +216,21 @@ class _WaitingRoom:
             client.close()
             raise
         self._leave(client, listener_fd, b"" if port.allow_plain else NEEDS_TLS, why_not)
+
+    async def _refuse(self, client: socket.socket, listener_fd: int, reply: bytes, done: Callable[[], None]) -> None:
+        try:
+            with client, suppress(OSError), trio.move_on_after(_FAREWELL_SECONDS):
+                connection: socket.socket | TlsSocket = client
+                if await self._uses_tls(client, _GREETING_SECONDS):
+                    connection = await shake_hands(client, self._ports[listener_fd].context)
+                connection.send(reply)
+                connection.shutdown(socket.SHUT_WR)
+                # Closing a socket with unread input resets the connection, and the client could lose the reply.
+                await trio.lowlevel.wait_readable(client)
+                while client.recv(RECORD_BYTES_MAX):
+                    await trio.lowlevel.wait_readable(client)
+        finally:
+            done()
 
     async def _uses_tls(self, client: socket.socket, patience_seconds: float) -> bool:
         """Wait for the first byte, and return whether it is TLS. A client that says nothing doesn't use TLS."""
