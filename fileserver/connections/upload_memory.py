@@ -62,6 +62,10 @@ class UploadMemory:
                 self._first = self._waited_since = None
             self.release(self._arriving.pop(sender))
 
+    def has_room(self, own_bytes: int) -> bool:
+        """Return whether a client that holds this much may take more. It may always if it is the only one."""
+        return self.used_bytes < self._limit_bytes or self.used_bytes == own_bytes
+
     def take(self, size_bytes: int) -> None:
         """Count a complete file that is being replicated."""
         self.used_bytes += size_bytes

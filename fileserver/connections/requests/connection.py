@@ -10,7 +10,7 @@ from collections.abc import Callable, Sequence
 from enum import Enum, auto, unique
 from typing import Any, Final
 
-from fileserver.connections.access import rights_of
+from fileserver.connections.access import is_stranger, rights_of
 from fileserver.connections.backend import Failure
 from fileserver.connections.long_replies.watches import NOT_WATCHING
 from fileserver.connections.requests.conversation import OUTPUT_BYTES_MAX, Answer, Conversation
@@ -22,6 +22,7 @@ from fileserver.protocol.replies import (
     DENIED,
     HELP_REPLY,
     OK,
+    SIGN_IN_FIRST,
     bad_request_reply,
     change_replies,
     commit_reply,
@@ -57,6 +58,7 @@ from fileserver.protocol.requests import (
     Request,
 )
 from fileserver.store.commands import CHECK, CHECKPOINT, REMOVE_USER, SET_QUOTA, SET_USER, Result
+from fileserver.store.contents import PART_BYTES
 
 _WATCHING_REPLY: Final = bad_request_reply("this connection is watching; send unwatch first")
 _NO_TRANSACTION_REPLY: Final = bad_request_reply("there is no transaction; start one with begin")
@@ -278,6 +280,8 @@ class Connection(Conversation[Request | BadRequest]):
         self._batches.upload_memory.leave(self)
         close = isinstance(request, BadRequest) and request.close
         self._requests[0] = Answer(transaction.add(request), close)
+        if transaction.size_bytes > PART_BYTES and is_stranger(self._reader.store, self):
+            self._requests[0] = Answer(SIGN_IN_FIRST)
         return ()
 
     def _abort(self) -> None:

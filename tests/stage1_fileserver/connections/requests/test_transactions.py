@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from fileserver.connections.requests.transactions import REQUESTS_MAX
+from fileserver.connections.upload_memory import UPLOAD_MEMORY_BYTES
 from fileserver.store.contents import PART_BYTES
 from tests.stage1_fileserver.fake_backend import Client
 
@@ -47,9 +48,20 @@ def test_reads_are_refused_without_ending_it(client: Client) -> None:
     assert version == b"OK 1"
 
 
-def test_half_a_transaction_is_never_committed(client: Client) -> None:
+@pytest.mark.parametrize(
+    "change",
+    [
+        b"write y 0 never\r\n",
+        b"once me 1 write y 0\r\n",
+        b"flags 5 write y 0\r\n",
+        b"set-quota 1 1 y",
+        b"remove-user anna",
+        b"import-file y 1 0\r\n",
+    ],
+)
+def test_half_a_transaction_is_never_committed(client: Client, change: bytes) -> None:
     """A client that doesn't wait for replies must not lose one of its changes."""
-    *_, refused, commit = asks(client, b"begin", b"write x 0", b"", b"write y 0 never", b"", b"commit")
+    *_, refused, commit = asks(client, b"begin", b"write x 0", b"", change, b"commit")
     assert refused.startswith(b"ERR_CMD_ERR")
     assert commit.startswith(b"ERR_CMD_ERR nothing was changed")
     assert asks(client, b"stat x") == [b"ERR_FILE_NOT_FOUND"]
@@ -89,3 +101,18 @@ def test_without_a_transaction(client: Client, request_line: bytes) -> None:
 def test_an_empty_transaction(client: Client) -> None:
     asks(client, b"write x 0", b"")
     assert asks(client, b"begin", b"commit") == [b"OK", b"OK 1"]
+
+
+def test_a_number_that_was_used_for_a_longer_transaction_gets_its_result(client: Client) -> None:
+    first = asks(client, b"begin", b"check x 0", b"delete y", b"once anna 1 commit")
+    assert first[-1] == b"ERR_FILE_NOT_FOUND y"
+    assert asks(client, b"begin", b"check x 0", b"once anna 1 commit")[-1] == b"ERR_FILE_NOT_FOUND"
+
+
+def test_open_transactions_share_the_memory_for_uploads(client: Client) -> None:
+    client.batches.upload_memory.take(UPLOAD_MEMORY_BYTES)
+    *_, refused, commit = asks(client, b"begin", b"check y 0", b"write x 1", b"1", b"commit")
+    assert refused.startswith(b"ERR_BUSY")
+    assert commit == refused
+    client.batches.upload_memory.release(1)
+    assert asks(client, b"begin", b"write x 1", b"1", b"commit")[-1] == b"OK 1"
