@@ -6,7 +6,8 @@ the reply, or the next step. Each step happens at one instant.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from itertools import chain
 from typing import Final, NamedTuple, TypeAlias
 
 from fileserver.connections.requests.conversation import Answer
@@ -25,7 +26,8 @@ _JOINED_BYTES_MAX: Final = 1024
 """Values up to this size are copied into the reply."""
 _NO_NUMBER: Final = b"CLIENT_ERROR cannot increment or decrement non-numeric value\r\n"
 
-Reply: TypeAlias = bytes | Sequence[bytes]
+Reply: TypeAlias = bytes | Iterable[bytes]
+"""A long reply comes in pieces, which are produced only as the client reads them."""
 
 
 class Lookup(NamedTuple):
@@ -34,6 +36,8 @@ class Lookup(NamedTuple):
     names: tuple[Name, ...]
     reply: Callable[[Sequence[FlaggedRecord | None], int], Reply | Step]
     """Gets the files, or None for those that don't exist, and the cluster clock."""
+    rest: Callable[[], Lookup | Answer] | None = None
+    """Returns the next part of a request that has too many keys for one step. An error ends the request."""
 
 
 class Change(NamedTuple):
@@ -54,12 +58,6 @@ class Change(NamedTuple):
 
 class Statistics(NamedTuple):
     """A request for the server's statistics."""
-
-
-class Parts(NamedTuple):
-    """A request that is carried out in parts, because one would take too long."""
-
-    lookups: tuple[Lookup, ...]
 
 
 Step: TypeAlias = Lookup | Change
@@ -95,9 +93,24 @@ def translated(reply: bytes) -> bytes:
     return b"SERVER_ERROR " + reply.removeprefix(b"ERR_") if reply.startswith(b"ERR_") else reply
 
 
-def with_value(head: bytes, found: FlaggedRecord) -> list[bytes]:
-    """Return a line followed by the file's content. Long contents aren't copied."""
+def with_value(head: bytes, found: FlaggedRecord) -> Reply:
+    """Return a line followed by the file's content. Long content isn't copied."""
     record = found.record
     if record.size <= _JOINED_BYTES_MAX:
-        return [b"%b\r\n%b\r\n" % (head, b"".join(pieces_of(record.content)))]
-    return [head + b"\r\n", *pieces_of(record.content), b"\r\n"]
+        return b"%b\r\n%b\r\n" % (head, b"".join(pieces_of(record.content)))
+    return chain((head + b"\r\n",), pieces_of(record.content), (b"\r\n",))
+
+
+def joined(replies: Sequence[Reply]) -> Reply:
+    """Return a few replies as one."""
+    short = [reply for reply in replies if isinstance(reply, bytes)]
+    return b"".join(short) if len(short) == len(replies) else pieces_of_all(replies)
+
+
+def pieces_of_all(replies: Iterable[Reply]) -> Iterator[bytes]:
+    """Yield the pieces of replies, one after the other."""
+    for reply in replies:
+        if isinstance(reply, bytes):
+            yield reply
+        else:
+            yield from reply

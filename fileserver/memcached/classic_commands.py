@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
+from itertools import chain
 from typing import Final, TypeAlias
 
 from fileserver.connections.requests.conversation import Answer
@@ -14,16 +15,16 @@ from fileserver.memcached.calls import (
     Call,
     Change,
     Lookup,
-    Parts,
     Reply,
     Statistics,
     Step,
     answer,
     error_reply,
+    pieces_of_all,
     refusal_in,
     with_value,
 )
-from fileserver.memcached.fields import BadLine, name_of, number_of, seconds_to_live, version_of
+from fileserver.memcached.fields import BadLine, check_keys, name_of, number_of, seconds_to_live, version_of
 from fileserver.protocol.requests import Request, make_request
 from fileserver.store.commands import ADD, ANY_VERSION, DELETE, FETCH, FLUSH, KEEP_EXPTIME, WRITE, Name, Refusal, Result
 from fileserver.store.contents import Content, pieces_of
@@ -47,7 +48,7 @@ _REPLIES: Final = {
 }
 
 Words: TypeAlias = list[bytes]
-Parse: TypeAlias = Callable[[Words, float], Call | Parts]
+Parse: TypeAlias = Callable[[Words, float], Call]
 """Turns the words of a line into a call. Gets the time of day as well."""
 ParseStorage: TypeAlias = Callable[[Words, float, int], Callable[[Content], Change]]
 """Does the same for a line that is followed by a value, from which the call is made. Gets the maximum size of files."""
@@ -108,28 +109,38 @@ def make_get(key: bytes) -> Lookup:
     return Lookup((key,), partial(_values, (key,), False, END))
 
 
-def _get(with_cas: bool, words: Words, _: float) -> Call | Parts:
+def _get(with_cas: bool, words: Words, _: float) -> Call:
     keys = words[1:]
-    if len(keys) <= KEYS_AT_ONCE:
-        return Lookup(tuple(map(name_of, keys)), partial(_values, keys, with_cas, END))
     if len(keys) > KEYS_MAX:
         raise BadLine(f"more than {KEYS_MAX} keys")
-    names = tuple(map(name_of, keys))
-    lookups = []
-    for start in range(0, len(keys), KEYS_AT_ONCE):
-        stop = start + KEYS_AT_ONCE
-        reply = partial(_values, keys[start:stop], with_cas, END if stop >= len(keys) else b"")
-        lookups.append(Lookup(names[start:stop], reply))
-    return Parts(tuple(lookups))
+    check_keys(keys)
+    return _get_part(with_cas, keys, 0)
+
+
+def _get_part(with_cas: bool, keys: Words, start: int) -> Lookup | Answer:
+    """Return the step that looks up some of the keys."""
+    stop = start + KEYS_AT_ONCE
+    part = keys[start:stop]
+    try:
+        names = tuple(map(name_of, part))
+    except BadLine as error:
+        return answer(error.reply)
+    if stop >= len(keys):
+        return Lookup(names, partial(_values, part, with_cas, END))
+    return Lookup(names, partial(_values, part, with_cas, b""), partial(_get_part, with_cas, keys, stop))
 
 
 def _values(keys: Sequence[bytes], with_cas: bool, end: bytes, found: Sequence[FlaggedRecord | None], _: int) -> Reply:
-    pieces: list[bytes] = []
-    for key, each in zip(keys, found, strict=True):
-        if each is not None:
-            head = b"VALUE %b %d %d" % (key, each.flags & CLIENT_FLAGS, each.record.size)
-            pieces += with_value(b"%b %d" % (head, each.record.version) if with_cas else head, each)
-    return [*pieces, end]
+    if len(keys) == 1:  # The most frequent request, which is faster without generators.
+        value = b"" if found[0] is None else _value(keys[0], with_cas, found[0])
+        return value + end if isinstance(value, bytes) else chain(value, (end,))
+    values = (_value(key, with_cas, each) for key, each in zip(keys, found, strict=True) if each is not None)
+    return pieces_of_all(chain(values, (end,)))
+
+
+def _value(key: bytes, with_cas: bool, found: FlaggedRecord) -> Reply:
+    head = b"VALUE %b %d %d" % (key, found.flags & CLIENT_FLAGS, found.record.size)
+    return with_value(b"%b %d" % (head, found.record.version) if with_cas else head, found)
 
 
 def _get_and_touch(with_cas: bool, words: Words, now: float) -> Call:

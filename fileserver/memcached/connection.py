@@ -8,16 +8,16 @@ from __future__ import annotations
 import os
 import time
 from collections import deque
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from functools import partial
 from typing import Any, cast
 
 from fileserver.connections.backend import Failure
-from fileserver.connections.requests.conversation import OUTPUT_BYTES_MAX, Answer, Conversation
+from fileserver.connections.requests.conversation import OUTPUT_BYTES_MAX, SEND_BYTES, Answer, Conversation
 from fileserver.connections.requests.open_batches import OpenBatches
 from fileserver.connections.requests.reading import StoreReader
 from fileserver.connections.sockets.socket_connection import SocketConnection
-from fileserver.memcached.calls import Call, Change, Lookup, Statistics, Step, client_error, translated
+from fileserver.memcached.calls import Call, Change, Lookup, Reply, Statistics, Step, client_error, joined, translated
 from fileserver.memcached.classic_commands import VERSION
 from fileserver.memcached.parser import MemcachedParser
 from fileserver.memcached.sign_in import Verdict, classify, credentials_in, may_be_sign_in
@@ -48,11 +48,16 @@ class MemcachedConnection(Conversation[Call]):
         self.allow_flush = allow_flush
         """Whether the client may delete all files at once."""
         self._changes: Sequence[Change] = ()  # Those that are under way.
-        self._next_step: Step | None = None  # Continues a request that has already counted towards the user's limit.
+        self._next_step: Call | None = None  # Continues a request that has already counted towards the user's limit.
         self._is_muted = False  # Set while a possible sign-in with noreply is in flight.
 
     def _new_parser(self, max_file_bytes: int) -> MemcachedParser:
         return MemcachedParser(max_file_bytes)
+
+    def _parse(self) -> None:
+        super()._parse()
+        if self._parser.large_content_bytes is None:
+            self._batches.upload_memory.leave(self)  # A value that is stored is counted again by `add_upload`.
 
     def _begin_group(self) -> None:
         """Begin the next request, together with those after it that can be carried out at the same time."""
@@ -64,13 +69,13 @@ class MemcachedConnection(Conversation[Call]):
         has_users = bool(store.users.by_name)
         needs_verdict = change is not None and may_be_sign_in(store, self, change)
         if isinstance(call, Answer):
+            self._next_step = None
             self._send(call.reply)
             if call.is_last:
                 self.closing = True
                 self._drop_input()
                 return
         elif refusal := self._refusal_of(None if needs_verdict else change, has_users=has_users):
-            batches.upload_memory.leave(self)
             self._send(b"" if change is not None and change.is_silent else refusal)
         elif change is not None and needs_verdict:
             self._under_way, self._is_muted = 1, change.is_silent
@@ -78,6 +83,7 @@ class MemcachedConnection(Conversation[Call]):
         elif change is not None and type(change.requests[0].content) is not bytes:
             self._changes, self._under_way = [change], 1
             batches.add_upload(self, change.requests[0])
+            self._upload_is_paused = False  # The upload memory has forgotten this client, and wouldn't resume it.
         else:
             count_max = min(len(calls), batches.share)
             while count < count_max and _go_together(calls[count - 1], calls[count]) and batches.refusal is None:
@@ -88,9 +94,9 @@ class MemcachedConnection(Conversation[Call]):
                 count += 1
             self._under_way = count
             if change is not None:
-                batches.upload_memory.leave(self)  # A large value that has expired already isn't stored.
                 self._changes = cast("list[Change]", calls[:count])
                 batches.add_changes(self, [request for each in self._changes for request in each.requests])
+                batches.requests += len(change.requests) - 1
             else:
                 batches.add_reads(self, cast("list[Request]", calls[:count]))
                 if isinstance(call, Lookup):
@@ -115,7 +121,7 @@ class MemcachedConnection(Conversation[Call]):
     def _over_limit(self) -> Failure | None:
         return super()._over_limit() if self._next_step is None else None
 
-    def _continue_with(self, step: Step) -> None:
+    def _continue_with(self, step: Call) -> None:
         """Execute the next step of a request before any later request."""
         self._next_step = step
         self._requests[:0] = [step, *self._reads]
@@ -139,7 +145,7 @@ class MemcachedConnection(Conversation[Call]):
         """Reply to changes."""
         clock_us = self._reader.clock_us
         are_versions = type(results) is range  # Then all were carried out.
-        pieces: list[bytes] = []
+        replies: list[Reply] = []
         start = 0
         for requests, make_reply, is_silent, _, _, _ in self._changes:
             own_results = results[start : start + len(requests)]
@@ -150,9 +156,9 @@ class MemcachedConnection(Conversation[Call]):
             if isinstance(reply, _STEPS):
                 self._continue_with(reply)
             elif not is_silent:
-                pieces += [reply] if isinstance(reply, bytes) else reply
+                replies.append(reply)
         self._changes = ()
-        self.answer(pieces)
+        self._reply(joined(replies))
 
     def failed(self, failure: Failure) -> None:
         """Reply to requests that got no result."""
@@ -181,7 +187,29 @@ class MemcachedConnection(Conversation[Call]):
             self._continue_with(reply)
             self.answer(b"")
         else:
+            if lookup.rest is not None:
+                self._continue_with(lookup.rest())
+            self._reply(reply)
+
+    def _reply(self, reply: Reply) -> None:
+        if isinstance(reply, bytes):
             self.answer(reply)
+        else:
+            self._send_gradually(iter(reply))
+
+    def _send_gradually(self, pieces: Iterator[bytes]) -> None:
+        """Send a reply no faster than the client reads it."""
+        if self.lost:
+            return
+        part: list[bytes] = []
+        size_bytes = 0
+        for piece in pieces:
+            part.append(piece)
+            size_bytes += len(piece)
+            if size_bytes >= SEND_BYTES:
+                self.add_part(part, partial(self._send_gradually, pieces))
+                return
+        self.answer(part)
 
     def _send(self, reply: bytes | Sequence[bytes]) -> None:
         if self._is_muted:
@@ -204,11 +232,11 @@ class MemcachedConnection(Conversation[Call]):
 
 
 def _go_together(call: Call, following: Call) -> bool:
-    """Return whether to carry out two calls together: both look up few files, or change some in one step."""
+    """Return whether to carry out two calls together: both look up few files, or change one in one step."""
     if isinstance(call, Change):
         if not isinstance(following, Change) or call.has_steps or following.has_steps:
             return False
-        return type(following.requests[0].content) is bytes
+        return len(call.requests) == len(following.requests) == 1 and type(following.requests[0].content) is bytes
     return all(isinstance(each, Lookup) and len(each.names) <= _FEW_KEYS for each in (call, following))
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import Final
 
 from fileserver.memcached.calls import client_error
@@ -11,6 +12,7 @@ from fileserver.store.commands import EXPIRE_NOW, MAX_EXPTIME_SECONDS, Name
 
 NUMBER_MAX: Final = (1 << 64) - 1
 _DIGITS_MAX: Final = 20
+_KEY_TOO_LONG: Final = f"the key is longer than {NAME_BYTES_MAX} bytes"
 _RELATIVE_SECONDS_MAX: Final = 30 * 24 * 3600
 """A greater exptime is a date."""
 
@@ -23,12 +25,19 @@ class BadLine(Exception):
         self.reply: Final = client_error(why)
 
 
+def check_keys(keys: Sequence[bytes]) -> None:
+    """Raise BadLine if a key is too long."""
+    if max(map(len, keys), default=0) > NAME_BYTES_MAX:
+        raise BadLine(_KEY_TOO_LONG)
+
+
 def name_of(key: bytes) -> Name:
     """Return the name of the file that has this key."""
-    name = stored_name(key) if key else b""
-    if not 0 < len(name) <= NAME_BYTES_MAX:
-        encoded = "" if len(key) > NAME_BYTES_MAX else ", with its special characters percent-encoded"
-        raise BadLine(f"the key is longer than {NAME_BYTES_MAX} bytes{encoded}" if key else "the key is empty")
+    if not 0 < len(key) <= NAME_BYTES_MAX:
+        raise BadLine(_KEY_TOO_LONG if key else "the key is empty")
+    name = stored_name(key)
+    if len(name) > NAME_BYTES_MAX:
+        raise BadLine(f"{_KEY_TOO_LONG}, with its special characters percent-encoded")
     return name
 
 

@@ -8,21 +8,26 @@ from __future__ import annotations
 
 import re
 import time
-from collections import deque
 from collections.abc import Callable
 from functools import partial
+from itertools import islice
 from typing import Final
 
 from fileserver.connections.requests.conversation import Answer
 from fileserver.memcached import classic_commands, meta_commands
-from fileserver.memcached.calls import ERROR, TOO_LARGE, Call, Change, Lookup, Parts, answer, client_error
-from fileserver.memcached.classic_commands import Words, make_get, make_set, silenced
+from fileserver.memcached.calls import ERROR, TOO_LARGE, Call, Change, answer, client_error
+from fileserver.memcached.classic_commands import KEYS_MAX, Words, make_get, make_set, silenced
 from fileserver.memcached.fields import BadLine, number_of
 from fileserver.protocol.input_buffer import InputBuffer
 from fileserver.store.contents import PART_BYTES, Content
 
 LINE_BYTES_MAX: Final = 1024 * 1024
 """A get can have thousands of keys."""
+_SHORT_LINE_BYTES: Final = 4096
+"""Lines up to this size are cheap enough to copy and scan more than once."""
+_WORDS_MAX: Final = KEYS_MAX + 2
+"""Enough to see that a line has too many words for any command."""
+_find_words: Final = re.compile(rb"[^ ]+").finditer
 _COMMANDS: Final = {**classic_commands.COMMANDS, **meta_commands.COMMANDS}
 _STORAGE_COMMANDS: Final = {**classic_commands.STORAGE_COMMANDS, **meta_commands.STORAGE_COMMANDS}
 _OTHER_PROTOCOLS: Final = {0x80: "the binary one", 0x16: "TLS"}
@@ -33,7 +38,7 @@ _match_plain: Final = re.compile(rb"(?:get ([!-~]{1,250})|set ([!-~]{1,250}) 0 0
 class MemcachedParser(InputBuffer):
     """Parses what one client sends."""
 
-    __slots__ = ("_fault", "_finish", "_max_file_bytes", "_now", "_parts", "_plain_bytes_max")
+    __slots__ = ("_fault", "_finish", "_long_line", "_max_file_bytes", "_now", "_plain_bytes_max")
 
     def __init__(self, max_file_bytes: int, now: Callable[[], float] = time.time) -> None:
         super().__init__()
@@ -42,12 +47,17 @@ class MemcachedParser(InputBuffer):
         self._now: Final = now
         self._finish: Callable[[Content], Call] | None = None  # Makes a call of the value that is being read.
         self._fault: Answer | None = None  # Set if that value is skipped.
-        self._parts: deque[Lookup] = deque()  # The rest of a request in parts.
+        self._long_line = bytearray()  # What has arrived of a long line. It is scanned only once.
 
     @property
     def in_request(self) -> bool:
         """True when a request has begun to arrive and is not complete."""
-        return self._finish is not None or self._position < len(self._data)
+        return self._finish is not None or self._position < len(self._data) or bool(self._long_line)
+
+    @property
+    def large_content_bytes(self) -> int | None:
+        """How much has arrived of a large value, or of a line that takes as much memory as one."""
+        return len(self._long_line) if len(self._long_line) > PART_BYTES else super().large_content_bytes
 
     @property
     def why_incomplete(self) -> str:
@@ -58,25 +68,21 @@ class MemcachedParser(InputBuffer):
         """Drop everything that has been fed, and ignore what follows."""
         super().close()
         self._finish = None
-        self._parts.clear()
+        self._long_line.clear()
 
     def next_requests(self, count_max: int) -> list[Call]:
         """Return the next requests that have arrived completely, at most ``count_max``."""
         calls: list[Call] = []
-        while (self._parts or self._position < len(self._data)) and len(calls) < count_max:
-            if self._parts:
-                calls.append(self._parts.popleft())
-                continue
-            if self._finish is None:
-                call = self._next_plain_call() or self._next_line()
-            else:
+        while self._position < len(self._data) and len(calls) < count_max:
+            if self._finish is not None:
                 call = self._continue_value(self._finish)
+            elif self._long_line:
+                call = self._next_line()
+            else:
+                call = self._next_plain_call() or self._next_line()
             if call is None:
                 break
-            if isinstance(call, Parts):
-                self._parts.extend(call.lookups)
-            else:
-                calls.append(call)
+            calls.append(call)
         self._data = self._data[self._position :]
         self._position = 0
         return calls
@@ -101,16 +107,27 @@ class MemcachedParser(InputBuffer):
         self._position = end + 2
         return make_set(name, data[start:end])
 
-    def _next_line(self) -> Call | Parts | None:
-        start = self._position
-        if self._data[start] in _OTHER_PROTOCOLS:
-            return self._stop(f"this port speaks memcached's text protocol, not {_OTHER_PROTOCOLS[self._data[start]]}")
-        end = self._data.find(b"\n", start, start + LINE_BYTES_MAX)
+    def _next_line(self) -> Call | None:
+        data, start = self._data, self._position
+        if not self._long_line and data[start] in _OTHER_PROTOCOLS:
+            return self._stop(f"this port speaks memcached's text protocol, not {_OTHER_PROTOCOLS[data[start]]}")
+        end = data.find(b"\n", start)
+        size_bytes = len(self._long_line) + (len(data) if end < 0 else end) - start
+        if size_bytes >= LINE_BYTES_MAX:
+            return self._stop(f"the line is longer than {LINE_BYTES_MAX} bytes")
         if end < 0:
-            too_long = self.unparsed_bytes >= LINE_BYTES_MAX
-            return self._stop(f"the line is longer than {LINE_BYTES_MAX} bytes") if too_long else None
+            if size_bytes > _SHORT_LINE_BYTES:
+                self._long_line += data[start:]
+                self._position = len(data)
+            return None
         self._position = end + 1
-        words = [word for word in self._data[start:end].removesuffix(b"\r").split(b" ") if word]
+        line = data[start:end]
+        if self._long_line:
+            line = bytes(self._long_line) + line
+            self._long_line.clear()
+        return self._parse_line(_words_of(line.removesuffix(b"\r")))
+
+    def _parse_line(self, words: Words) -> Call | None:
         if not words:
             return answer(ERROR)
         words_min, parse = _COMMANDS.get(words[0], (0, None))
@@ -172,6 +189,12 @@ class MemcachedParser(InputBuffer):
     def _stop(self, why: str) -> Answer:
         self.close()
         return Answer(client_error(why))
+
+
+def _words_of(line: bytes) -> Words:
+    if len(line) <= _SHORT_LINE_BYTES:
+        return [word for word in line.split(b" ") if word]
+    return [match[0] for match in islice(_find_words(line), _WORDS_MAX)]
 
 
 def _with_value(command: bytes, make_change: Callable[[Content], Change], content: Content) -> Change:

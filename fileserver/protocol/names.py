@@ -3,9 +3,14 @@
 from __future__ import annotations
 
 import re
+from functools import cache
 from typing import Final
+from urllib.parse import quote
 
 _is_plain: Final = re.compile(rb"[!-~]+").fullmatch
+_LAST_SPACE: Final = 0x3000
+_UNDECODED_BYTES: Final = range(0xDC80, 0xDD00)
+"""How the error handler ``surrogateescape`` represents bytes that aren't UTF-8."""
 
 
 def is_forbidden(character: str) -> bool:
@@ -25,8 +30,11 @@ def stored_name(name: bytes) -> bytes:
     """
     if _is_plain(name):
         return name
-    encoded = []
-    for character in name.decode("utf-8", "surrogateescape"):
-        data = character.encode("utf-8", "surrogateescape")
-        encoded.append("".join(f"%{byte:02X}" for byte in data).encode() if is_forbidden(character) else data)
-    return b"".join(encoded)
+    return name.decode("utf-8", "surrogateescape").translate(_escapes()).encode()
+
+
+@cache
+def _escapes() -> dict[int, str]:
+    """Return the percent-encoded form of every forbidden character."""
+    characters = map(chr, (*range(_LAST_SPACE + 1), *_UNDECODED_BYTES))
+    return {ord(each): quote(each, errors="surrogateescape") for each in characters if is_forbidden(each)}

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import tracemalloc
+
 import pytest
 
 from fileserver.connections.backend import Failure, FailureKind
@@ -219,6 +221,28 @@ def test_a_get_of_thousands_of_keys(client: Memcached, plan: int) -> None:
 def test_too_many_keys(client: Memcached) -> None:
     replies = client.says(b"get" + b" k" * 50_001 + b"\r\ngat 0" + b" k" * 1001 + b"\r\nmn\r\n")
     assert replies == b"CLIENT_ERROR more than 50000 keys\r\nCLIENT_ERROR more than 1000 keys\r\nMN\r\n"
+
+
+@pytest.mark.parametrize(
+    "line",
+    [b"get " + b"\xff" * 10**6, b"mg " + b"\xff" * 10**6, b"get" + b" kk" * 340_000, b"get" + b" " * 10**6],
+    ids=["long key", "long meta key", "many words", "many spaces"],
+)
+def test_lengths_are_checked_before_other_work(client: Memcached, line: bytes) -> None:
+    tracemalloc.start()
+    try:
+        reply = client.says(line + b"\r\n")
+        _, peak_bytes = tracemalloc.get_traced_memory()
+    finally:
+        tracemalloc.stop()
+    assert reply.split()[0] in (b"CLIENT_ERROR", b"ERROR")
+    assert peak_bytes < 7 * len(line)
+
+
+def test_requests_with_many_keys_do_not_share_a_batch(server: Server, client: Memcached) -> None:
+    client.sends((b"gat 0" + b" k" * 1000 + b"\r\n") * 30)
+    assert [len(batch) for batch in server.backend.batches] == [1000]
+    assert client.takes_all() == b"END\r\n" * 30
 
 
 def test_keys_that_names_of_files_cannot_have(server: Server, client: Memcached) -> None:
