@@ -72,6 +72,8 @@ class ArchiveReader(io.RawIOBase):
         self._digest: Final = sha256()
         self._block = memoryview(b"")
         self._has_ended = False
+        self._offset = len(_FIRST_LINE)
+        """How much was read. A pipe can't tell."""
         self.checksum = b""
         """The checksum of the whole file, once it has been read."""
         first_line = file.read(len(_FIRST_LINE))
@@ -95,24 +97,25 @@ class ArchiveReader(io.RawIOBase):
         return count
 
     def _next_block(self) -> None:
-        start = self._file.tell()
+        start = self._offset
         size_bytes = int.from_bytes(self._read(_SIZE_BYTES), "big")
         if size_bytes > _BLOCK_BYTES_MAX:
             raise BadBackup(f"it is damaged at byte {start}")
         block = self._read(size_bytes)
         checksum = self._digest.digest()
         if self._read(len(checksum)) != checksum:
-            raise BadBackup(f"it is damaged between byte {start} and byte {self._file.tell()}")
+            raise BadBackup(f"it is damaged between byte {start} and byte {self._offset}")
         self._block = memoryview(block)
         if not size_bytes:
             self._has_ended = True
             self.checksum = checksum
             if self._file.read(1):
-                raise BadBackup(f"there is more data after its end, at byte {self._file.tell() - 1}")
+                raise BadBackup(f"there is more data after its end, at byte {self._offset}")
 
     def _read(self, size_bytes: int) -> bytes:
         data = self._file.read(size_bytes)
+        self._offset += len(data)
         if len(data) < size_bytes:
-            raise BadBackup(f"it is incomplete: it ends at byte {self._file.tell()}")
+            raise BadBackup(f"it is incomplete: it ends at byte {self._offset}")
         self._digest.update(data)
         return data

@@ -2,13 +2,17 @@
 
 The file is read twice: first to check all of it, then to send its contents. Each request can be sent again, so a server
 may fail at any time, and an interrupted restore can be repeated with the same file
-(:mod:`fileserver.store.imports`).
+(:mod:`fileserver.store.imports`). What comes through a pipe is kept in a temporary file in between: the cluster can't
+undo an import, so nothing is sent until the backup is known to be complete.
 """
 
 from __future__ import annotations
 
 import io
+import shutil
+import tempfile
 from collections.abc import Iterable, Iterator
+from contextlib import contextmanager, suppress
 from typing import BinaryIO, Final, cast
 
 import attrs
@@ -66,8 +70,12 @@ def restore(client: BulkClient, file: BinaryIO, progress: Progress) -> Backup:
         BadBackup: it is damaged or isn't a backup.
         NotEmpty: the cluster isn't new, or was changed in the meantime.
     """
+    if not file.seekable():
+        with _spooled(file) as copy:
+            return restore(client, copy, progress)
+    start = file.tell()
     backup = check(file)
-    file.seek(0)
+    file.seek(start)
     name = backup.checksum.encode()
     _require_ok(client.change([Change(_WHAT, [b"import %b %d\r\n" % (name, backup.version)])]))
     dump = Dump(cast("BinaryIO", io.BufferedReader(ArchiveReader(file), _BUFFER_BYTES)))
@@ -81,6 +89,21 @@ def restore(client: BulkClient, file: BinaryIO, progress: Progress) -> Backup:
         if not backup.settings.users:
             raise
     return backup
+
+
+@contextmanager
+def _spooled(pipe: BinaryIO) -> Iterator[BinaryIO]:
+    """Yield a copy of the stream in a temporary file, which has no name and so can't be left behind."""
+    with tempfile.TemporaryFile() as copy:
+        try:
+            shutil.copyfileobj(pipe, copy, _BUFFER_BYTES)
+            copy.seek(0)
+        except OSError as error:
+            with suppress(OSError):  # Closing would try again to write the buffer, and hide this error.
+                copy.close()
+            why = f"can't keep a copy in {tempfile.gettempdir()} ({error.strerror}): set TMPDIR to another directory"
+            raise OSError(error.errno, why) from error
+        yield copy
 
 
 def _require_ok(replies: Iterable[bytes]) -> None:

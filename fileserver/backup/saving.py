@@ -14,9 +14,12 @@ ATTEMPTS: Final = 3
 """How often to begin. If a server stops in the middle, the backup starts again with another one."""
 
 
-def save(client: BulkClient, file: BinaryIO, progress: Progress) -> Dump:
-    """Write the backup to an empty file, and return the dump that it was made from."""
-    attempts_left = ATTEMPTS
+def save(client: BulkClient, file: BinaryIO, progress: Progress, *, is_stream: bool = False) -> Dump:
+    """Write the backup to an empty file or a stream, and return the dump that it was made from.
+
+    A stream can't be rewound, so it gets one attempt. If that fails, the backup lacks its end and can't be restored.
+    """
+    attempts_left = 1 if is_stream else ATTEMPTS
     while True:
         dump = client.backup()
         progress.start(dump.files)

@@ -6,9 +6,9 @@ import os
 import signal
 import sys
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, nullcontext
 from pathlib import Path
-from typing import Final
+from typing import BinaryIO, Final
 
 import click
 from rich.console import Console
@@ -22,15 +22,17 @@ from fileserver.backup.restoring import NotEmpty
 from fileserver.backup.restoring import check as check_backup
 from fileserver.backup.restoring import restore as load
 from fileserver.backup.saving import save
-from fileserver.cli.common import AddressList, PathOption, ended_as_by_interrupt, fail
+from fileserver.cli.common import AddressList, PathOption, discard_output, ended_as_by_interrupt, fail
 from fileserver.cli.fs_commands.connection import administrator, bulk_client
 from fileserver.cli.fs_commands.errors import EXIT_UNWRITABLE, explained_errors
-from fileserver.cli.terminal import one_line
-from fileserver.client import BadRequestError, NotAppliedError, OutcomeUnknownError, UnreachableError
+from fileserver.cli.terminal import is_terminal, one_line
+from fileserver.client import BadRequestError, DeniedError, NotAppliedError, OutcomeUnknownError, UnreachableError
 from fileserver.config import Address
 from fileserver.store.settings import ClusterSettings
 from raftnode.network.tls.files import TlsFiles
 
+_DASH: Final = "-"
+_STANDARD_OUTPUT: Final = (_DASH, "/dev/stdout", "/dev/fd/1")
 _SHOWN_FILES: Final = 1000
 _SHOWN_BYTES: Final = 1 << 20
 """The bar moves after this many files or bytes."""
@@ -82,39 +84,55 @@ class Bar:
 
 
 @click.command()
-@click.argument("file", type=PathOption(path_type=Path))
+@click.argument("file", type=PathOption(allow_dash=True))
 @click.option("--overwrite", is_flag=True, help="Replace FILE if it exists.")
 @click.pass_context
-def backup(context: click.Context, file: Path, overwrite: bool) -> None:
+def backup(context: click.Context, file: str, overwrite: bool) -> None:
     """Save all files, users and quotas of the cluster to FILE.
 
     The cluster keeps running. The backup has everything as it was at one moment, with versions and expiry. If the
     cluster has users, only an admin of all files can make one.
+
+    FILE can be a pipe, or - for standard output. The summary then goes to standard error.
     """
+    is_stream = file in _STANDARD_OUTPUT or Path(file).is_fifo()
+    if file in _STANDARD_OUTPUT and is_terminal(sys.stdout):
+        fail("a backup isn't text: redirect the output with > FILE, or into a pipe")
     administrator(context)
+    name = "standard output" if file == _DASH else file
     bar = Bar("saving")
     try:
         with (
             explained_errors(),
             bar.shown(),
             bulk_client(context) as client,
-            new_file(file, replace=overwrite) as output,
+            _output_stream(file) if is_stream else new_file(Path(file), replace=overwrite) as output,
         ):
-            dump = save(client, output, bar)
+            dump = save(client, output, bar, is_stream=is_stream)
     except FileExistsError as error:
         fail(f"{error}: choose another name, or use --overwrite" if os.path.isfile(file) else str(error))
     except OSError as error:
-        fail(f"{file}: {error.strerror}", EXIT_UNWRITABLE)
+        if file in _STANDARD_OUTPUT:
+            discard_output()
+        fail(f"{name}: {error.strerror}", EXIT_UNWRITABLE)
     settings = _counted(ClusterSettings.parse(dump.settings))
     size = f"{_count(dump.files, 'file')} ({bar.size_bytes:,} bytes){settings}"
-    print(one_line(f"{file}: {size} at version {dump.version}", sys.stdout))
+    summary = sys.stderr if is_stream else sys.stdout
+    print(one_line(f"{name}: {size} at version {dump.version}", summary), file=summary)
+
+
+@contextmanager
+def _output_stream(file: str) -> Iterator[BinaryIO]:
+    with nullcontext(sys.stdout.buffer) if file in _STANDARD_OUTPUT else open(file, "wb") as stream:
+        yield stream
+        stream.flush()
 
 
 @click.command()
-@click.argument("file", type=PathOption(path_type=Path))
+@click.argument("file", type=PathOption(allow_dash=True))
 @click.option("--check", is_flag=True, help="Only check that FILE is a complete and undamaged backup.")
 @click.pass_context
-def restore(context: click.Context, file: Path, check: bool) -> None:
+def restore(context: click.Context, file: str, check: bool) -> None:
     """Load the backup FILE into a new cluster.
 
     The files get their versions back, and their time to live continues. New versions start far above those in the
@@ -122,7 +140,13 @@ def restore(context: click.Context, file: Path, check: bool) -> None:
     run it again.
 
     If the backup has users, they replace those of the new cluster and sign in with their old tokens.
+
+    FILE can be a pipe, or - for standard input. A copy is kept in TMPDIR meanwhile, so that nothing is changed unless
+    the backup is complete.
     """
+    name = "standard input" if file == _DASH else file
+    if file == _DASH and (sys.stdin is None or is_terminal(sys.stdin)):
+        fail("standard input has no backup: redirect it with < FILE, or from a pipe")
     if not check:
         administrator(context)
     bar = Bar("restoring")
@@ -132,15 +156,15 @@ def restore(context: click.Context, file: Path, check: bool) -> None:
             told_how_far(bar),
             bar.shown(),
             bulk_client(context) as client,
-            file.open("rb") as source,
+            nullcontext(sys.stdin.buffer) if file == _DASH else open(file, "rb") as source,
         ):
             restored = check_backup(source) if check else load(client, source, bar)
     except BadBackup as error:
-        fail(f"{file} can't be restored: {error}")
+        fail(f"{name} can't be restored: {error}")
     except NotEmpty:
         fail("this cluster isn't new: a backup can only be restored to a cluster in which nothing was ever changed")
     except OSError as error:
-        fail(f"{file}: {error.strerror}")
+        fail(f"{name}: {error.strerror}")
     done = "in a good backup" if check else "restored"
     what = f"{_count(restored.files, 'file')}{_counted(restored.settings)}"
     note = "" if restored.settings.users else "; the backup has no users"
@@ -163,7 +187,7 @@ def told_how_far(bar: Bar, targets: tuple[Address, ...] = ()) -> Iterator[None]:
     try:
         yield
     except BadRequestError as error:
-        if not bar.expected:
+        if not bar.expected or isinstance(error, DeniedError):
             raise
         raise BadRequestError(f"{error} (see max_file_bytes in the configuration of the other cluster)") from error
     except NotAppliedError as error:

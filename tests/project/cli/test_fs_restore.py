@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import os
 import socket
+import subprocess
+import sys
 from collections.abc import Iterator
 from functools import partial
 from pathlib import Path
@@ -12,8 +14,9 @@ import pytest
 
 from fileserver.client import Client
 from fileserver.config import Address
+from tests.processes import Process
 from tests.project.conftest import standalone_server
-from tests.project.running import Run, invoke, one_line
+from tests.project.running import Run, invoke, on_terminal, one_line, program
 
 LARGE = os.urandom(2**20)
 FILES = 1200
@@ -112,3 +115,40 @@ def test_an_interrupted_restore_can_be_repeated(backup: Path, empty: Address, ne
         assert "a backup is being restored; if that was interrupted, restore it again" in one_line(done)
     assert new("restore", backup).returncode == 0
     assert len(new("list").stdout.splitlines()) == FILES + 2
+
+
+@pytest.mark.parametrize(("output", "source"), [("-", "-"), ("/dev/stdout", "/dev/stdin")])
+def test_a_backup_goes_through_pipes(
+    fs: Run, alone: Address, backup: Path, empty: Address, output: str, source: str
+) -> None:
+    saved = program("fs", "--servers", str(alone), "backup", output)
+    assert saved.returncode == 0
+    assert b" files (" in saved.stderr
+    there = partial(program, "fs", "--servers", str(empty))
+    assert there("restore", "--check", source, content=saved.stdout).returncode == 0
+
+    cut = there("restore", source, content=saved.stdout[:-1])
+    assert cut.returncode == 2
+    assert one_line(cut).endswith(f"it is incomplete: it ends at byte {len(saved.stdout) - 1}")
+    with Client([empty]) as client:
+        assert client.status()["version"] == 0
+        assert there("restore", source, content=saved.stdout).returncode == 0
+        assert client.read("large").content == LARGE
+        assert len(client.list()) == len(versions(fs))
+
+
+def test_a_backup_fails_if_its_pipe_closes_early(alone: Address, backup: Path) -> None:
+    """Other commands treat that as success, for the sake of `head`."""
+    command = [sys.executable, "-m", "fileserver.cli", "fs", "--servers", str(alone), "backup", "-"]
+    with Process(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE) as process:
+        assert process.stdout is not None
+        assert process.stderr is not None
+        assert process.stdout.read(7) == b"quintet"
+        process.stdout.close()
+        assert (process.stderr.read(), process.wait(60)) == (b"standard output: Broken pipe\n", 6)
+
+
+def test_a_backup_is_not_written_to_a_terminal(alone: Address) -> None:
+    done = on_terminal(80, "fs", "--servers", str(alone), "backup", "-")
+    assert done.returncode == 2
+    assert one_line(done).startswith("a backup isn't text")
