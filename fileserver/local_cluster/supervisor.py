@@ -217,10 +217,14 @@ class _Cluster:
             return
         config_file = str(self._directory.resolve() / CONFIG_NAME)
         command = [program("fileserver"), "--config", config_file, "--id", str(server.server_id)]
-        self._report(f"server {server.server_id} {how}; to start it again: {shlex.join(command)}")
+        was_stopped = STOPPED_BY_CLIENT in last_line(server_directory(self._directory, server) / LOG_NAME)
+        if was_stopped:
+            self._report(f"server {server.server_id} was stopped by a client")
+        else:
+            self._report(f"server {server.server_id} {how}; to start it again: {shlex.join(command)}")
         if self._running():
             return
-        if STOPPED_BY_CLIENT in last_line(server_directory(self._directory, server) / LOG_NAME):
+        if was_stopped:
             self._report("all servers have stopped")
             scope.cancel()
         elif self._was_ready:
