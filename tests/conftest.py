@@ -24,9 +24,10 @@ def pytest_configure() -> None:
 
 @pytest.fixture(scope="session", autouse=True)
 def state_directory(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]:
-    """Keep the clusters of the tests out of the user's own state, where ``bin/fs`` would find them."""
+    """Keep the clusters of the tests out of the user's own state, where ``bin/fs`` would find them, and vice versa."""
     with pytest.MonkeyPatch.context() as patch:
         patch.setenv("XDG_STATE_HOME", str(tmp_path_factory.mktemp("state")))
+        patch.setenv("QUINTET_DIR", str(tmp_path_factory.mktemp("no-service")))
         yield
 
 

@@ -27,6 +27,9 @@ from fileserver.cli.server_commands.check import check
 from fileserver.cli.server_commands.recover import recover
 from fileserver.config import Address, ClusterConfig, ConfigError, load_config
 from fileserver.config.addresses import is_host
+from fileserver.local_cluster.certificates import client_files
+from fileserver.local_cluster.local_server import LocalServer
+from fileserver.local_cluster.registry import remember_server
 from fileserver.server.alone import serve_alone
 from fileserver.server.directory import pidfile
 from fileserver.server.logs import server_log
@@ -188,6 +191,8 @@ def run_member(
                 fail(str(error))
             if why := ports.unreachable_from(server, config.servers):
                 log.warning("other machines can't reach this server: see /etc/hosts", extra={"why": why})
+            configured = config.server(server_id).client
+            remember_server(LocalServer(directory, configured, server.client, client_files(config, server_id)))
             end_with(trio.run(until_stopped, stopped, serve, config, server_id, directory, server, clock=WakingClock()))
     except pidfile.AlreadyRunning as error:
         fail(f"server {server_id} is already running: {error}")

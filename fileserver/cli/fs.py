@@ -135,7 +135,8 @@ def _file_option(name: str, meaning: str) -> Callable[[Callable[..., Any]], Call
     default=default_servers,
     metavar="HOST:PORT,...",
     help="Servers to try in this order, separated by commas or spaces. Default: the environment variable "
-    "QUINTET_SERVERS, or else the cluster that bin/start_cluster has started.",
+    "QUINTET_SERVERS, or else the cluster that has a server on this machine. QUINTET_DIR names the directory of a "
+    "server that isn't found.",
 )
 @click.option(
     "--timeout",
@@ -146,8 +147,8 @@ def _file_option(name: str, meaning: str) -> Callable[[Callable[..., Any]], Call
 )
 @_file_option(
     "ca",
-    "Use TLS, with servers whose certificates this authority has signed. Not needed for the cluster that "
-    "bin/start_cluster has started.",
+    "Use TLS, with servers whose certificates this authority has signed. Not needed on the machine of a server, "
+    "if you can read its files.",
 )
 @_file_option("cert", "Your own certificate, if the servers want one.")
 @_file_option("key", "Its key, if that is in another file.")

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import codecs
 import re
 from pathlib import Path
 
@@ -22,7 +23,7 @@ def load_config(path: Path) -> ClusterConfig:
         ConfigError: the file is unreadable or invalid; the text names the file and the key.
     """
     try:
-        text = path.read_text(encoding="utf-8")
+        text = read_text(path)
     except OSError as error:
         raise ConfigError("", error.strerror or str(error), source=str(path)) from error
     except UnicodeDecodeError as error:
@@ -31,6 +32,18 @@ def load_config(path: Path) -> ClusterConfig:
         return attrs.evolve(parse_config(text), directory=path.parent)
     except ConfigError as error:
         raise ConfigError(error.key, error.why, source=str(path)) from error
+
+
+def read_text(path: Path) -> str:
+    """Read a file as editors save it: in UTF-8, or in UTF-16 as Windows does, with any line endings.
+
+    Raises:
+        OSError: it can't be read.
+        UnicodeDecodeError: it has another encoding.
+    """
+    data = path.read_bytes()
+    is_utf16 = data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
+    return re.sub(r"\r\n?", "\n", data.decode("utf-16" if is_utf16 else "utf-8-sig"))
 
 
 def parse_config(text: str) -> ClusterConfig:

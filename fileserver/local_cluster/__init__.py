@@ -2,5 +2,6 @@
 
 :mod:`~fileserver.local_cluster.directory` prepares the cluster's directory, then
 :mod:`~fileserver.local_cluster.supervisor` starts the servers, waits until they are ready, and stops them.
-:mod:`~fileserver.local_cluster.registry` lets ``bin/fs`` find them.
+:mod:`~fileserver.local_cluster.registry` lets ``bin/fs`` find them, and also servers that were started in other ways
+(:mod:`~fileserver.local_cluster.local_server`).
 """

@@ -83,9 +83,9 @@ def refresh_certificates(config: ClusterConfig, *, has_moved: bool) -> None:
             make_certificates(config.directory / "certificates", config)
 
 
-def client_files(config: ClusterConfig) -> TlsFiles | None:
-    """Return the files with which a client on this machine can connect; None if the servers don't use TLS."""
-    tls, files = config.tls_of("client"), config.tls_files("client", config.servers[0].server_id)
+def client_files(config: ClusterConfig, server_id: int | None = None) -> TlsFiles | None:
+    """Return the files with which a client on a server's machine can connect; None if the servers don't use TLS."""
+    tls, files = config.tls_of("client"), config.tls_files("client", server_id or config.servers[0].server_id)
     if tls is None or files is None:
         return None
     return files if tls.client_cert == "required" else TlsFiles(ca=files.ca)

@@ -1,8 +1,11 @@
-"""Remember which clusters run on this machine, so that ``bin/fs`` finds them without ``--servers``.
+"""Find the clusters and servers that run on this machine, so that ``bin/fs`` needs neither ``--servers`` nor a token.
 
-Each cluster has a small file in the user's state directory, with the addresses of its servers and the paths of its pid
-files. A file that is left behind does no harm: it only counts while one of these processes runs. Clusters that were
-started from another checkout are ignored.
+Each cluster of ``bin/start_cluster`` has a small file in the user's state directory, with the addresses of its servers
+and the paths of its pid files. Each server has a link there to its own directory. What is left behind does no harm: it
+only counts while one of these processes runs. Those that were started from another checkout are ignored.
+
+A service has another user and no state directory. It is found where the files in ``deploy/`` put it, or in the
+directory that ``QUINTET_DIR`` names.
 
 ``bin/fs`` uses this module at each start, so it imports little.
 """
@@ -11,19 +14,23 @@ from __future__ import annotations
 
 import json
 import os
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from hashlib import sha256
 from pathlib import Path
 from typing import Any, Final
 
-from fileserver.config import Address
+from fileserver.config import Address, ConfigError, load_config
+from fileserver.local_cluster.local_server import LocalServer
 from fileserver.server.directory import pidfile
 from fileserver.server.directory.operator_token import read_operator_token
 from raftnode.network.tls.files import TlsFiles
 
 USUAL_SERVERS: Final = tuple(Address("127.0.0.1", port) for port in range(8080, 8085))
 """The client ports of a cluster that was started without options."""
+SERVICE_DIRECTORY: Final = Path("/var/lib/quintet")
+SERVICE_CONFIG: Final = Path("/etc/quintet/cluster.json")
+DIRECTORY_VARIABLE: Final = "QUINTET_DIR"
 
 
 def remember(
@@ -45,46 +52,119 @@ def remember(
         (folder / _hash(directory)).write_text(json.dumps(entry), encoding="ascii")
 
 
+def remember_server(server: LocalServer) -> None:
+    """Let clients on this machine find the server that this process runs, as far as the directories are writable."""
+    with suppress(OSError, RuntimeError):
+        server.write()
+        folder = _links_folder()
+        folder.mkdir(mode=0o700, parents=True, exist_ok=True)
+        for link in folder.iterdir():
+            if not _is_linked_server_running(link):
+                link.unlink(missing_ok=True)
+        # With the process id in its name, a link is never mistaken for the stale one of an earlier start.
+        (folder / f"{_hash(server.directory)}-{os.getpid()}").symlink_to(server.directory.resolve())
+
+
 def default_servers() -> tuple[Address, ...]:
-    """Return the servers to use if the user names none: those of a running cluster, or else `USUAL_SERVERS`."""
-    return running_servers() or USUAL_SERVERS
+    """Return the servers to use if the user names none: those of a cluster on this machine, or else `USUAL_SERVERS`."""
+    return running_servers() or _configured_servers() or USUAL_SERVERS
 
 
 def running_servers() -> tuple[Address, ...]:
-    """Return the servers of a cluster that runs; none if this checkout has started no cluster.
+    """Return the servers of a cluster that runs on this machine, at least in part; none if there is none.
 
-    If several clusters run, the one with the usual addresses is preferred, and then the latest.
+    ``QUINTET_DIR`` comes first, then ``bin/start_cluster``, ``bin/fileserver`` and a service. Among several of one
+    kind, the cluster with the usual addresses is preferred, and then the latest.
     """
-    with suppress(OSError, RuntimeError):
-        files = sorted(_folder().iterdir(), key=lambda path: path.stat().st_mtime_ns, reverse=True)
-        running = [*filter(None, map(_servers_if_running, files))]
-        running.sort(key=lambda servers: servers[0] != USUAL_SERVERS[0])
-        if running:
-            return running[0]
+    for clusters in (
+        (server.cluster() for server in _services() if os.environ.get(DIRECTORY_VARIABLE)),
+        _clusters(),
+        (server.cluster() for server in _linked_servers()),
+        (server.cluster() for server in _services()),
+    ):
+        if found := sorted(clusters, key=lambda servers: USUAL_SERVERS[0] not in servers):
+            return found[0]
     return ()
 
 
 def tls_of(servers: Iterable[Address]) -> TlsFiles | None:
-    """Return the files that a client of these servers needs, if they run on this machine and use TLS."""
+    """Return the files that a client of these servers needs, if their cluster runs on this machine and uses TLS."""
+    named = {*servers}
     with suppress(OSError, RuntimeError):
         for path in _folder().iterdir():
-            if not {*_servers_if_running(path)}.isdisjoint(servers):
+            if not named.isdisjoint(_servers_if_running(path)):
                 with suppress(OSError, ValueError, KeyError, TypeError):
                     return TlsFiles(*json.loads(path.read_bytes())["tls"])
+    for server in (*_linked_servers(), *_services()):
+        if server.tls is not None and (not named.isdisjoint(server.cluster()) or any(map(server.is_at, named))):
+            return server.tls
     return None
 
 
-def operator_token_of(server: Address) -> str | None:
+def operator_token_of(address: Address) -> str | None:
     """Return the operator's token if the server runs on this machine, and the caller may read its files."""
     with suppress(OSError, RuntimeError):
         for path in _folder().iterdir():
             servers = _servers_if_running(path)
-            if server in servers:
+            if address in servers:
                 with suppress(OSError, ValueError, KeyError, TypeError, IndexError):
                     # The first pid files can be those of programs that watch the servers.
-                    pid_file = json.loads(path.read_bytes())["pid_files"][servers.index(server) - len(servers)]
+                    pid_file = json.loads(path.read_bytes())["pid_files"][servers.index(address) - len(servers)]
                     return read_operator_token(Path(pid_file).parent)
+    for server in (*_linked_servers(), *_services()):
+        if server.is_at(address):
+            return read_operator_token(server.directory)
     return None
+
+
+def _clusters() -> Iterator[tuple[Address, ...]]:
+    """Yield the servers of each running cluster of ``bin/start_cluster``, the latest first."""
+    yield from filter(None, map(_servers_if_running, _latest_first(_folder)))
+
+
+def _linked_servers() -> Iterator[LocalServer]:
+    """Yield the running servers that this user has started, the latest first."""
+    yield from filter(None, map(LocalServer.read, filter(_is_linked_server_running, _latest_first(_links_folder))))
+
+
+def _services() -> Iterator[LocalServer]:
+    """Yield the servers in the directory of services that have a pid file.
+
+    Its content can't be checked, because the server may have another user or be in a container.
+    """
+    directory = Path(os.environ.get(DIRECTORY_VARIABLE) or SERVICE_DIRECTORY)
+    with suppress(OSError):
+        for place in (directory, *sorted(directory.glob("server-*"))):
+            if os.path.exists(place / "pid") and (server := LocalServer.read(place)):
+                yield server
+
+
+def _configured_servers() -> tuple[Address, ...]:
+    """Return the servers in a service's configuration, for users who may not read its directory."""
+    if not os.environ.get(DIRECTORY_VARIABLE):
+        with suppress(ConfigError):
+            return tuple(server.client for server in load_config(SERVICE_CONFIG).servers)
+    return ()
+
+
+def _latest_first(folder: Callable[[], Path]) -> list[Path]:
+    """Return the entries of a folder; none if it is missing."""
+    times = {}
+    with suppress(OSError, RuntimeError):
+        for path in folder().iterdir():
+            with suppress(FileNotFoundError):  # A server that starts removes stale entries.
+                times[path] = path.lstat().st_mtime_ns
+    return sorted(times, key=times.__getitem__, reverse=True)
+
+
+def _is_linked_server_running(link: Path) -> bool:
+    with suppress(OSError):
+        return link.name.endswith(f"-{pidfile.holder(link / 'pid')}")
+    return False
+
+
+def _links_folder() -> Path:
+    return _folder().with_suffix(".servers")
 
 
 def _folder() -> Path:

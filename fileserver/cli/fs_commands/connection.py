@@ -7,7 +7,7 @@ import os
 import socket
 import sys
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 
 import click
@@ -17,27 +17,29 @@ from fileserver.cli.common import fail
 from fileserver.cli.fs_commands import first_run
 from fileserver.cli.fs_commands.errors import explained_errors
 from fileserver.cli.terminal import is_terminal
-from fileserver.client import Client, DeniedError
+from fileserver.client import Client, ClientError, DeniedError
 from fileserver.client.arguments import CLIENT_BYTES_MAX
 from fileserver.client.bulk import BulkClient
 from fileserver.client.connections.servers import Auth
 from fileserver.config import Address
-from fileserver.local_cluster.registry import default_servers, operator_token_of, tls_of
+from fileserver.config.loading import read_text
+from fileserver.local_cluster.registry import DIRECTORY_VARIABLE, default_servers, operator_token_of, tls_of
 from raftnode.network.tls.files import TlsFiles
 
 OPERATOR_NAME = "operator"
 """Whoever can read the files of a server."""
+_STATUS_SECONDS = 2.0
 
 
 @contextmanager
 def connected(context: click.Context) -> Iterator[Client]:
     """Connect to the servers from the command line; end the program with one line and an exit status on an error."""
+    auth = auth_for(context)
     servers = context.obj["servers"]
     if os.environ.pop("QUINTET_JUST_INSTALLED", None):
         is_default = context.find_root().get_parameter_source("servers") is ParameterSource.DEFAULT
         servers = first_run.wait_for_cluster(default_servers if is_default else lambda: servers)
-    tls, auth = tls_for(context, servers), auth_for(context)
-    with explained_errors(), _client(servers, context.obj["timeout"], tls, auth) as client:
+    with explained_errors(), _client(servers, context.obj["timeout"], tls_for(context, servers), auth) as client:
         yield client
 
 
@@ -48,11 +50,16 @@ def tls_for(context: click.Context, servers: Sequence[Address]) -> TlsFiles | No
 
 
 def auth_for(context: click.Context) -> Auth | None:
-    """Return the user from the command line with the token, if any."""
+    """Return the user from the command line with the token, if any.
+
+    Each server has an operator's token of its own. So for the operator, servers on other machines are dropped from
+    those that the command uses.
+    """
     user = context.obj["user"]
     if user is None:
-        return None
+        return _as_operator_if_local if context.obj.get("may_be_operator") else None
     if user == OPERATOR_NAME and not (os.environ.get("QUINTET_TOKEN") or context.obj["token_file"]):
+        context.obj["servers"] = _local(context.obj["servers"]) or context.obj["servers"]
         return _as_operator
     if "token" not in context.obj:
         context.obj["token"] = _token(user, context.obj["token_file"])
@@ -60,26 +67,53 @@ def auth_for(context: click.Context) -> Auth | None:
 
 
 def administrator(context: click.Context) -> Auth | None:
-    """Do the same for commands that need an admin: by default that is whoever can read the servers' files."""
-    can_be_operator = any(map(operator_token_of, context.obj["servers"]))
-    if context.obj["user"] is None and can_be_operator:
-        context.obj["user"] = OPERATOR_NAME
+    """Return how a command that needs an admin signs in: by default as the operator, on the machine of a server."""
+    servers = context.obj["servers"]
+    if context.obj["user"] is None and (local := _local(servers)):
+        if local == servers or _has_users(context, local):
+            context.obj["servers"] = local
+        else:  # Without users any server will do, so the command can still fail over.
+            context.obj["servers"] = (*local, *(each for each in servers if each not in local))
+        context.obj["may_be_operator"] = True
     return auth_for(context)
 
 
-def _as_operator(server: Address) -> tuple[str, str]:
+def _local(servers: Sequence[Address]) -> tuple[Address, ...]:
+    """Return the servers whose operator's token can be read."""
+    return tuple(filter(operator_token_of, servers))
+
+
+def _has_users(context: click.Context, servers: Sequence[Address]) -> bool:
+    with (
+        explained_errors(),
+        suppress(ClientError),
+        Client(servers, timeout_seconds=_STATUS_SECONDS, tls=tls_for(context, servers)) as client,
+    ):
+        return bool(client.status().get("users"))
+    return False
+
+
+def _as_operator_if_local(server: Address) -> tuple[str, str] | None:
     token = operator_token_of(server)
-    if token is None:
+    return None if token is None else (OPERATOR_NAME, token)
+
+
+def _as_operator(server: Address) -> tuple[str, str]:
+    credentials = _as_operator_if_local(server)
+    if credentials is None:
         where = f"the operator-token in the directory of the server at {server}"
-        raise DeniedError(f"can't read {where}: pass it with --token-file, or sign in as another user")
-    return OPERATOR_NAME, token
+        raise DeniedError(
+            f"can't read {where}: pass it with --token-file, name that directory in {DIRECTORY_VARIABLE}, or sign in "
+            "as another user"
+        )
+    return credentials
 
 
 def _token(user: str, file: str | None) -> str:
     """Return the token from a file, the environment or the terminal. The command line would show it to everybody."""
     if file is not None:
         try:
-            return Path(file).read_text(encoding="utf-8").strip()
+            return read_text(Path(file)).strip()
         except (OSError, UnicodeDecodeError) as error:
             fail(f"--token-file: {file}: {getattr(error, 'strerror', None) or 'is not UTF-8 text'}")
     token = os.environ.get("QUINTET_TOKEN")
@@ -98,7 +132,8 @@ def bulk_client(
     A token is only for the cluster that it belongs to. Other servers have a user and a token of their own.
     """
     if servers is None:
-        servers, auth = context.obj["servers"], auth_for(context)
+        auth = auth_for(context)
+        servers = context.obj["servers"]
     else:
         user, token = os.environ.get("QUINTET_TO_USER"), os.environ.get("QUINTET_TO_TOKEN")
         auth = (user, token) if user and token else None

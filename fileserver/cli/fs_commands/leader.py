@@ -3,15 +3,16 @@
 from __future__ import annotations
 
 import time
-from typing import Final
+from typing import Any, Final
 
 import click
 
 from fileserver.cli.common import fail
 from fileserver.cli.fs_commands.connection import administrator, connected
+from fileserver.cli.fs_commands.delegation import client_with, valid_everywhere
 from fileserver.cli.fs_commands.errors import EXIT_STATUS
 from fileserver.cli.fs_commands.members import servers_of
-from fileserver.client import BadRequestError, Client, NotAppliedError
+from fileserver.client import BadRequestError, Client, DeniedError, NotAppliedError
 
 POLL_SECONDS: Final = 0.05
 REPEAT_SECONDS: Final = 1.0
@@ -31,25 +32,31 @@ def leader(context: click.Context, to: int | None) -> None:
         administrator(context)
     with connected(context) as client:
         if to is not None:
-            _move(client, to, context.obj["timeout"])
-        status = client.status()
+            with valid_everywhere(context, client) as auth, client_with(context, auth) as admin:
+                status = _move(admin, to, context.obj["timeout"])
+        else:
+            status = client.status()
         servers = servers_of(status)
         if status["leader"] not in servers:
             fail("no server leads: /health of each server says why", EXIT_STATUS[NotAppliedError])
         print(status["leader"], servers[status["leader"]]["client"])
 
 
-def _move(client: Client, to: int, timeout_seconds: float) -> None:
+def _move(client: Client, to: int, timeout_seconds: float) -> dict[str, Any]:
+    """Return a status in which the server leads."""
     deadline = time.monotonic() + timeout_seconds
     ask_again_at = 0.0
-    while client.status()["leader"] != to:
+    while (status := client.status())["leader"] != to:
         if time.monotonic() > deadline:
             why = f"server {to} doesn't lead after {timeout_seconds:g} s: it may still be catching up"
             fail(why, EXIT_STATUS[NotAppliedError])
         if time.monotonic() > ask_again_at:
             try:
                 client.move_leader(to)
+            except DeniedError:
+                raise
             except BadRequestError as error:
                 fail(f"the leader stays: {error}", EXIT_STATUS[NotAppliedError])
             ask_again_at = time.monotonic() + REPEAT_SECONDS
         time.sleep(POLL_SECONDS)
+    return status

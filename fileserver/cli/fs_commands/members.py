@@ -11,10 +11,12 @@ import click
 
 from fileserver.cli.common import fail
 from fileserver.cli.fs_commands import first_run
-from fileserver.cli.fs_commands.connection import administrator, auth_for, connected, tls_for
+from fileserver.cli.fs_commands.connection import administrator, connected, tls_for
+from fileserver.cli.fs_commands.delegation import client_with, valid_everywhere
 from fileserver.cli.fs_commands.errors import EXIT_STATUS
-from fileserver.client import BadRequestError, Client, NotAppliedError, OutcomeUnknownError, VersionError
+from fileserver.client import BadRequestError, Client, DeniedError, NotAppliedError, OutcomeUnknownError, VersionError
 from fileserver.config import Address, ConfigError, ServerConfig, parse_servers, server_at
+from fileserver.local_cluster.registry import SERVICE_DIRECTORY
 from fileserver.server.process.programs import as_typed
 
 POLL_SECONDS: Final = 0.1
@@ -48,7 +50,7 @@ def _ask_leader(context: click.Context, client: Client) -> Servers:
     if status["leader"] in found and status["leader"] != status["id"]:
         leader = Address.parse(found[status["leader"]]["client"])
         if first_run.accepts(leader):
-            with Client([leader], tls=tls_for(context, [leader]), auth=auth_for(context)) as other:
+            with Client([leader], tls=tls_for(context, context.obj["servers"])) as other:
                 return servers_of(other.status())
     return found
 
@@ -190,12 +192,18 @@ def _change(context: click.Context, edit: Edit) -> None:
             "learners": [server.to_document() for server in learners.values()],
         }
         try:
-            client.change_members(status["members_index"], json.dumps(document))
+            with valid_everywhere(context, client) as auth, client_with(context, auth) as admin:
+                admin.change_members(status["members_index"], json.dumps(document))
         except VersionError:
             fail("the members have been changed at the same time: look at them and try again", _NOT_CHANGED)
+        except DeniedError:
+            raise
         except BadRequestError as error:
             fail(f"the members weren't changed: {error}", _NOT_CHANGED)
-        _wait(client, {*voters, *learners}, context.obj["timeout"])
+        # The server that was asked may be leaving. The status of the others needs no token.
+        staying = [server.client for server_id, server in voters.items() if server_id in servers]
+        with client_with(context, None, *staying) as observer:
+            _wait(observer, {*voters, *learners}, context.obj["timeout"])
 
 
 _NOT_CHANGED: Final = EXIT_STATUS[NotAppliedError]
@@ -224,5 +232,5 @@ def _wait(client: Client, members_wanted: set[int], timeout_seconds: float) -> N
             )
         time.sleep(POLL_SECONDS)
     for server_id in silent:
-        command = as_typed(f"bin/fileserver --config cluster.json --id {server_id}")
+        command = as_typed(f"bin/fileserver --config cluster.json --id {server_id} --dir {SERVICE_DIRECTORY}")
         click.echo(f"now start server {server_id} at {servers[server_id]['client']}: {command}", err=True)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import time
+from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from typing import Final
@@ -12,15 +13,15 @@ from click.core import ParameterSource
 
 from fileserver.cli.common import fail
 from fileserver.cli.fs_commands import first_run, status_table
-from fileserver.cli.fs_commands.connection import administrator, tls_for
+from fileserver.cli.fs_commands.connection import administrator, auth_for, tls_for
 from fileserver.cli.fs_commands.errors import explained_errors
 from fileserver.cli.fs_commands.status_table import Row
-from fileserver.client import ClientError, NotAppliedError, UnreachableError
+from fileserver.client import ClientError, DeniedError, NotAppliedError, UnreachableError
 from fileserver.client.connections.failures import AttemptError
 from fileserver.client.connections.messages import Request
 from fileserver.client.connections.servers import Auth, Servers
 from fileserver.config import Address
-from fileserver.local_cluster.registry import running_servers
+from fileserver.local_cluster.registry import operator_token_of, running_servers
 from fileserver.server.process.programs import as_typed
 from raftnode.network.tls.files import TlsFiles
 
@@ -47,6 +48,7 @@ def stop(context: click.Context) -> None:
     with explained_errors():
         if not running:
             raise UnreachableError(servers, str(rows[0].status))
+        _check_operator(context, running)
         with ThreadPoolExecutor(len(running)) as threads:
             failures = {
                 str(failure): failure
@@ -58,6 +60,15 @@ def stop(context: click.Context) -> None:
             for other in others:
                 click.echo(str(other), err=True)
             raise last
+
+
+def _check_operator(context: click.Context, running: Sequence[Row]) -> None:
+    """Refuse to stop only a part of the cluster, which is all that the operator of one machine can do."""
+    has_users = any(isinstance(row.status, dict) and row.status.get("users") for row in running)
+    remote = [str(row.address) for row in running if not operator_token_of(row.address)]
+    if has_users and remote and callable(auth_for(context)):
+        why = f"the operator of this machine can't stop {', '.join(remote)}"
+        raise DeniedError(f"{why}, so no server was stopped: sign in as an admin, with --user")
 
 
 def _stop(row: Row, tls: TlsFiles | None, auth: Auth | None) -> ClientError | None:

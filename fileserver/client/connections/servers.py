@@ -18,8 +18,8 @@ from fileserver.config import Address
 if TYPE_CHECKING:
     from fileserver.client.connections.encryption import Encryption, Tls
 
-Auth: TypeAlias = tuple[str, str] | Callable[[Address], tuple[str, str]]
-"""A user and a token; or a function that returns these for a server."""
+Auth: TypeAlias = tuple[str, str] | Callable[[Address], tuple[str, str] | None]
+"""A user and a token; or a function that returns these for a server, or None not to sign in there."""
 _AVOIDED_SECONDS = 30.0
 
 
@@ -46,7 +46,8 @@ class Servers:
             raise
         if self._auth is not None:
             try:
-                connection.sign_in(*(self._auth(server) if callable(self._auth) else self._auth), until)
+                if credentials := self._auth(server) if callable(self._auth) else self._auth:
+                    connection.sign_in(*credentials, until)
             except BaseException:
                 connection.close()
                 raise

@@ -1,0 +1,51 @@
+"""Lets the operator of one machine send requests that only another server can execute, such as the leader.
+
+An operator's token is valid at one server only. Users are valid at all of them. So the operator adds an admin through
+the local server, sends the request as that admin, and removes it. Its token never leaves this process, so one that is
+left behind by a crash gives nobody access.
+"""
+
+from __future__ import annotations
+
+import secrets
+from collections.abc import Iterator
+from contextlib import contextmanager
+
+import click
+
+from fileserver.cli.fs_commands.connection import OPERATOR_NAME, auth_for, tls_for
+from fileserver.client import Client, ClientError, DeniedError
+from fileserver.client.connections.servers import Auth
+from fileserver.config import Address
+from fileserver.local_cluster.registry import operator_token_of
+from fileserver.server.process.programs import as_typed
+
+
+@contextmanager
+def valid_everywhere(context: click.Context, client: Client) -> Iterator[Auth | None]:
+    """Yield credentials that all servers accept. ``client`` is signed in as the command line says."""
+    auth, status = auth_for(context), client.status()
+    members = [Address.parse(server["client"]) for server in status.get("servers", ()) if server["client"]]
+    if not callable(auth) or not status.get("users") or all(map(operator_token_of, members)):
+        yield auth
+        return
+    name = f"{OPERATOR_NAME}-{secrets.token_hex(4)}"
+    credentials = name, client.users.add(name, admin=[b""])
+    try:
+        yield credentials
+    finally:
+        try:
+            with client_with(context, credentials, *members) as admin:  # The local server may have left the cluster.
+                admin.users.remove(name)
+        except DeniedError:
+            pass  # It was removed, and the request was sent again.
+        except ClientError as error:
+            how = as_typed(f"bin/fs users remove {name}")
+            click.echo(f"a temporary user is left ({error}): remove it with {how}", err=True)
+
+
+def client_with(context: click.Context, auth: Auth | None, *others: Address) -> Client:
+    """Return a client of the servers from the command line, and of other members of their cluster."""
+    named = context.obj["servers"]
+    servers = dict.fromkeys([*named, *others])
+    return Client(servers, timeout_seconds=context.obj["timeout"], tls=tls_for(context, named), auth=auth)

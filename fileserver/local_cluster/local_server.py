@@ -1,0 +1,92 @@
+"""A server on this machine, as ``bin/fs`` sees it: where it listens, and what its operator needs to connect.
+
+A server records this in ``contact.json`` in its directory when it starts. The directory is the only place that every
+server can write to: under systemd and in containers there is no home directory.
+"""
+
+from __future__ import annotations
+
+import json
+import socket
+from contextlib import suppress
+from ipaddress import ip_address
+from pathlib import Path
+from typing import Final
+
+import attrs
+
+from fileserver.config import Address, ConfigError
+from fileserver.server.directory.durable_file import write_durably
+from raftnode.network.tls.files import TlsFiles
+
+CONTACT_NAME: Final = "contact.json"
+_LOOPBACK_OF: Final = {"0.0.0.0": "127.0.0.1", "::": "::1"}
+"""Where to connect to a server that listens on all interfaces."""
+
+
+@attrs.frozen(slots=True)
+class LocalServer:
+    """A server whose directory the caller can read."""
+
+    directory: Path
+    configured: Address
+    """Its client address in the configuration."""
+    listening: Address
+    """The same, unless it was started with ``--listen``."""
+    tls: TlsFiles | None
+    """The files that a client on this machine needs."""
+
+    @classmethod
+    def read(cls, directory: Path) -> LocalServer | None:
+        """Return the server in a directory; None if there is none, or the caller may not read its files."""
+        with suppress(OSError, ValueError, KeyError, TypeError, AttributeError):
+            contact = json.loads((directory / CONTACT_NAME).read_bytes())
+            tls = contact["tls"] and TlsFiles(*contact["tls"])
+            return cls(directory, Address.parse(contact["configured"]), Address.parse(contact["listening"]), tls)
+        return None
+
+    def write(self) -> None:
+        """Record the server in its directory. Raises OSError."""
+        tls = self.tls and [each and str(each.absolute()) for each in (self.tls.cert, self.tls.key, self.tls.ca)]
+        contact = {"configured": str(self.configured), "listening": str(self.listening), "tls": tls}
+        write_durably(self.directory / CONTACT_NAME, json.dumps(contact) + "\n")
+
+    @property
+    def address(self) -> Address:
+        """Where to connect. Behind a NAT the configured address may be unreachable, but certificates name only that."""
+        if self.tls is not None:
+            return self.configured
+        return Address(_LOOPBACK_OF.get(self.listening.host, self.listening.host), self.listening.port)
+
+    def cluster(self) -> tuple[Address, ...]:
+        """Return the client addresses of its cluster, its own first."""
+        from fileserver.server.directory import members_file  # noqa: PLC0415 - it takes time, and few need it
+
+        members = None
+        with suppress(OSError, ConfigError):
+            members = members_file.read(self.directory, None)
+        others = [] if members is None else [each.client for each in members.servers.values()]
+        return (self.address, *(each for each in others if each not in (self.configured, self.address)))
+
+    def is_at(self, address: Address) -> bool:
+        """Return whether an address leads to this server and no other, so that it is safe to send its token there."""
+        if address.port != self.listening.port:
+            return False
+        if address in (self.configured, self.listening, self.address):
+            return True
+        named, own = _resolve(address.host), _resolve(self.listening.host) | _resolve(self.configured.host)
+        if self.listening.host in _LOOPBACK_OF:
+            own |= set(filter(_is_loopback, named))
+        # `localhost` often stands for both 127.0.0.1 and ::1, and the server listens on one of them.
+        return not named.isdisjoint(own) and all(each in own or _is_loopback(each) for each in named)
+
+
+def _resolve(host: str) -> set[str]:
+    try:
+        return {str(place[0]) for *_, place in socket.getaddrinfo(host, None, type=socket.SOCK_STREAM)}
+    except OSError:
+        return set()
+
+
+def _is_loopback(host: str) -> bool:
+    return ip_address(host).is_loopback
