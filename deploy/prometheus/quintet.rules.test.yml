@@ -65,6 +65,7 @@ tests:
       - {series: 'quintet_has_leader{job="quintet", instance="b"}', values: 1x3 stale}
     alert_rule_test:
       - {eval_time: 1m, alertname: QuintetNoLeader}
+      - {eval_time: 3m, alertname: QuintetAllServersDown}
       - eval_time: 2m
         alertname: QuintetNoLeader
         exp_alerts:
@@ -83,6 +84,22 @@ tests:
           - exp_labels: {severity: warning, job: quintet, instance: a}
             exp_annotations:
               summary: a runs but can't serve requests.
+
+  - name: all servers die, and later vanish from service discovery
+    interval: 15s
+    input_series:
+      - {series: 'up{job="quintet", instance="a"}', values: 1x3 0x16 stale}
+      - {series: 'up{job="quintet", instance="b"}', values: 1x3 0x16 stale}
+      - {series: 'up{job="another", instance="c"}', values: 1x60}
+    alert_rule_test:
+      - {eval_time: 1m, alertname: QuintetAllServersDown}
+      - eval_time: 2m
+        alertname: QuintetAllServersDown
+        exp_alerts: &all-down
+          - exp_labels: {severity: critical, job: quintet}
+            exp_annotations:
+              summary: No server answers.
+      - {eval_time: 15m, alertname: QuintetAllServersDown, exp_alerts: *all-down}
 
   - name: a server's HTTP process doesn't start
     interval: 15s

@@ -9,6 +9,14 @@ groups:
         annotations:
           summary: No server knows a leader, so nothing can be read or written.
 
+      - alert: QuintetAllServersDown
+        # Servers that are down export nothing, so no other critical alert fires. With service discovery, even `up` vanishes.
+        expr: max by (job) (up{job="quintet"}) == 0 or absent(up{job="quintet"})
+        for: 30s
+        labels: {severity: critical}
+        annotations:
+          summary: No server answers.
+
       - alert: QuintetRefusesChanges
         expr: max by (job) (quintet_read_only + quintet_memory_full) > 0
         for: 30s
