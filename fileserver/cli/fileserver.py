@@ -69,7 +69,8 @@ log = logging.getLogger(__name__)
 @click.option(
     "--listen",
     metavar="HOST",
-    help="Listen on this host, such as 0.0.0.0 in a container, with the ports of the configuration. "
+    help="Listen on this host, with the ports of the configuration; '*' means all IPv4 and IPv6 addresses, as in a "
+    "container. "
     "Default: the server's hosts there.",
 )
 @click.option("--log-to-stderr", is_flag=True, help="Log to standard error too, even if that isn't a terminal.")

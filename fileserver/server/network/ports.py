@@ -11,7 +11,7 @@ from typing import Any, Final
 import attrs
 
 from fileserver.config import Address, ServerConfig
-from raftnode.network.sockets.listening import SocketAddress, open_sockets, overlap
+from raftnode.network.sockets.listening import EVERYWHERE, SocketAddress, open_sockets, overlap
 from raftnode.network.sockets.tcp import enable_keepalive
 
 _BACKLOG: Final = 1024
@@ -65,7 +65,7 @@ def unreachable_from(server: ServerConfig, servers: Iterable[ServerConfig]) -> s
     Debian's installer maps a machine's own name to 127.0.1.1 in /etc/hosts. A server that listens on that name is only
     reachable from its own machine, although all other machines know the right address.
     """
-    own = _resolve(server.peer)
+    own = [] if server.peer.host == EVERYWHERE else _resolve(server.peer)
     if not own or not all(ip_address(host).is_loopback for host in own):
         return None
     for other in servers:

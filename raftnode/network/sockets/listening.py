@@ -19,6 +19,8 @@ from raftnode.network.links import Address
 
 SocketAddress: TypeAlias = tuple[Any, ...]
 """What a socket is bound to: host and port, and for IPv6 also flow info and scope id."""
+EVERYWHERE: Final = "*"
+"""The host that stands for all interfaces, with IPv4 and IPv6 as far as the machine has them."""
 RETRY_SECONDS: Final = 5.0
 """How long to wait for a port that is in use by something other than a server."""
 _POLL_SECONDS: Final = 0.05
@@ -39,7 +41,7 @@ def open_sockets(host: str, port: int, *, backlog: int | None) -> list[socket.so
     a moment later.
 
     Args:
-        host: a name or an IP address.
+        host: a name, an IP address, or `EVERYWHERE`.
         port: 0 picks a free port for each address.
         backlog: how many connections can wait to be accepted. None binds the sockets without listening.
 
@@ -72,7 +74,8 @@ def _open_all(host: str, port: int, backlog: int | None) -> list[socket.socket]:
     sockets: dict[SocketAddress, socket.socket] = {}
     failures: list[tuple[SocketAddress, OSError]] = []
     try:
-        found = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE)
+        name = None if host == EVERYWHERE else host
+        found = socket.getaddrinfo(name, port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE)
     except UnicodeError as error:
         raise OSError(f"{host!r} is not a valid host name") from error
     for family, _, _, _, where in found:
