@@ -2,14 +2,15 @@
 #
 #   docker compose -f deploy/compose/compose.yml up --build --wait
 #   bin/fs --servers localhost:8080,localhost:8081 status
+#
+# Then set "new_cluster": false in cluster.json. Otherwise servers that lose their volumes can found a second, empty cluster.
+# Set it to true again only to begin afresh, after `docker compose down --volumes`.
 
 name: quintet
 
 x-server: &server
   image: quintet
-  build:
-    context: ../..
-    dockerfile: deploy/container/Containerfile
+  pull_policy: never # quintet-1 builds it for all.
   restart: unless-stopped
   stop_grace_period: 30s
   read_only: true
@@ -19,7 +20,7 @@ x-server: &server
     - source: cluster.json
       target: /etc/quintet/cluster.json
   healthcheck:
-    test: ["CMD", "python3", "-c", "from urllib.request import urlopen; urlopen('http://127.0.0.1:8180/health', timeout=4)"]
+    test: ["CMD", "python3", "-c", "from fileserver.server.monitoring.health_check import urlopen; urlopen('http://127.0.0.1:8180/health')"]
     interval: 10s
     timeout: 5s
     start_period: 60s
@@ -27,6 +28,9 @@ x-server: &server
 services:
   quintet-1:
     <<: *server
+    build:
+      context: ../..
+      dockerfile: deploy/container/Containerfile
     command: --id 1
     ports: ["127.0.0.1:8080:8080", "127.0.0.1:8180:8180"]
     volumes: ["data-1:/var/lib/quintet"]

@@ -1,5 +1,11 @@
 # Five servers, for Kubernetes 1.28 or newer. Push the image of deploy/container/Containerfile to your registry, put its name
 # below, and run `kubectl apply -f deploy/kubernetes/quintet.yml`. In the cluster, clients use quintet-client:8080.
+#
+# Once all pods are ready, set "new_cluster": false below and apply the file again. Otherwise pods that lose their volumes can
+# found a second, empty cluster.
+#
+# http_hosts has the names of the services in the namespace "default" and the domain "cluster.local". Change them to yours.
+# If the HTTP port has TLS, add `scheme: HTTPS` to the three probes. They have no client certificate, so it mustn't require one.
 
 apiVersion: v1
 kind: ConfigMap
@@ -15,7 +21,14 @@ data:
       {"id": 3, "client": "quintet-3.quintet:8080", "http": "quintet-3.quintet:8180", "peer": "quintet-3.quintet:9080"},
       {"id": 4, "client": "quintet-4.quintet:8080", "http": "quintet-4.quintet:8180", "peer": "quintet-4.quintet:9080"},
       {"id": 5, "client": "quintet-5.quintet:8080", "http": "quintet-5.quintet:8180", "peer": "quintet-5.quintet:9080"}],
-     "http_hosts": ["quintet-client"]}
+     "http_hosts": [
+      "quintet-client", "quintet-client.default", "quintet-client.default.svc", "quintet-client.default.svc.cluster.local",
+      "quintet", "quintet.default", "quintet.default.svc", "quintet.default.svc.cluster.local",
+      "quintet-1.quintet.default", "quintet-1.quintet.default.svc", "quintet-1.quintet.default.svc.cluster.local",
+      "quintet-2.quintet.default", "quintet-2.quintet.default.svc", "quintet-2.quintet.default.svc.cluster.local",
+      "quintet-3.quintet.default", "quintet-3.quintet.default.svc", "quintet-3.quintet.default.svc.cluster.local",
+      "quintet-4.quintet.default", "quintet-4.quintet.default.svc", "quintet-4.quintet.default.svc.cluster.local",
+      "quintet-5.quintet.default", "quintet-5.quintet.default.svc", "quintet-5.quintet.default.svc.cluster.local"]}
 ---
 # Gives each server the stable address quintet-N.quintet. Servers must find each other before they are ready.
 apiVersion: v1
@@ -25,6 +38,7 @@ metadata:
   labels: {app.kubernetes.io/name: quintet}
 spec:
   clusterIP: None
+  ipFamilyPolicy: PreferDualStack
   publishNotReadyAddresses: true
   selector: {app.kubernetes.io/name: quintet}
   ports:
@@ -39,6 +53,7 @@ metadata:
   name: quintet-client
   labels: {app.kubernetes.io/name: quintet}
 spec:
+  ipFamilyPolicy: PreferDualStack
   selector: {app.kubernetes.io/name: quintet}
   ports:
     - {name: client, port: 8080}

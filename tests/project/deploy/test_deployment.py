@@ -28,7 +28,7 @@ from tests.stage4_cluster.harness import program_command, program_environment
 
 ROOT: Final = Path(__file__).resolve().parents[3]
 DEPLOY: Final = ROOT / "deploy"
-ALL_INTERFACES: Final = "0.0.0.0"
+ALL_INTERFACES: Final = "*"
 PROBE: Final = "from urllib.request import urlopen; urlopen({!r}, timeout=4)"
 
 
@@ -136,7 +136,7 @@ def local_command(command: list[str], replacements: dict[str, str]) -> list[str]
 
 
 def succeeds(command: list[str]) -> bool:
-    return subprocess.run(command, capture_output=True, check=False).returncode == 0
+    return subprocess.run(command, env=program_environment(), capture_output=True, check=False).returncode == 0
 
 
 @pytest.mark.parametrize("deployed", [systemd, compose, kubernetes])
@@ -163,7 +163,7 @@ def test_servers_run_as_deployed(deployed: Callable[[], Deployment], tmp_path: P
             version = writer.write("greeting", b"hello")
             assert reader.read("greeting").version == version
         healthy = [part.replace("127.0.0.1", first.host) for part in deployment.servers[0].healthy]
-        awaited(partial(succeeds, healthy), processes[0])
+        awaited(partial(succeeds, [sys.executable, *healthy[1:]]), processes[0])
 
         for process in processes:
             process.terminate()
@@ -187,3 +187,10 @@ def test_objects_for_kubernetes_refer_to_each_other() -> None:
             assert ("publishNotReadyAddresses" in each["spec"]) == (name == spec["serviceName"])
     for server in parse_config(kubernetes().config).servers:
         assert {name: address.port for name, address in server.addresses.items()} == ports
+
+
+def test_one_service_builds_the_image_for_all() -> None:
+    """Builds that run at the same time fail if they have the same tag."""
+    services = yaml.safe_load((DEPLOY / "compose/compose.yml").read_text())["services"].values()
+    assert sum("build" in service for service in services) == 1
+    assert {(service["image"], service["pull_policy"]) for service in services} == {("quintet", "never")}

@@ -1,0 +1,55 @@
+"""The health check of a container, which works with any TLS settings. The image has Python, but no curl."""
+
+from __future__ import annotations
+
+import ssl
+from http import HTTPStatus
+from pathlib import Path
+from typing import Final
+from urllib.error import HTTPError
+from urllib.request import HTTPSHandler, ProxyHandler, build_opener
+
+_TIMEOUT_SECONDS: Final = 4
+
+
+def urlopen(url: str, config_file: str = "/etc/quintet/cluster.json", directory: str = "/var/lib/quintet") -> None:
+    """Request a probe of the server on this machine, with TLS if its port requires that.
+
+    The server's certificate isn't verified: it needn't name 127.0.0.1, and nothing secret is sent. If the port requires
+    a client certificate, the server's own is used, which the configuration and the server's directory lead to.
+
+    Raises:
+        OSError: the server isn't healthy, or doesn't answer.
+    """
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    if url.startswith("http:"):
+        try:
+            _get(url, context)
+        except OSError as error:
+            # A port with TLS replies with 400, or closes the connection while there is no web process.
+            if isinstance(error, HTTPError) and error.code != HTTPStatus.BAD_REQUEST:
+                raise
+        else:
+            return
+    context = _own_certificate(Path(config_file), Path(directory)) or context
+    context.check_hostname = False
+    context.verify_mode = ssl.CERT_NONE
+    _get(url.replace("http:", "https:", 1), context)
+
+
+def _get(url: str, context: ssl.SSLContext) -> None:
+    # Docker passes the host's proxy settings into containers.
+    build_opener(ProxyHandler({}), HTTPSHandler(context=context)).open(url, timeout=_TIMEOUT_SECONDS).close()
+
+
+def _own_certificate(config_file: Path, directory: Path) -> ssl.SSLContext | None:
+    """Return a context with the certificate of the server in a directory, if its HTTP port requires one of clients."""
+    from fileserver.config import load_config  # noqa: PLC0415 - it takes time, and the check runs every few seconds
+    from raftnode.network.tls.certificates import client_context  # noqa: PLC0415
+
+    for pid_file in directory.glob("server-*/pid"):
+        config = load_config(config_file)
+        tls, files = config.tls_of("http"), config.tls_files("http", int(pid_file.parent.name.removeprefix("server-")))
+        if tls is not None and files is not None and tls.client_cert == "required":
+            return client_context(files)
+    return None
