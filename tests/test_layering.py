@@ -14,6 +14,7 @@ LAYERS = ("statemachine", "raftnode", "fileserver")
 """Each may import itself and those before it."""
 FOLDERS = {
     "fileserver": (
+        "build",
         "config",
         "store",
         "protocol",
@@ -47,6 +48,7 @@ FOLDERS = {
         "buffers",
         "histogram",
         "runtime",
+        "versions",
         "cluster_clock",
         "eventloop",
         "network",

@@ -16,7 +16,7 @@ from typing import Any, Final, NoReturn
 
 import click
 
-from fileserver import __version__
+from fileserver.build import full_version
 from fileserver.cli.terminal import one_line
 from fileserver.config import Address
 from fileserver.server.process.programs import as_typed
@@ -27,6 +27,12 @@ _STANDARD_ERROR: Final = 2
 CONTEXT_SETTINGS: Final = {"help_option_names": ["-h", "--help"], "max_content_width": 100}
 
 
+def _version(context: click.Context, _option: click.Parameter, is_given: bool) -> None:
+    if is_given and not context.resilient_parsing:
+        click.echo(f"quintet {full_version()}")
+        context.exit()
+
+
 class Program(click.Command):
     """A command with ``--version`` that reports an error of the operating system, such as a full disk, in one line."""
 
@@ -34,7 +40,10 @@ class Program(click.Command):
 
     def __init__(self, *arguments: Any, **options: Any) -> None:
         super().__init__(*arguments, **options)
-        click.version_option(__version__, message="quintet %(version)s", help="Show the version and exit.")(self)
+        explanation = "Show the release and the build, and exit."
+        click.option("--version", is_flag=True, is_eager=True, expose_value=False, callback=_version, help=explanation)(
+            self
+        )
 
     def main(self, *arguments: Any, **options: Any) -> Any:
         """Run the program; see click."""

@@ -21,6 +21,7 @@ import attrs
 import click
 import trio
 
+from fileserver import __version__
 from fileserver.cli.common import CONTEXT_SETTINGS, EXIT_UNUSABLE, PathOption, ProgramGroup, fail
 from fileserver.cli.joining import with_server
 from fileserver.cli.server_commands.check import check
@@ -39,7 +40,9 @@ from fileserver.server.process import shutdown
 from fileserver.server.process.malloc_arenas import use_one_arena
 from fileserver.server.server import serve
 from raftnode.node.trio_runtime import WakingClock
+from raftnode.sessions.entries import BadEntry
 from raftnode.storage.errors import DirectoryInUse, StorageError, WrongDirectory
+from raftnode.versions import ReleaseTooOld
 
 EXIT_DAMAGED: Final = 1
 ALONE_AT: Final = Address("127.0.0.1", 8080)
@@ -236,7 +239,10 @@ async def until_stopped(stopped: Callable[[], None], serve_it: Serve, *arguments
         error = _first(group)
         is_misused = isinstance(error, DirectoryInUse | WrongDirectory)
         outcome = ServeError(str(error), EXIT_UNUSABLE if is_misused else EXIT_DAMAGED)
-    except* ConfigError as group:
+    except* BadEntry as group:
+        advice = f"if other servers run a later release than {__version__}, upgrade this one to that release"
+        outcome = ServeError(f"stopped at an entry of the log, because {_first(group)}; {advice}", EXIT_DAMAGED)
+    except* (ConfigError, ReleaseTooOld) as group:
         outcome = ServeError(str(_first(group)), EXIT_UNUSABLE)
     except* OSError as group:
         error = _first(group)

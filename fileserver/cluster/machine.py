@@ -1,12 +1,12 @@
 """Connects the store to the replicated log.
 
-Every server does the same with the same log entry, even if that holds a payload that isn't a valid batch.
+A server that can't read a batch stops. If it skipped the batch, it would go on with other files than the rest.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from typing import Any
+from typing import Any, Final
 
 import attrs
 import cbor2
@@ -15,6 +15,11 @@ from fileserver.store.commands import BadBatch, Result
 from fileserver.store.formats.batches import Payload
 from fileserver.store.formats.snapshot import StoreRestore
 from fileserver.store.store import Store
+from fileserver.store.versions import FIRST_RELEASES, SUPPORTED_VERSION
+from raftnode.sessions.entries import BadEntry
+from raftnode.versions import ClusterVersion
+
+SUPPORTED: Final = ClusterVersion(SUPPORTED_VERSION, FIRST_RELEASES[SUPPORTED_VERSION])
 
 
 @attrs.frozen(slots=True)
@@ -24,12 +29,18 @@ class StoreMachine:
     store: Store
 
     def apply(self, clock_us: int, session: int, payload: Payload) -> Sequence[Result]:
-        """Run a batch and return its results; none if the payload isn't a valid batch."""
-        try:
-            return self.store.apply(clock_us, session, payload)
-        except BadBatch:
+        """Run a batch and return its results. Raises BadEntry."""
+        if payload.tell() == len(payload.getvalue()):  # It was withdrawn.
             self.store.advance(clock_us)
             return []
+        try:
+            return self.store.apply(clock_us, session, payload)
+        except BadBatch as error:
+            raise BadEntry(f"a batch can't be read: {error}") from error
+
+    def upgrade(self, cluster_version: int) -> None:
+        """Use a higher cluster version from now on."""
+        self.store.upgrade(cluster_version)
 
     def begin_to_advance(self, clock_us: int) -> bool:
         """Expire some files if many are due by ``clock_us``; return False if this has to be called again."""

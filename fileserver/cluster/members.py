@@ -17,9 +17,9 @@ from typing import Any
 import attrs
 
 from fileserver.config import ConfigError, ServerConfig, parse_servers
+from raftnode.node.node import Node
 from raftnode.node.peer_status import PeerStatus
 from statemachine.interface.configuration import Configuration
-from statemachine.raft import Raft
 
 
 def addresses_of(server: ServerConfig) -> str:
@@ -79,8 +79,9 @@ def _list(key: str, value: object) -> list[object]:
     return value
 
 
-def status_of_members(raft: Raft) -> list[dict[str, object]]:
+def status_of_members(node: Node) -> list[dict[str, object]]:
     """Return what the status of this server says about each member."""
+    raft = node.raft
     present = raft.configuration
     return [
         {
@@ -91,6 +92,7 @@ def status_of_members(raft: Raft) -> list[dict[str, object]]:
             "memcached": None if server.memcached is None else str(server.memcached),
             "voter": server.server_id in present.electors,
             "wanted": server.server_id in present.wanted,
+            "supported_version": node.supported_version(server.server_id),
             **attrs.asdict(PeerStatus.as_seen_by(raft, server.server_id)),
         }
         for server in members_of(present).values()

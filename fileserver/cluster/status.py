@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Final
 
+from fileserver import __version__
+from fileserver.build import build_id
 from fileserver.cluster.answer_times import AnswerTimes
 from fileserver.cluster.disk_usage import DiskUsage
 from fileserver.cluster.members import members_of, status_of_members
@@ -12,6 +14,7 @@ from fileserver.cluster.memory_watch import MemoryWatch
 from fileserver.config import ClusterConfig
 from fileserver.connections.backend import Failure, FailureKind
 from fileserver.store.store import Store
+from fileserver.store.versions import FIRST_RELEASES
 from raftnode.histogram import Histogram
 from raftnode.node.node import Node
 from statemachine.raft import Raft
@@ -42,6 +45,7 @@ def status_of(
     return {
         "id": raft.server_id,
         "cluster": config.cluster,
+        **versions_of(store, node.options.supported_version.number),
         "role": _role(raft),
         "leader": raft.leader_id,
         "term": raft.current_term,
@@ -62,8 +66,28 @@ def status_of(
         "save_us": round(node.average_save_us),
         **usage,
         "members_index": raft.configuration_index,
-        "servers": status_of_members(raft),
+        "servers": status_of_members(node),
     }
+
+
+def versions_of(store: Store, supported_version: int) -> Mapping[str, object]:
+    """Return which software this server runs, and which cluster version is in use."""
+    return {
+        "release": __version__,
+        "build": build_id(),
+        "supported_version": supported_version,
+        "cluster_version": store.cluster_version,
+    }
+
+
+def why_unsupported(node: Node, cluster_version: int) -> str | None:
+    """Explain why a request that needs this cluster version can't be executed yet; None if it can."""
+    if node.replica.version.number >= cluster_version:
+        return None
+    members = sorted(node.raft.configuration.members)
+    old = [f"server {server}" for server in members if (node.supported_version(server) or 0) < cluster_version]
+    advice = f"start {', '.join(old)} with release {FIRST_RELEASES[cluster_version]} or later" if old else "try again"
+    return f"this needs cluster version {cluster_version}, and the cluster uses {node.replica.version.number}: {advice}"
 
 
 def usage_of(

@@ -19,6 +19,7 @@ import trio
 
 from fileserver.cluster.clock_waiters import ClockWaiters
 from fileserver.cluster.memory_watch import MemoryWatch
+from fileserver.cluster.status import versions_of
 from fileserver.connections.backend import ChangeBatch, ClockCallback, Failure, ReadBatch, StatusBatch, Upload
 from fileserver.connections.limits import Limits, raise_open_files_limit
 from fileserver.connections.sockets.client_loop import ClientLoop
@@ -28,6 +29,7 @@ from fileserver.server.process.shutdown import ANSWER_SECONDS, stop_in_order
 from fileserver.store.commands import PART, Field, Result
 from fileserver.store.formats.batches import encode_batch
 from fileserver.store.store import Store
+from fileserver.store.versions import SUPPORTED_VERSION
 from raftnode.eventloop.loop import EventLoop
 from raftnode.node.trio_runtime import monotonic_us
 
@@ -47,6 +49,7 @@ class AloneBackend:
     def __init__(self, store: Store | None = None) -> None:
         """Use a store, by default a new one. Its clock continues from where it is."""
         self.store: Final = store or Store()
+        self.store.upgrade(SUPPORTED_VERSION)
         self._started_us = self.store.clock_us - round(trio.current_time() * _MICROSECONDS)
         self._memory = MemoryWatch()
         self._changes = 0
@@ -137,6 +140,7 @@ class AloneBackend:
         return {
             "id": 1,
             "cluster": "alone",
+            **versions_of(store, SUPPORTED_VERSION),
             "role": "leader",
             "leader": 1,
             "term": 0,

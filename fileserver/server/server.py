@@ -15,7 +15,9 @@ from typing import Final
 import attrs
 import trio
 
+from fileserver.build import build_id
 from fileserver.cluster.cluster_backend import ClusterBackend
+from fileserver.cluster.machine import SUPPORTED
 from fileserver.cluster.members import addresses_of
 from fileserver.cluster.status import redirect_to_leader
 from fileserver.config import Address, ClusterConfig, ServerConfig
@@ -98,6 +100,7 @@ async def _serve(
 ) -> None:
     """Construct the parts, start their tasks, wait for the request to stop, and stop in order."""
     raise_open_files_limit()
+    build_id()  # Before anybody can update the checkout.
     started_at = trio.current_time()
     server = config.server(server_id)
     members = first_members(members_file.read(directory, config), config)
@@ -231,6 +234,7 @@ def _node_options(config: ClusterConfig, server_id: int, members: Configuration)
     return NodeOptions(
         server_id=server_id,
         configuration=members,
+        supported_version=SUPPORTED,
         raft=Options(
             election_timeout_us_min=config.election_timeout_min_us,
             election_timeout_us_max=config.election_timeout_max_us,
@@ -261,6 +265,7 @@ def _transport(
             members_index=members.index,
             members_hash=hash_members(members.configuration.electors),
             addresses=addresses_of(server),
+            supported_version=SUPPORTED.number,
         ),
         listen=_link_address(listen_on),
         peers={each.server_id: _link_address(each.peer) for each in members.servers.values() if each != server},

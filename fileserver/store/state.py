@@ -28,6 +28,8 @@ class State:
     history: History = attrs.field(factory=History, repr=False)
     version: int = attrs.field(default=0, init=False)
     """The last version used; 0 for a new store."""
+    cluster_version: int = attrs.field(default=1, init=False)
+    """Which commands may be used, and what they do (:mod:`fileserver.store.versions`)."""
     clock_us: int = attrs.field(default=0, init=False)
     """The cluster clock when the last batch was applied, in microseconds."""
     table: FileTable = attrs.field(factory=FileTable, init=False, repr=False)

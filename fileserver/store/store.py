@@ -103,6 +103,10 @@ class Store(State):
             self.version += files
             self.history.trim()
 
+    def upgrade(self, cluster_version: int) -> None:
+        """Use a higher cluster version from now on. Snapshots of the store neither contain nor change it."""
+        self.cluster_version = cluster_version
+
     def end_session(self, session: int) -> None:
         """Drop the unfinished uploads of a session that has ended."""
         self.uploads.end_session(session)

@@ -98,6 +98,7 @@ class Saver:
         self._begun_us = 0
         """When the present save in a thread began."""
         self._work = self._runtime.signal()
+        self._is_upgrade_due = False
         self._receiver: SnapshotReceiver | None = None
         self._receiving_index = 0
         self._overtaken_index = 0
@@ -129,6 +130,12 @@ class Saver:
         else:
             self._enqueue(ready)
 
+    def upgrade_log(self) -> None:
+        """Switch the log to the format that releases without a cluster version refuse."""
+        if not self._storage.is_log_upgraded:
+            self._is_upgrade_due = True
+            self._work.set()
+
     def take_receiver(self) -> tuple[SnapshotReceiver | None, int]:
         """Hand over a completely received snapshot (None if there was no room for it), and its last index."""
         receiver, self._receiver = self._receiver, None
@@ -147,10 +154,13 @@ class Saver:
             self._work = self._runtime.signal()
             if self._receiver is not None and self._receiving_index <= self._overtaken_index:
                 await self._runtime.run_blocking(self._abort_receiving)
-            while self._queue:
+            while self._queue or self._is_upgrade_due:
                 group, self._queue = self._queue, []
                 self._busy, self._begun_us = True, self._now_us()
                 try:
+                    if self._is_upgrade_due:
+                        self._is_upgrade_due = False
+                        await self._runtime.run_blocking(self._storage.upgrade_log)
                     await self._save_in_thread(group)
                 finally:
                     self._busy = False

@@ -7,7 +7,7 @@ a server that belongs to another cluster can't disturb this one, for example wit
 **Versions.** Each server states the lowest and highest protocol version that it supports, and both use the highest one
 that they have in common. This allows rolling upgrades: a release that introduces version N+1 still supports N, and
 sends the new form only to servers that understand it. Log entries reach every server, so their new form has to wait
-until all servers support it.
+for the cluster version (:mod:`raftnode.versions`). Servers that don't support that are refused.
 
 **Format.** A hello is one frame with a flat CBOR array. Later versions may append fields, which have to be numbers,
 strings or byte strings; they can't change or remove any. Receivers ignore fields they don't know, and use defaults for
@@ -29,15 +29,14 @@ from raftnode.network.links import Link
 
 LOWEST_VERSION = 11
 HIGHEST_VERSION = 11
-"""The protocol versions that this release supports. A version covers frames, the codec, Raft's messages and the form of
-log entries."""
+"""The protocol versions that this release supports. A version covers frames, the codec and Raft's messages."""
 CLUSTER_NAME_BYTES_MAX = 250
 """Longest name of a cluster, in UTF-8."""
 
 _HELLO_BYTES_MAX = 4096
 _REFUSAL_LENGTH_MAX = 500
 _MAGIC = "raftnode"
-_FIELD_TYPES = (int, str, int, int, int, str, int, str, int)
+_FIELD_TYPES = (int, str, int, int, int, str, int, str, int, int, int, str, int)
 _REQUIRED_FIELDS = 5
 """Version 8 sent these, and a refusal in answers only."""
 _TLS_RECORDS = (b"\x16\x03", b"\x15\x03")
@@ -67,6 +66,14 @@ class Hello:
     """How to reach this server; see :func:`raftnode.network.links.peer_address`."""
     members_hash: int = 0
     """See :func:`hash_members`. Only counts while ``members_index`` is 0."""
+    supported_version: int = 1
+    """The highest cluster version that this server supports."""
+    cluster_version: int = 1
+    """The one in use, as far as it knows."""
+    needed_release: str = ""
+    """The first release that supports ``cluster_version``."""
+    recipient: int = 0
+    """The id of the server that was dialled; 0 in answers, and from releases that don't say."""
 
 
 def hash_members(server_ids: Iterable[int]) -> int:
@@ -111,6 +118,12 @@ def refusal_reason(theirs: Hello, ours: Hello, expected: Collection[int]) -> str
             f"{they} has data of another cluster of this name than {we}: "
             "stop all servers, move away the data directories of the cluster that you don't need, and start all"
         )
+    for old, new in ((theirs, ours), (ours, theirs)):
+        if old.supported_version < new.cluster_version:
+            return (
+                f"the cluster uses version {new.cluster_version}, and server {old.server_id} supports only version "
+                f"{old.supported_version}: upgrade it to release {new.needed_release} or later"
+            )
     if theirs.members_index == ours.members_index == 0 and theirs.members_hash != ours.members_hash:
         return f"{they} and {we} have different lists of servers: configure the same server ids everywhere"
     if theirs.server_id not in expected:
@@ -120,6 +133,15 @@ def refusal_reason(theirs: Hello, ours: Hello, expected: Collection[int]) -> str
             "add it to the members, or check the ids and addresses of all servers"
         )
     return None
+
+
+def answer_to(theirs: Hello, ours: Hello, refusal: str | None) -> Hello:
+    """Return the answer to a hello."""
+    if refusal is not None and refusal_reason(theirs, ours, {theirs.server_id}) is not None:
+        # It isn't about the members. Release 0.2.0 would conclude from later ones that it has been removed.
+        members_index = min(ours.members_index, theirs.members_index)
+        return attrs.evolve(ours, refusal=refusal, members_index=members_index, members_hash=theirs.members_hash)
+    return attrs.evolve(ours, refusal=refusal or "")
 
 
 def _versions(hello: Hello) -> str:
@@ -144,14 +166,16 @@ def decode_hello(data: bytes) -> Hello:
     fields = fields[: len(_FIELD_TYPES)]
     if magic != _MAGIC or len(fields) < _REQUIRED_FIELDS:
         raise BadHello("not a hello")
-    # The defaults of refusal, lowest_version, addresses and members_hash.
-    fields += ["", fields[0], "", 0][len(fields) - _REQUIRED_FIELDS :]
+    # The defaults of the fields from refusal on.
+    fields += ["", fields[0], "", 0, 1, 1, "", 0][len(fields) - _REQUIRED_FIELDS :]
     if any(type(field) is not kind for field, kind in zip(fields, _FIELD_TYPES, strict=True)):
         raise BadHello("a hello with a field of the wrong type")
-    highest, cluster, server_id, cluster_id, members_index, refusal, lowest, addresses, members_hash = fields
+    highest, cluster, server_id, cluster_id, members_index, refusal, lowest, addresses, members_hash, *rest = fields
+    supported_version, cluster_version, needed_release, recipient = rest
     if (
         not 0 < lowest <= highest
-        or min(server_id, cluster_id, members_index, members_hash) < 0
+        or min(server_id, cluster_id, members_index, members_hash, supported_version, cluster_version, recipient) < 0
+        or not needed_release.isprintable()
         or len(cluster.encode()) > CLUSTER_NAME_BYTES_MAX
         or len(refusal) > _REFUSAL_LENGTH_MAX
     ):
@@ -166,6 +190,10 @@ def decode_hello(data: bytes) -> Hello:
         lowest_version=lowest,
         addresses=addresses,
         members_hash=members_hash,
+        supported_version=supported_version,
+        cluster_version=cluster_version,
+        needed_release=needed_release,
+        recipient=recipient,
     )
 
 

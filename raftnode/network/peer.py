@@ -15,6 +15,7 @@ from raftnode.network.encoding.frames import (
     FrameDecoder,
     frame_head,
 )
+from raftnode.network.handshake import Hello
 from raftnode.network.links import Link, Poller
 from raftnode.network.outbox import LARGE_BYTES_MIN, URGENT_BYTES_MAX, Outbox
 
@@ -60,6 +61,7 @@ class Peer:
         "protocol_version",
         "scope",
         "server_id",
+        "supported_version",
         "work",
     )
 
@@ -81,12 +83,19 @@ class Peer:
         """What the peer said in the latest handshake."""
         self.addresses = ""
         """What it said about its addresses."""
+        self.supported_version = 1
+        """The highest cluster version that it supports, according to the latest handshake."""
         self.attempts = 0
         """How many attempts to connect to it have failed."""
         self.scope: Final = trio.CancelScope()
         """Ends the peer's task."""
         self.work: Final = trio.lowlevel.ParkingLot()
         """Wakes the peer's task, which waits for messages to send or for the time to dial."""
+
+    def greeted(self, hello: Hello) -> None:
+        """Note what the peer has said in a handshake."""
+        self.cluster_id, self.addresses = hello.cluster_id, hello.addresses
+        self.supported_version = hello.supported_version
 
     def send(self, message: bytes, *, urgent: bool) -> bool:
         """Send a message now, or queue it. See :meth:`raftnode.network.transport.Transport.send`."""

@@ -39,6 +39,7 @@ from raftnode.network.encoding.frames import (
 from raftnode.network.handshake import (
     BadHello,
     Hello,
+    answer_to,
     common_version,
     is_ahead,
     receive_hello,
@@ -49,6 +50,7 @@ from raftnode.network.links import Address, Link, Listener, Network, Poller, pee
 from raftnode.network.peer import Incoming, Peer, TransportLimits
 from raftnode.network.sockets.connection_slots import ConnectionSlots
 from raftnode.network.sockets.os_network import OsNetwork
+from raftnode.versions import ClusterVersion
 
 _log = logging.getLogger("raftnode.network.transport")
 
@@ -90,6 +92,8 @@ class Transport:
     network: Network = attrs.Factory(OsNetwork)
     refusals: dict[int, str] = attrs.Factory(dict)
     """Peers that are running, but refuse connections or are refused, with the reason."""
+    not_member_for: set[int] = attrs.Factory(set)
+    """The peers whose latest refusal said that this server isn't a member."""
     random: Random = attrs.Factory(Random)
     """For the jitter of pauses."""
     limits: TransportLimits = attrs.Factory(TransportLimits)
@@ -158,6 +162,18 @@ class Transport:
         """Return the protocol version agreed on with a peer; None if it isn't connected."""
         peer = self._peers[to]
         return None if peer.link is None else peer.protocol_version
+
+    def supported_version(self, server_id: int) -> int | None:
+        """Return the highest cluster version that a peer supports; None if it isn't connected."""
+        peer = self._peers.get(server_id)
+        return None if peer is None or peer.link is None else peer.supported_version
+
+    def require_version(self, version: ClusterVersion) -> None:
+        """Refuse servers that don't support this cluster version, and disconnect from them."""
+        self.identity = attrs.evolve(self.identity, cluster_version=version.number, needed_release=version.release)
+        for peer in self._peers.values():
+            if peer.supported_version < version.number:
+                self._disconnect(peer)
 
     def send(self, to: int, message: bytes, *, urgent: bool = False) -> bool:
         """Send a message now, or as soon as the network has room.
@@ -274,6 +290,7 @@ class Transport:
             _RefusedError: one of the servers refuses the connection, or the address isn't that of a server.
             OSError: the peer isn't reachable, or doesn't answer in time.
         """
+        self.not_member_for.discard(peer.server_id)
         address = self._address_of(peer)
         why_late = "no answer in time"
         with trio.move_on_after(self.limits.hello_timeout_us / 1e6):
@@ -283,13 +300,15 @@ class Transport:
                 f"server {peer.server_id} hangs, or this isn't its peer port"
             )
             try:
-                send_hello(link, self.identity)
+                send_hello(link, attrs.evolve(self.identity, recipient=peer.server_id))
                 theirs = await receive_hello(link)
-                refusal = refusal_reason(theirs, self.identity, {peer.server_id}) or theirs.refusal
-                if refusal:
-                    if theirs.refusal and is_ahead(theirs, self.identity):
-                        self.on_refused_as_removed(peer.server_id)
+                if refusal := refusal_reason(theirs, self.identity, {peer.server_id}):
                     raise _RefusedError(refusal)
+                if theirs.refusal:  # Versions and clusters agree, so it doesn't count this server as a member.
+                    self.not_member_for.add(peer.server_id)
+                    if is_ahead(theirs, self.identity):
+                        self.on_refused_as_removed(peer.server_id)
+                    raise _RefusedError(theirs.refusal)
             except (BadFrame, BadHello) as why:
                 link.close()
                 raise _RefusedError(f"{address} isn't the peer port of server {peer.server_id}: {why}") from why
@@ -297,7 +316,7 @@ class Transport:
                 link.close()
                 raise
             peer.protocol_version = common_version(theirs, self.identity)
-            peer.cluster_id, peer.addresses = theirs.cluster_id, theirs.addresses
+            peer.greeted(theirs)
             return link
         raise TimeoutError(why_late)
 
@@ -350,7 +369,7 @@ class Transport:
             is_later_member = is_ahead(theirs, self.identity) and theirs.server_id != self.identity.server_id
             expected = self.peers.keys() | ({theirs.server_id} if is_later_member else set())
             refusal = refusal_reason(theirs, self.identity, expected)
-            send_hello(link, attrs.evolve(self.identity, refusal=refusal or ""))
+            send_hello(link, answer_to(theirs, self.identity, refusal))
             if refusal is None:
                 self._warnings.pop(subject, None)
                 peer = self._peers.get(theirs.server_id) or self._add_peer(theirs.server_id)
@@ -371,7 +390,7 @@ class Transport:
     def _receive_on(self, link: Link, peer: Peer, hello: Hello) -> None:
         if peer.incoming is not None:  # The peer noticed earlier than this server that the old connection broke.
             self._close_incoming(peer.incoming)
-        peer.cluster_id, peer.addresses = hello.cluster_id, hello.addresses
+        peer.greeted(hello)
         peer.incoming = Incoming(peer, link, FrameDecoder(self.limits.message_bytes_max))
         self._poller.add(link, partial(self._receive, peer.incoming))
         if peer.link is None:

@@ -36,11 +36,13 @@ from raftnode.node.options import NodeOptions
 from raftnode.node.peer_status import PeerStatus
 from raftnode.node.read_barriers import BarrierPassed, ReadBarriers
 from raftnode.runtime import Runtime, Say
+from raftnode.sessions.entries import version_of
 from raftnode.sessions.log_appender import LogAppender
 from raftnode.sessions.proposer import Proposer
 from raftnode.sessions.replica import Machine, Replica
 from raftnode.sessions.submissions import Submission
 from raftnode.storage.storage import Recovered, Storage
+from raftnode.versions import FIRST_VERSION, ClusterVersion, require_supported
 from statemachine.interface.configuration import Configuration
 from statemachine.interface.events import (
     ChangeMembers,
@@ -77,6 +79,12 @@ class Sender(Protocol):
         The members last changed at ``members_index`` of the log.
         """
 
+    def supported_version(self, server_id: int) -> int | None:
+        """Return the highest cluster version that a server supports; None if it isn't connected."""
+
+    def require_version(self, version: ClusterVersion) -> None:
+        """Exchange messages only with servers that support this cluster version."""
+
 
 class Application(Protocol):
     """The program that a node serves."""
@@ -109,6 +117,7 @@ class Node:
 
         Raises:
             SnapshotCorrupt, ValueError: the snapshot to start from is damaged.
+            ReleaseTooOld: the data has a higher cluster version than the supported one.
         """
         self.options: Final = options
         self.inbox: Final = inbox
@@ -118,9 +127,16 @@ class Node:
         self._storage = storage
         self._transport = transport
         self._log = log
-        self.replica: Final = Replica(machine)
+        self.replica: Final = Replica(machine, options.supported_version.number)
         if recovered.snapshot is not None:
             load_at_start(self.replica, storage.snapshots, recovered.snapshot)
+        self._required_version = max(self.replica.version, _version_in(recovered))
+        """Other servers have to support it, even while this one hasn't applied its log."""
+        require_supported(self._required_version, options.supported_version.number)
+        if self._required_version != FIRST_VERSION:
+            transport.require_version(self._required_version)
+        self._version = FIRST_VERSION
+        """The cluster version that transport and storage have been told of."""
         members = self.replica.members or options.configuration
         self.raft: Final = Raft(
             options.server_id, members, options.raft, generator, _restored(recovered), self._now_us()
@@ -128,10 +144,11 @@ class Node:
         if self.raft.configuration is not options.configuration:
             self.raft.choose_peers()
         self.clock: Final = ClusterClock(self._now_us, latest_time_us(recovered, self.raft.log, self.replica))
+        self._appender = LogAppender(self.raft, self.replica, self.clock, options.round_bytes_enough)
         self._proposer = Proposer(
             self.raft,
             self.replica,
-            LogAppender(self.raft, self.replica, self.clock, options.round_bytes_enough),
+            self._appender,
             generator.getrandbits(62) | 1,
             self._send_proposals,
         )
@@ -206,6 +223,12 @@ class Node:
         """How long all saves since the start took."""
         return self._saver.durations
 
+    def supported_version(self, server_id: int) -> int | None:
+        """Return the highest cluster version that a server supports; None if it isn't connected to this one."""
+        if server_id == self.options.server_id:
+            return self.options.supported_version.number
+        return self._transport.supported_version(server_id)
+
     def change_members(self, target: Configuration) -> str | None:
         """Begin to change the members; return why that isn't possible now, if so. Only the leader can do it."""
         why = self.raft.why_no_change(target)
@@ -261,6 +284,8 @@ class Node:
             return
         self._report_saved(now_us)
         self._notice_leader()
+        if self._may_change_version:
+            self._follow_version(now_us)
         self._propose(application, now_us)
         self._ask_for_barrier(now_us)
         self._carry_out()
@@ -348,6 +373,27 @@ class Node:
             if self.raft.votes_are_slow:
                 self._log("no leader yet", why="disks are slow, and each vote waits for two saves")
 
+    def _follow_version(self, now_us: int) -> None:
+        """Act on a cluster version that has risen. As the leader, raise it if all members support a higher one."""
+        raft, supported = self.raft, self.options.supported_version
+        version = self.replica.version
+        if version != self._version:
+            self._version = version
+            self._transport.require_version(max(version, self._required_version))
+            self._saver.upgrade_log()
+            self._log("cluster version", number=version.number)
+        has_applied_earlier_terms = raft.log.term_at(self.replica.applied_index) == raft.current_term
+        if raft.is_leader and version.number < supported.number and has_applied_earlier_terms:
+            servers = raft.configuration.members | raft.progress.keys()  # Removed ones may still get entries.
+            if all((self.supported_version(server) or 0) >= supported.number for server in servers):
+                self._appender.append_upgrade(supported, now_us)
+
+    @property
+    def _may_change_version(self) -> bool:
+        """Whether `_follow_version` may have something to do."""
+        is_lower = self._version.number < self.options.supported_version.number
+        return is_lower and (self.raft.is_leader or self.replica.version != self._version)
+
     def _propose(self, application: Application, now_us: int) -> None:
         if self.takes_batch(application.waiting_bytes):
             self.submissions.add(application.next_batch())
@@ -405,7 +451,7 @@ class Node:
             self._apply_entries(now_us)
             self.clock.observe(replica.clock_us, now_us)
             self._snapshots.check()
-            if replica.applied_index < raft.commit_index:
+            if replica.applied_index < raft.commit_index or self._may_change_version:
                 self.wake()
         self._barriers.release(replica.applied_index)
         return has_news
@@ -467,6 +513,11 @@ def _restored(recovered: Recovered) -> Restored:
     snapshot = recovered.snapshot
     meta = SnapshotMeta(snapshot.index, snapshot.term, snapshot.size_bytes) if snapshot is not None else None
     return Restored(hard_state=recovered.hard_state, snapshot=meta, runs=recovered.runs)
+
+
+def _version_in(recovered: Recovered) -> ClusterVersion:
+    """Return the highest cluster version in the log after the snapshot."""
+    return max((version_of(entry) for run in recovered.runs for entry in run.entries), default=FIRST_VERSION)
 
 
 def _snapshot_log_bytes(options: NodeOptions, generator: random.Random) -> int:

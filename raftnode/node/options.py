@@ -5,6 +5,7 @@ from __future__ import annotations
 import attrs
 
 from raftnode.sessions.log_appender import ROUND_BYTES_ENOUGH
+from raftnode.versions import FIRST_VERSION, ClusterVersion
 from statemachine.interface.configuration import Configuration
 from statemachine.interface.options import Options
 
@@ -16,6 +17,8 @@ class NodeOptions:
     server_id: int
     configuration: Configuration
     raft: Options = attrs.field(factory=Options)
+    supported_version: ClusterVersion = FIRST_VERSION
+    """The highest cluster version that the application knows."""
     snapshot_log_bytes: int = 64 << 20
     """How much log leads to a snapshot, roughly."""
     round_bytes_enough: int = ROUND_BYTES_ENOUGH

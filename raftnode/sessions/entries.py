@@ -10,7 +10,10 @@ kind           session                       sequence                     acknow
 TICK           0                             0                            0
 OPEN_SESSION   id of the server              random number of its run     the session that it replaces, or 0
 BATCH          the session                   number of the batch, from 1  the sender has all results up to here
+UPGRADE        the new cluster version       0                            0
 =============  ============================  ===========================  =======================================
+
+The payload of UPGRADE is the first release that supports this version (:mod:`raftnode.versions`).
 
 The empty entry with which every leader begins its term has no header. Neither have those that change the members
 (:mod:`statemachine.interface.configuration`), except for their kind, CONFIGURATION; Raft reads them as well. Early
@@ -25,6 +28,7 @@ import struct
 from io import BytesIO
 from typing import TypeAlias
 
+from raftnode.versions import FIRST_VERSION, ClusterVersion
 from statemachine.interface.configuration import CONFIGURATION_KIND
 
 _HEADER = struct.Struct(">Bqqqq")
@@ -47,9 +51,11 @@ class EntryKind(enum.IntEnum):
     BATCH = 4
     OPEN_SESSION = 5
     CONFIGURATION = CONFIGURATION_KIND[0]
+    UPGRADE = 7
 
 
 _KINDS = frozenset(map(int, EntryKind)) - {EntryKind.CONFIGURATION}
+_UPGRADE = bytes((EntryKind.UPGRADE,))
 
 Payload: TypeAlias = BytesIO
 """A stream over the entry's bytes, positioned at the payload."""
@@ -70,6 +76,23 @@ def encode_open_session(stamp_us: int, server_id: int, nonce: int, replaced: int
 def encode_batch(stamp_us: int, session: int, sequence: int, acknowledged: int, payload: bytes) -> bytes:
     """Encode a batch."""
     return _HEADER.pack(EntryKind.BATCH, stamp_us, session, sequence, acknowledged) + payload
+
+
+def encode_upgrade(version: ClusterVersion) -> bytes:
+    """Encode a rise of the cluster version. It has no stamp."""
+    return _HEADER.pack(EntryKind.UPGRADE, 0, version.number, 0, 0) + version.release.encode()
+
+
+def version_of(entry: bytes) -> ClusterVersion:
+    """Return the cluster version that an entry raises to; the first version if it is of another kind.
+
+    Raises:
+        BadEntry: it can't be read.
+    """
+    if not entry.startswith(_UPGRADE):
+        return FIRST_VERSION
+    _, _, number, _, _, payload = decode(entry)
+    return ClusterVersion(number, payload.read().decode("ascii", "replace"))
 
 
 def stamp_of(entry: bytes) -> int:

@@ -21,6 +21,7 @@ from raftnode.cluster_clock import ClusterClock
 from raftnode.network.encoding.proposals import OPENS_SESSION, Propose
 from raftnode.sessions import entries
 from raftnode.sessions.replica import Replica
+from raftnode.versions import ClusterVersion
 from statemachine.interface.events import Submit
 from statemachine.raft import Raft
 
@@ -57,6 +58,7 @@ class LogAppender:
         self._last_stamp_us = replica.clock_us
         self._stamped_term = 0
         """The last term in which this server has appended a stamp."""
+        self._upgraded_term = 0
 
     def begin_term(self) -> None:
         """Forget the last term: what its leader has appended isn't known here."""
@@ -141,6 +143,12 @@ class LogAppender:
             self._round_index = self._raft.log.last_index + len(batch)
             self._round_bytes, self._round_begun_us = size_bytes, clock_us
             self._raft.step(Submit(tuple(batch), frozenset(senders - {self._raft.server_id})), now_us)
+
+    def append_upgrade(self, version: ClusterVersion, now_us: int) -> None:
+        """Append an entry that raises the cluster version, once in a term."""
+        if self._raft.accepts_submissions and self._upgraded_term != self._raft.current_term:
+            self._upgraded_term = self._raft.current_term
+            self._raft.step(Submit((entries.encode_upgrade(version),), frozenset()), now_us)
 
     def _is_tick_due(self, stamp_us: int) -> bool:
         """Tell whether time must be written down now.

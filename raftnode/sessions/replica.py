@@ -17,14 +17,14 @@ servers began after their disks were lost. It is 0 before that, and in clusters 
 version.
 
 The **members** are in the log, too, and so in every snapshot. Raft has its own copy of them, since it uses a change
-before it is committed.
+before it is committed. So is the **cluster version** (:mod:`raftnode.versions`).
 """
 
 from __future__ import annotations
 
 from array import array
 from collections.abc import Iterator
-from typing import Any, Protocol, TypeAlias
+from typing import Any, NamedTuple, Protocol, TypeAlias
 
 import attrs
 import cbor2
@@ -32,6 +32,7 @@ import cbor2
 from raftnode.sessions import entries
 from raftnode.sessions.entries import BadEntry, EntryKind, Payload
 from raftnode.storage.checksums import CHECKSUM
+from raftnode.versions import FIRST_VERSION, ClusterVersion, require_supported
 from statemachine.interface.configuration import CONFIGURATION_KIND, Configuration
 from statemachine.interface.values import value
 
@@ -63,7 +64,14 @@ class Machine(Protocol):
     """
 
     def apply(self, clock_us: int, session: int, payload: Payload) -> Results:
-        """Carry out a batch at this cluster time. An empty payload is a batch that was withdrawn."""
+        """Carry out a batch at this cluster time. An empty payload is a batch that was withdrawn.
+
+        Raises:
+            BadEntry: the batch can't be read.
+        """
+
+    def upgrade(self, cluster_version: int) -> None:
+        """Use a higher cluster version from now on. Restoring a snapshot must not lower it."""
 
     def begin_to_advance(self, clock_us: int) -> bool:
         """Prepare for this cluster time, as much as fits into one call. Return False if it takes further calls.
@@ -143,9 +151,11 @@ Outcome: TypeAlias = BatchApplied | BatchOutOfSequence | SessionOpened | Session
 class Replica:
     """See the module's docstring."""
 
-    def __init__(self, machine: Machine) -> None:
+    def __init__(self, machine: Machine, supported_version: int = FIRST_VERSION.number) -> None:
         """Begin at index 0 and time 0; ``machine`` is in its initial state."""
         self.machine = machine
+        self.supported_version = supported_version
+        self.version = FIRST_VERSION
         self.applied_index = 0
         self.clock_us = 0
         self.is_halfway = False
@@ -166,6 +176,7 @@ class Replica:
 
         Raises:
             BadEntry: it can't be read.
+            ReleaseTooOld: it raises the cluster version beyond the supported one.
         """
         assert index == self.applied_index + 1, "entries are applied in order, each once"
         outcome: Outcome = None
@@ -189,8 +200,17 @@ class Replica:
                     outcome = self._open_session(index, session, sequence, replaced=acknowledged)
                 elif kind == _EARLIER_OPEN_SESSION:
                     outcome = self._open_session(index, session, sequence, replaced=self.session_number(session))
+                elif kind == EntryKind.UPGRADE:
+                    self.upgrade(entries.version_of(entry))
         self.applied_index = index
         return outcome
+
+    def upgrade(self, version: ClusterVersion) -> None:
+        """Raise the cluster version, unless it is that high already. Raises ReleaseTooOld."""
+        require_supported(version, self.supported_version)
+        if version.number > self.version.number:
+            self.version = version
+            self.machine.upgrade(version.number)
 
     def _change_members(self, entry: bytes) -> SessionsEnded | None:
         """Note other members. Sessions of servers that weren't members before this change either are over."""
@@ -276,6 +296,7 @@ class Replica:
                 self.history,
                 self.cluster_id,
                 0 if self.members is None else self.members.encode(),
+                *(() if self.version == FIRST_VERSION else self.version),
             ]
         )
         return _chunks(head, self.machine.snapshot())
@@ -297,6 +318,7 @@ def _chunks(head: bytes, rest: Iterator[bytes]) -> Iterator[bytes]:
 
 
 _HEAD_PARTS = 6
+"""How many parts the head has in cluster version 1. Later ones add the version and its release, and maybe more."""
 _HEAD_DEPTH = 5
 """How deep the head is nested: the head, its sessions, a session, its results, a result."""
 
@@ -309,6 +331,18 @@ def _require_numbers(*numbers: Any) -> None:
         raise ValueError("the snapshot's head has a negative number")
 
 
+class _Head(NamedTuple):
+    """The replica's own part of a snapshot."""
+
+    applied_index: int
+    clock_us: int
+    sessions: dict[int, Session]
+    history: int
+    cluster_id: int
+    members: Configuration | None
+    version: ClusterVersion
+
+
 class ReplicaRestore:
     """Builds a replica's new state from a snapshot."""
 
@@ -316,14 +350,39 @@ class ReplicaRestore:
         """See :meth:`Replica.begin_restore`."""
         self._replica = replica
         self._machine_restore = replica.machine.begin_restore()
-        self._head: bytes | None = None
+        self._head: _Head | None = None
 
     def feed(self, chunk: bytes) -> None:
-        """Take the next chunk."""
-        if self._head is None:
-            self._head = chunk
-        else:
+        """Take the next chunk.
+
+        Raises:
+            ValueError: it doesn't belong to a snapshot.
+            ReleaseTooOld: the snapshot has a higher cluster version than the supported one.
+        """
+        if self._head is not None:
             self._machine_restore.feed(chunk)
+            return
+        try:
+            self._head = self._read_head(chunk)
+        except (cbor2.CBORDecodeError, TypeError, OverflowError, AttributeError) as error:
+            raise ValueError(f"the snapshot's head can't be read: {error}") from error
+
+    def _read_head(self, chunk: bytes) -> _Head:
+        parts = [*cbor2.loads(chunk, max_depth=_HEAD_DEPTH, allow_indefinite=False)]
+        version = ClusterVersion(*parts[_HEAD_PARTS : _HEAD_PARTS + 2]) if parts[_HEAD_PARTS:] else FIRST_VERSION
+        _require_numbers(version.number)
+        require_supported(version, self._replica.supported_version)
+        # Earlier versions didn't write the last one, two or three.
+        parts = [*parts[:_HEAD_PARTS], *[0] * min(3, _HEAD_PARTS - len(parts))]
+        applied_index, clock_us, packed_sessions, history, cluster_id, packed_members = parts
+        _require_numbers(applied_index, clock_us, history, cluster_id)
+        sessions = {}
+        for session, server_id, nonce, sequence, packed in packed_sessions:
+            _require_numbers(session, server_id, nonce, sequence, *(number for number, _ in packed))
+            results = {number: self._replica.machine.unpack_results(data) for number, data in packed}
+            sessions[session] = Session(session, server_id, nonce, sequence, results)
+        members = Configuration.decode(packed_members) if packed_members else None
+        return _Head(applied_index, clock_us, sessions, history, cluster_id, members, version)
 
     def finish(self) -> None:
         """Switch to the new state.
@@ -331,28 +390,15 @@ class ReplicaRestore:
         Raises:
             ValueError: the chunks aren't a whole snapshot.
         """
-        if self._head is None:
+        head, replica = self._head, self._replica
+        if head is None:
             raise ValueError("the snapshot is empty")
-        replica = self._replica
-        try:
-            head = cbor2.loads(self._head, max_depth=_HEAD_DEPTH, allow_indefinite=False)
-            # Earlier versions didn't write the last one, two or three.
-            head = [*head, *[0] * min(3, _HEAD_PARTS - len(head))]
-            applied_index, clock_us, packed_sessions, history, cluster_id, packed_members = head
-            _require_numbers(applied_index, clock_us, history, cluster_id)
-            sessions = {}
-            for session, server_id, nonce, sequence, packed in packed_sessions:
-                _require_numbers(session, server_id, nonce, sequence, *(number for number, _ in packed))
-                results = {number: replica.machine.unpack_results(data) for number, data in packed}
-                sessions[session] = Session(session, server_id, nonce, sequence, results)
-            members = Configuration.decode(packed_members) if packed_members else None
-        except (cbor2.CBORDecodeError, TypeError, OverflowError, AttributeError) as error:
-            raise ValueError(f"the snapshot's head can't be read: {error}") from error
         self._machine_restore.finish()
-        replica.applied_index = applied_index
-        replica.clock_us = clock_us
+        replica.applied_index = head.applied_index
+        replica.clock_us = head.clock_us
         replica.is_halfway = False
-        replica.sessions = sessions
-        replica.history = history
-        replica.cluster_id = cluster_id
-        replica.members = members
+        replica.sessions = head.sessions
+        replica.history = head.history
+        replica.cluster_id = head.cluster_id
+        replica.members = head.members
+        replica.upgrade(head.version)

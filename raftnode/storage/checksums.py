@@ -5,6 +5,9 @@ Headers and footers, which name the format, are always checked with CRC-32.
 
 Formats 2 and 3 differ only in the entries that the application stores: since format 3 they may be compressed. The new
 number makes earlier versions refuse such files instead of misreading them.
+
+Format 4 is format 3 in a cluster whose version is 2 or higher (:mod:`raftnode.versions`). It is only used for
+the log, so that releases which know no cluster version refuse the directory. Later ones find the version in the data.
 """
 
 from __future__ import annotations
@@ -20,6 +23,7 @@ Checksum: TypeAlias = Callable[[bytes | bytearray | memoryview, int], int]
 
 FORMAT_VERSION: Final = 3
 """The format of new files."""
-CHECKSUMS: Final[Mapping[int, Checksum]] = {1: crc32, 2: crc32c, FORMAT_VERSION: crc32c}
+UPGRADED_FORMAT: Final = 4
+CHECKSUMS: Final[Mapping[int, Checksum]] = {1: crc32, 2: crc32c, FORMAT_VERSION: crc32c, UPGRADED_FORMAT: crc32c}
 """All formats that can be read."""
 CHECKSUM: Final = CHECKSUMS[FORMAT_VERSION]

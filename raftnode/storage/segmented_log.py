@@ -87,6 +87,8 @@ class SegmentedLog:
         self._health = health
         self._position = position
         self._segment_bytes = segment_bytes
+        self.format_version = max(found.format_version, FORMAT_VERSION)
+        """The format of new segments."""
         self._segments = found.segments
         self._index = found.index
         self._hard_state = found.hard_state
@@ -168,7 +170,7 @@ class SegmentedLog:
         except OSError:
             filesystem.close(handle)
             raise
-        has_old_format = found.format_version != FORMAT_VERSION
+        has_old_format = found.format_version < FORMAT_VERSION
         if has_old_format:
             # New entries may need the new format, so start a new segment with the next save.
             capacity_bytes = active.size_bytes
@@ -340,6 +342,7 @@ class SegmentedLog:
             first_index=self._next_index,
             end=old.offset,
             is_reused=blank.is_reused,
+            format_version=self.format_version,
         )
         check, buffers = seal(body, header.salt, old.chain, old.sequence, header.checksum)
         path = segment_path(self._directory, header.number)
@@ -381,6 +384,12 @@ class SegmentedLog:
         if not self._prepare_lock.acquire(blocking=False):
             return
         try:
+            self._prepare()
+        finally:
+            self._prepare_lock.release()
+
+    def _prepare(self) -> None:
+        try:
             self._health.require()
             if self._closed or self._no_room_to_save:  # A save that waits for room comes first.
                 return
@@ -396,8 +405,16 @@ class SegmentedLog:
             if error.errno not in FULL_ERRORS:
                 raise self._health.failed("preparing a segment in", self._directory, error) from error
             self._no_room_to_prepare = True
-        finally:
-            self._prepare_lock.release()
+
+    def change_format(self, format_version: int) -> None:
+        """Start a segment of a new format. If the disk is full, the next one will have it. Raises DiskFailed."""
+        self.format_version = format_version
+        with self._prepare_lock:
+            self._prepare()
+        if self._blank is not None:
+            with contextlib.suppress(DiskFull):
+                self._start_segment(self._blank, encode_body(self._hard_state, ()))
+            self._no_room_to_save = False  # No save waits for room.
 
     def reset(self, index: int, term: int) -> None:
         """Empty the log, which then continues after this entry. Raises the same errors as save."""
@@ -476,6 +493,7 @@ def _new_header(
     first_index: int,
     end: int,
     is_reused: bool = False,
+    format_version: int = FORMAT_VERSION,
 ) -> SegmentHeader:
     """Return a header with a random salt."""
     salt = int.from_bytes(filesystem.random_bytes(4), "little")
@@ -490,4 +508,5 @@ def _new_header(
         hard_state,
         end,
         is_reused,
+        format_version,
     )

@@ -19,8 +19,9 @@ Guarantees:
 * After DiskFull, nothing has changed. After any other failed write or flush, every call raises DiskFailed.
 * If :meth:`Storage.open` finds damage, it raises an error without deleting or changing anything.
 
-Threads: ``save``, ``reset_to``, ``save_clock`` and ``close`` must be called from one thread. ``read_entries``,
-``prepare_next``, ``compact``, ``remove_spares`` and all methods of ``snapshots`` may run in others at the same time.
+Threads: ``save``, ``reset_to``, ``upgrade_log``, ``save_clock`` and ``close`` must be called from one thread.
+``read_entries``, ``prepare_next``, ``compact``, ``remove_spares`` and all methods of ``snapshots`` may run in others at
+the same time.
 """
 
 from __future__ import annotations
@@ -29,6 +30,7 @@ import contextlib
 from collections.abc import Collection, Sequence
 from pathlib import Path
 
+from raftnode.storage.checksums import UPGRADED_FORMAT
 from raftnode.storage.clock_file import ClockFile
 from raftnode.storage.errors import (
     Corrupt,
@@ -191,6 +193,18 @@ class Storage:
         """
         if hard_state is not None or runs:
             self._log.save(hard_state, runs)
+
+    @property
+    def is_log_upgraded(self) -> bool:
+        """Whether `upgrade_log` was called, now or in an earlier run."""
+        return self._log.format_version == UPGRADED_FORMAT
+
+    def upgrade_log(self) -> None:
+        """Continue the log in `UPGRADED_FORMAT`: at once, or with the next segment if the disk is full.
+
+        Raises DiskFailed.
+        """
+        self._log.change_format(UPGRADED_FORMAT)
 
     def read_entries(self, first_index: int, last_index: int) -> tuple[bytes, ...]:
         """Read saved entries from ``first_index`` on: at least one, and at most up to ``last_index``.

@@ -1,18 +1,22 @@
-"""A rolling upgrade: servers of the previous version are replaced one by one while clients use the cluster."""
+"""Servers of different releases: rolling upgrades, and what a server does with data that is too new for it."""
 
 from __future__ import annotations
 
+import shutil
 import subprocess
+import sys
 from pathlib import Path
 
 import pytest
 
+from fileserver.store.versions import SUPPORTED_VERSION
 from tests.stage4_cluster.conftest import MakeCluster
-from tests.stage4_cluster.harness import ROOT, eventually
+from tests.stage4_cluster.harness import QUICK_ELECTIONS, ROOT, Cluster, eventually, run_program
+from tests.stage4_cluster.line_client import connected
 from tests.stage4_cluster.steady_work import more_than, steady_work
 
-PREVIOUS = "6bf244e"
-"""The oldest version from which rolling upgrades work. Servers before it have to be stopped all at once."""
+PREVIOUS = "1932826"
+"""Release 0.2.0, which knows no cluster version and skips batches that it can't read."""
 
 
 @pytest.fixture(scope="module")
@@ -29,17 +33,103 @@ def previous(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return folder
 
 
+async def versions(cluster: Cluster, server_id: int) -> tuple[int, int]:
+    status = await eventually("a status", lambda: cluster.status(server_id))
+    return status["cluster_version"], status["supported_version"]
+
+
+async def has_risen(cluster: Cluster) -> bool:
+    return all([await versions(cluster, each) == (SUPPORTED_VERSION,) * 2 for each in cluster.running])
+
+
+async def has_logged(cluster: Cluster, server_id: int, text: str) -> bool:
+    return text in cluster.log(server_id)
+
+
 async def test_clients_notice_no_upgrade(make_cluster: MakeCluster, previous: Path) -> None:
-    """Nor do they notice a downgrade, in case the new version has to be taken back."""
-    cluster = make_cluster(3)
+    """Nor do they notice that a server is taken back, which is possible until the last one is upgraded."""
+    cluster = make_cluster(3, snapshot_log_bytes=5_000)
     cluster.checkout = previous
     await cluster.start()
     with steady_work(cluster, servers=3) as counts:
-        for checkout in (ROOT, previous):
+        for server, checkout in ((1, ROOT), (2, ROOT), (2, previous), (2, ROOT), (3, ROOT)):
+            if server == 3:
+                assert await versions(cluster, 1) == await versions(cluster, 2) == (1, SUPPORTED_VERSION)
             cluster.checkout = checkout
-            for server in cluster.ids:
-                await cluster.stop(server)
-                before = sum(counts)
-                await eventually("clients go on", lambda before=before: more_than(counts, before + 10))
-                await cluster.start(server)
+            await cluster.stop(server)
+            before = sum(counts)
+            await eventually("clients go on", lambda before=before: more_than(counts, before + 30))
+            await cluster.start(server)
+        await eventually("the cluster version rises", lambda: has_risen(cluster))
     await cluster.same_everywhere()
+
+
+async def test_the_previous_release_stays_out_once_the_version_has_risen(
+    make_cluster: MakeCluster, previous: Path
+) -> None:
+    cluster = make_cluster(3)
+    await cluster.start()
+    await eventually("the cluster version rises", lambda: has_risen(cluster))
+    await cluster.stop(3)
+    cluster.checkout = previous
+    cluster.launch(3)
+    assert await cluster.exit_status(3) == 2
+    assert "has format 4, which this version doesn't know" in cluster.log(3)
+
+    shutil.rmtree(cluster.place(3))
+    cluster.launch(3)
+    await eventually("it says why", lambda: has_logged(cluster, 3, "upgrade it to release 0.3.0 or later"))
+    status = await eventually("a status", lambda: cluster.status(3))
+    assert (status["leader"], status["last_index"]) == (None, 0)
+
+
+def release_with(code: str) -> tuple[str, ...]:
+    """Return a prefix for the servers' command that runs some code before the program is imported."""
+    program = (
+        "import sys\nfrom fileserver.cli.fileserver import main\nmain(sys.argv[sys.argv.index('fileserver') + 1 :])"
+    )
+    return sys.executable, "-P", "-c", f"{code}\n{program}"
+
+
+NEXT_RELEASE = release_with(
+    "from fileserver.store import versions\n"
+    "versions.SUPPORTED_VERSION += 1\n"
+    "versions.FIRST_RELEASES[versions.SUPPORTED_VERSION] = '9.9.0'"
+)
+WITHOUT_CHECKPOINTS = release_with(
+    "from fileserver.store import commands\n"
+    "commands.PLAIN_OPERATIONS = commands.PLAIN_OPERATIONS.replace(bytes([commands.CHECKPOINT]), b'')"
+)
+
+
+@pytest.mark.parametrize("snapshot_log_bytes", [1 << 20, 1], ids=["in the log", "in a snapshot"])
+async def test_data_of_a_later_release_is_refused_with_its_name(
+    make_cluster: MakeCluster, snapshot_log_bytes: int
+) -> None:
+    cluster = make_cluster(1, snapshot_log_bytes=snapshot_log_bytes, **QUICK_ELECTIONS)
+    cluster.prefix = NEXT_RELEASE
+    await cluster.start()
+    async with connected(cluster.port(1)) as client:
+        while (await client.status())["cluster_version"] <= SUPPORTED_VERSION:
+            await client.write("a", b"1")
+        made = cluster.log(1).count("snapshot made")
+        while snapshot_log_bytes == 1 and cluster.log(1).count("snapshot made") < made + 2:
+            await client.write("a", b"1")
+    await cluster.stop(1)
+    cluster.prefix = ()
+    cluster.launch(1)
+    assert await cluster.exit_status(1) == 2
+    assert "upgrade it to release 9.9.0 or later" in cluster.log(1)
+    assert run_program("fileserver", "check", cluster.place(1)).stdout.endswith("release 9.9.0 or later\n")
+
+
+async def test_a_server_stops_at_a_command_that_it_does_not_know(make_cluster: MakeCluster) -> None:
+    cluster = make_cluster(3)
+    await cluster.start(1, 2)
+    cluster.prefix = WITHOUT_CHECKPOINTS
+    await cluster.start(3)
+    cluster.expect_end(3)
+    async with connected(cluster.port(1)) as client:
+        assert await client.ask(b"checkpoint x\r\n") == b"OK\r\n"
+    assert await cluster.exit_status(3) == 1
+    assert "unknown operation; if other servers run a later release" in cluster.log(3)

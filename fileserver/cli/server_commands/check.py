@@ -13,7 +13,7 @@ from fileserver.cli.server_commands.directories import DIRECTORY, DIRECTORY_OPTI
 from fileserver.server.directory.check import Contents
 from fileserver.server.directory.check import check as check_directory
 from fileserver.server.process.programs import as_typed
-from raftnode.storage.errors import Corrupt, DirectoryInUse, StorageError
+from raftnode.storage.errors import Corrupt, DirectoryInUse, StorageError, WrongDirectory
 
 EXIT_DAMAGED: Final = 1
 WHAT_TO_DO: Final = (
@@ -41,7 +41,8 @@ def check(context: click.Context, argument: Path | None, option: Path | None) ->
         except DirectoryInUse as error:
             fail(f"{error}: stop it first, or compare running servers with {as_typed('bin/fs verify')}")
         except (StorageError, OSError) as error:
-            is_damaged = is_unusable = True
+            is_damaged = True
+            is_unusable |= not isinstance(error, WrongDirectory)  # Data of a later release must not be moved away.
             why = explain(error) if isinstance(error, OSError) else str(error)
             print(f"{directory}: {'DAMAGED' if isinstance(error, Corrupt) else 'UNUSABLE'}\n  {why}")
             continue

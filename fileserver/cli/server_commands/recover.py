@@ -19,7 +19,7 @@ from fileserver.server.directory.check import Contents
 from fileserver.server.directory.check import check as check_directory
 from fileserver.server.directory.members_file import Members, first_members
 from fileserver.server.process.programs import as_typed
-from raftnode.storage.errors import DirectoryInUse, StorageError
+from raftnode.storage.errors import DirectoryInUse, StorageError, WrongDirectory
 from raftnode.storage.filesystem import OsFileSystem
 
 ANSWER_SECONDS: Final = 3.0
@@ -65,7 +65,7 @@ def recover(
         new_cluster.record(directory, new)
     except DirectoryInUse as error:
         fail(f"{error}: stop it first")
-    except ConfigError as error:
+    except (ConfigError, WrongDirectory) as error:
         fail(str(error))
     except StorageError as error:
         fail(f"{error}; use another server's directory or a backup", EXIT_DAMAGED)

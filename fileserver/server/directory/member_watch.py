@@ -44,7 +44,7 @@ async def _follow_members(directory: Path, config: ClusterConfig, node: Node, tr
     compared: Configuration | None = None
     while True:
         present = node.raft.configuration
-        if _was_removed_before(node):
+        if _was_removed_before(node, transport):
             node.removed.set()
         if present == node.replica.members and present is not recorded:
             recorded = present
@@ -59,14 +59,14 @@ async def _follow_members(directory: Path, config: ClusterConfig, node: Node, tr
         await trio.sleep(LOOK_SECONDS)
 
 
-def _was_removed_before(node: Node) -> bool:
+def _was_removed_before(node: Node, transport: Transport) -> bool:
     """Return whether this server was removed, and stopped before the leader could tell it.
 
     Its log may end with the members that don't include it. They refuse it, but know no later change as a proof.
     """
     raft = node.raft
     is_named = raft.configuration_index == 0 or node.options.server_id in raft.configuration.members
-    return not is_named and raft.configuration.is_quorum(node.inbox.refusals)
+    return not is_named and raft.configuration.is_quorum(transport.not_member_for)
 
 
 def difference_of(config: ClusterConfig, present: Configuration) -> str:

@@ -18,7 +18,7 @@ from fileserver.store.history import History
 from fileserver.store.store import Store
 from raftnode.node.node import Node
 from raftnode.storage.filesystem import OsFileSystem
-from raftnode.storage.storage import Recovered, SnapshotCorrupt, Storage, StorageIdentity
+from raftnode.storage.storage import Recovered, SnapshotCorrupt, Storage, StorageError, StorageIdentity
 
 _log = logging.getLogger(__name__)
 
@@ -52,6 +52,9 @@ async def recover(
                 raise
             _log.error("a snapshot is damaged: trying the one before", extra={"why": str(error)})
             damaged.append(error.path)
+        except ValueError as error:
+            storage.close()
+            raise StorageError(f"the data in {directory} can't be read: {error}") from error
         except BaseException:
             storage.close()
             raise

@@ -4,12 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from fileserver.cluster.machine import StoreMachine
+from fileserver.cluster.machine import SUPPORTED, StoreMachine
 from fileserver.store.store import Store
 from raftnode.disk_tasks.snapshot_keeper import load_at_start
 from raftnode.sessions.replica import Replica
-from raftnode.storage.errors import StorageError
+from raftnode.storage.errors import StorageError, WrongDirectory
 from raftnode.storage.snapshots import SnapshotMeta, SnapshotStore
+from raftnode.versions import ReleaseTooOld
 from statemachine.interface.events import EntriesRun
 
 
@@ -23,6 +24,8 @@ def replay(
     """
     try:
         return _replay(snapshots, snapshot, runs)
+    except ReleaseTooOld as error:
+        raise WrongDirectory(str(error)) from error
     except ValueError as error:
         raise StorageError(f"the data can't be read: {error}") from error
 
@@ -31,7 +34,7 @@ def _replay(
     snapshots: SnapshotStore, snapshot: SnapshotMeta | None, runs: Iterable[EntriesRun]
 ) -> tuple[Store, Replica]:
     store = Store()
-    replica = Replica(StoreMachine(store))
+    replica = Replica(StoreMachine(store), SUPPORTED.number)
     if snapshot is not None:
         load_at_start(replica, snapshots, snapshot)
     for run in runs:

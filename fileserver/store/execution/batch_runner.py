@@ -29,6 +29,7 @@ from fileserver.store.quotas import OverQuota
 from fileserver.store.records import FlaggedRecord
 from fileserver.store.state import State
 from fileserver.store.users import NO_RIGHTS, NOT_SIGNED_IN
+from fileserver.store.versions import EMPTY_TRANSACTIONS_CHECKED_SINCE
 
 _ONCE_AND_WRITE: Final = bytes((ONCE, WRITE))
 _NOT_FINAL: Final = (UPLOAD_LOST, IMPORTING)
@@ -135,6 +136,8 @@ def _denial(state: State, credential: int, operation: int, name: Name, together:
         state.client = b""  # It could be anybody's name.
     if operation != TOGETHER:
         return None if state.rights.allow(operation, name) else DENIED
+    if not together and state.rights == NO_RIGHTS and state.cluster_version >= EMPTY_TRANSACTIONS_CHECKED_SINCE:
+        return DENIED  # Otherwise it could fill the table of clients, or use up the numbers of a user's clients.
     for place, (each, file, *_) in enumerate(together):
         if not state.rights.allow(each & ~STAGED, file):
             return Refusal.DENIED, 0, place

@@ -11,6 +11,7 @@ import pytest
 from click.testing import CliRunner
 
 from fileserver import __version__
+from fileserver.build import full_version
 from fileserver.cli import start_cluster
 from fileserver.config import Address
 from fileserver.lab.bench.local import free_cluster
@@ -36,7 +37,9 @@ def test_help_explains_each_command_of_fs(command: str) -> None:
 
 @pytest.mark.parametrize("path", sorted(ROOT.glob("bin/[!_]*")), ids=lambda path: path.name)
 def test_every_program_prints_its_version(path: Path) -> None:
-    assert subprocess.check_output([path, "--version"], text=True, timeout=60) == f"quintet {__version__}\n"
+    is_for_developers = path.name in ("lock", "test")
+    expected = __version__ if is_for_developers else full_version()
+    assert subprocess.check_output([path, "--version"], text=True, timeout=60) == f"quintet {expected}\n"
 
 
 # --------------------------------------------------------------------------------------------- errors

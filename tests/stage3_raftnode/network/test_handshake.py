@@ -15,6 +15,7 @@ from raftnode.network.handshake import (
     HIGHEST_VERSION,
     BadHello,
     Hello,
+    answer_to,
     common_version,
     decode_hello,
     encode_hello,
@@ -50,7 +51,7 @@ def test_a_long_refusal_is_truncated_and_an_unprintable_one_quoted() -> None:
 
 
 def test_fields_that_later_versions_add_are_ignored() -> None:
-    data = cbor2.dumps(["raftnode", 12, "demo", 1, 77, 0, "", 9, "", 0, "new", b"newer", 1.5])
+    data = cbor2.dumps(["raftnode", 12, "demo", 1, 77, 0, "", 9, "", 0, 1, 1, "", 0, "new", b"newer", 1.5])
     assert decode_hello(data) == Hello(cluster="demo", server_id=1, cluster_id=77, highest_version=12, lowest_version=9)
 
 
@@ -106,6 +107,10 @@ def test_the_first_release_finds_its_version_missing_in_a_hello() -> None:
         ),
         (Hello(cluster="demo", server_id=2, members_index=5, members_hash=hash_members([1, 2, 3, 4])), None),
         (Hello(cluster="demo", server_id=2, cluster_id=78), "server 2 has data of another cluster of this name"),
+        (
+            Hello(cluster="demo", server_id=2, supported_version=3, cluster_version=2, needed_release="0.3.0"),
+            "the cluster uses version 2, and server 1 supports only version 1: upgrade it to release 0.3.0",
+        ),
     ],
 )
 def test_only_servers_of_the_same_cluster_are_accepted(theirs: Hello, why: str | None) -> None:
@@ -189,3 +194,12 @@ async def test_a_connection_without_room_for_a_hello_is_given_up() -> None:
     link.send(b"x" * (PIPE_BYTES_MAX - 10))
     with pytest.raises(OSError, match="no room"):
         send_hello(link, OURS)
+
+
+def test_only_a_refusal_as_a_member_shows_later_members() -> None:
+    """A server that is refused by one with later members concludes that it was removed."""
+    ours = attrs.evolve(OURS, members_index=6, supported_version=2, cluster_version=2)
+    old = attrs.evolve(OURS, server_id=2, members_index=5)
+    assert not is_ahead(answer_to(old, ours, refusal_reason(old, ours, {2})), old)
+    removed = attrs.evolve(old, supported_version=2)
+    assert is_ahead(answer_to(removed, ours, refusal_reason(removed, ours, {3})), removed)

@@ -5,6 +5,7 @@ from __future__ import annotations
 from itertools import pairwise
 from random import Random
 
+import attrs
 import pytest
 import trio
 from trio.testing import MockClock
@@ -546,3 +547,22 @@ async def test_warnings_are_not_repeated_and_memory_for_them_is_limited(
             await link.wait_readable()
         assert len(warnings(caplog)) == 301, "the first host is forgotten by the time that it comes back"
         nursery.cancel_scope.cancel()
+
+
+async def test_a_server_that_is_refused_for_its_version_is_not_told_that_it_was_removed(
+    nursery: trio.Nursery, autojump_clock: trio.testing.MockClock
+) -> None:
+    _, members = memory_members(2)
+    removed_by: list[int] = []
+    members[1].options |= {"on_refused_as_removed": removed_by.append}
+    members[1].options["identity"] = Hello(
+        cluster="demo", server_id=1, cluster_id=7, highest_version=12, lowest_version=12
+    )
+    members[2].options["identity"] = Hello(cluster="demo", server_id=2, cluster_id=7, members_index=9)
+    with pytest.MonkeyPatch.context() as patch:  # Answer as earlier releases do.
+        patch.setattr("raftnode.network.transport.answer_to", lambda _, ours, why: attrs.evolve(ours, refusal=why))
+        for member in members.values():
+            await nursery.start(member.run)
+        await trio.sleep(5)
+    assert "upgrade server 2" in members[1].transport.refusals[2]
+    assert (removed_by, members[1].transport.not_member_for) == ([], set())

@@ -40,6 +40,10 @@ class ListMachine:
     """The number of snapshots that were started, and neither read to the end nor closed."""
     chunk_padding_bytes: int = 0
     """The number of extra bytes in each chunk of a snapshot."""
+    cluster_version: int = 1
+
+    def upgrade(self, cluster_version: int) -> None:
+        self.cluster_version = cluster_version
 
     @property
     def items(self) -> list[bytes]:

@@ -56,7 +56,7 @@ def test_the_empty_entry_that_begins_a_term_has_no_stamp() -> None:
 
 
 @pytest.mark.parametrize(
-    "encoded", [b"", encode_tick(1)[:-1], b"\x00" + encode_tick(1)[1:], b"\x07" + encode_tick(1)[1:]]
+    "encoded", [b"", encode_tick(1)[:-1], b"\x00" + encode_tick(1)[1:], b"\x08" + encode_tick(1)[1:]]
 )
 def test_what_cannot_be_read(encoded: bytes) -> None:
     with pytest.raises(BadEntry, match=f"an entry of {len(encoded)} bytes"):
@@ -71,7 +71,7 @@ def test_numbers_of_64_bits_are_refused_since_no_message_and_no_snapshot_can_say
         decode(bytes(encoded))
 
 
-@pytest.mark.parametrize("encoded", [b"x", encode_tick(1)[:-1], b"\x07" + encode_tick(1)[1:]])
+@pytest.mark.parametrize("encoded", [b"x", encode_tick(1)[:-1], b"\x08" + encode_tick(1)[1:]])
 def test_the_stamp_of_what_cannot_be_read(encoded: bytes) -> None:
     with pytest.raises(BadEntry):
         stamp_of(encoded)

@@ -10,8 +10,17 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from raftnode.sessions.entries import BadEntry, EntryKind, encode_batch, encode_open_session, encode_tick
+from raftnode.sessions.entries import (
+    BadEntry,
+    EntryKind,
+    encode_batch,
+    encode_open_session,
+    encode_tick,
+    encode_upgrade,
+    version_of,
+)
 from raftnode.sessions.replica import BatchApplied, BatchOutOfSequence, Outcome, Replica, Session, SessionOpened
+from raftnode.versions import FIRST_VERSION, ClusterVersion, ReleaseTooOld
 from statemachine.interface.configuration import CONFIGURATION_KIND, Configuration
 from tests.stage3_raftnode.node.machines import ListMachine
 
@@ -35,7 +44,7 @@ class Log:
 
 def copied(replica: Replica) -> Replica:
     """Another one, from a snapshot."""
-    other = Replica(ListMachine())
+    other = Replica(ListMachine(), replica.supported_version)
     other.machine.apply(0, 99, BytesIO(b"what was there before"))
     restore = other.begin_restore()
     for chunk in replica.snapshot():
@@ -330,12 +339,8 @@ def test_a_machine_whose_snapshots_need_no_closing() -> None:
 def test_a_head_that_cannot_be_read(head: bytes) -> None:
     log = Log()
     log.open(3, 77)
-    restore = log.replica.begin_restore()
-    restore.feed(head)
-    for chunk in ListMachine().snapshot():
-        restore.feed(chunk)
     with pytest.raises(ValueError, match=r"."):
-        restore.finish()
+        log.replica.begin_restore().feed(head)
     assert log.replica.applied_index == 1
     assert set(log.replica.sessions) == {1}
 
@@ -397,3 +402,23 @@ def test_sessions_are_one_a_server_and_their_batches_without_gaps(entries: list[
         assert len(set(servers)) == len(servers)
     for sequences in applied.values():
         assert sequences == list(range(1, len(sequences) + 1))
+
+
+def test_the_cluster_version_only_rises_and_is_part_of_snapshots() -> None:
+    log = Log(Replica(ListMachine(), supported_version=3))
+    for version in (ClusterVersion(3, "0.4.0"), ClusterVersion(2, "0.3.0")):
+        log.apply(encode_upgrade(version))
+    for replica in (log.replica, copied(log.replica)):
+        assert (replica.version, replica.machine.cluster_version) == ((3, "0.4.0"), 3)
+    assert version_of(encode_tick(1)) == FIRST_VERSION
+
+
+def test_a_higher_cluster_version_than_the_supported_one_names_the_release() -> None:
+    entry = encode_upgrade(ClusterVersion(2, "0.3.0"))
+    newer, older = Log(Replica(ListMachine(), supported_version=2)), Log()
+    newer.apply(entry)
+    with pytest.raises(ReleaseTooOld, match=r"upgrade it to release 0\.3\.0"):
+        older.apply(entry)
+    with pytest.raises(ReleaseTooOld, match=r"upgrade it to release 0\.3\.0"):
+        older.replica.begin_restore().feed(next(newer.replica.snapshot()))
+    assert older.replica.applied_index == 0

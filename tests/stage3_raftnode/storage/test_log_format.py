@@ -163,8 +163,8 @@ def test_a_header_with_a_0_where_numbers_start_at_1_is_damaged(header: SegmentHe
 
 
 def test_headers_of_other_formats_are_refused(monkeypatch: pytest.MonkeyPatch) -> None:
-    with pytest.raises(OtherVersion, match="4"):
-        decode_header(attrs.evolve(HEADER, format_version=4).encode())
+    with pytest.raises(OtherVersion, match="5"):
+        decode_header(attrs.evolve(HEADER, format_version=5).encode())
     monkeypatch.setattr("raftnode.storage.log_format.HEADER_MAGIC", b"NotOurs!")
     other_file = HEADER.encode()
     monkeypatch.undo()

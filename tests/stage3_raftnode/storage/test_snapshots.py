@@ -202,7 +202,7 @@ def test_headers_and_footers_of_other_files(monkeypatch: pytest.MonkeyPatch) -> 
     ):
         with pytest.raises(BadSnapshot, match=why):
             check_header(header, cluster_hash, 7, 2)
-    monkeypatch.setattr("raftnode.storage.snapshot_format.FORMAT_VERSION", 4)
+    monkeypatch.setattr("raftnode.storage.snapshot_format.FORMAT_VERSION", 5)
     header = encode_header(cluster_hash, 7, 2)
     monkeypatch.setattr("raftnode.storage.snapshot_format.MAGIC", b"NotOurs!")
     footer = Footer(7, 2, 1, 8, 100, 0).encode()

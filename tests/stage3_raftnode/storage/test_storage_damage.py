@@ -323,8 +323,8 @@ def test_an_unknown_format_is_named() -> None:
     disk = SimulatedDisk()
     recover(disk)
     content = disk.content(DIRECTORY / log_names(disk)[-1])
-    content[:HEADER_BYTES] = attrs.evolve(decode_header(bytes(content)), format_version=4).encode()
-    with pytest.raises(WrongDirectory, match="format 4"):
+    content[:HEADER_BYTES] = attrs.evolve(decode_header(bytes(content)), format_version=5).encode()
+    with pytest.raises(WrongDirectory, match="format 5"):
         open_storage(disk)
 
 

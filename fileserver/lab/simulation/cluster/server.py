@@ -15,7 +15,7 @@ from random import Random
 from typing import Any
 
 from fileserver.cluster.cluster_backend import ClusterBackend
-from fileserver.cluster.machine import StoreMachine
+from fileserver.cluster.machine import SUPPORTED, StoreMachine
 from fileserver.cluster.members import configuration_of
 from fileserver.connections.access import AccessControl
 from fileserver.connections.long_replies.long_replies import LongReplies
@@ -52,6 +52,7 @@ from raftnode.storage.storage import (
     StorageIdentity,
 )
 from raftnode.testing.simulated_disk import SimulatedCrash
+from raftnode.versions import ClusterVersion
 
 DIRECTORY = Path("/data")
 REPLY_LATENCY_US = 200
@@ -83,6 +84,7 @@ class WatchedMachine:
         self._server = server
         self._consistency = server.environment.consistency
         self.next_deadline_us = self._machine.next_deadline_us
+        self.upgrade = self._machine.upgrade
         self.pack_results = self._machine.pack_results
         self.unpack_results = self._machine.unpack_results
         self.snapshot = self._machine.snapshot
@@ -416,6 +418,7 @@ class SimulatedServer:
                         server_id=self.server_id,
                         configuration=configuration_of(self.cluster.first_members),
                         raft=environment.options.raft,
+                        supported_version=SUPPORTED,
                         snapshot_log_bytes=environment.options.snapshot_log_bytes,
                         round_bytes_enough=environment.options.round_bytes_enough,
                         in_place_bytes_max=environment.options.in_place_bytes_max,
@@ -544,6 +547,14 @@ class SimulatedServer:
 
     def set_peers(self, addresses: Mapping[int, str], members_index: int) -> None:
         """See Sender. The simulated network connects all servers."""
+
+    def supported_version(self, server_id: int) -> int | None:
+        """See Sender."""
+        other = self._servers.get(server_id)
+        return other.node.options.supported_version.number if other is not None and other.up else None
+
+    def require_version(self, version: ClusterVersion) -> None:
+        """See Sender. Simulated servers are never downgraded."""
 
     def receive(self, sender: int, message: bytes) -> None:
         """Receive a message. Messages that arrive close together are handled in one turn."""
