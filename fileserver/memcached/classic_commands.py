@@ -37,7 +37,6 @@ KEYS_AT_ONCE: Final = 1000
 KEYS_MAX: Final = 50_000
 END: Final = b"END\r\n"
 NOREPLY: Final = b"noreply"
-_OPTION_WORDS_MAX: Final = 3
 _EMPTY_STATISTICS: Final = frozenset({b"items", b"slabs", b"settings", b"sizes", b"conns", b"detail", b"cachedump"})
 _NOT_FOUND: Final = b"NOT_FOUND\r\n"
 _REPLIES: Final = {
@@ -145,6 +144,8 @@ def _value(key: bytes, with_cas: bool, found: FlaggedRecord) -> Reply:
 
 def _get_and_touch(with_cas: bool, words: Words, now: float) -> Call:
     exptime, keys = seconds_to_live(words[1], now), words[2:]
+    if not keys:
+        return answer(END)
     if len(keys) > KEYS_AT_ONCE:
         raise BadLine(f"more than {KEYS_AT_ONCE} keys")
 
@@ -214,8 +215,8 @@ def _version(_words: Words, _: float) -> Call:
 
 def _set_option(words: Words, _: float) -> Call:
     """Accept a number without effect. Clients expect the reply."""
-    if len(words) > _OPTION_WORDS_MAX:
-        return answer(ERROR)
+    if words[1] != NOREPLY:
+        number_of(words[1], "the argument")
     return answer(b"" if words[-1] == NOREPLY else b"OK\r\n")
 
 
@@ -231,29 +232,29 @@ def _quit(_words: Words, _: float) -> Call:
     return Answer(b"")
 
 
-COMMANDS: Final[Mapping[bytes, tuple[int, Parse]]] = {
-    b"get": (2, partial(_get, False)),
-    b"gets": (2, partial(_get, True)),
-    b"gat": (3, partial(_get_and_touch, False)),
-    b"gats": (3, partial(_get_and_touch, True)),
-    b"delete": (2, _delete),
-    b"touch": (3, _touch),
-    b"incr": (3, partial(_count, b"+")),
-    b"decr": (3, partial(_count, b"-")),
-    b"flush_all": (1, _flush_all),
-    b"version": (1, _version),
-    b"verbosity": (2, _set_option),
-    b"cache_memlimit": (2, _set_option),
-    b"stats": (1, _stats),
-    b"quit": (1, _quit),
+COMMANDS: Final[Mapping[bytes, tuple[int, int | None, Parse]]] = {
+    b"get": (2, None, partial(_get, False)),
+    b"gets": (2, None, partial(_get, True)),
+    b"gat": (2, None, partial(_get_and_touch, False)),
+    b"gats": (2, None, partial(_get_and_touch, True)),
+    b"delete": (2, 4, _delete),
+    b"touch": (3, 4, _touch),
+    b"incr": (3, 4, partial(_count, b"+")),
+    b"decr": (3, 4, partial(_count, b"-")),
+    b"flush_all": (1, 3, _flush_all),
+    b"version": (1, None, _version),
+    b"verbosity": (2, 3, _set_option),
+    b"cache_memlimit": (2, 3, _set_option),
+    b"stats": (1, None, _stats),
+    b"quit": (1, None, _quit),
 }
-"""For each command, how many words it has at least."""
-STORAGE_COMMANDS: Final[Mapping[bytes, tuple[int, int, ParseStorage]]] = {
-    b"set": (5, 4, partial(_store, storing.SET)),
-    b"add": (5, 4, partial(_store, storing.ADD)),
-    b"replace": (5, 4, partial(_store, storing.REPLACE)),
-    b"append": (5, 4, partial(_store, storing.APPEND)),
-    b"prepend": (5, 4, partial(_store, storing.BEFORE)),
-    b"cas": (6, 4, _cas),
+"""For each command: the minimum and maximum number of words, and its parser."""
+STORAGE_COMMANDS: Final[Mapping[bytes, tuple[int, int | None, int, ParseStorage]]] = {
+    b"set": (5, 6, 4, partial(_store, storing.SET)),
+    b"add": (5, 6, 4, partial(_store, storing.ADD)),
+    b"replace": (5, 6, 4, partial(_store, storing.REPLACE)),
+    b"append": (5, 6, 4, partial(_store, storing.APPEND)),
+    b"prepend": (5, 6, 4, partial(_store, storing.BEFORE)),
+    b"cas": (6, 7, 4, _cas),
 }
-"""The same for those that are followed by a value, with the place of its size."""
+"""For each command with a value: the minimum and maximum number of words, the index of the size, and its parser."""

@@ -5,6 +5,7 @@ It differs from one in the line protocol in what is parsed and replied. Requests
 
 from __future__ import annotations
 
+import logging
 import os
 import time
 from collections import deque
@@ -19,7 +20,7 @@ from fileserver.connections.requests.reading import StoreReader
 from fileserver.connections.sockets.socket_connection import SocketConnection
 from fileserver.memcached.calls import Call, Change, Lookup, Reply, Statistics, Step, client_error, joined, translated
 from fileserver.memcached.classic_commands import VERSION
-from fileserver.memcached.parser import MemcachedParser
+from fileserver.memcached.parser import NO_BINARY_PROTOCOL, MemcachedParser
 from fileserver.memcached.sign_in import Verdict, classify, credentials_in, may_be_sign_in
 from fileserver.protocol.requests import READ, Request
 from fileserver.store.commands import FLUSH, Result
@@ -30,6 +31,8 @@ _FEW_KEYS = 10
 _STEPS = (Change, Lookup)
 _FLUSH_REFUSED = client_error('flush_all is not allowed; the configuration would need "allow_flush": true')
 _TOKEN_REFUSED = client_error('not stored, because the value contains a token; sign in with a set of "<user> <token>"')
+
+_log = logging.getLogger(__name__)
 
 
 class MemcachedConnection(Conversation[Call]):
@@ -71,6 +74,11 @@ class MemcachedConnection(Conversation[Call]):
         if isinstance(call, Answer):
             self._next_step = None
             self._send(call.reply)
+            if call is NO_BINARY_PROTOCOL:  # Such clients can't show the reply to anyone.
+                _log.warning(
+                    "a memcached client tried the binary protocol; configure it to use the text protocol",
+                    extra={"address": self.address},
+                )
             if call.is_last:
                 self.closing = True
                 self._drop_input()

@@ -42,10 +42,11 @@ def name_of(key: bytes) -> Name:
 
 
 def number_of(word: bytes, what: str, most: int = NUMBER_MAX) -> int:
-    """Return a number without a sign."""
-    if not word.isdigit() or len(word) > _DIGITS_MAX or int(word) > most:
+    """Return a number that isn't negative."""
+    digits = word.removeprefix(b"+")
+    if len(digits) > _DIGITS_MAX or not digits.isdigit() or int(digits) > most:
         raise BadLine(f"{what} is not a whole number from 0 to {most}")
-    return int(word)
+    return int(digits)
 
 
 def version_of(cas_value: bytes) -> int:
@@ -55,7 +56,8 @@ def version_of(cas_value: bytes) -> int:
 
 def seconds_to_live(exptime: bytes, now: float) -> int:
     """Return the store's exptime for one of memcached's, or `EXPIRE_NOW`. More than 30 days mean a date."""
-    if not exptime.removeprefix(b"-").isdigit() or len(exptime) > _DIGITS_MAX:
+    digits = exptime[1:] if exptime.startswith((b"-", b"+")) else exptime
+    if len(exptime) > _DIGITS_MAX or not digits.isdigit():
         raise BadLine("invalid exptime argument: it is not a whole number")
     number = int(exptime)
     seconds = number if number <= _RELATIVE_SECONDS_MAX else number - int(now)

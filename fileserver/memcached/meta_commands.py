@@ -6,7 +6,6 @@ Both end with the next write. The store keeps them with the client's flags.
 
 from __future__ import annotations
 
-from base64 import b64decode
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from typing import Final
@@ -24,15 +23,15 @@ from fileserver.memcached.calls import (
     answer,
     error_reply,
     refusal_in,
-    with_value,
 )
 from fileserver.memcached.classic_commands import Parse, ParseStorage
-from fileserver.memcached.fields import NUMBER_MAX, BadLine, name_of, number_of, seconds_to_live, version_of
-from fileserver.protocol.replies import remaining_seconds
+from fileserver.memcached.fields import BadLine
+from fileserver.memcached.meta_line import MetaLine, seconds_left
 from fileserver.protocol.requests import Request
 from fileserver.store.commands import (
     ADD,
     ANY_VERSION,
+    CAS,
     DELETE,
     EXPIRE_NOW,
     EXTEND,
@@ -46,15 +45,11 @@ from fileserver.store.commands import (
     Refusal,
     Result,
 )
-from fileserver.store.contents import Content, size_of
+from fileserver.store.contents import Content
 from fileserver.store.records import FlaggedRecord, Record
 
 _STALE: Final = 1 << 32
 _CLAIMED: Final = 1 << 33
-_OPAQUE_BYTES_MAX: Final = 32
-_MICROSECONDS: Final = 1_000_000
-_IGNORED: Final = "PL"
-"""Flags for proxies."""
 _MODES: Final = {
     b"S": storing.SET,
     b"E": storing.ADD,
@@ -66,97 +61,44 @@ _OF_EXISTING: Final[Mapping[int, bytes]] = {Refusal.NOT_FOUND: b"NF", Refusal.VE
 _SIGNS: Final = {b"I": b"+", b"+": b"+", b"D": b"-", b"-": b"-"}
 
 
-@attrs.frozen
-class MetaLine:
-    """The key and the flags of a request."""
-
-    key: bytes
-    """As the client has sent it, perhaps in base64."""
-    name: Name
-    flags: Mapping[str, bytes]
-    """The token of each flag, in the order in which they came."""
-    numbers: Mapping[str, int]
-    """What those tokens mean that are numbers or times."""
-
-    @classmethod
-    def parse(cls, key: bytes, words: Sequence[bytes], allowed: str, now: float) -> MetaLine:
-        """Parse the flags, which are those in ``allowed``."""
-        flags: dict[str, bytes] = {}
-        for word in words:
-            letter = chr(word[0])
-            if letter not in allowed + _IGNORED:
-                raise BadLine("invalid flag")
-            if letter in flags:
-                raise BadLine("duplicate flag")
-            flags[letter] = word[1:]
-        if len(flags.get("O", b"")) > _OPAQUE_BYTES_MAX:
-            raise BadLine("opaque token too long")
-        decoded = key
-        if "b" in flags:
-            try:
-                decoded = b64decode(key, validate=True)
-            except ValueError:
-                raise BadLine("error decoding key") from None
-        numbers = {letter: _number(letter, token, now) for letter, token in flags.items() if letter in "CDFJNRT"}
-        return cls(key, name_of(decoded), flags, numbers)
-
-    @property
-    def version(self) -> int:
-        """The version that the file must have."""
-        return self.numbers.get("C", ANY_VERSION)
-
-    @property
-    def seconds_if_new(self) -> int:
-        """The exptime of a file that the command creates."""
-        return max(self.numbers["N"], 0)
-
-    def reply(self, code: bytes, found: FlaggedRecord | None = None, clock_us: int = 0, marks: bytes = b"") -> Reply:
-        """Return a reply with the flags that the client wants back, and the value if it asked for that."""
-        values = {} if found is None else _values(found, clock_us)
-        head = code
-        with_content = "v" in self.flags and found is not None
-        if found is not None and with_content:
-            head = b"VA %d" % found.record.size
-        for letter, token in self.flags.items():
-            if letter == "k":
-                head += b" k" + self.key + (b" b" if "b" in self.flags else b"")
-            elif letter == "O":
-                head += b" O" + token
-            elif letter in values:
-                head += b" %b%d" % (letter.encode(), values[letter])
-        head += marks
-        return with_value(head, found) if found is not None and with_content else head + b"\r\n"
+def _version_only(version: int) -> FlaggedRecord:
+    return FlaggedRecord(Record(version, 0, 0, b""), 0)
 
 
-def _number(letter: str, token: bytes, now: float) -> int:
-    """Return what a token means that is a number or time."""
-    if letter == "C":
-        return version_of(token)
-    if letter in "NT":
-        return seconds_to_live(token, now)
-    return number_of(token, f"the token of {letter}", CLIENT_FLAGS if letter == "F" else NUMBER_MAX)
-
-
-def _values(found: FlaggedRecord, clock_us: int) -> dict[str, int]:
-    """Return what the flags of a request ask for. Nobody keeps track of when a file was read (h and l)."""
-    version, deadline_us, size, _ = found.record
-    return {
-        "c": version,
-        "f": found.flags & CLIENT_FLAGS,
-        "h": 1,
-        "l": 0,
-        "s": size,
-        "t": remaining_seconds(deadline_us, clock_us) if deadline_us else -1,
-    }
-
-
-def _refused(line: MetaLine, outcomes: Mapping[int, bytes], refusal: int) -> Reply:
-    """Return the reply to a change that was refused."""
-    return line.reply(outcomes[refusal]) if refusal in outcomes else error_reply(refusal)
+def _refused(line: MetaLine, refusal: int) -> Reply:
+    """Return the reply to an md or ma that was refused."""
+    return line.reply(_OF_EXISTING[refusal]) if refusal in _OF_EXISTING else error_reply(refusal)
 
 
 def _mark(name: Name, flags: int, kept: int) -> tuple[int | bytes, ...]:
     return FLAGS, name, flags, kept, b""
+
+
+def _with_old_expiry(command: Callable[[MetaLine], Step], line: MetaLine) -> Step:
+    """Look up when the file expires before the command changes that, if its flags need it."""
+
+    def reply(files: Sequence[FlaggedRecord | None], clock_us: int) -> Step:
+        return command(line if files[0] is None else attrs.evolve(line, old_seconds=seconds_left(files[0], clock_us)))
+
+    return Lookup((line.name,), reply) if line.looks_before_touching else command(line)
+
+
+def _create(
+    line: MetaLine, exptime: int, flags: int, content: Content, done: Callable[[int], Reply], again: Callable[[], Step]
+) -> Step:
+    """Create the file that a command has missed, and pass its version to ``done``. Retry if somebody was faster."""
+
+    def reply(results: Sequence[Result], _: int) -> Reply | Step:
+        result = results[0]
+        if isinstance(result, int):
+            return done(result)
+        refusal = refusal_in(result)
+        if refusal == Refusal.NOT_FOUND:
+            return done(0)  # It has expired already, so nothing was stored.
+        return again() if refusal == Refusal.VERSION else error_reply(refusal)
+
+    request = storing.store_request(storing.ADD, line.name, exptime, flags, content, 0)
+    return Change((request,), reply, has_steps=True)
 
 
 # mg
@@ -164,30 +106,32 @@ def _mark(name: Name, flags: int, kept: int) -> tuple[int | bytes, ...]:
 
 def _get(line: MetaLine) -> Step:
     """Look the file up, and touch it if T says so."""
-    recache_seconds = line.numbers.get("R", 0)
     if "T" not in line.flags:
-        return Lookup((line.name,), lambda found, clock_us: _got(line, recache_seconds, found[0], clock_us))
+        return Lookup((line.name,), lambda found, clock_us: _got(line, found[0], clock_us))
 
     def reply(results: Sequence[Result], clock_us: int) -> Reply | Step:
         result = results[0]
         if isinstance(result, FlaggedRecord) or refusal_in(result) == Refusal.NOT_FOUND:
-            return _got(line, recache_seconds, result if isinstance(result, FlaggedRecord) else None, clock_us)
+            return _got(line, result if isinstance(result, FlaggedRecord) else None, clock_us)
         return error_reply(refusal_in(result))
 
     request = Request(FETCH, line.name, ANY_VERSION, line.numbers["T"], b"")
     return Change((request,), reply, has_steps=True)
 
 
-def _got(line: MetaLine, recache_seconds: int, found: FlaggedRecord | None, clock_us: int) -> Reply | Step:
+def _got(line: MetaLine, found: FlaggedRecord | None, clock_us: int) -> Reply | Step:
     """Reply to an mg, or claim the file if it has to be replaced soon."""
     if found is None:
         if "N" in line.flags:
-            return _vivify(line)
+            won = partial(line.created, content=b"", marks=b" W")
+            return _create(line, line.exptime_if_new, _CLAIMED, b"", won, partial(_with_old_expiry, _get, line))
         return b"" if "q" in line.flags else line.reply(b"EN")
     stale = b" X" if found.flags & _STALE else b""
     if found.flags & _CLAIMED:
         return line.reply(b"HD", found, clock_us, b" Z" + stale)
-    if stale or 0 < _values(found, clock_us)["t"] < recache_seconds:
+    if stale or ("R" in line.flags and 0 <= line.seconds_seen_by("R", found, clock_us) < line.numbers["R"]):
+        if line.numbers.get("T") == EXPIRE_NOW:
+            return line.reply(b"HD", found, clock_us, stale + b" W")  # No file is left to claim.
         return _claim(line, found.record.version, stale)
     return line.reply(b"HD", found, clock_us)
 
@@ -205,21 +149,6 @@ def _claim(line: MetaLine, version: int, stale: bytes) -> Step:
 
     commands = _mark(line.name, _CLAIMED, FLAGS_MAX)
     request = Request(FETCH, line.name, version, KEEP_EXPTIME, b"", None, commands)
-    return Change((request,), reply, has_steps=True)
-
-
-def _vivify(line: MetaLine) -> Step:
-    """Create an empty file for this client to replace."""
-    exptime = line.seconds_if_new
-
-    def reply(results: Sequence[Result], clock_us: int) -> Reply | Step:
-        result = results[0]
-        if isinstance(result, int):
-            deadline_us = clock_us + exptime * _MICROSECONDS if exptime else 0
-            return line.reply(b"HD", FlaggedRecord(Record(result, deadline_us, 0, b""), 0), clock_us, b" W")
-        return _get(line) if refusal_in(result) == Refusal.VERSION else error_reply(refusal_in(result))
-
-    request = storing.store_request(storing.ADD, line.name, exptime, _CLAIMED, b"", 0)
     return Change((request,), reply, has_steps=True)
 
 
@@ -242,39 +171,36 @@ def _storing(
 ) -> Change:
     again = partial(_storing, line, mode, exptime, flags, content, max_file_bytes)
     creates = "N" in line.flags and mode.operation in (EXTEND, PREPEND)
-    invalidates = "I" in line.flags and "C" in line.flags
+    invalidates = "I" in line.flags and mode.operation == CAS and mode.version > 0
 
-    def reply(results: Sequence[Result], clock_us: int) -> Reply | Step:
+    def stored(version: int) -> Reply:
+        return b"" if "q" in line.flags else line.reply(b"HD", _version_only(version))
+
+    def store_as_stale(files: Sequence[FlaggedRecord | None], clock_us: int) -> Step:
+        """Replace a file that is newer than the client's, but keep its expiry and its claim."""
+        found = files[0]
+        if found is None:
+            return again()
+        replacing = storing.replace_version(found.record.version)
+        marked = flags | _STALE | found.flags & _CLAIMED
+        return _storing(line, replacing, max(seconds_left(found, clock_us), 0), marked, content, max_file_bytes)
+
+    def reply(results: Sequence[Result], _: int) -> Reply | Step:
         result = results[0]
         if isinstance(result, int):
-            return b"" if "q" in line.flags else line.reply(b"HD", FlaggedRecord(Record(result, 0, 0, b""), 0))
-        refusal, version = refusal_in(result), result[1]
+            return stored(result)
+        refusal = refusal_in(result)
+        outcome = mode.outcomes.get(refusal)
         if creates and refusal == Refusal.NOT_FOUND:
-            return _create(line, flags, content, again)
-        if invalidates and refusal == Refusal.VERSION and version > line.version:
-            replacing = storing.replace_version(version)
-            return _storing(line, replacing, exptime, flags | _STALE, content, max_file_bytes)
-        return _refused(line, mode.outcomes, refusal)
+            return _create(line, line.numbers["N"], flags, content, stored, again)
+        if invalidates and refusal == Refusal.VERSION and result[1] > line.version:
+            return Lookup((line.name,), store_as_stale)
+        if outcome is None:
+            return error_reply(refusal)
+        return stored(0) if outcome == storing.STORED else line.reply(outcome, _version_only(0))
 
     request = storing.store_request(mode, line.name, exptime, flags, content, max_file_bytes)
     return Change((request,), reply, has_steps=creates or invalidates)
-
-
-def _create(line: MetaLine, flags: int, content: Content, again: Callable[[], Step]) -> Step:
-    """Create the file that a command has missed. If somebody else was faster, do the command again."""
-    exptime = line.seconds_if_new
-
-    def reply(results: Sequence[Result], clock_us: int) -> Reply | Step:
-        result = results[0]
-        if isinstance(result, int):
-            if "q" in line.flags:
-                return b""
-            deadline_us = clock_us + exptime * _MICROSECONDS if exptime else 0
-            return line.reply(b"HD", FlaggedRecord(Record(result, deadline_us, size_of(content), content), 0), clock_us)
-        return again() if refusal_in(result) == Refusal.VERSION else error_reply(refusal_in(result))
-
-    request = storing.store_request(storing.ADD, line.name, exptime, flags, content, 0)
-    return Change((request,), reply, has_steps=True)
 
 
 # md
@@ -288,7 +214,7 @@ def _delete(line: MetaLine) -> Step:
     def reply(results: Sequence[Result], _: int) -> Reply | Step:
         result = results[0]
         if refusal_in(result):
-            return _refused(line, _OF_EXISTING, refusal_in(result))
+            return _refused(line, refusal_in(result))
         if invalidates and exptime != KEEP_EXPTIME and isinstance(result, int):
             touch = Request(FETCH, line.name, result, exptime, b"")
             return Change((touch,), lambda _results, _clock_us: done)
@@ -307,44 +233,58 @@ def _delete(line: MetaLine) -> Step:
 
 def _count(line: MetaLine) -> Step:
     """Add to a number, or create it if N says so."""
-    mode = _SIGNS.get(line.flags.get("M", b"I"))
-    if mode is None:
-        raise BadLine("invalid mode for ma M token")
+    sign = _SIGNS[line.flags.get("M", b"I")]
     difference, initial = line.numbers.get("D", 1), line.numbers.get("J", 0)
     exptime = line.numbers.get("T", KEEP_EXPTIME)
+
+    def created(version: int) -> Reply:
+        return b"" if "q" in line.flags else line.created(version, b"%d" % initial)
 
     def reply(results: Sequence[Result], clock_us: int) -> Reply | Step:
         result = results[0]
         if isinstance(result, FlaggedRecord):
-            return b"" if "q" in line.flags else line.reply(b"HD", result, clock_us)
+            done = b"" if "q" in line.flags else line.reply(b"HD", result, clock_us)
+            if exptime == EXPIRE_NOW:
+                delete = Request(DELETE, line.name, result.record.version, 0, b"")
+                return Change((delete,), lambda _results, _clock_us: done)
+            return done
         refusal = refusal_in(result)
         if refusal == Refusal.NOT_FOUND and "N" in line.flags:
-            return _create(line, 0, b"%d" % initial, partial(_count, line))
-        return _refused(line, _OF_EXISTING, refusal)
+            again = partial(_with_old_expiry, _count, line)
+            return _create(line, line.exptime_if_new, 0, b"%d" % initial, created, again)
+        return _refused(line, refusal)
 
-    seconds = 1 if exptime == EXPIRE_NOW else exptime
-    request = Request(ADD, line.name, line.version, seconds, b"%b%d" % (mode, difference))
-    return Change((request,), reply, has_steps="N" in line.flags)
+    seconds = 1 if exptime == EXPIRE_NOW else exptime  # `ADD` can't delete the file; the next step does.
+    request = Request(ADD, line.name, line.version, seconds, b"%b%d" % (sign, difference))
+    return Change((request,), reply, has_steps="N" in line.flags or exptime == EXPIRE_NOW)
 
 
-def _parsed(allowed: str, call: Callable[[MetaLine], Step], words: Sequence[bytes], now: float) -> Step:
+def _checked_count(line: MetaLine) -> Step:
+    if line.flags.get("M", b"I") not in _SIGNS:
+        raise BadLine("invalid mode for ma M token")
+    return _with_old_expiry(_count, line)
+
+
+def _parsed(returned: str, call: Callable[[MetaLine], Step], words: Sequence[bytes], now: float) -> Step:
     """Parse a line without a value."""
-    return call(MetaLine.parse(words[1], words[2:], allowed, now))
+    return call(MetaLine.parse(words[1], words[2:], returned, now))
 
 
 def _parsed_store(words: Sequence[bytes], now: float, max_file_bytes: int) -> Callable[[Content], Change]:
-    return _store(MetaLine.parse(words[1], words[3:], "bcCFIkOqTMN", now), max_file_bytes)
+    return _store(MetaLine.parse(words[1], words[3:], "c", now), max_file_bytes)
 
 
 def _no_op(_words: Sequence[bytes], _: float) -> Answer:
     return answer(b"MN\r\n")
 
 
-COMMANDS: Final[Mapping[bytes, tuple[int, Parse]]] = {
-    b"mg": (2, partial(_parsed, "bcfhklOqstuvNRT", _get)),
-    b"md": (2, partial(_parsed, "bCIkOqT", _delete)),
-    b"ma": (2, partial(_parsed, "bCNJDTMOqtcvk", _count)),
-    b"mn": (1, _no_op),
+COMMANDS: Final[Mapping[bytes, tuple[int, int | None, Parse]]] = {
+    b"mg": (2, None, partial(_parsed, "cfhlstv", partial(_with_old_expiry, _get))),
+    b"md": (2, None, partial(_parsed, "", _delete)),
+    b"ma": (2, None, partial(_parsed, "ctv", _checked_count)),
+    b"mn": (1, None, _no_op),
 }
-STORAGE_COMMANDS: Final[Mapping[bytes, tuple[int, int, ParseStorage]]] = {b"ms": (3, 2, _parsed_store)}
+STORAGE_COMMANDS: Final[Mapping[bytes, tuple[int, int | None, int, ParseStorage]]] = {
+    b"ms": (3, None, 2, _parsed_store)
+}
 """Both are tables like those of :mod:`fileserver.memcached.classic_commands`."""

@@ -30,7 +30,11 @@ _WORDS_MAX: Final = KEYS_MAX + 2
 _find_words: Final = re.compile(rb"[^ ]+").finditer
 _COMMANDS: Final = {**classic_commands.COMMANDS, **meta_commands.COMMANDS}
 _STORAGE_COMMANDS: Final = {**classic_commands.STORAGE_COMMANDS, **meta_commands.STORAGE_COMMANDS}
-_OTHER_PROTOCOLS: Final = {0x80: "the binary one", 0x16: "TLS"}
+NO_BINARY_PROTOCOL: Final = Answer(client_error("this port speaks memcached's text protocol, not the binary one"))
+_OTHER_PROTOCOLS: Final = {
+    0x80: NO_BINARY_PROTOCOL,
+    0x16: Answer(client_error("this port speaks memcached's text protocol, not TLS")),
+}
 """By the first byte that a client sends."""
 _match_plain: Final = re.compile(rb"(?:get ([!-~]{1,250})|set ([!-~]{1,250}) 0 0 ([0-9]{1,9}))\r\n").match
 
@@ -38,7 +42,7 @@ _match_plain: Final = re.compile(rb"(?:get ([!-~]{1,250})|set ([!-~]{1,250}) 0 0
 class MemcachedParser(InputBuffer):
     """Parses what one client sends."""
 
-    __slots__ = ("_fault", "_finish", "_long_line", "_max_file_bytes", "_now", "_plain_bytes_max")
+    __slots__ = ("_finish", "_long_line", "_max_file_bytes", "_now", "_plain_bytes_max")
 
     def __init__(self, max_file_bytes: int, now: Callable[[], float] = time.time) -> None:
         super().__init__()
@@ -46,7 +50,6 @@ class MemcachedParser(InputBuffer):
         self._plain_bytes_max: Final = min(PART_BYTES, max_file_bytes)
         self._now: Final = now
         self._finish: Callable[[Content], Call] | None = None  # Makes a call of the value that is being read.
-        self._fault: Answer | None = None  # Set if that value is skipped.
         self._long_line = bytearray()  # What has arrived of a long line. It is scanned only once.
 
     @property
@@ -110,7 +113,8 @@ class MemcachedParser(InputBuffer):
     def _next_line(self) -> Call | None:
         data, start = self._data, self._position
         if not self._long_line and data[start] in _OTHER_PROTOCOLS:
-            return self._stop(f"this port speaks memcached's text protocol, not {_OTHER_PROTOCOLS[data[start]]}")
+            self.close()
+            return _OTHER_PROTOCOLS[data[start]]
         end = data.find(b"\n", start)
         size_bytes = len(self._long_line) + (len(data) if end < 0 else end) - start
         if size_bytes >= LINE_BYTES_MAX:
@@ -130,10 +134,10 @@ class MemcachedParser(InputBuffer):
     def _parse_line(self, words: Words) -> Call | None:
         if not words:
             return answer(ERROR)
-        words_min, parse = _COMMANDS.get(words[0], (0, None))
+        words_min, words_max, parse = _COMMANDS.get(words[0], (0, 0, None))
         if parse is None:
             return self._begin_value(words)
-        if len(words) < words_min:
+        if len(words) < words_min or (words_max is not None and len(words) > words_max):
             return answer(ERROR)
         try:
             return parse(words, self._now())
@@ -154,7 +158,7 @@ class MemcachedParser(InputBuffer):
 
     def _begin_value(self, words: Words) -> Call | None:
         """Parse a line that is followed by a value."""
-        words_min, size_at, parse = _STORAGE_COMMANDS.get(words[0], (0, 0, None))
+        words_min, words_max, size_at, parse = _STORAGE_COMMANDS.get(words[0], (0, 0, 0, None))
         if parse is None:
             return self._unknown(words[-1])
         if len(words) < words_min:
@@ -164,16 +168,21 @@ class MemcachedParser(InputBuffer):
         except BadLine as error:
             self.close()
             return Answer(error.reply)
-        self._finish = _skip
+        self._missing_bytes = size_bytes
+        if words_max is not None and len(words) > words_max:
+            return self._skip_value(answer(ERROR))
+        if size_bytes > self._max_file_bytes:
+            return self._skip_value(silenced(words, TOO_LARGE))
         try:
             self._finish = partial(_with_value, words[0], parse(words, self._now(), self._max_file_bytes))
         except BadLine as error:
-            self._fault = silenced(words, error.reply)
-        if size_bytes > self._max_file_bytes:
-            self._fault = silenced(words, TOO_LARGE)
-        self._missing_bytes = size_bytes
-        self._is_discarding = self._fault is not None
+            return self._skip_value(silenced(words, error.reply))
         return self._continue_value(self._finish)
+
+    def _skip_value(self, refusal: Answer) -> Answer:
+        """Refuse a request without waiting for its value."""
+        self._finish, self._is_discarding = _skip, True
+        return refusal
 
     def _continue_value(self, finish: Callable[[Content], Call]) -> Call | None:
         line_end = self._line_end_after_content()
@@ -182,9 +191,8 @@ class MemcachedParser(InputBuffer):
         if not line_end:
             return self._stop("bad data chunk: the value is longer than announced, or doesn't end in CRLF")
         content = self._take_content(line_end)
-        fault, self._fault = self._fault, None
         self._finish = None
-        return fault or finish(content)
+        return finish(content)
 
     def _stop(self, why: str) -> Answer:
         self.close()

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Final, NamedTuple
 
+from fileserver.memcached.calls import CLIENT_FLAGS
 from fileserver.protocol.requests import Request
 from fileserver.store.commands import (
     ANY_VERSION,
@@ -57,7 +58,8 @@ def store_request(mode: Mode, name: Name, exptime: int, flags: int, content: Con
     """
     operation, version, _ = mode
     if operation in (EXTEND, PREPEND):
-        return Request(operation, name, version, max_file_bytes, content)
+        keep_client_flags = FLAGS, name, 0, CLIENT_FLAGS, b""  # Like any write, it ends the marks of the meta commands.
+        return Request(operation, name, version, max_file_bytes, content, None, keep_client_flags)
     if exptime == EXPIRE_NOW:
         return Request(DELETE, name, version, 0, b"")
     commands = (FLAGS, name, flags, 0, b"") if flags else ()

@@ -10,7 +10,7 @@ import h11
 import trio
 
 from fileserver.config import Address, ConfigError, addresses, json_format, list_format, parse_config, servers, tls
-from fileserver.memcached import classic_commands, fields, meta_commands
+from fileserver.memcached import classic_commands, fields, meta_commands, meta_line
 from fileserver.memcached import parser as memcached_parser
 from fileserver.memcached.connection import MemcachedConnection
 from fileserver.memcached.parser import MemcachedParser
@@ -154,7 +154,7 @@ def memcached_examples() -> list[bytes]:
 
 MEMCACHED = Target(
     "memcached",
-    (memcached_parser, classic_commands, meta_commands, fields),
+    (memcached_parser, classic_commands, meta_commands, meta_line, fields),
     run_memcached,
     (),
     memcached_examples,

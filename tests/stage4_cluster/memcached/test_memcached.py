@@ -5,7 +5,7 @@ from __future__ import annotations
 import trio
 
 from tests.stage4_cluster.conftest import MakeCluster
-from tests.stage4_cluster.harness import Cluster
+from tests.stage4_cluster.harness import Cluster, eventually
 from tests.stage4_cluster.line_client import connected
 
 
@@ -55,3 +55,12 @@ async def test_values_outlive_a_restart_and_flush_all_needs_permission(make_clus
     await cluster.stop(1)
     await cluster.start()
     assert await ask(cluster, 1, b"get a\r\nflush_all\r\nget a\r\n") == b"VALUE a 3 1\r\nx\r\nEND\r\nOK\r\nEND\r\n"
+
+
+async def test_the_log_says_when_a_client_tries_the_binary_protocol(five: Cluster) -> None:
+    assert (await ask(five, 1, b"\x80\x0b" + bytes(22))).startswith(b"CLIENT_ERROR")
+
+    async def is_logged() -> bool:
+        return "tried the binary protocol" in five.log(1)
+
+    await eventually("the log has the warning", is_logged)
