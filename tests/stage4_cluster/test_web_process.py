@@ -159,7 +159,7 @@ async def test_it_stops_with_the_server(make_cluster: MakeCluster) -> None:
 async def test_a_certificate_that_has_been_lost_since_the_server_started(
     make_cluster: MakeCluster, certificates: Path, tmp_path: Path
 ) -> None:
-    """The server still has it in memory, and answers the probes with it."""
+    """The server still has it in memory, and gives it to the web process."""
     copies = shutil.copytree(certificates, tmp_path / "copies")
     paths = {"cert": f"{copies}/server-{{id}}.pem", "key": f"{copies}/server-{{id}}.key", "ca": f"{copies}/ca.pem"}
     cluster = make_cluster(1, tls=paths)
@@ -167,13 +167,12 @@ async def test_a_certificate_that_has_been_lost_since_the_server_started(
     await cluster.start()
     (copies / "server-1.pem").unlink()
 
-    def health() -> bytes:
-        with closing(HTTPSConnection("127.0.0.1", cluster.port(1) + 100, context=cluster.tls, timeout=30)) as client:
-            client.request("GET", "/health")
-            return client.getresponse().read()
+    with closing(HTTPSConnection("127.0.0.1", cluster.port(1) + 100, context=cluster.tls, timeout=30)) as client:
+        client.request("GET", "/files")
+        assert client.getresponse().status == 200
 
     async def names_the_trouble() -> bool:
-        return b"without files over HTTP" in await trio.to_thread.run_sync(health)
+        return "keeping the old ones" in cluster.log(1)
 
-    await eventually("the server answers in place of the web process", names_the_trouble)
+    await eventually("the server reports the missing file", names_the_trouble)
     assert "server-1.pem" in cluster.log(1)
