@@ -21,14 +21,7 @@ data:
       {"id": 3, "client": "quintet-3.quintet:8080", "http": "quintet-3.quintet:8180", "peer": "quintet-3.quintet:9080"},
       {"id": 4, "client": "quintet-4.quintet:8080", "http": "quintet-4.quintet:8180", "peer": "quintet-4.quintet:9080"},
       {"id": 5, "client": "quintet-5.quintet:8080", "http": "quintet-5.quintet:8180", "peer": "quintet-5.quintet:9080"}],
-     "http_hosts": [
-      "quintet-client", "quintet-client.default", "quintet-client.default.svc", "quintet-client.default.svc.cluster.local",
-      "quintet", "quintet.default", "quintet.default.svc", "quintet.default.svc.cluster.local",
-      "quintet-1.quintet.default", "quintet-1.quintet.default.svc", "quintet-1.quintet.default.svc.cluster.local",
-      "quintet-2.quintet.default", "quintet-2.quintet.default.svc", "quintet-2.quintet.default.svc.cluster.local",
-      "quintet-3.quintet.default", "quintet-3.quintet.default.svc", "quintet-3.quintet.default.svc.cluster.local",
-      "quintet-4.quintet.default", "quintet-4.quintet.default.svc", "quintet-4.quintet.default.svc.cluster.local",
-      "quintet-5.quintet.default", "quintet-5.quintet.default.svc", "quintet-5.quintet.default.svc.cluster.local"]}
+     "http_hosts": ["quintet-client", "quintet-client.default", "quintet-client.default.svc", "quintet-client.default.svc.cluster.local", "quintet", "quintet.default", "quintet.default.svc", "quintet.default.svc.cluster.local", "quintet-1.quintet.default", "quintet-1.quintet.default.svc", "quintet-1.quintet.default.svc.cluster.local", "quintet-2.quintet.default", "quintet-2.quintet.default.svc", "quintet-2.quintet.default.svc.cluster.local", "quintet-3.quintet.default", "quintet-3.quintet.default.svc", "quintet-3.quintet.default.svc.cluster.local", "quintet-4.quintet.default", "quintet-4.quintet.default.svc", "quintet-4.quintet.default.svc.cluster.local", "quintet-5.quintet.default", "quintet-5.quintet.default.svc", "quintet-5.quintet.default.svc.cluster.local"]}
 ---
 # Gives each server the stable address quintet-N.quintet. Servers must find each other before they are ready.
 apiVersion: v1
