@@ -20,7 +20,7 @@ from fileserver.server.directory.durable_file import write_durably
 from raftnode.network.tls.files import TlsFiles
 
 CONTACT_NAME: Final = "contact.json"
-_LOOPBACK_OF: Final = {"0.0.0.0": "127.0.0.1", "::": "::1"}
+_LOOPBACK_OF: Final = {"*": "127.0.0.1", "0.0.0.0": "127.0.0.1", "::": "::1"}
 """Where to connect to a server that listens on all interfaces."""
 
 

@@ -76,8 +76,10 @@ with subprocess.Popen({[*server, "--log-to-stderr"]!r}, stderr=subprocess.PIPE) 
         for host in {hosts!r}:
             for port in {ports!r}:
                 socket.create_connection((host, port), 30).close()
+        subprocess.run({program_command("fs", "--user", "operator", "write", "a", "b")!r}, check=True)
     finally:
         server.terminate()
         server.communicate()
 """
-    subprocess.run([*isolated, sys.executable, "-c", script], env=program_environment(), check=True)
+    environment = {**program_environment(), "QUINTET_DIR": str(cluster.directory)}
+    subprocess.run([*isolated, sys.executable, "-c", script], env=environment, check=True)
