@@ -1,0 +1,81 @@
+"""The examples in docs/memcached.md keep all sessions while any one server is dead."""
+
+from __future__ import annotations
+
+import os
+import re
+import shutil
+import subprocess
+import sys
+from collections.abc import Callable
+from pathlib import Path
+
+import pytest
+import trio
+
+from tests.stage4_cluster.conftest import MakeCluster
+from tests.stage4_cluster.harness import ROOT, Cluster
+from tests.stage4_cluster.memcached.text_client import memcached_port, started
+
+VISITORS = 12
+DJANGO_SITE = """
+import sys
+from django.contrib.sessions.backends.cache import SessionStore
+
+keys = {}
+for visitor in sys.stdin:
+    session = SessionStore(keys.get(visitor))
+    session["visits"] = session.get("visits", 0) + 1
+    session.save()
+    keys[visitor] = session.session_key
+    print(session["visits"], flush=True)
+"""
+PHP_PAGE = "$_COOKIE['PHPSESSID'] = $argv[1]; %s echo $_SESSION['visits'] = ($_SESSION['visits'] ?? 0) + 1;"
+
+
+def example(language: str, cluster: Cluster) -> str:
+    """Return the manual's block in this language, with the ports of the cluster."""
+    text = (ROOT / "docs/memcached.md").read_text().partition(f"```{language}\n")[2].partition("```")[0]
+    return re.sub(r":828(\d)", lambda match: f":{memcached_port(cluster, int(match[1]) + 1)}", text)
+
+
+def check_sessions(cluster: Cluster, visit: Callable[[int], int]) -> None:
+    """Check that each visitor's count of visits goes on, whichever server is dead."""
+    assert [visit(visitor) for visitor in range(VISITORS)] == [1] * VISITORS
+    for visits, server_id in enumerate(cluster.ids, 2):
+        cluster.kill(server_id)
+        assert [visit(visitor) for visitor in range(VISITORS)] == [visits] * VISITORS
+        trio.run(cluster.mend)
+
+
+def test_django(make_cluster: MakeCluster, tmp_path: Path) -> None:
+    cluster = started(make_cluster, 3)
+    (tmp_path / "settings.py").write_text(f'SECRET_KEY = "test"\n{example("python", cluster)}')
+    with subprocess.Popen(
+        [sys.executable, "-c", DJANGO_SITE],
+        cwd=tmp_path,
+        env={**os.environ, "DJANGO_SETTINGS_MODULE": "settings"},
+        stdin=subprocess.PIPE,
+        stdout=subprocess.PIPE,
+        text=True,
+    ) as site:
+
+        def visit(visitor: int) -> int:
+            assert site.stdout is not None
+            print(visitor, file=site.stdin, flush=True)
+            return int(site.stdout.readline())
+
+        check_sessions(cluster, visit)
+
+
+def test_php(make_cluster: MakeCluster) -> None:
+    if shutil.which("php") is None or b"memcached" not in subprocess.check_output(["php", "-m"]).split():
+        pytest.skip("PHP and its extension memcached aren't installed")
+    cluster = started(make_cluster, 3)
+    settings = [f"-d{line.replace(' = ', '=')}" for line in example("ini", cluster).splitlines()]
+    page = PHP_PAGE % example("php", cluster)
+
+    def visit(visitor: int) -> int:
+        return int(subprocess.check_output(["php", *settings, "-r", page, f"visitor{visitor}"]))
+
+    check_sessions(cluster, visit)
