@@ -63,6 +63,10 @@ class Load:
     """The number of clients that sign in, while their permissions and the quotas change."""
     flagged: float = 0.0
     """The fraction of writes that give the file flags, as memcached's clients do, unless the client is insistent."""
+    lockers: int = 0
+    """The number of clients that compete for a lock."""
+    memcached: int = 0
+    """The number of clients that speak memcached's protocol."""
 
     @classmethod
     def draw(cls, rng: Random) -> Load:
@@ -84,6 +88,8 @@ class Load:
             past=rng.choice((0.0, 0.1, 0.5)),
             users=rng.choice((0, 0, 2)),
             flagged=rng.choice((0.0, 0.3)),
+            lockers=rng.choice((0, 0, 3)),
+            memcached=rng.choice((0, 0, 2)),
         )
 
 

@@ -13,6 +13,7 @@ import cbor2
 
 from fileserver.lab.simulation.checks.requests import Violation
 from fileserver.lab.simulation.cluster.clients import Probe, SimulatedClient
+from fileserver.lab.simulation.cluster.scripted_client import ScriptedClient
 from fileserver.lab.simulation.cluster.server import SimulatedServer
 from fileserver.lab.simulation.cluster.users import Operator
 from fileserver.lab.simulation.cluster.watching_client import WatchingClient
@@ -22,7 +23,7 @@ from fileserver.store.history import CHANGE_BYTES
 from raftnode.disk_tasks.snapshot_keeper import NO_ROOM_PAUSE_US
 from statemachine.roles.candidacy import FOUNDING_PATIENCE
 
-AnyClient: TypeAlias = SimulatedClient | WatchingClient | Operator
+AnyClient: TypeAlias = SimulatedClient | WatchingClient | Operator | ScriptedClient
 
 RESTART_US = 2_000_000
 ELECTIONS = 3

@@ -8,13 +8,16 @@ from __future__ import annotations
 
 from typing import ClassVar
 
+from fileserver.client.lease import Lease
 from fileserver.lab.simulation.cluster.clients import SimulatedClient
 from fileserver.lab.simulation.cluster.faults import FaultInjector
+from fileserver.lab.simulation.cluster.lock_client import LockClient
+from fileserver.lab.simulation.cluster.memcached_client import MemcachedClient
 from fileserver.lab.simulation.cluster.network import SimulatedNetwork
 from fileserver.lab.simulation.cluster.server import SimulatedServer
 from fileserver.lab.simulation.cluster.users import Operator, UserClient
 from fileserver.lab.simulation.cluster.watching_client import WatchingClient
-from fileserver.lab.simulation.environment import Environment
+from fileserver.lab.simulation.environment import Cluster, Environment
 from fileserver.lab.simulation.options import Load, RunOptions
 from fileserver.lab.simulation.recovery import AnyClient, check_recovery
 from fileserver.lab.simulation.runs import settings
@@ -62,6 +65,11 @@ class Simulation:
         self.clients += [UserClient(self.environment, self.servers, user) for user in range(load.users)]
         if load.users:
             self.clients.append(Operator(self.environment, self.servers, load.users))
+        leases: dict[Lease, Cluster] = {}
+        self.clients += [LockClient(self.environment, self.servers, number, leases) for number in range(load.lockers)]
+        self.clients += [
+            MemcachedClient(self.environment, self.servers, f"memcached-{number}") for number in range(load.memcached)
+        ]
         self.faults = self.faults_class(self.environment, self.servers)
         self.recovery_us = 0
         """How long after the end of all faults the last server worked again."""

@@ -29,9 +29,10 @@ import attrs
 from fileserver.lab.replies import Reply
 from fileserver.lab.simulation.checks.history import HistoryChecker, HistoryLimits
 from fileserver.lab.simulation.checks.model import Applied, FilesModel, FileState, Outcome
-from fileserver.lab.simulation.checks.requests import Request, Violation
+from fileserver.lab.simulation.checks.requests import CACHED, LOCK, Request, Violation
 from fileserver.store.commands import APPEND, CAS, DELETE, TOGETHER, TOUCH, WRITE, Refusal, Result
 from fileserver.store.contents import pieces_of
+from fileserver.store.records import FlaggedRecord
 from fileserver.store.store import Store
 
 
@@ -55,7 +56,7 @@ class ConsistencyChecker:
         """``clock_bound_us`` returns the time since the start by the fastest clock."""
         self._clock_bound_us = clock_bound_us
         self._history_limits = history_limits or HistoryLimits()
-        self._clocks_are_true = True
+        self.clocks_are_true = True
         self._ahead_us = math.inf
         """The smallest lead of cluster time over true time at any change so far. It may not grow."""
         self.model = FilesModel()
@@ -84,7 +85,7 @@ class ConsistencyChecker:
 
     def applied(self, index: int, clock_us: int, session: int, payload: bytes, results: Sequence[Result]) -> None:
         """Check a batch that a server has applied with these results."""
-        found = [result if isinstance(result, int) else cast("Outcome", tuple(result)) for result in results]
+        found = [*map(_outcome_of, results)]
         if index <= self.applied_index:
             if self._results.get(index) != found:
                 raise Violation(f"entry {index}: another server came to other results")
@@ -144,20 +145,21 @@ class ConsistencyChecker:
 
     def distrust_clocks(self) -> None:
         """Allow files to expire early from now on: a server's clock is wrong."""
-        self._clocks_are_true = False
+        self.clocks_are_true = False
 
     def _is_next(self, index: int, clock_us: int) -> None:
         bound_us = self._clock_bound_us()
         if clock_us > bound_us:
             raise Violation(f"entry {index}: cluster time {clock_us} us is ahead of every clock")
         early_us = clock_us - bound_us - self._ahead_us
-        if early_us > 0 and self._clocks_are_true:
+        if early_us > 0 and self.clocks_are_true:
             raise Violation(f"entry {index}: files expire early, as cluster time has gained {early_us} us on true time")
         # Entries in between are empty: a new leader's first.
         self.applied_index = index
 
     def _note(self, command: Applied) -> None:
-        if command.is_repetition:
+        name = command.commands[0][1] if command.commands else command.name
+        if command.is_repetition or name.startswith((LOCK, CACHED)):
             return
         if command.operation in (DELETE, TOUCH):
             self._others[command.operation, command.name].append(command)
@@ -294,8 +296,12 @@ class ConsistencyChecker:
 
     def saw_past(self, request: Request, reply: Reply) -> None:
         """Check the reply to a request for earlier changes, or for an earlier version."""
+        self.saw_index(self.past.check(request, reply))
+
+    def saw_index(self, index: int) -> None:
+        """Note a reply that another checker has found to be true from this index on."""
         self.replies += 1
-        self._knows(self.past.check(request, reply))
+        self._knows(index)
 
     def _states_since(self, request: Request) -> list[tuple[FileState, float]]:
         """Return the states of the file since the index that the client knew, and where each ends."""
@@ -332,6 +338,12 @@ class ConsistencyChecker:
             if b"".join(pieces_of(record.content)) != state.content:
                 raise Violation(f"server {server_id} has another content of {name!r}")
         self.past.check_contents(server_id, store.history)
+
+
+def _outcome_of(result: Result) -> Outcome:
+    if isinstance(result, FlaggedRecord):
+        return result.record.version
+    return result if isinstance(result, int) else cast("Outcome", tuple(result))
 
 
 def _is_shown(state: FileState, listed: Listed | None) -> bool:

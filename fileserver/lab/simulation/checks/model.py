@@ -16,8 +16,10 @@ from typing import NamedTuple, TypeAlias
 import attrs
 import cramjam
 
+from fileserver.lab.simulation.checks.requests import CACHED
 from fileserver.lab.simulation.checks.users import UsersModel
 from fileserver.store.commands import (
+    ADD,
     ANY_VERSION,
     APPEND,
     BY,
@@ -25,10 +27,13 @@ from fileserver.store.commands import (
     CHECK,
     DELETE,
     DROP,
+    EXTEND,
+    FETCH,
     FLAGS,
     KEEP_EXPTIME,
     ONCE,
     PART,
+    PREPEND,
     REMOVE_USER,
     SET_QUOTA,
     SET_USER,
@@ -64,6 +69,11 @@ class FileState:
         """How many seconds the file had left when this state began, rounded up; 0 if it never expires."""
         return -((self.clock_us - self.deadline_us) // 1_000_000) if self.deadline_us else 0
 
+    @property
+    def is_number(self) -> bool:
+        """Whether memcached's clients can add to it."""
+        return self.content.isdigit() and len(self.content) <= 20 and int(self.content) < 1 << 64
+
     def may_have_left(self, seconds: int) -> bool:
         """Return whether the file could have that many seconds left at some time of this state."""
         return (1 if self.deadline_us else 0) <= seconds <= self.seconds_left
@@ -79,6 +89,15 @@ class PastChange(NamedTuple):
     client: bytes
     left: FileState
     """The file as the change left it."""
+
+
+class Step(NamedTuple):
+    """What one command has done to a file."""
+
+    index: int  # type: ignore[assignment]  # hides the method of tuples
+    clock_us: int
+    before: FileState
+    after: FileState
 
 
 CLIENT_REMEMBERED_US = 3_600_000_000
@@ -102,6 +121,8 @@ class Applied:
     """Whether a change was sent again, and changed nothing."""
     flags: int = 0
     """Those that the command after it has set."""
+    commands: tuple[Command, ...] = ()
+    """Those of a transaction."""
 
 
 class FilesModel:
@@ -115,6 +136,8 @@ class FilesModel:
         self.clock_us = 0
         self.past: defaultdict[bytes, list[FileState]] = defaultdict(lambda: [NEVER_WAS])
         """All states of each file, oldest first."""
+        self.steps: defaultdict[bytes, list[Step]] = defaultdict(list)
+        """All commands for each of memcached's keys, also the refused ones."""
         self.users = UsersModel()
         self.changes: dict[int, PastChange] = {}
         """By version."""
@@ -155,9 +178,10 @@ class FilesModel:
             if operation == FLAGS:
                 if isinstance(applied[-1].outcome, int):
                     applied[-1] = attrs.evolve(applied[-1], flags=argument)
-                    self.past[name][-1] = attrs.evolve(self.past[name][-1], flags=argument)
+                    self._set_flags(name, argument)
                 continue
             together = [*islice(commands, argument)] if operation == TOGETHER else []
+            before = self.past[name][-1] if name.startswith(CACHED) else None
             known = None if once is None else self._known_outcome(*once)
             if self.users.credentials and not credential:
                 self._client = b""
@@ -178,12 +202,17 @@ class FilesModel:
                 outcome, content = known, b""
                 if isinstance(field, int):
                     self._staged.pop((session, field), None)
-            is_repetition = known is not None
-            applied.append(
-                Applied(index, operation, name, argument, exptime, content, outcome, self._client, is_repetition)
-            )
+            if before is not None:
+                self.steps[name].append(Step(index, self.clock_us, before, self.past[name][-1]))
+            made = index, operation, name, argument, exptime, content, outcome, self._client
+            applied.append(Applied(*made, is_repetition=known is not None, commands=tuple(together)))
             once, self._client, credential = None, b"", 0
         return applied
+
+    def _set_flags(self, name: bytes, flags: int) -> None:
+        self.past[name][-1] = after = attrs.evolve(self.past[name][-1], flags=flags)
+        if name in self.steps:
+            self.steps[name][-1] = self.steps[name][-1]._replace(after=after)
 
     def _denial(self, credential: int, operation: int, name: bytes, together: list[Command]) -> Outcome | None:
         """Return the outcome of a command that the client isn't allowed, if so. Everybody may read everything."""
@@ -300,24 +329,33 @@ class FilesModel:
         if operation == SET_QUOTA:
             self._quotas[name] = argument, exptime
             return 0, b""
+        return self._change_file(index, operation, name, argument, exptime, content), content
+
+    def _change_file(
+        self, index: int, operation: int, name: bytes, argument: int, exptime: int, content: bytes
+    ) -> Outcome:
         old = self.past[name][-1]
-        refusal = _refusal(operation, argument, old, content)
-        if refusal is not None:
-            return refusal, content
-        if operation == CHECK:
-            return 0, content
-        if operation == TOUCH:
-            self._become(index, name, old.version, old.content, self._deadline(exptime), old.flags)
-            return old.version, content
+        refusal = _refusal(operation, argument, exptime, old, content)
+        if refusal is not None or operation == CHECK:
+            return refusal or 0
+        keeps_expiry = exptime == KEEP_EXPTIME or operation in (EXTEND, PREPEND)
+        deadline_us = old.deadline_us if keeps_expiry else self._deadline(exptime)
+        if operation in (TOUCH, FETCH):
+            self._become(index, name, old.version, old.content, deadline_us, old.flags)
+            return old.version
         if operation == DELETE:
             self._become(index, name, 0, b"", 0)
-        else:
-            keeps = operation == APPEND and exptime == KEEP_EXPTIME
-            new = old.content + content if operation == APPEND else content
-            deadline_us = old.deadline_us if keeps else self._deadline(exptime)
-            self._become(index, name, self.version + 1, new, deadline_us, old.flags if operation == APPEND else 0)
-        self._record(WRITE if operation == CAS else operation, name, content, self.past[name][-1])
-        return 0 if operation == DELETE else self.version, content
+            self._record(DELETE, name, b"", self.past[name][-1])
+            return 0
+        if operation == PREPEND:
+            content += old.content
+        elif operation == ADD:
+            content = b"%d" % (max(int(old.content) + int(content), 0) % (1 << 64))
+        appends = operation in (APPEND, EXTEND)
+        flags = 0 if operation in (WRITE, CAS) else old.flags
+        self._become(index, name, self.version + 1, old.content + content if appends else content, deadline_us, flags)
+        self._record(APPEND if appends else WRITE, name, content, self.past[name][-1])
+        return self.version
 
     def _deadline(self, exptime: int) -> int:
         return self.clock_us + exptime * 1_000_000 if exptime > 0 else 0
@@ -353,7 +391,7 @@ def _commands(batch: bytes) -> Iterator[Command]:
         yield operation & ~STAGED, names[at], arguments[at], exptimes[at], field
 
 
-def _refusal(operation: int, argument: int, old: FileState, content: bytes) -> tuple[int, int] | None:
+def _refusal(operation: int, argument: int, exptime: int, old: FileState, content: bytes) -> tuple[int, int] | None:
     missing = old.version == 0
     if operation == WRITE:
         return None
@@ -365,6 +403,8 @@ def _refusal(operation: int, argument: int, old: FileState, content: bytes) -> t
         return None if missing else (Refusal.VERSION, old.version)
     if missing:
         return (Refusal.NOT_FOUND, 0)
-    if operation == TOUCH or (operation == DELETE and argument == ANY_VERSION) or argument == old.version:
-        return None
-    return (Refusal.VERSION, old.version)
+    if operation != TOUCH and argument not in (ANY_VERSION, old.version):
+        return (Refusal.VERSION, old.version)
+    if operation in (EXTEND, PREPEND) and len(old.content) + len(content) > exptime:
+        return (Refusal.TOO_LARGE, old.version)
+    return (Refusal.NO_NUMBER, old.version) if operation == ADD and not old.is_number else None

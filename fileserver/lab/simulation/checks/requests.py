@@ -8,6 +8,10 @@ import attrs
 
 from fileserver.protocol.requests import ENTRY, LOG, READ
 
+LOCK = b"lock-1"
+CACHED = b"cache-"
+"""The lock, and the prefix of memcached's keys. Their clients have checks of their own, and make no `Request`."""
+
 
 class Once(NamedTuple):
     """The identity of a change."""

@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from random import Random
 
-from fileserver.connections.requests.connection import Connection
 from fileserver.lab.replies import Reply, ReplyBuffer
-from fileserver.lab.simulation.cluster.server import SimulatedServer
+from fileserver.lab.simulation.cluster.server import AnyConnection, SimulatedServer
 from fileserver.lab.simulation.environment import Environment
 
 LATENCY_US = (50, 500)
@@ -26,7 +25,7 @@ class ConnectedClient:
         self._rng = rng
         self._patience_us = patience_us
         self._server: SimulatedServer | None = None
-        self._connection: Connection | None = None
+        self._connection: AnyConnection | None = None
         self._replies = ReplyBuffer()
         self._link = 0
         """The number of connections. Tells replies on an earlier connection apart."""
@@ -82,9 +81,12 @@ class ConnectedClient:
             return False
         self._server = server = self._rng.choice(up)
         self._link = link = self._link + 1
-        self._connection = server.connect(lambda data: self._take(link, data))
+        self._connection = self._open(server, lambda data: self._take(link, data))
         self._replies = ReplyBuffer()
         return True
+
+    def _open(self, server: SimulatedServer, take: Callable[[bytes], None]) -> AnyConnection:
+        return server.connect(take)
 
     def _lose_connection(self) -> None:
         self._server = self._connection = None

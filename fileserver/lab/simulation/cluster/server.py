@@ -12,7 +12,7 @@ from collections.abc import Callable, Collection, Mapping, Sequence
 from functools import partial
 from pathlib import Path
 from random import Random
-from typing import Any
+from typing import Any, TypeAlias
 
 from fileserver.cluster.cluster_backend import ClusterBackend
 from fileserver.cluster.machine import SUPPORTED, StoreMachine
@@ -28,6 +28,7 @@ from fileserver.lab.simulation.cluster.disks import TimedDisk
 from fileserver.lab.simulation.cluster.runtime import SimulatedRuntime
 from fileserver.lab.simulation.cluster.simulated_time import Action
 from fileserver.lab.simulation.environment import Cluster, Environment
+from fileserver.memcached.connection import MemcachedConnection
 from fileserver.server.directory.new_cluster import NewCluster, make_new_cluster
 from fileserver.store.commands import Result
 from fileserver.store.formats.batches import Payload
@@ -57,6 +58,7 @@ from raftnode.versions import ClusterVersion
 DIRECTORY = Path("/data")
 REPLY_LATENCY_US = 200
 OPERATOR_TOKEN = b"operators-token"
+AnyConnection: TypeAlias = Connection | MemcachedConnection
 
 
 class WatchedNode(Node):
@@ -184,11 +186,11 @@ class SimulatedServer:
         self._disk_done_us = 0
         """When its disk and its processor are done."""
         self._backlog: list[Action] = []
-        self._updated: deque[Connection] = deque()
-        self._clients: dict[Connection, Callable[[bytes], None]] = {}
+        self._updated: deque[AnyConnection] = deque()
+        self._clients: dict[AnyConnection, Callable[[bytes], None]] = {}
         self._messages: list[tuple[int, bytes]] = []
         """Messages that wait for the next turn, with their senders."""
-        self._arrivals: list[tuple[Connection, bytes]] = []
+        self._arrivals: list[tuple[AnyConnection, bytes]] = []
         """Data from clients that wasn't handled yet."""
         self._batches: OpenBatches
         self._long_replies: LongReplies
@@ -600,18 +602,19 @@ class SimulatedServer:
 
     # For clients
 
-    def connect(self, client: Callable[[bytes], None]) -> Connection:
+    def connect(self, client: Callable[[bytes], None], *, memcached: bool = False) -> AnyConnection:
         """Connect a client. It is called with replies, and with no bytes when the connection is lost."""
-        connection = Connection(self._batches, self._reader, self._updated, self.environment.config.max_file_bytes)
+        kind = MemcachedConnection if memcached else Connection
+        connection = kind(self._batches, self._reader, self._updated, self.environment.config.max_file_bytes)
         self._clients[connection] = client
         return connection
 
-    def disconnect(self, connection: Connection) -> None:
+    def disconnect(self, connection: AnyConnection) -> None:
         """Close a client's connection."""
         connection.lose()
         self._clients.pop(connection, None)
 
-    def receive_from_client(self, connection: Connection, data: bytes) -> None:
+    def receive_from_client(self, connection: AnyConnection, data: bytes) -> None:
         """Receive data from a client. Data that arrives close together is handled in one pass."""
         self._arrivals.append((connection, data))
         if len(self._arrivals) == 1:
@@ -632,7 +635,7 @@ class SimulatedServer:
         self._batches.submit()
         self._flush()
 
-    def _resume(self, connection: Connection) -> None:
+    def _resume(self, connection: AnyConnection) -> None:
         self._batches.begin()
         connection.proceed()
         if connection.can_proceed:
@@ -644,7 +647,7 @@ class SimulatedServer:
         while self._updated:
             self._reply(self._updated.popleft())
 
-    def _reply(self, connection: Connection) -> None:
+    def _reply(self, connection: AnyConnection) -> None:
         client = self._clients.get(connection)
         if connection.lost or client is None:
             return

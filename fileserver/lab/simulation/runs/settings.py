@@ -217,6 +217,8 @@ SETTINGS: Mapping[str, Setting] = {
         Setting("past", _Part.LOAD, "past", _Share()),
         Setting("users", _Part.LOAD, "users", _Whole(0, 1_000)),
         Setting("flagged", _Part.LOAD, "flagged", _Share()),
+        Setting("lockers", _Part.LOAD, "lockers", _Whole(0, 1_000)),
+        Setting("memcached", _Part.LOAD, "memcached", _Whole(0, 1_000)),
     )
 }
 

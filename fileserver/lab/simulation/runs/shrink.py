@@ -29,6 +29,8 @@ CALM: Mapping[str, Value] = {
     "big": 0.0,
     "pipelined": 0.0,
     "expires": 0.0,
+    "lockers": 0,
+    "memcached": 0,
     "files": 1,
     "snapshot-log-bytes": 64 << 20,
     "snapshot-chunk-bytes": 240 << 10,

@@ -1,0 +1,45 @@
+"""A client of memcached's protocol, with classic and meta commands. It checks every reply."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from fileserver.lab.simulation.checks.memcached import VERBS, Command, check_reply
+from fileserver.lab.simulation.checks.requests import CACHED
+from fileserver.lab.simulation.cluster.scripted_client import Script, ScriptedClient
+from fileserver.lab.simulation.cluster.server import AnyConnection, SimulatedServer
+
+KEYS = 2
+
+
+class MemcachedClient(ScriptedClient):
+    """See the module's docstring."""
+
+    def _open(self, server: SimulatedServer, take: Callable[[bytes], None]) -> AnyConnection:
+        return server.connect(take, memcached=True)
+
+    def _script(self) -> Script[None]:
+        environment, consistency = self._environment, self._environment.consistency
+        command, known_index, cluster = self._any_command(), consistency.known_index, environment.cluster
+        replies = yield command.encode() + b"mn\r\n", lambda replies: replies[-1].line == b"MN"
+        lines = [reply.line for reply in replies[:-1]]
+        if replies and cluster is environment.cluster and not b"".join(lines[:1]).startswith(b"SERVER_ERROR "):
+            consistency.saw_index(check_reply(consistency.model, command, known_index, lines))
+            environment.events["memcached"] += 1
+
+    def _any_command(self) -> Command:
+        rng, load = self._rng, self._environment.load
+        verb, key = rng.choice(VERBS), CACHED + b"%d" % rng.randrange(KEYS)
+        value = b"%d" % rng.randrange(10**6) + rng.choice((b"", b"", b"", b"x"))
+        if rng.random() < load.big:
+            value += rng.randbytes(rng.randrange(70_000, 150_000)).hex().encode()
+        version = self._environment.consistency.model.past[key][-1].version
+        return Command(
+            verb,
+            is_meta=rng.random() < 0.5,
+            key=key,
+            value=value,
+            flags=rng.choice((0, rng.randrange(1 << 32))),
+            exptime=rng.randint(1, 8) if rng.random() < load.expires else 0,
+            number=rng.choice((version, version, 1) if verb == "cas" else (1, 1000, (1 << 64) - 1)),
+        )
