@@ -68,7 +68,7 @@ class Environment:
         self.options = options
         self.load = load
         self.watcher = watcher
-        self.config = _config(options)
+        self.config = config_of(options)
         self.loop = Loop()
         self.clocks = Clocks(self.loop)
         self.network = network_class(
@@ -79,6 +79,7 @@ class Environment:
         self.consistency = ConsistencyChecker(
             self.clocks.fastest_us, HistoryLimits(options.history_bytes, options.history_changes)
         )
+        self.consistency.max_file_bytes.add(options.max_file_bytes)
         self.initial_names: Iterator[bytes] = (b"file-%d" % number for number in range(load.initial_files))
         """Files that a client has yet to write when the run begins."""
         self.digest = 0
@@ -116,9 +117,15 @@ class Environment:
         self.watcher.unanswered(self.loop.now_us, request)
 
 
-def _config(options: RunOptions) -> ClusterConfig:
+def config_of(options: RunOptions) -> ClusterConfig:
+    """Return the configuration of a server with these options."""
     servers = tuple(
         ServerConfig(number, *(Address("127.0.0.1", port + number) for port in (8000, 8100, 9000)))
         for number in range(1, options.servers + 1)
     )
-    return ClusterConfig(cluster="simulated", servers=servers, request_timeout_us=options.request_timeout_us)
+    return ClusterConfig(
+        cluster="simulated",
+        servers=servers,
+        request_timeout_us=options.request_timeout_us,
+        max_file_bytes=options.max_file_bytes,
+    )

@@ -14,7 +14,7 @@ from typing import Final
 import attrs
 
 from fileserver.lab.simulation.cluster.network import LinkQuality
-from fileserver.protocol.requests import READ, STAT
+from fileserver.protocol.requests import MAX_FILE_BYTES_DEFAULT, READ, STAT
 from fileserver.store.commands import APPEND, CAS, DELETE, TOUCH, WRITE
 from fileserver.store.history import CHANGES_MIN, HISTORY_BYTES_DEFAULT
 from raftnode.testing.simulated_disk import Survival
@@ -67,6 +67,13 @@ class Load:
     """The number of clients that compete for a lock."""
     memcached: int = 0
     """The number of clients that speak memcached's protocol."""
+    careless: int = 0
+    """The number of clients that fail to sign in, and make other mistakes."""
+
+    @property
+    def has_large_state(self) -> bool:
+        """Whether there are large files, or many."""
+        return bool(self.big or self.initial_files)
 
     @classmethod
     def draw(cls, rng: Random) -> Load:
@@ -90,6 +97,7 @@ class Load:
             flagged=rng.choice((0.0, 0.3)),
             lockers=rng.choice((0, 0, 3)),
             memcached=rng.choice((0, 0, 2)),
+            careless=rng.choice((0, 0, 1)),
         )
 
 
@@ -120,9 +128,11 @@ class FaultKind(enum.Enum):
     """Servers leave the cluster and come back."""
     RECOVERY = "recovery"
     """A majority is lost for good. A new cluster is made of one server that is left, and others join it."""
+    SETTINGS = "settings"
+    """One server or all restart with other settings, and later with the usual ones."""
 
 
-RARE: Final = (FaultKind.LOST_DISK, FaultKind.MEMBERS, FaultKind.RECOVERY)
+RARE: Final = (FaultKind.LOST_DISK, FaultKind.MEMBERS, FaultKind.RECOVERY, FaultKind.SETTINGS)
 """Whether these happen is drawn separately."""
 
 
@@ -160,6 +170,7 @@ class RunOptions:
     """How much content of earlier changes servers keep."""
     history_changes: int = CHANGES_MIN
     """How many of the last changes they know in any case."""
+    max_file_bytes: int = MAX_FILE_BYTES_DEFAULT
     state_checked_every: int = 1
     """The state is compared at every index that this divides. Reading it completes writes that the store has put off,
     so comparing it after every entry would hide bugs in those."""
@@ -214,6 +225,23 @@ class RunOptions:
         if drawn.raft.append_bytes_max * drawn.raft.inflight_messages_max < SMALL_WINDOW_BYTES:
             return attrs.evolve(drawn, turn_us=min(drawn.turn_us, 1_000))
         return drawn
+
+    def reconfigured(self, rng: Random, *, has_large_state: bool) -> RunOptions:
+        """Draw other values for what an operator can set in cluster.json."""
+        raft, faster = self.raft, rng.choice((1, 2))
+        return attrs.evolve(
+            self,
+            history_bytes=rng.choice((0, 0, 500, self.history_bytes)),
+            max_file_bytes=rng.choice((20, 200_000, self.max_file_bytes)),
+            snapshot_log_bytes=rng.choice((100_000 if has_large_state else 70, self.snapshot_log_bytes, 64 << 20)),
+            request_timeout_us=rng.choice((1_000_000, self.request_timeout_us)),
+            raft=attrs.evolve(
+                raft,
+                heartbeat_us=raft.heartbeat_us // faster,
+                election_timeout_us_min=raft.election_timeout_us_min // faster,
+                election_timeout_us_max=raft.election_timeout_us_max // faster,
+            ),
+        )
 
     def with_large_state(self, files: int) -> RunOptions:
         """Return options that suit large files, or many: no tiny chunks, and no snapshot every few entries."""

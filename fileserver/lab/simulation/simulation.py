@@ -9,6 +9,7 @@ from __future__ import annotations
 from typing import ClassVar
 
 from fileserver.client.lease import Lease
+from fileserver.lab.simulation.cluster.careless_client import CarelessClient
 from fileserver.lab.simulation.cluster.clients import SimulatedClient
 from fileserver.lab.simulation.cluster.faults import FaultInjector
 from fileserver.lab.simulation.cluster.lock_client import LockClient
@@ -69,6 +70,9 @@ class Simulation:
         self.clients += [LockClient(self.environment, self.servers, number, leases) for number in range(load.lockers)]
         self.clients += [
             MemcachedClient(self.environment, self.servers, f"memcached-{number}") for number in range(load.memcached)
+        ]
+        self.clients += [
+            CarelessClient(self.environment, self.servers, f"careless-{number}") for number in range(load.careless)
         ]
         self.faults = self.faults_class(self.environment, self.servers)
         self.recovery_us = 0

@@ -61,6 +61,8 @@ class ConsistencyChecker:
         """The smallest lead of cluster time over true time at any change so far. It may not grow."""
         self.model = FilesModel()
         self.past = HistoryChecker(self.model, clock_bound_us, self._history_limits)
+        self.max_file_bytes: set[int] = set()
+        """The limits that any server has had."""
         self.applied_index = 0
         self.known_index = 0
         """The highest index that a client can know."""
@@ -130,7 +132,9 @@ class ConsistencyChecker:
     def forget_log(self) -> None:
         """Begin again without entries, since a majority has lost them. What clients have asked for stays known."""
         self.model = FilesModel()
+        limits_vary = self.past.limits_vary
         self.past = HistoryChecker(self.model, self._clock_bound_us, self._history_limits)
+        self.past.limits_vary = limits_vary
         self.applied_index = self.known_index = 0
         for known in (self._results, self._state_hashes, self._carried_out, self._others, self._denied, self._refused):
             known.clear()
@@ -180,7 +184,9 @@ class ConsistencyChecker:
         if command.index <= request.known_index:
             raise Violation(f"a change was made before it was asked for: {command}")
         self._ahead_us = min(self._ahead_us, self.model.clock_us - request.called_us)
-        wanted = (request.operation, request.name, request.argument, request.exptime, request.by)
+        is_limit = request.operation == APPEND and command.argument in self.max_file_bytes  # The server adds its own.
+        argument = command.argument if is_limit else request.argument
+        wanted = (request.operation, request.name, argument, request.exptime, request.by)
         made = (command.operation, command.name, command.argument, command.exptime, command.client)
         if wanted != made or (isinstance(command.outcome, int) and request.flags != command.flags):
             raise Violation(f"another change was made than was asked for: {command} for {request}")
@@ -217,6 +223,16 @@ class ConsistencyChecker:
         if command is None or isinstance(command.outcome, int) or command.outcome[0] != Refusal.OVER_QUOTA:
             raise Violation(f"told that a quota is used up, and it wasn't: {request}")
         self.changed(request, None, None)
+
+    def too_large(self, request: Request) -> bool:
+        """Check a reply that says that a file would be too large. Return False if the change isn't in the log."""
+        command = self._carried_out.get(request.content)
+        if command is not None and not isinstance(command.outcome, int) and command.outcome[0] == Refusal.TOO_LARGE:
+            self.saw_index(command.index)
+            return True
+        if len(request.content) <= min(self.max_file_bytes):
+            raise Violation(f"refused as malformed or too large, and it isn't: {request}")
+        return False
 
     def changed(self, request: Request, version: int | None, current: int | None) -> None:
         """Check the reply to a change: a new version (0 for a delete), a current version, or no such file.

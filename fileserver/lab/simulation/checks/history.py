@@ -1,7 +1,8 @@
 """Checks what is said about earlier changes: logs, entries, events, and files as a change has left them.
 
 The model knows all changes. Servers forget old ones, all of them at the same log index: contents only if the later ones
-take more than the limit, and never that one of the last changes was made.
+take more than the limit, and never that one of the last changes was made. Once servers have had different limits, each
+may have forgotten any amount, but what it says must still be true.
 """
 
 from __future__ import annotations
@@ -49,8 +50,15 @@ class HistoryChecker:
         self._model = model
         self._clock_bound_us = clock_bound_us
         self._limits = limits
+        self.limits_vary = False
+        """Whether a server has had another limit than the others, or than before."""
         self._kept = [Kept(0, 0, 1, 1)]
         """By index."""
+
+    @property
+    def has_history(self) -> bool:
+        """Whether all servers are known to keep one, of the same size."""
+        return bool(self._limits.content_bytes) and not self.limits_vary
 
     def restart(self, index: int) -> None:
         """Begin a new history at this index: nothing is kept of the earlier one."""
@@ -63,12 +71,12 @@ class HistoryChecker:
         """Check how far back a server remembers after an entry."""
         kept = Kept(index, history.next_version - 1, history.first_version, history.first_with_content)
         if index > self._kept[-1].index:
-            if self._limits.content_bytes:
+            if self.has_history:
                 self._check_forgotten(kept)
             self._kept.append(kept)
             return
         expected = self._kept[bisect_left(self._kept, index, key=_index_of)]
-        if kept != expected:
+        if kept != expected and not (self.limits_vary and kept.version == expected.version):
             raise Violation(f"a server remembers {kept}, and another one {expected}")
 
     def _check_forgotten(self, kept: Kept) -> None:
@@ -106,7 +114,8 @@ class HistoryChecker:
         """Check the reply to a request about the past, and return the first log index at which it was true."""
         listed = self._listed_versions(reply.content) if reply.word == b"LOG" else []
         place = bisect_right(self._kept, request.known_index, key=_index_of) - 1
-        for kept in self._kept[place:]:
+        for known in self._kept[place:]:
+            kept = self._claimed(known, request, reply, listed) if self.limits_vary else known
             if request.operation == LOG:
                 is_true = self._is_log(request, reply, listed, kept)
             else:
@@ -114,6 +123,15 @@ class HistoryChecker:
             if is_true:
                 return kept.index
         raise Violation(f"not true at any index since {request.known_index}: {reply.line!r} for {request}")
+
+    def _claimed(self, kept: Kept, request: Request, reply: Reply, listed: list[int]) -> Kept:
+        """Return how much a server remembers if its reply is true."""
+        first = self._model.first_version
+        if reply.word == b"ERR_GONE":
+            first = min(int(reply.fields[0]), kept.version + 1)
+        elif request.operation == LOG and not request.argument:
+            first = listed[0] if listed else kept.version + 1
+        return attrs.evolve(kept, first_version=first, first_with_content=first)
 
     def _listed_versions(self, content: bytes) -> list[int]:
         """Check the lines of a log, and return their versions."""
@@ -186,7 +204,8 @@ class HistoryChecker:
 
     def check_end(self, after: int, oldest: int) -> None:
         """Check that what follows a version was forgotten, so that a watch can't continue."""
-        if not after + 1 < oldest <= self._kept[-1].first_with_content:
+        latest = self._kept[-1].version + 1 if self.limits_vary else self._kept[-1].first_with_content
+        if not after + 1 < oldest <= latest:
             raise Violation(f"a watch after {after} can't continue before {oldest}, though {self._kept[-1]}")
 
 

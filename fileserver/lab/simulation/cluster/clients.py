@@ -19,7 +19,7 @@ from fileserver.lab.simulation.cluster.request_source import RequestSource
 from fileserver.lab.simulation.cluster.server import SimulatedServer
 from fileserver.lab.simulation.environment import Environment
 from fileserver.protocol.replies import CLIENT_UNKNOWN, OVER_QUOTA
-from fileserver.protocol.requests import READ, STAT
+from fileserver.protocol.requests import LAST_CHANGE, READ, STAT
 from fileserver.store.commands import WRITE
 
 HURRIED_THINK_US = 1_000_000
@@ -51,6 +51,8 @@ class SimulatedClient(ConnectedClient):
         """Changes to send again."""
         self._is_welcome = True
         """Whether the server knows the client's name."""
+        self._queued = 0
+        """How many replies the present transaction has had."""
         self._think_us = load.think_us
 
     @property
@@ -122,7 +124,7 @@ class SimulatedClient(ConnectedClient):
             else:
                 self._unsettled.append(request)
         self._waiting.clear()
-        self._is_welcome = True
+        self._is_welcome, self._queued = True, 0
         super()._lose_connection()
 
     def _replied(self, reply: Reply) -> None:
@@ -131,8 +133,10 @@ class SimulatedClient(ConnectedClient):
             return
         if not self._waiting:
             raise Violation(f"a reply without a request: {reply}")
-        if self._waiting[0].commands and reply.line in (b"OK", b"QUEUED"):
+        if self._waiting[0].commands and self._queued <= len(self._waiting[0].commands):
+            self._queued += 1
             return  # The last reply tells the outcome.
+        self._queued = 0
         self._judge(self._waiting.popleft(), reply)
         if not self._waiting:
             self.think()
@@ -143,11 +147,15 @@ class SimulatedClient(ConnectedClient):
         environment.note("told", self._number, reply.line)
         if reply.line + b"\r\n" == CLIENT_UNKNOWN:
             self._source.begin_again(request)
-        if request.once is not None and word in (b"ERR_BUSY", b"ERR_INTERNAL"):
+        is_error = word == b"ERR_CMD_ERR" and request.operation <= LAST_CHANGE
+        is_over_limit = is_error and not consistency.too_large(request)  # Another server may have a higher one.
+        if request.once is not None and (is_over_limit or word in (b"ERR_BUSY", b"ERR_INTERNAL")):
             self._unsettled.append(request)
             return
         environment.record(request, reply)
-        if word == b"ERR_BUSY" or (word == b"ERR_INTERNAL" and fields[:2] == [b"not", b"applied:"]):
+        if is_error and not is_over_limit:
+            return
+        if is_over_limit or word == b"ERR_BUSY" or (word == b"ERR_INTERNAL" and fields[:2] == [b"not", b"applied:"]):
             consistency.refused(request)
         elif word == b"ERR_INTERNAL" and fields[:2] == [b"outcome", b"unknown:"]:
             environment.unknown += 1

@@ -79,11 +79,14 @@ class ConnectedClient:
         up = [server for server in self._servers.values() if server.up]
         if not up:
             return False
-        self._server = server = self._rng.choice(up)
+        self._server = server = self._choose(up)
         self._link = link = self._link + 1
         self._connection = self._open(server, lambda data: self._take(link, data))
         self._replies = ReplyBuffer()
         return True
+
+    def _choose(self, up: list[SimulatedServer]) -> SimulatedServer:
+        return self._rng.choice(up)
 
     def _open(self, server: SimulatedServer, take: Callable[[bytes], None]) -> AnyConnection:
         return server.connect(take)

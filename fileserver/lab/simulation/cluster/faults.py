@@ -9,13 +9,14 @@ from __future__ import annotations
 import errno
 from collections import Counter
 from collections.abc import Callable, Mapping
+from functools import partial
 from random import Random
 
 from fileserver.cluster.members import configuration_of
 from fileserver.lab.simulation.cluster.lost_majority import recover, servers_left
 from fileserver.lab.simulation.cluster.server import SimulatedServer
 from fileserver.lab.simulation.environment import Environment
-from fileserver.lab.simulation.options import FaultKind
+from fileserver.lab.simulation.options import FaultKind, RunOptions
 from fileserver.lab.torture.network.shapes import Links, Shape, stages
 from raftnode.testing.simulated_disk import Call
 
@@ -26,6 +27,7 @@ LONGEST_JUMP_US = 300 * SECOND_US
 CLOCK_DRIFT_PPM = 100_000
 SLOWEST_FLUSH_US = 5 * SECOND_US
 ROOM_LEFT_BYTES = 2_000
+RECONFIGURED = ("history_bytes", "max_file_bytes", "snapshot_log_bytes", "request_timeout_us")
 
 
 class FaultInjector:
@@ -58,6 +60,7 @@ class FaultInjector:
             FaultKind.LOST_DISK: self._lost_disk,
             FaultKind.MEMBERS: self._members,
             FaultKind.RECOVERY: self._recovery,
+            FaultKind.SETTINGS: self._settings,
         }
 
     @property
@@ -94,6 +97,7 @@ class FaultInjector:
             server.disk.crash_at_call = None
             server.disk.flush_us_min, server.disk.flush_us_max = 100, 1_000
             server.resume()
+            self._reconfigure(server, self._environment.options)
             self._start(server)
         if {FaultKind.MEMBERS, FaultKind.RECOVERY} & {*self._environment.options.faults}:
             self._restore_members()
@@ -165,6 +169,27 @@ class FaultInjector:
     def _stop_cleanly(self, server: SimulatedServer) -> None:
         if server.up and not self._stopped:
             server.stop()
+
+    # Settings
+
+    def _settings(self) -> str | None:
+        environment, servers = self._environment, list(self._servers.values())
+        options = environment.options.reconfigured(self._rng, has_large_state=environment.load.has_large_state)
+        environment.consistency.past.limits_vary |= options.history_bytes != environment.options.history_bytes
+        environment.consistency.max_file_bytes.add(options.max_file_bytes)
+        chosen = self._rng.choice((servers, [self._rng.choice(servers)]))
+        lasts_us = self._while_us(4 * LONGEST_OUTAGE_US)
+        for server in chosen:
+            environment.loop.after(lasts_us, partial(self._reconfigure, server, environment.options))
+            self._reconfigure(server, options)
+        values = ", ".join(f"{name} {getattr(options, name)}" for name in RECONFIGURED)
+        return f"servers {[server.server_id for server in chosen]} for {lasts_us / SECOND_US:.1f} s: {values}"
+
+    def _reconfigure(self, server: SimulatedServer, options: RunOptions) -> None:
+        if server.options != options:
+            server.options = options
+            if server.up:
+                server.stop()
 
     # The network
 

@@ -27,7 +27,7 @@ from fileserver.lab.simulation.checks.requests import Violation
 from fileserver.lab.simulation.cluster.disks import TimedDisk
 from fileserver.lab.simulation.cluster.runtime import SimulatedRuntime
 from fileserver.lab.simulation.cluster.simulated_time import Action
-from fileserver.lab.simulation.environment import Cluster, Environment
+from fileserver.lab.simulation.environment import Cluster, Environment, config_of
 from fileserver.memcached.connection import MemcachedConnection
 from fileserver.server.directory.new_cluster import NewCluster, make_new_cluster
 from fileserver.store.commands import Result
@@ -58,6 +58,7 @@ from raftnode.versions import ClusterVersion
 DIRECTORY = Path("/data")
 REPLY_LATENCY_US = 200
 OPERATOR_TOKEN = b"operators-token"
+AS_OPERATOR = b"auth operator %b\r\n" % OPERATOR_TOKEN
 AnyConnection: TypeAlias = Connection | MemcachedConnection
 
 
@@ -176,6 +177,8 @@ class SimulatedServer:
         """Whether its disk was damaged, so that it may refuse to start."""
         self.has_new_disk = False
         """Whether its disk was exchanged since it ended."""
+        self.options = environment.options
+        """Its own settings, which it reads when it starts."""
         self.apply_us = environment.options.apply_us
         """The processor time that it takes to apply an entry."""
         self._is_new = environment.options.founders
@@ -411,7 +414,7 @@ class SimulatedServer:
         distrusted: list[Path] = []
         while True:
             self.storage, recovered = self._open_storage(distrusted)
-            self.store = Store(History(environment.options.history_bytes, environment.options.history_changes))
+            self.store = Store(History(self.options.history_bytes, self.options.history_changes))
             self.machine = self.make_machine(self.store)
             try:
                 self.node = WatchedNode(
@@ -419,11 +422,11 @@ class SimulatedServer:
                     NodeOptions(
                         server_id=self.server_id,
                         configuration=configuration_of(self.cluster.first_members),
-                        raft=environment.options.raft,
+                        raft=self.options.raft,
+                        snapshot_log_bytes=self.options.snapshot_log_bytes,
+                        round_bytes_enough=self.options.round_bytes_enough,
+                        in_place_bytes_max=self.options.in_place_bytes_max,
                         supported_version=SUPPORTED,
-                        snapshot_log_bytes=environment.options.snapshot_log_bytes,
-                        round_bytes_enough=environment.options.round_bytes_enough,
-                        in_place_bytes_max=environment.options.in_place_bytes_max,
                     ),
                     self.storage,
                     recovered,
@@ -441,7 +444,7 @@ class SimulatedServer:
                 if error.path in distrusted:
                     raise
                 distrusted.append(error.path)
-        self.backend = ClusterBackend(environment.config, self.node, self.store, self.runtime)
+        self.backend = ClusterBackend(config_of(self.options), self.node, self.store, self.runtime)
         self._updated.clear()
         self._clients.clear()
         self._batches = OpenBatches(self.backend, self._flush)
@@ -604,8 +607,8 @@ class SimulatedServer:
 
     def connect(self, client: Callable[[bytes], None], *, memcached: bool = False) -> AnyConnection:
         """Connect a client. It is called with replies, and with no bytes when the connection is lost."""
-        kind = MemcachedConnection if memcached else Connection
-        connection = kind(self._batches, self._reader, self._updated, self.environment.config.max_file_bytes)
+        arguments = self._batches, self._reader, self._updated, self.options.max_file_bytes
+        connection = MemcachedConnection(*arguments) if memcached else Connection(*arguments, may_stop=True)
         self._clients[connection] = client
         return connection
 
@@ -655,6 +658,9 @@ class SimulatedServer:
         connection.sent(len(data))
         if data:
             self.reply(client, data)
+        if connection.closing:
+            self.disconnect(connection)
+            self.reply(client, b"")
         if connection.can_proceed:
             self.soon(lambda: self._resume(connection))
 

@@ -11,7 +11,7 @@ from fileserver.lab.simulation.checks.requests import Once, Request, Violation
 from fileserver.lab.simulation.cluster.clients import SimulatedClient
 from fileserver.lab.simulation.cluster.connected_client import ConnectedClient
 from fileserver.lab.simulation.cluster.request_source import RequestSource
-from fileserver.lab.simulation.cluster.server import OPERATOR_TOKEN, SimulatedServer
+from fileserver.lab.simulation.cluster.server import AS_OPERATOR, SimulatedServer
 from fileserver.lab.simulation.environment import Environment
 from fileserver.protocol.replies import CLIENT_UNKNOWN
 from fileserver.protocol.requests import LAST_CHANGE
@@ -77,11 +77,22 @@ class UserClient(SimulatedClient):
         self._credential = self._environment.consistency.model.users.credentials.get(self._name)
         return b"auth %b %b\r\n" % (self._name, _TOKEN)
 
+    @property
+    def _is_waiting(self) -> bool:
+        return super()._is_waiting or not self._is_welcome
+
+    def _act(self) -> None:
+        if self._is_welcome:  # Requests behind a failed sign-in would be executed as those of anyone.
+            super()._act()
+
     def _replied(self, reply: Reply) -> None:
-        if not self._is_welcome and reply.line != b"OK":  # The user was removed, or the server is cut off.
-            self._disconnect()
-        else:
+        if self._is_welcome:
             super()._replied(reply)
+        elif reply.line == b"OK":
+            self._is_welcome = True
+            self._act()
+        else:  # The user was removed, or the server is cut off.
+            self._disconnect()
 
     def _judge(self, request: Request, reply: Reply) -> None:
         if reply.word == b"ERR_DENIED" and request.operation > LAST_CHANGE:
@@ -134,7 +145,7 @@ class Operator(ConnectedClient):
             self._number += 1
             self._request = self._first.pop(0) if self._first else self._any_change()
         self._awaits = 2
-        self._send(b"auth operator %b\r\nonce %b %d %b" % (OPERATOR_TOKEN, self._name, self._number, self._request))
+        self._send(b"%bonce %b %d %b" % (AS_OPERATOR, self._name, self._number, self._request))
 
     def _any_change(self) -> bytes:
         user = user_name(self._rng.randrange(self._users))

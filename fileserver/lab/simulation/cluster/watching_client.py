@@ -82,7 +82,9 @@ class WatchingClient(ConnectedClient):
             self._past.check_end(known_version, int(fields[0]))
             self._known_version = None
             self._disconnect()
-        elif word in (b"ERR_BUSY", b"ERR_INTERNAL") and (not self._is_watching or int(fields[1]) == known_version):
+        elif (
+            word in (b"ERR_BUSY", b"ERR_INTERNAL") and (not self._is_watching or int(fields[1]) == known_version)
+        ) or (word == b"ERR_CMD_ERR" and not (self._is_watching or self._past.has_history)):
             self._disconnect()
         else:
             raise Violation(f"a client that watches from version {known_version} on is told {reply}")

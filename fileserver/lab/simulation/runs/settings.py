@@ -28,7 +28,7 @@ Value: TypeAlias = int | float | bool | tuple[int, ...] | tuple[enum.Enum, ...] 
 Values: TypeAlias = Mapping[str, Value]
 """By the names of settings."""
 _NONE = "none"
-MORE_FAULTS: Final = {FaultKind.MEMBERS: 0.3, FaultKind.RECOVERY: 0.2}
+MORE_FAULTS: Final = {FaultKind.MEMBERS: 0.3, FaultKind.RECOVERY: 0.2, FaultKind.SETTINGS: 0.3}
 """In this share of the runs, these happen under whatever other faults there are."""
 
 
@@ -186,8 +186,9 @@ SETTINGS: Mapping[str, Setting] = {
         Setting("halfway", _Part.OPTIONS, "halfway", _Share()),
         Setting("state-checked-every", _Part.OPTIONS, "state_checked_every", _SIZE),
         Setting("founders", _Part.OPTIONS, "founders", _YesOrNo()),
-        Setting("history-bytes", _Part.OPTIONS, "history_bytes", _SIZE),
+        Setting("history-bytes", _Part.OPTIONS, "history_bytes", _Whole(0, 1 << 40)),
         Setting("history-changes", _Part.OPTIONS, "history_changes", _SIZE),
+        Setting("max-file-bytes", _Part.OPTIONS, "max_file_bytes", _Whole(1_000_000, 1 << 30)),
         Setting("heartbeat-us", _Part.RAFT, "heartbeat_us", _TIME),
         Setting("election-us-min", _Part.RAFT, "election_timeout_us_min", _TIME),
         Setting("election-us-max", _Part.RAFT, "election_timeout_us_max", _TIME),
@@ -219,6 +220,7 @@ SETTINGS: Mapping[str, Setting] = {
         Setting("flagged", _Part.LOAD, "flagged", _Share()),
         Setting("lockers", _Part.LOAD, "lockers", _Whole(0, 1_000)),
         Setting("memcached", _Part.LOAD, "memcached", _Whole(0, 1_000)),
+        Setting("careless", _Part.LOAD, "careless", _Whole(0, 1_000)),
     )
 }
 
@@ -235,8 +237,7 @@ def draw(seed: int) -> Scenario:
     for kind, share in MORE_FAULTS.items():
         if Random(f"{kind.value} {seed}").random() < share:
             options = attrs.evolve(options, faults=(*options.faults, kind))
-    has_large_state = load.big or load.initial_files
-    return Scenario(options.with_large_state(load.initial_files) if has_large_state else options, load)
+    return Scenario(options.with_large_state(load.initial_files) if load.has_large_state else options, load)
 
 
 def parse(text: str) -> dict[str, Value]:

@@ -31,6 +31,7 @@ CALM: Mapping[str, Value] = {
     "expires": 0.0,
     "lockers": 0,
     "memcached": 0,
+    "careless": 0,
     "files": 1,
     "snapshot-log-bytes": 64 << 20,
     "snapshot-chunk-bytes": 240 << 10,

@@ -1,0 +1,49 @@
+"""A client that makes mistakes, which must harm nobody: wrong tokens, long names, requests that it may not send."""
+
+from __future__ import annotations
+
+from fileserver.lab.simulation.checks.requests import CACHED, Violation
+from fileserver.lab.simulation.cluster.scripted_client import Script, ScriptedClient
+from fileserver.lab.simulation.cluster.server import AS_OPERATOR, SimulatedServer
+
+_WRITE = b"write %bcareless 1\r\nx\r\n" % CACHED
+_LONG_NAME = b"x" * 256
+
+
+class CarelessClient(ScriptedClient):
+    """Prefers servers that are behind, whose decisions may rest on old state."""
+
+    def _choose(self, up: list[SimulatedServer]) -> SimulatedServer:
+        return min(self._rng.sample(up, len(up)), key=lambda server: server.node.replica.applied_index)
+
+    def _script(self) -> Script[None]:
+        self._disconnect()
+        yield from self._rng.choice((self._fail_to_sign_in, self._spoil_transaction, self._stop, self._set_quota))()
+
+    def _fail_to_sign_in(self) -> Script[None]:
+        """Check that a connection stays as it was."""
+        cluster, author = self._environment.cluster, self._rng.choice((b"", b"operator"))
+        wrong = b"auth %b wrong\r\n" % self._rng.choice((b"root", b"operator", b"nobody", _LONG_NAME))
+        reply = yield from self._ask(AS_OPERATOR * bool(author) + wrong + _WRITE, 2 + bool(author))
+        if reply is not None and cluster is self._environment.cluster:
+            changes = self._environment.consistency.model.changes
+            if reply.word != b"OK" or changes[int(reply.fields[0])].client != author:
+                raise Violation(f"after {wrong!r:.40}, a write isn't one of {author!r}: {reply.line!r}")
+
+    def _spoil_transaction(self) -> Script[None]:
+        refused = self._rng.choice((b"once careless 1 " + _WRITE, b"flags 1 " + _WRITE, b"remove-user nobody\r\n"))
+        reply = yield from self._ask(b"begin\r\n%b%bcommit\r\n" % (_WRITE, refused), 4)
+        if reply is not None and reply.word != b"ERR_CMD_ERR":
+            raise Violation(f"a transaction with {refused!r} is committed: {reply.line!r}")
+
+    def _stop(self) -> Script[None]:
+        cluster = self._environment.cluster
+        if self._environment.consistency.model.users.credentials:
+            reply = yield from self._ask(b"stop\r\n")
+            if reply is not None and reply.word == b"OK" and cluster is self._environment.cluster:
+                raise Violation("a client that hasn't signed in can stop a server")
+
+    def _set_quota(self) -> Script[None]:
+        reply = yield from self._ask(b"%bset-quota 1 1 %b\r\n" % (AS_OPERATOR, _LONG_NAME), 2)
+        if reply is not None and reply.word != b"ERR_CMD_ERR":
+            raise Violation(f"a prefix that is too long isn't refused: {reply.line!r}")
