@@ -31,6 +31,7 @@ from fileserver.lab.simulation.views.watcher import Watcher
 from fileserver.lab.torture.network.shapes import Link
 from fileserver.store.commands import WRITE
 from fileserver.store.formats.batches import encode_batch
+from fileserver.store.history import HISTORY_BYTES_DEFAULT
 from fileserver.store.store import Store
 from raftnode.network.encoding import codec
 from raftnode.sessions.replica import Results
@@ -95,6 +96,7 @@ class Settings:
     servers: int = 3
     link_quality: DrawQuality = reliable
     snapshot_log_bytes: int = 64 << 20
+    history_bytes: int = HISTORY_BYTES_DEFAULT
     raft: Options = RAFT
     request_timeout_us: int = 15 * SECOND_US
     turn_us: int = 0
@@ -172,7 +174,7 @@ class Cluster:
             pause_between_faults_us=1,
             notices_crashes=rng.choice((0.0, 0.5, 1.0)),
             survivals=rng.choice(((Survival.NOTHING,), (Survival.RANDOM,), tuple(Survival))),
-            history_bytes=0,  # The scenarios say how large snapshots and logs may become.
+            history_bytes=settings.history_bytes,
         )
         self.simulation = ScriptedSimulation(seed, options, settings.load, watcher)
         self.loop = self.simulation.loop

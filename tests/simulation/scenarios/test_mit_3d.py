@@ -15,7 +15,8 @@ from tests.simulation.scenarios.requests import append, read, write
 from tests.simulation.scenarios.seeds import scenario
 
 LOG_BYTES_MAX = 2_000
-SNAPSHOT_LOG_BYTES = 300
+SNAPSHOT_LOG_BYTES = 200
+"""The size of the log that leads to a snapshot; up to seven times as much once the history has made them large."""
 IN_CHUNKS = attrs.evolve(RAFT, snapshot_chunk_bytes=300)
 RELIABLE = Settings(snapshot_log_bytes=SNAPSHOT_LOG_BYTES, raft=IN_CHUNKS)
 UNRELIABLE = Settings(snapshot_log_bytes=SNAPSHOT_LOG_BYTES, raft=IN_CHUNKS, link_quality=unreliable)

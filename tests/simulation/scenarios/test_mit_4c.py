@@ -7,7 +7,7 @@ import pytest
 
 from statemachine.interface.messages import InstallSnapshot
 from tests.simulation.scenarios.churn import clients, generic
-from tests.simulation.scenarios.cluster import RAFT, SECOND_US, Cluster, DrawQuality, Settings, reliable, unreliable
+from tests.simulation.scenarios.cluster import SECOND_US, Cluster, DrawQuality, Settings, reliable, unreliable
 from tests.simulation.scenarios.requests import append, read, write
 from tests.simulation.scenarios.seeds import scenario
 from tests.simulation.scenarios.test_mit_3d import log_bytes
@@ -20,17 +20,13 @@ SNAPSHOT_LOG_BYTES = 750
 SNAPSHOT_BYTES_MAX = 500
 PADDING = b"x" * 250
 """Makes some dozens of changes more than a log may hold."""
-AT_ONCE = attrs.evolve(RAFT, majority_first=False)
-"""Otherwise a follower may get more at a time than these logs may hold."""
-THREE = Settings(snapshot_log_bytes=SNAPSHOT_LOG_BYTES, raft=AT_ONCE)
+THREE = Settings(snapshot_log_bytes=SNAPSHOT_LOG_BYTES)
 
 
 def with_load(count: int, link_quality: DrawQuality = reliable) -> Settings:
     """Return settings for five servers that make snapshots, with this many clients."""
     load = {1: ONE, 5: MANY}.get(count) or clients(count, files=10, think_us=3 * SECOND_US)
-    return Settings(
-        servers=5, load=load, snapshot_log_bytes=SNAPSHOT_LOG_BYTES, link_quality=link_quality, raft=AT_ONCE
-    )
+    return Settings(servers=5, load=load, snapshot_log_bytes=SNAPSHOT_LOG_BYTES, link_quality=link_quality)
 
 
 def check_logs(cluster: Cluster) -> None:
@@ -76,9 +72,9 @@ def test_snapshot_rpc_4c(cluster: Cluster) -> None:
         assert cluster.get(laggard, read(name))[0].content == content
 
 
-@scenario(THREE, mit="TestSnapshotSize4C")
+@scenario(attrs.evolve(THREE, history_bytes=0), mit="TestSnapshotSize4C")
 def test_snapshot_size_4c(cluster: Cluster) -> None:
-    """Snapshots hold the state, not the history: few files, however often they were changed, make small ones."""
+    """Without a history, snapshots hold only the state: few files, however often they were changed, make small ones."""
     cluster.wait_for_leader()
     for number in range(30):
         cluster.change(cluster.ids[0], write(b"x", b"%d" % (2 * number)))
