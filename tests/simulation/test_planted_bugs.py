@@ -18,7 +18,7 @@ FOUND_BY = ("Violation", "InvariantViolation", "Spinning", "AssertionError", "Va
 def test_the_simulator_finds(name: str) -> None:
     finding = find(BUGS[name])
     assert finding is not None, meaning_of(BUGS[name])
-    assert finding.failure.kind.split(" ")[0] in FOUND_BY, finding
+    assert finding.failure.kind.split(" ")[0] in (*FOUND_BY, *BUGS[name].crashes_with), finding
 
 
 @pytest.mark.parametrize("name", {str(conditions_of(bug)): name for name, bug in BUGS.items()}.values())

@@ -69,6 +69,8 @@ class Load:
     """The number of clients that speak memcached's protocol."""
     careless: int = 0
     """The number of clients that fail to sign in, and make other mistakes."""
+    verifiers: int = 0
+    """The number of clients that compare the servers, as bin/fs verify does."""
 
     @property
     def has_large_state(self) -> bool:
@@ -98,6 +100,7 @@ class Load:
             lockers=rng.choice((0, 0, 3)),
             memcached=rng.choice((0, 0, 2)),
             careless=rng.choice((0, 0, 1)),
+            verifiers=rng.choice((0, 0, 0, 1)),
         )
 
 
@@ -176,6 +179,8 @@ class RunOptions:
     so comparing it after every entry would hide bugs in those."""
     founders: bool = True
     """Whether servers know that their cluster is new, as with bin/start_cluster."""
+    old_servers: float = 0.0
+    """The fraction of servers that support only the first cluster version, until a restart upgrades them."""
 
     @classmethod
     def draw(cls, rng: Random) -> RunOptions:

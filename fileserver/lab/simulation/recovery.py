@@ -48,6 +48,8 @@ SEGMENTS_MAX = 6
 SEGMENT_BYTES = 1 << 18
 FILE_BYTES_MAX = 100
 """The size of a file in a snapshot, apart from its content. File names are short here."""
+CLIENT_BYTES_MAX = 200
+"""What a snapshot has of one client, so that it can send its last change again."""
 
 
 def check_recovery(
@@ -87,6 +89,8 @@ class _Recovery:
         running = [server for server in self._servers if server.up]
         for server in running:
             self._environment.consistency.check_store(server.server_id, server.node.replica.applied_index, server.store)
+            if len(running) == len(self._servers) and server.store.cluster_version != server.release.number:
+                raise Violation(f"server {server.server_id} uses cluster version {server.store.cluster_version}")
         self._check_leftovers(running)
         return recovery_us
 
@@ -173,7 +177,11 @@ class _Recovery:
         chunks = [*server.machine.snapshot()]
         if any(cbor2.loads(chunk)[0] == UPLOAD for chunk in chunks):
             return f"server {server.server_id} keeps an upload that nobody completes"
-        # Clients are remembered for longer than a run lasts, and only the operator removes users and quotas.
+        clients = self._environment.consistency.model.clients
+        client_bytes = sum(len(chunk) for chunk in chunks if cbor2.loads(chunk)[0] == CLIENTS)
+        if client_bytes > CLIENT_BYTES_MAX * clients:
+            return f"server {server.server_id} keeps {client_bytes} bytes for the numbers of {clients} clients"
+        # Only the operator removes users and quotas.
         state_bytes = sum(len(chunk) for chunk in chunks if cbor2.loads(chunk)[0] not in (CLIENTS, USERS, QUOTAS))
         needed_bytes = server.store.bytes + FILE_BYTES_MAX * (server.store.files + 1)
         history = server.store.history

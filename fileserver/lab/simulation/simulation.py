@@ -17,6 +17,7 @@ from fileserver.lab.simulation.cluster.memcached_client import MemcachedClient
 from fileserver.lab.simulation.cluster.network import SimulatedNetwork
 from fileserver.lab.simulation.cluster.server import SimulatedServer
 from fileserver.lab.simulation.cluster.users import Operator, UserClient
+from fileserver.lab.simulation.cluster.verifying_client import VerifyingClient
 from fileserver.lab.simulation.cluster.watching_client import WatchingClient
 from fileserver.lab.simulation.environment import Cluster, Environment
 from fileserver.lab.simulation.options import Load, RunOptions
@@ -68,12 +69,12 @@ class Simulation:
             self.clients.append(Operator(self.environment, self.servers, load.users))
         leases: dict[Lease, Cluster] = {}
         self.clients += [LockClient(self.environment, self.servers, number, leases) for number in range(load.lockers)]
-        self.clients += [
-            MemcachedClient(self.environment, self.servers, f"memcached-{number}") for number in range(load.memcached)
-        ]
-        self.clients += [
-            CarelessClient(self.environment, self.servers, f"careless-{number}") for number in range(load.careless)
-        ]
+        for kind, name, count in (
+            (MemcachedClient, "memcached", load.memcached),
+            (CarelessClient, "careless", load.careless),
+            (VerifyingClient, "verifier", load.verifiers),
+        ):
+            self.clients += [kind(self.environment, self.servers, f"{name}-{number}") for number in range(count)]
         self.faults = self.faults_class(self.environment, self.servers)
         self.recovery_us = 0
         """How long after the end of all faults the last server worked again."""
@@ -111,7 +112,7 @@ class Simulation:
 
     def _deliver(self, sender: int, receiver: int, message: bytes) -> bool:
         server = self.servers[receiver]
-        if not server.up or server.refuses(self.servers[sender]):
+        if not server.up or server.refuses(self.servers[sender]) or self.servers[sender].refuses(server):
             return False
         server.receive(sender, message)
         return True

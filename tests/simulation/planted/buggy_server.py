@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Iterable, Iterator
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, ExitStack, contextmanager, nullcontext
 from typing import ClassVar
 from unittest.mock import patch
 
@@ -29,7 +29,7 @@ USUAL = settings.parse(
     "snapshot-log-bytes=67108864 snapshot-chunk-bytes=245760 segment-bytes=none state-checked-every=1 "
     "delay-us-max=1000 loss=0.0 repeats=0.0 long-delays=0.0 in-order=yes apply-us=0 turn-us=0 pass-us=0 halfway=0.0 "
     "clients=5 think-us=300000 patience-us=4000000 files=3 initial-files=0 weights=4,1,6,2,1,2,1 "
-    "expires=0.0 pipelined=0.0 big=0.0 lists=0.0 lockers=0 memcached=0 careless=0"
+    "expires=0.0 pipelined=0.0 big=0.0 lists=0.0 lockers=0 memcached=0 careless=0 verifiers=0 old-servers=0.0"
 )
 """The conditions of all runs that look for a bug. Each bug changes a few of them, so that it shows soon."""
 
@@ -43,8 +43,14 @@ class BuggyServer(SimulatedServer):
     """Settings of the simulator under which the bug shows."""
     seconds: ClassVar[int] = 20
     """How long faults last in each run."""
+    crashes_with: ClassVar[tuple[str, ...]] = ()
+    """Exceptions of the product that count as finding the bug, if it makes a server crash."""
     first_seed: ClassVar[int] = 1
     """Where to begin to look. Another seed than the one that finds the bug only takes longer."""
+
+    def patched(self) -> AbstractContextManager[object]:
+        """Return a patch that lasts for the whole run, for a bug that no interface of a server can express."""
+        return nullcontext()
 
     def sends(self, message: PeerMessage) -> Iterable[PeerMessage]:
         """Return what is sent instead of this message."""
@@ -104,10 +110,12 @@ def run_with(
     trial = Trial(seed=seed, duration_us=(seconds or bug.seconds) * 1_000_000, values=conditions_of(bug))
     if not is_planted:
         return run(trial, cpu_seconds_max=CPU_SECONDS_MAX).failure
-    with _raft_observed_by_servers() as servers:
+    with _raft_observed_by_servers() as servers, ExitStack() as patches:
 
         class Registered(bug):  # type: ignore[misc, valid-type]
             def start(self) -> None:
+                if not servers:
+                    patches.enter_context(self.patched())
                 servers[self.server_id] = self
                 super().start()
 

@@ -8,6 +8,7 @@ from tests.simulation.planted import (
     application,
     consensus,
     disk,
+    features,
     history,
     lost_disks,
     lost_majority,
@@ -33,6 +34,7 @@ BUGS: Final[dict[str, type[BuggyServer]]] = {
         lost_disks,
         lost_majority,
         replies,
+        features,
     )
     for bug in vars(module).values()
     if isinstance(bug, type) and issubclass(bug, BuggyServer) and bug.__module__ == module.__name__

@@ -25,6 +25,7 @@ from fileserver.store.commands import (
     BY,
     CAS,
     CHECK,
+    CHECKPOINT,
     DELETE,
     DROP,
     EXTEND,
@@ -290,6 +291,11 @@ class FilesModel:
             return (Refusal.NUMBER_PASSED, last)
         return outcome if number == last else None
 
+    @property
+    def clients(self) -> int:
+        """How many clients have numbered a change in the last hour."""
+        return sum(self.clock_us - made_at_us < CLIENT_REMEMBERED_US for _, _, made_at_us in self._clients.values())
+
     def skip_versions(self, last: int) -> None:
         """Begin a new history after this version."""
         self.version, self.first_version = last, last + 1
@@ -326,6 +332,8 @@ class FilesModel:
             return self.users.set(name, is_new=argument == 0, text=content), b""
         if operation == REMOVE_USER:
             return self.users.remove(name), b""
+        if operation == CHECKPOINT:
+            return 0, b""
         if operation == SET_QUOTA:
             self._quotas[name] = argument, exptime
             return 0, b""

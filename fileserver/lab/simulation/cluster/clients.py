@@ -147,7 +147,7 @@ class SimulatedClient(ConnectedClient):
         environment.note("told", self._number, reply.line)
         if reply.line + b"\r\n" == CLIENT_UNKNOWN:
             self._source.begin_again(request)
-        is_error = word == b"ERR_CMD_ERR" and request.operation <= LAST_CHANGE
+        is_error = word == b"ERR_CMD_ERR" and request.operation <= LAST_CHANGE and reply.line + b"\r\n" != OVER_QUOTA
         is_over_limit = is_error and not consistency.too_large(request)  # Another server may have a higher one.
         if request.once is not None and (is_over_limit or word in (b"ERR_BUSY", b"ERR_INTERNAL")):
             self._unsettled.append(request)

@@ -12,6 +12,7 @@ from collections.abc import Callable, Mapping
 from functools import partial
 from random import Random
 
+from fileserver.cluster.machine import SUPPORTED
 from fileserver.cluster.members import configuration_of
 from fileserver.lab.simulation.cluster.lost_majority import recover, servers_left
 from fileserver.lab.simulation.cluster.server import SimulatedServer
@@ -98,6 +99,9 @@ class FaultInjector:
             server.disk.flush_us_min, server.disk.flush_us_max = 100, 1_000
             server.resume()
             self._reconfigure(server, self._environment.options)
+            if server.release != SUPPORTED:
+                server.crash("upgraded", power_cut=False)
+                server.release = SUPPORTED
             self._start(server)
         if {FaultKind.MEMBERS, FaultKind.RECOVERY} & {*self._environment.options.faults}:
             self._restore_members()

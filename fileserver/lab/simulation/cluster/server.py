@@ -12,7 +12,9 @@ from collections.abc import Callable, Collection, Mapping, Sequence
 from functools import partial
 from pathlib import Path
 from random import Random
-from typing import Any, TypeAlias
+from typing import Any, TypeAlias, cast
+
+import attrs
 
 from fileserver.cluster.cluster_backend import ClusterBackend
 from fileserver.cluster.machine import SUPPORTED, StoreMachine
@@ -24,6 +26,7 @@ from fileserver.connections.requests.open_batches import OpenBatches
 from fileserver.connections.requests.reading import StoreReader
 from fileserver.lab.simulation.checks.lost_majority import Log
 from fileserver.lab.simulation.checks.requests import Violation
+from fileserver.lab.simulation.cluster.damaged_view import DamagedView
 from fileserver.lab.simulation.cluster.disks import TimedDisk
 from fileserver.lab.simulation.cluster.runtime import SimulatedRuntime
 from fileserver.lab.simulation.cluster.simulated_time import Action
@@ -53,10 +56,12 @@ from raftnode.storage.storage import (
     StorageIdentity,
 )
 from raftnode.testing.simulated_disk import SimulatedCrash
-from raftnode.versions import ClusterVersion
+from raftnode.versions import FIRST_VERSION, ClusterVersion
 
 DIRECTORY = Path("/data")
 REPLY_LATENCY_US = 200
+RESULT_BYTES_MAX = 200
+"""The size of a result in a snapshot, however large the files are."""
 OPERATOR_TOKEN = b"operators-token"
 AS_OPERATOR = b"auth operator %b\r\n" % OPERATOR_TOKEN
 AnyConnection: TypeAlias = Connection | MemcachedConnection
@@ -88,7 +93,6 @@ class WatchedMachine:
         self._consistency = server.environment.consistency
         self.next_deadline_us = self._machine.next_deadline_us
         self.upgrade = self._machine.upgrade
-        self.pack_results = self._machine.pack_results
         self.unpack_results = self._machine.unpack_results
         self.snapshot = self._machine.snapshot
         self.begin_restore = self._machine.begin_restore
@@ -104,7 +108,19 @@ class WatchedMachine:
         index = server.node.replica.applied_index + 1
         self._consistency.applied(index, clock_us, session, batch, results)
         self._check_state(index)
+        checkpoint = self._store.checkpoint
+        if checkpoint is not None and checkpoint.name == server.checkpoint_to_damage:
+            server.checkpoint_to_damage = None
+            server.damaged_views[checkpoint.name] = view = DamagedView(checkpoint.view, server.rng)
+            self._store.checkpoint = attrs.evolve(checkpoint, view=cast("Any", view))
         return results
+
+    def pack_results(self, results: Sequence[Result]) -> bytes:
+        """See Machine."""
+        packed = self._machine.pack_results(results)
+        if len(packed) > RESULT_BYTES_MAX * (len(results) + 1):
+            raise Violation(f"{len(results)} results take {len(packed)} bytes in a snapshot")
+        return packed
 
     def begin_to_advance(self, clock_us: int) -> bool:
         """See Machine. Now and then claim that there is more to do, so that entries are applied in several steps."""
@@ -179,6 +195,13 @@ class SimulatedServer:
         """Whether its disk was exchanged since it ended."""
         self.options = environment.options
         """Its own settings, which it reads when it starts."""
+        is_old = Random(f"release {environment.seed} {server_id}").random() < environment.options.old_servers
+        self.release = FIRST_VERSION if is_old else SUPPORTED
+        """The highest cluster version that it supports when it next starts."""
+        self._required_version = FIRST_VERSION
+        self.checkpoint_to_damage: bytes | None = None
+        self.damaged_views: dict[bytes, DamagedView] = {}
+        """By the name of their checkpoint, since the last start."""
         self.apply_us = environment.options.apply_us
         """The processor time that it takes to apply an entry."""
         self._is_new = environment.options.founders
@@ -250,7 +273,11 @@ class SimulatedServer:
 
     def refuses(self, other: SimulatedServer) -> bool:
         """Return whether it won't talk to a server (:func:`raftnode.network.handshake.refusal_reason`)."""
-        return 0 != self.cluster_id != other.cluster_id != 0
+        return 0 != self.cluster_id != other.cluster_id != 0 or other.release < self._required_version
+
+    def is_damaged_at(self, checkpoint: bytes) -> bool:
+        """Return whether it has hashed a damaged file at this checkpoint."""
+        return checkpoint in self.damaged_views and self.damaged_views[checkpoint].is_damaged
 
     @property
     def has_pending_changes(self) -> bool:
@@ -360,6 +387,10 @@ class SimulatedServer:
         self._backlog.clear()
         self._arrivals.clear()
         self._messages.clear()
+        self.damaged_views.clear()
+        self._required_version = FIRST_VERSION
+        if self.release != SUPPORTED and self.boots > 1 and self.rng.random() < 0.7:
+            self.release = SUPPORTED
         try:
             self._recover()
         except SimulatedCrash:
@@ -376,9 +407,18 @@ class SimulatedServer:
             self.disk.spent_us = 0
             self.up = True
             others = (self._run_turns, self._answer_wrong_tokens, self._leave_when_removed)
-            for task in (*self.node.tasks(), self.backend.watch, *others):
+            comparing = (
+                (self.backend.comparison.run, self._stop_if_different) if self.environment.load.verifiers else ()
+            )
+            for task in (*self.node.tasks(), self.backend.watch, *others, *comparing):
                 self.runtime.start(task)
             self._report_start()
+
+    async def _stop_if_different(self) -> None:
+        await self.backend.comparison.differs.wait()
+        if not any(map(self.is_damaged_at, self.damaged_views)):
+            raise Violation(f"server {self.server_id} stops after a comparison, although its files are sound")
+        self.soon(partial(self.crash, "differs from the others", power_cut=False))
 
     async def _leave_when_removed(self) -> None:
         node = self.node
@@ -426,7 +466,7 @@ class SimulatedServer:
                         snapshot_log_bytes=self.options.snapshot_log_bytes,
                         round_bytes_enough=self.options.round_bytes_enough,
                         in_place_bytes_max=self.options.in_place_bytes_max,
-                        supported_version=SUPPORTED,
+                        supported_version=self.release,
                     ),
                     self.storage,
                     recovered,
@@ -516,6 +556,7 @@ class SimulatedServer:
     def make_new_cluster(self) -> NewCluster:
         """Make a new cluster of its files, as bin/fileserver recover does."""
         assert not self.up, "it runs"
+        self.release = SUPPORTED
         return make_new_cluster(self.disk, self.directory, self.environment.config.server(self.server_id))
 
     def enter(self, cluster: Cluster, cluster_id: int) -> None:
@@ -559,7 +600,8 @@ class SimulatedServer:
         return other.node.options.supported_version.number if other is not None and other.up else None
 
     def require_version(self, version: ClusterVersion) -> None:
-        """See Sender. Simulated servers are never downgraded."""
+        """See Sender."""
+        self._required_version = version
 
     def receive(self, sender: int, message: bytes) -> None:
         """Receive a message. Messages that arrive close together are handled in one turn."""

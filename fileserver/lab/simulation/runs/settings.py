@@ -186,6 +186,7 @@ SETTINGS: Mapping[str, Setting] = {
         Setting("halfway", _Part.OPTIONS, "halfway", _Share()),
         Setting("state-checked-every", _Part.OPTIONS, "state_checked_every", _SIZE),
         Setting("founders", _Part.OPTIONS, "founders", _YesOrNo()),
+        Setting("old-servers", _Part.OPTIONS, "old_servers", _Share()),
         Setting("history-bytes", _Part.OPTIONS, "history_bytes", _Whole(0, 1 << 40)),
         Setting("history-changes", _Part.OPTIONS, "history_changes", _SIZE),
         Setting("max-file-bytes", _Part.OPTIONS, "max_file_bytes", _Whole(1_000_000, 1 << 30)),
@@ -221,6 +222,7 @@ SETTINGS: Mapping[str, Setting] = {
         Setting("lockers", _Part.LOAD, "lockers", _Whole(0, 1_000)),
         Setting("memcached", _Part.LOAD, "memcached", _Whole(0, 1_000)),
         Setting("careless", _Part.LOAD, "careless", _Whole(0, 1_000)),
+        Setting("verifiers", _Part.LOAD, "verifiers", _Whole(0, 1_000)),
     )
 }
 
@@ -234,6 +236,7 @@ def draw(seed: int) -> Scenario:
     """Draw everything from a seed."""
     rng = Random(f"options {seed}")
     options, load = RunOptions.draw(rng), Load.draw(rng)
+    options = attrs.evolve(options, old_servers=rng.choice((0.0, 0.0, 0.5, 1.0)))
     for kind, share in MORE_FAULTS.items():
         if Random(f"{kind.value} {seed}").random() < share:
             options = attrs.evolve(options, faults=(*options.faults, kind))

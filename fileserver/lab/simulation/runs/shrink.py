@@ -32,6 +32,8 @@ CALM: Mapping[str, Value] = {
     "lockers": 0,
     "memcached": 0,
     "careless": 0,
+    "verifiers": 0,
+    "old-servers": 0.0,
     "files": 1,
     "snapshot-log-bytes": 64 << 20,
     "snapshot-chunk-bytes": 240 << 10,

@@ -1,0 +1,206 @@
+"""Bugs in locks, memcached's commands, verify, signing in, settings and upgrades. Most of them were once real."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from contextlib import AbstractContextManager
+from typing import Any
+from unittest.mock import patch
+
+import cbor2
+
+from fileserver.client.connections.messages import Reply, Request
+from fileserver.client.lease import Lease
+from fileserver.cluster import comparison
+from fileserver.cluster.machine import SUPPORTED
+from fileserver.connections.access import AccessControl
+from fileserver.connections.backend import Requester
+from fileserver.connections.requests.transactions import Transaction
+from fileserver.lab.simulation.cluster import lock_client
+from fileserver.lab.simulation.cluster.server import AnyConnection
+from fileserver.protocol.replies import bad_request_reply
+from fileserver.store.contents import PART_BYTES, pieces_of
+from fileserver.store.formats.snapshot_chunks import CLIENTS
+from fileserver.store.history import History
+from fileserver.store.store import Store
+from tests.simulation.planted.buggy_machine import ApplicationBug, BuggyMachine
+from tests.simulation.planted.buggy_server import BuggyServer
+
+_QUIET = "faults=none clients=1 watchers=0"
+_LOCKS = f"{_QUIET} lockers=4"
+_CARELESS = f"{_QUIET} careless=2 users=1"
+_VERIFY = f"{_QUIET} verifiers=1"
+_SETTINGS = "faults=settings snapshot-log-bytes=330 history-bytes=2000 history-changes=20"
+
+
+class LeaseCountedFromReply(BuggyServer):
+    """A client that reads its reply late relies on a lock that another one has."""
+
+    conditions = _LOCKS
+
+    def patched(self) -> AbstractContextManager[object]:
+        """Start the lease when it is granted."""
+        loop = self.environment.loop
+
+        class Late(Lease):
+            def granted(self, reply: Reply) -> None:
+                self.request(loop.now_us / 1e6)
+                super().granted(reply)
+
+        return patch.object(lock_client, "Lease", Late)
+
+
+class RenewalWithoutVersion(BuggyServer):
+    """A former holder's renewal shortens the lease of the present one, and a third client gets the lock."""
+
+    conditions = f"{_QUIET} lockers=8"
+    first_seed = 6
+
+    def patched(self) -> AbstractContextManager[object]:
+        """Renew with a plain touch, and only then compare the versions."""
+
+        class Unconditional(Lease):
+            def request(self, now: float) -> Request:
+                request = super().request(now)
+                return Request([b"touch", self.name, b"%d" % self.seconds]) if self.version else request
+
+            def granted(self, reply: Reply) -> None:
+                if self.version in (0, *reply.numbers(1)):
+                    super().granted(reply)
+                else:
+                    self.end()
+
+        return patch.object(lock_client, "Lease", Unconditional)
+
+
+class VerifyHashesFirstPiece(BuggyServer):
+    """Damage beyond the first 128 KiB of a file goes unnoticed."""
+
+    conditions = f"{_VERIFY} big=0.3 weights=0,0,1,0,0,0,0 think-us=1000000"
+
+    def patched(self) -> AbstractContextManager[object]:
+        """Hash only the beginning."""
+        return patch.object(comparison, "pieces_of", lambda content: [b"".join(pieces_of(content))[:PART_BYTES]])
+
+
+class CompareBelievesAnyDigest(BuggyServer):
+    """A client stops a sound server by telling it a wrong digest."""
+
+    conditions = _VERIFY
+
+    def receive_from_client(self, connection: AnyConnection, data: bytes) -> None:
+        """Stop without asking the others."""
+        own = self.backend.comparison
+        if b"compare " in data and own.digest and own.digest.encode() not in data:
+            own.differs.set()
+        super().receive_from_client(connection, data)
+
+
+class FailedSignInChangesUser(BuggyServer):
+    """After a wrong token, a connection counts as one of the user whose name it has tried."""
+
+    conditions = _CARELESS
+
+    def patched(self) -> AbstractContextManager[object]:
+        """Take the name before the token is checked."""
+        sign_in = AccessControl.sign_in
+
+        def take_name(access: AccessControl, store: Store, client: Requester, name: bytes, *rest: bytes) -> None:
+            client.user, client.credential = name[:64], 2**62
+            sign_in(access, store, client, name, *rest)
+
+        return patch.object(AccessControl, "sign_in", take_name)
+
+
+class HalfATransaction(BuggyServer):
+    """A transaction is committed although one of its changes was refused."""
+
+    conditions = _CARELESS
+
+    def patched(self) -> AbstractContextManager[object]:
+        """Forget the refusal."""
+        return patch.object(Transaction, "_refuse", lambda _, why: bad_request_reply(why))
+
+
+class StopBeforeLogIsApplied(BuggyServer):
+    """Anybody can stop a server that has just started."""
+
+    conditions = "faults=kill clients=1 careless=2 users=1"
+
+    def receive_from_client(self, connection: AnyConnection, data: bytes) -> None:
+        """Decide by the users that this server knows so far."""
+        if data == b"stop\r\n" and not self.store.users.by_name:
+            connection.answer(b"OK\r\n")
+        else:
+            super().receive_from_client(connection, data)
+
+
+class HistoryOffBreaksSnapshots(BuggyServer):
+    """After history_bytes was set to 0, no server can read its snapshots."""
+
+    conditions = _SETTINGS
+
+    def patched(self) -> AbstractContextManager[object]:
+        """Keep the rows of an earlier snapshot, but not their versions."""
+        copy = History.copy
+
+        def with_old_rows(history: History) -> History:
+            copied = copy(history)
+            if not history.limit_bytes and history.next_version > 1:
+                copied.load_row(((b"file-0",), None, (1,), 0))
+            return copied
+
+        return patch.object(History, "copy", with_old_rows)
+
+
+class _PlainResults(BuggyMachine):
+    """Keeps results in snapshots as plain CBOR: with whole files, and without their types."""
+
+    def pack_results(self, results: Sequence[Any]) -> bytes:
+        """Encode them."""
+        return cbor2.dumps(list(results))
+
+    def unpack_results(self, packed: bytes) -> Any:
+        """Decode them."""
+        return cbor2.loads(packed)
+
+
+class ContentInRememberedResults(ApplicationBug):
+    """Each gat copies files into the next snapshot, until the servers run out of memory."""
+
+    conditions = f"{_QUIET} memcached=3 big=0.3 weights=1,0,0,0,0,0,0 snapshot-log-bytes=70"
+    Application = _PlainResults
+
+
+class ResultsLoseTheirType(ApplicationBug):
+    """A server crashes when the result of its client's incr arrives in a snapshot."""
+
+    conditions = "faults=one-way clients=1 users=0 memcached=6 think-us=100000 snapshot-log-bytes=70 segment-bytes=500"
+    crashes_with = ("TypeError",)
+    Application = _PlainResults
+
+
+class ClientTableTooLarge(ApplicationBug):
+    """The table of clients that number their changes takes far more room than they need."""
+
+    conditions = "faults=none insistent=1.0"
+    seconds = 2
+
+    class Application(BuggyMachine):
+        """Repeats the table."""
+
+        def snapshot(self) -> Iterator[bytes]:
+            """Return the chunks of clients many times."""
+            for chunk in self._machine.snapshot():
+                yield from [chunk] * (100 if cbor2.loads(chunk)[0] == CLIENTS else 1)
+
+
+class UpgradeIgnoresOldServers(BuggyServer):
+    """During a rolling upgrade, servers that still run the old release get entries that they can't read."""
+
+    conditions = "faults=kill old-servers=1.0"
+    crashes_with = ("ReleaseTooOld",)
+
+    def supported_version(self, _server_id: int) -> int:
+        """Take all servers for new ones."""
+        return SUPPORTED.number
