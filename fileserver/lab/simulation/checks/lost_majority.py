@@ -15,6 +15,7 @@ from fileserver.lab.simulation.checks.consistency import ConsistencyChecker
 from fileserver.lab.simulation.checks.requests import Violation
 from fileserver.server.directory.new_cluster import NewCluster
 from fileserver.store.formats.batches import Payload
+from fileserver.store.versions import SUPPORTED_VERSION
 from raftnode.sessions.replica import Machine, Replica
 
 Log: TypeAlias = Sequence[bytes | NewCluster]
@@ -30,7 +31,7 @@ def continue_from(log: Log, consistency: ConsistencyChecker) -> None:
     last_version = consistency.model.version
     consistency.forget_log()
     machine = _ModelMachine(consistency)
-    replica = Replica(cast("Machine", machine))
+    replica = Replica(cast("Machine", machine), SUPPORTED_VERSION)
     for index, entry in enumerate(log, 1):
         machine.index = index
         if isinstance(entry, bytes):
@@ -52,6 +53,9 @@ class _ModelMachine:
     def apply(self, clock_us: int, session: int, payload: Payload) -> None:
         """See Machine."""
         self.consistency.replayed(self.index, clock_us, session, payload.read())
+
+    def upgrade(self, _cluster_version: int) -> None:
+        """See Machine."""
 
     def begin_to_advance(self, _clock_us: int) -> bool:
         """See Machine."""
