@@ -9,6 +9,10 @@ Any web page can make its visitor's browser send requests to servers that only t
 - A site's owner can point its name to one of our servers after the page has loaded (DNS rebinding). The page then looks
   like one of that server, but ``Host`` has a name that isn't ours.
 
+Proxies change ``Host``, so that it may no longer match the ``Origin`` of our own page. Many say what it was, and the
+page also marks its changes with ``X-Requested-With``. Another site's page can't add any of these headers: the browser
+would first ask for permission, in a request without them.
+
 Programs such as curl send none of these headers, except for ``Host``.
 
 Source: https://www.w3.org/TR/fetch-metadata/
@@ -28,7 +32,11 @@ _LOOPBACK: Final = frozenset({"localhost", "127.0.0.1", "::1"})
 _ALL_INTERFACES: Final = frozenset({"0.0.0.0", "::"})
 _CHANGING_GETS: Final = frozenset({"/set", "/delete"})
 _match_host: Final = re.compile(r"(?:\[([^\]]*)\]|([^:]*))(?::[0-9]*)?").fullmatch
-_FOREIGN: Final = "pages of other sites can't use this cluster; open its own page at /, or use a program such as curl"
+_find_forwarded_host: Final = re.compile(r'(?:^|;) ?host="?([^";]*)', re.IGNORECASE).search
+_FOREIGN: Final = (
+    "pages of other sites can't use this cluster; open its own page at /, or use a program such as curl. "
+    "A proxy has to pass on the Host header with its port, and its name has to be in http_hosts"
+)
 
 
 class Origins:
@@ -63,8 +71,12 @@ class Origins:
         if site is None and origin is None:
             is_foreign = path.partition("?")[0] in _CHANGING_GETS and self._is_of_other_page(headers, host)
             return _FOREIGN if is_foreign else None
-        if origin is not None and (self.is_own(origin, host) or (site is None and origin.partition("://")[2] == host)):
+        if origin is not None and self.is_own(origin, host):
             return None
+        if origin is not None and site is None:
+            is_code_of_page = method == "GET" and path.startswith("/page/")  # Browsers send an Origin for modules.
+            if is_code_of_page or self._is_same_origin(origin, headers):
+                return None
         navigation = (headers.get("sec-fetch-mode"), headers.get("sec-fetch-dest"))
         if method == "GET" and path == "/" and navigation == ("navigate", "document"):
             return None  # A link from elsewhere to our page.
@@ -74,12 +86,27 @@ class Origins:
         """Return whether a request without ``Sec-Fetch-Site`` and ``Origin`` comes from a page of another site."""
         referer = headers.get("referer")
         if referer is not None:
-            return not (self.is_own(referer, host) or referer.split("/")[2:3] == [host])
+            return not (self.is_own(referer, host) or self._is_same_origin(referer, headers))
         # Who types an address wants to see a page. Images, styles and scripts are parts of one.
         accept = headers.get("accept", "text/html")
         return "text/html" not in accept and (
             "image/" in accept or headers.get("user-agent", "").startswith("Mozilla/")
         )
+
+    def _is_same_origin(self, url: str, headers: Mapping[str, str]) -> bool:
+        """Return whether a page is at the address to which the browser has sent a request, perhaps a proxy's."""
+        scheme, _, rest = url.partition("://")
+        page = rest.partition("/")[0]
+        if not page or not self._knows(_host_name(page)):
+            return False
+        if headers.get("x-requested-with") == "quintet":
+            return True
+        host = headers.get("host", "")
+        forwarded = _find_forwarded_host(headers.get("forwarded", "").partition(",")[0])
+        asked = forwarded[1] if forwarded else headers.get("x-forwarded-host", host).partition(",")[0]
+        candidates = {host, asked, f"{asked}:{headers.get('x-forwarded-port')}"}
+        default_port = ":443" if scheme == "https" else ":80"
+        return page in {each.lower().removesuffix(default_port) for each in candidates}
 
     def is_own(self, origin: str, host: str) -> bool:
         """Return whether a page is from the HTTP port of a server of this cluster.

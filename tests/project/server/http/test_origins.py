@@ -136,3 +136,27 @@ def test_servers_that_have_joined_are_accepted_and_those_that_have_left_stay() -
     origins.learn({"servers": [{"http": "Gamma.example.com:8180"}, {"http": None}]})
     assert is_accepted(origins, "gamma.example.com:8180", "PUT", origin="http://10.0.0.1:8180")
     assert is_accepted(origins, "10.0.0.1:8180", "PUT", origin=joined)
+
+
+@pytest.mark.parametrize(
+    ("host", "headers"),
+    [
+        ("files.example.com:8443", {}),
+        ("files.example.com", {"x_forwarded_host": "Files.example.com:8443, inner"}),
+        ("files.example.com", {"x_forwarded_port": "8443"}),
+        ("10.0.0.1:8180", {"forwarded": 'for=10.0.0.7;host="files.example.com:8443"'}),
+    ],
+)
+def test_our_own_page_behind_a_proxy(host: str, headers: dict[str, str]) -> None:
+    accepted = partial(is_accepted, Origins(SPREAD), host, **headers)
+    assert accepted(method="PUT", origin="http://files.example.com:8443")
+    assert accepted(referer="http://files.example.com:8443/quintet/")
+    for origin in ("http://files.example.com:3000", "http://evil.example:8443", "null"):
+        assert not accepted(method="PUT", origin=origin)
+
+
+def test_our_own_page_behind_a_proxy_that_hides_its_address() -> None:
+    accepted = partial(is_accepted, Origins(SPREAD), "10.0.0.1:8180", "PUT", x_requested_with="quintet")
+    assert accepted(origin="http://files.example.com:8443")
+    assert not accepted(origin="http://evil.example"), "its name may have been rebound to the proxy"
+    assert not accepted(origin="http://files.example.com:8443", sec_fetch_site="cross-site")
