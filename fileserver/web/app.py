@@ -59,14 +59,17 @@ def make_app(
     }
 
     def describe(_: Request) -> Response:
-        return JSONResponse(DESCRIPTION)
+        return JSONResponse(DESCRIPTION, headers={"Cache-Control": "no-cache"})
 
     @asynccontextmanager
     async def lifespan(_: Starlette) -> AsyncIterator[None]:
         yield
         client.close()
 
-    routes = [*(Route(path, Resource(client, methods)) for path, methods in resources.items()), session_route(client)]
+    routes = [
+        *(Route(path, Resource(client, methods)) for path, methods in resources.items()),
+        session_route(client, limits),
+    ]
     app = Starlette(
         routes=[
             *probes.routes(),

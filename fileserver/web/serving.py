@@ -17,8 +17,9 @@ import uvicorn
 from starlette.types import ASGIApp
 
 from fileserver.config import parse_config
+from fileserver.server.http.limits import REQUEST_SECONDS, ConnectionLimits
 from fileserver.web.app import make_app
-from fileserver.web.connections.http import REQUEST_SECONDS, HttpConnection, PathOnly, WholeBody
+from fileserver.web.connections.http import HttpConnection, PathOnly, WholeBody
 from fileserver.web.connections.metrics import HttpMetrics
 from fileserver.web.routes.probes import Probes
 from fileserver.web.upstream.private_connections import connect_privately
@@ -42,6 +43,7 @@ async def serve(server_id: int, channel: socket.socket) -> None:
     metrics = HttpMetrics()
     probes = Probes(reader, writer, metrics.text)
     make: Callable[[uvicorn.Config], uvicorn.Server] = uvicorn.Server
+    limits = ConnectionLimits.of(config)
     to_other_servers = None
     if certificates:
         from fileserver.web.connections.https import HttpsServer, follow_certificates  # noqa: PLC0415 - it takes memory
@@ -49,9 +51,9 @@ async def serve(server_id: int, channel: socket.socket) -> None:
         encryption = follow_certificates(config, server_id, certificates)
         to_other_servers = encryption.dialling("client")
         if "http" in encryption.ports:
-            make = partial(HttpsServer, port=encryption.ports["http"])
+            make = partial(HttpsServer, port=encryption.ports["http"], limits=limits)
     app = make_app(config, server_id, probes, partial(connect_privately, channel, writer), to_other_servers)
-    server = make_server(metrics.counting(app), make)
+    server = make_server(metrics.counting(app), limits, make)
 
     async def follow_server() -> None:
         await probes.receive()
@@ -68,12 +70,14 @@ async def serve(server_id: int, channel: socket.socket) -> None:
         task.cancel()
 
 
-def make_server(app: ASGIApp, make: Callable[[uvicorn.Config], uvicorn.Server] = uvicorn.Server) -> uvicorn.Server:
+def make_server(
+    app: ASGIApp, limits: ConnectionLimits, make: Callable[[uvicorn.Config], uvicorn.Server] = uvicorn.Server
+) -> uvicorn.Server:
     """Make an HTTP server for the application, with our settings."""
     return make(
         uvicorn.Config(
             PathOnly(WholeBody(app)),
-            http=HttpConnection,
+            http=partial(HttpConnection, limits),  # type: ignore[arg-type]  # Uvicorn only calls it.
             ws="none",
             loop="asyncio",
             log_config=None,
@@ -81,7 +85,7 @@ def make_server(app: ASGIApp, make: Callable[[uvicorn.Config], uvicorn.Server] =
             access_log=False,
             server_header=False,
             proxy_headers=False,
-            timeout_keep_alive=REQUEST_SECONDS,
+            timeout_keep_alive=round(REQUEST_SECONDS),
             timeout_graceful_shutdown=LAST_RESPONSES_SECONDS,
         )
     )

@@ -146,6 +146,7 @@ class Connection(Conversation[Request | BadRequest]):
         self._transaction: Transaction | None = None  # Set between begin and commit.
         self._transaction_names: Sequence[bytes] = ()  # The files of the transaction that is under way.
         self._end_watch: Callable[[], bytes] | None = None  # Set while the client watches.
+        self._is_counted = False  # The present HTTP request has been counted against the user's limit.
 
     def _new_parser(self, max_file_bytes: int) -> RequestParser:
         return RequestParser(max_file_bytes)
@@ -204,6 +205,16 @@ class Connection(Conversation[Request | BadRequest]):
             count += 1
         return count
 
+    def _over_limit(self) -> Failure | None:
+        """Count an HTTP request once, however many requests it takes. The web process begins each with `client`."""
+        if not self.is_relayed:
+            return super()._over_limit()
+        if self._is_counted or self._requests[0][0] == STATUS:  # The web process asks for the status on its own behalf.
+            return None
+        failure = super()._over_limit()
+        self._is_counted = failure is None
+        return failure
+
     def _answer_here(self, request: Request | BadRequest | Answer) -> None:
         """Answer a request that needs no backend."""
         if isinstance(request, BadRequest):
@@ -216,6 +227,7 @@ class Connection(Conversation[Request | BadRequest]):
             self._send(HELP_REPLY)
         elif request.operation == CLIENT:
             self.client = request.name
+            self._is_counted = False
             self._send(OK)
         elif request.operation == OPERATOR_AUTH:  # Even without a leader, so that the server can be stopped.
             self._under_way = 1

@@ -101,6 +101,7 @@ class Conversation(Generic[RequestT_co]):
         "ended",
         "fair_seconds",
         "has_input",
+        "is_relayed",
         "lost",
         "output",
         "stops_server",
@@ -135,6 +136,8 @@ class Conversation(Generic[RequestT_co]):
         """Who has signed in; empty if nobody has."""
         self.credential = BY_CERTIFICATE
         """What proves that this is the user."""
+        self.is_relayed = False
+        """True if the client is the web process, which relays HTTP requests."""
         self.fair_seconds = 0.0
         """How long its latest work should take, to leave time to others; 0 if it was little."""
         self.has_input = False

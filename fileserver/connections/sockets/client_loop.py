@@ -354,6 +354,7 @@ class ClientLoop:
         if self._refuses(client):
             return
         connection = self._add(client, _NO_PORT)
+        connection.is_relayed = True
         connection.original_address = address
         connection.user = user
         if self._is_stopping:

@@ -114,7 +114,7 @@ class RefusedClients:
             self._sockets.popleft()[1].close()
 
 
-def other_machine(client: socket.socket | TlsSocket) -> str:
+def other_machine(client: socket.socket | trio.socket.SocketType | TlsSocket) -> str:
     """Return the IP address of a client on another machine; empty for others, such as the server's own web process."""
     try:
         peer, own = client.getpeername(), client.getsockname()

@@ -1,7 +1,8 @@
 """A small HTTP server, which answers in place of the web process when that doesn't.
 
-A request without its body is at most 16 KiB long, and must arrive and be answered within 10 s. Bodies are ignored. A
-connection ends with a moment in which input is discarded, since closing it earlier could destroy the last response.
+A request without its body is at most 16 KiB long, and must arrive and be answered within 10 s. Bodies are ignored,
+and a long one ends the connection. That happens with a moment in which input is discarded, since closing it earlier
+could destroy the last response.
 
 There are at most 64 connections. A new one beyond that waits until another ends, or replaces the oldest once that is
 half a second old. So idle connections can't keep monitoring out.
@@ -13,6 +14,7 @@ import logging
 import re
 import socket
 from collections.abc import Callable, Iterable
+from contextlib import suppress
 from email.utils import formatdate
 from http import HTTPStatus
 from typing import Final
@@ -22,19 +24,23 @@ import h11
 import trio
 
 from fileserver.connections.sockets.entrance import TlsPort
-from fileserver.server.monitoring.probes import NOT_HTTP, Response, is_other_protocol
+from fileserver.connections.sockets.listeners import other_machine
+from fileserver.server.http.limits import REQUEST_SECONDS, UNAUTHENTICATED_BYTES_MAX, ConnectionLimits
+from fileserver.server.http.parser import new_parser
+from fileserver.server.monitoring.probes import NOT_HTTP, RETRY_SECONDS, Response, is_other_protocol, problem
 from raftnode.network.sockets.connection_slots import ConnectionSlots
 from raftnode.network.tls.tls_socket import FIRST_RECORD
 
 Answer = Callable[[h11.Request], Response]
 
-REQUEST_TIMEOUT_SECONDS = 10
 CONNECTIONS_MAX = 64
 STAY_SECONDS = 0.5
 LINGER_SECONDS = 1
 ACCEPT_AGAIN_SECONDS = 0.1
 HEAD_BYTES_MAX = 16 * 1024
 _RECEIVE_BYTES = 16 * 1024
+_CHUNK_COST_BYTES: Final = 256
+"""What each piece of a body counts at least. Parsing many tiny chunks would hold up the server's loop."""
 _log: Final = logging.getLogger(__name__)
 _is_host: Final = re.compile(rb"[^\s/?#@,<>\"]*").fullmatch
 
@@ -62,14 +68,28 @@ class _LimitedListener(trio.abc.Listener[trio.SocketStream]):
 
 
 async def serve_http(
-    listeners: Iterable[socket.socket], answer: Answer, connections: trio.Nursery, tls: TlsPort | None = None
+    listeners: Iterable[socket.socket],
+    answer: Answer,
+    connections: trio.Nursery,
+    tls: TlsPort | None = None,
+    limits: ConnectionLimits | None = None,
 ) -> None:
     """Accept connections until cancelled, and serve them in the given nursery. The listening sockets stay open."""
     slots = ConnectionSlots(CONNECTIONS_MAX, STAY_SECONDS)
+    limits = limits or ConnectionLimits()
+    retry = {"Retry-After": str(RETRY_SECONDS), "Connection": "close"}
+    too_many = problem(HTTPStatus.SERVICE_UNAVAILABLE, limits.why_too_many, retry)
 
     async def serve(stream: trio.SocketStream) -> None:
-        with slots.occupy():
-            await serve_connection(stream if tls is None else await _encrypted(stream, tls), answer)
+        address = other_machine(stream.socket)
+        respond = (lambda _: too_many) if limits.is_full(address) else answer
+        limits.add(address)
+        try:
+            with slots.occupy():
+                await serve_connection(stream if tls is None else await _encrypted(stream, tls), respond)
+        finally:
+            limits.remove(address)
+            stream.socket.close()
 
     limited = [_LimitedListener(trio.SocketListener(trio.socket.from_stdlib_socket(each)), slots) for each in listeners]
     await trio.serve_listeners(serve, limited, handler_nursery=connections)
@@ -77,7 +97,7 @@ async def serve_http(
 
 async def _encrypted(stream: trio.SocketStream, tls: TlsPort) -> trio.abc.Stream:
     """Return the stream with TLS, unless the client doesn't use it and needn't."""
-    with trio.move_on_after(REQUEST_TIMEOUT_SECONDS):
+    with trio.move_on_after(REQUEST_SECONDS), suppress(OSError):  # The stream reports a reset, too.
         beginning = await stream.socket.recv(1, socket.MSG_PEEK)
         if tls.allow_plain and beginning != bytes([FIRST_RECORD]):
             return stream
@@ -86,18 +106,18 @@ async def _encrypted(stream: trio.SocketStream, tls: TlsPort) -> trio.abc.Stream
 
 async def serve_connection(stream: trio.abc.Stream, answer: Answer) -> None:
     """Answer the requests of one connection until it ends, breaks or times out; then close it."""
-    connection = h11.Connection(h11.SERVER, max_incomplete_event_size=HEAD_BYTES_MAX)
+    connection = new_parser(HEAD_BYTES_MAX)
     try:
         async with stream:
             goes_on = True
             while goes_on:
-                with trio.move_on_after(REQUEST_TIMEOUT_SECONDS) as timeout:
+                with trio.move_on_after(REQUEST_SECONDS) as timeout:
                     goes_on = await serve_request(connection, stream, answer)
                 if timeout.cancelled_caught:
                     break
             with trio.move_on_after(LINGER_SECONDS):
                 if goes_on and _has_begun(connection):
-                    why = f"the request didn't arrive within {REQUEST_TIMEOUT_SECONDS} s\n"
+                    why = f"the request didn't arrive within {REQUEST_SECONDS:g} s\n"
                     await _send(connection, stream, Response(HTTPStatus.REQUEST_TIMEOUT, why.encode()))
                 if isinstance(stream, trio.abc.HalfCloseableStream):
                     await stream.send_eof()
@@ -117,6 +137,7 @@ def _has_begun(connection: h11.Connection) -> bool:
 async def serve_request(connection: h11.Connection, stream: trio.abc.Stream, answer: Answer) -> bool:
     """Answer one request; return whether the connection can carry another."""
     request: h11.Request | None = None
+    body_bytes = 0
     try:
         while not isinstance(event := await _next_event(connection, stream), h11.EndOfMessage):
             if event is None:
@@ -125,6 +146,8 @@ async def serve_request(connection: h11.Connection, stream: trio.abc.Stream, ans
                 request = event
                 if not _is_host(dict(request.headers).get(b"host", b"")):
                     raise h11.RemoteProtocolError("invalid Host header")
+            elif (body_bytes := body_bytes + max(len(event.data), _CHUNK_COST_BYTES)) > UNAUTHENTICATED_BYTES_MAX:
+                break
     except h11.RemoteProtocolError as error:
         if connection.our_state in {h11.IDLE, h11.SEND_RESPONSE}:
             # The error may be in the body of a HEAD request, whose response has no body.

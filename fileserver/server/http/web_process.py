@@ -36,10 +36,12 @@ import h11
 import trio
 
 from fileserver.config import ClusterConfig
+from fileserver.server.http import event_streams
 from fileserver.server.http.fallback import serve_http
 from fileserver.server.http.introductions import receive_introduction
+from fileserver.server.http.limits import ConnectionLimits
 from fileserver.server.http.origins import Origins
-from fileserver.server.monitoring.probes import Metrics, Response, Status, problem, respond
+from fileserver.server.monitoring.probes import RETRY_SECONDS, Metrics, Response, Status, problem, respond
 from fileserver.server.network.encryption import Encryption
 from fileserver.server.process.programs import how_it_ended, module_command
 
@@ -88,6 +90,7 @@ class WebProcess:
         self._encryption: Final = encryption
         self._tls: Final = encryption.ports.get("http")
         self._origins: Final = Origins(config)
+        self._limits: Final = ConnectionLimits.of(config)
         self._running = trio.CancelScope()
         self._process: subprocess.Popen[bytes] | None = None
         self._is_stopping = False
@@ -227,7 +230,8 @@ class WebProcess:
     async def _standing_in(self, why: str, connections: trio.Nursery) -> AsyncIterator[None]:
         """Accept connections during a ``with`` block."""
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(serve_http, self._listeners, partial(self._answer_alone, why), connections, self._tls)
+            answer = partial(self._answer_alone, why)
+            nursery.start_soon(serve_http, self._listeners, answer, connections, self._tls, self._limits)
             yield
             nursery.cancel_scope.cancel()
 
@@ -264,11 +268,14 @@ class WebProcess:
     def _answer_alone(self, why: str, request: h11.Request) -> Response:
         """Answer a request without the web process."""
         headers = {name.decode("latin-1"): value.decode("latin-1") for name, value in request.headers}
-        path = request.target.partition(b"?")[0]
+        method, path = request.method.decode(), request.target.partition(b"?")[0].decode()
         self._origins.learn(self._status())
-        refusal = self._origins.refusal(request.method.decode(), path.decode("latin-1"), headers)
+        refusal = self._origins.refusal(method, path, headers)
         if refusal is not None:
             return problem(HTTPStatus.FORBIDDEN, refusal)
+        if event_streams.is_event_source(method, path, headers):
+            body = event_streams.retry_later(RETRY_SECONDS, why)
+            return Response(HTTPStatus.OK, body, event_streams.MEDIA_TYPE, {"Connection": "close"})
         return respond(request.method, request.target, self._status, self._metrics, why)
 
 

@@ -1,31 +1,35 @@
-"""HTTP connections: uvicorn's, with a time limit for requests and a hint for clients that speak the line protocol."""
+"""HTTP connections: uvicorn's, with limits and a hint for clients that speak the line protocol."""
 
 from __future__ import annotations
 
 import asyncio
+import math
 import socket
 import sys
-import time
 from contextlib import suppress
 from http import HTTPStatus
-from typing import Final
+from typing import Any, Final
 
 import h11
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
 from uvicorn.protocols.http.h11_impl import H11Protocol
 
+from fileserver.connections.sockets.listeners import other_machine
+from fileserver.server.http.limits import REQUEST_SECONDS, UNAUTHENTICATED_BYTES_MAX, ConnectionLimits
+from fileserver.server.http.parser import new_parser
 from fileserver.server.monitoring.probes import NOT_HTTP, is_other_protocol
 
 CERTIFIED_USER: Final = "certified_user"
 """The key in the state of a request for the user whom the client's certificate names."""
-REQUEST_SECONDS: Final = 10
-"""How long a connection may take until its next request has arrived, without the body."""
-UNREAD_SECONDS = 60.0
-"""How long a client may leave a response unread. Each holds a connection to the server."""
+TOO_MANY: Final = "too_many"
+"""The key in the state of a request whose connection isn't admitted, for the reason."""
+HEAD_BYTES_MAX: Final = 64 * 1024
+"""The size of a request without its body. Proxies with their own sign-in add large cookies and headers."""
 LINGER_SECONDS: Final = 1
 """How long to wait for more from a client whose request has been refused."""
 WAITING_MAX: Final = 500
 """How many connections can wait for a request. Beyond that, the one that has waited longest is closed."""
+_TCP_TIMEOUT_MS_MAX: Final = 2**31 - 1
 
 
 class HttpConnection(H11Protocol):
@@ -35,32 +39,77 @@ class HttpConnection(H11Protocol):
     """All connections that wait for a request, those that have waited longest first, and when to give up."""
     _is_refused = False
     _has_eof = False
+    _counted_address: str | None = None
+
+    def __init__(self, limits: ConnectionLimits, **arguments: Any) -> None:
+        """``arguments`` are uvicorn's."""
+        super().__init__(**arguments)
+        self.conn = new_parser(HEAD_BYTES_MAX)
+        self._limits: Final = limits
 
     def connection_made(self, transport: asyncio.Transport) -> None:  # type: ignore[override]
         """See asyncio.Protocol."""
         super().connection_made(transport)
+        client = transport.get_extra_info("socket")
         if sys.platform == "linux":
-            client = transport.get_extra_info("socket")
-            client.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, round(UNREAD_SECONDS * 1000))
-        self._wait_for_request()
+            unread_ms = min(round(self._limits.unread_seconds * 1000), _TCP_TIMEOUT_MS_MAX)
+            client.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, unread_ms)
+        if self._admit(other_machine(client)):
+            self._wait_for_request()
+        else:
+            self.app_state = {**self.app_state, TOO_MANY: self._limits.why_too_many}
+            self.loop.call_later(LINGER_SECONDS, transport.close)
+
+    def _admit(self, address: str) -> bool:
+        """Count the connection, unless its address has too many."""
+        if self._limits.is_full(address):
+            # A client that has closed a watch looks like one that still waits for its response.
+            for other in self.connections:
+                if isinstance(other, HttpConnection) and other.gives_way_to(address):
+                    break
+            else:
+                return False
+        self._counted_address = address
+        self._limits.add(address)
+        return True
+
+    def gives_way_to(self, address: str) -> bool:
+        """Close the connection if it is from this address and the client has closed its side; return whether so."""
+        if not (self._has_eof and self._counted_address == address):
+            return False
+        self._stop_counting()
+        self.transport.abort()
+        return True
+
+    def _stop_counting(self) -> None:
+        if self._counted_address is not None:
+            self._limits.remove(self._counted_address)
+            self._counted_address = None
 
     def connection_lost(self, exc: Exception | None) -> None:
         """See asyncio.Protocol."""
         self._stop_waiting()
+        self._stop_counting()
         super().connection_lost(exc)
 
     def data_received(self, data: bytes) -> None:
         """See asyncio.Protocol."""
         if self._is_refused:
             return
-        if self.conn.their_state is h11.IDLE:
-            begun = self.conn.trailing_data[0]
-            data = data if begun else data.lstrip(b"\r\n")  # Some clients send empty lines before a request.
-            if is_other_protocol(begun + data):
-                self.refuse(HTTPStatus.BAD_REQUEST, NOT_HTTP)
-                return
-        if data:  # To h11, nothing is the end of the connection.
+        if self.conn.their_state is not h11.IDLE:
             super().data_received(data)
+            return
+        begun = self.conn.trailing_data[0]
+        data = data if begun else data.lstrip(b"\r\n")  # Some clients send empty lines before a request.
+        if is_other_protocol(begun + data):
+            self.refuse(HTTPStatus.BAD_REQUEST, NOT_HTTP)
+        elif data:  # To h11, nothing is the end of the connection.
+            room = max(HEAD_BYTES_MAX - len(begun), 0) + 1  # h11 doesn't check the size of a head that is complete.
+            super().data_received(data[:room])
+            if not begun and self in self._waiting:
+                self._wait_for_request(self._limits.head_seconds)
+            if data[room:]:
+                self.data_received(data[room:])
 
     def eof_received(self) -> bool:  # type: ignore[override]
         """Go on answering a client that has only said that it sends no more, as ``nc -N`` does.
@@ -75,7 +124,7 @@ class HttpConnection(H11Protocol):
     def handle_events(self) -> None:
         """Start the requests that have arrived."""
         super().handle_events()
-        if self.conn.their_state is not h11.IDLE:
+        if self.cycle is not None and not self.cycle.response_complete:  # Not for the rest of a refused body.
             self._stop_waiting()
 
     def on_response_complete(self) -> None:
@@ -94,11 +143,13 @@ class HttpConnection(H11Protocol):
         else:
             self.refuse(HTTPStatus.BAD_REQUEST, msg)
 
-    def _wait_for_request(self) -> None:
+    def _wait_for_request(self, seconds: float | None = None) -> None:
         self._stop_waiting()
         if len(self._waiting) >= WAITING_MAX:
-            next(iter(self._waiting)).transport.close()
-        self._waiting[self] = self.loop.call_later(REQUEST_SECONDS, self._give_up)
+            oldest = next(iter(self._waiting))
+            self._waiting.pop(oldest).cancel()
+            oldest.transport.close()
+        self._waiting[self] = self.loop.call_later(seconds or self._limits.idle_seconds, self._give_up)
 
     def _stop_waiting(self) -> None:
         if timer := self._waiting.pop(self, None):
@@ -106,7 +157,7 @@ class HttpConnection(H11Protocol):
 
     def _give_up(self) -> None:
         if self.conn.trailing_data[0]:
-            self.refuse(HTTPStatus.REQUEST_TIMEOUT, f"the request didn't arrive within {REQUEST_SECONDS} s")
+            self.refuse(HTTPStatus.REQUEST_TIMEOUT, f"the request didn't arrive within {self._limits.head_seconds:g} s")
         else:
             self.transport.close()
 
@@ -153,6 +204,8 @@ class WholeBody:
     """ASGI middleware that receives the rest of a request before an early response, such as 412.
 
     Many clients read no response before they have sent everything. They would only see that the connection is closed.
+
+    A client that has to sign in can't send much. Its connection ends after a moment in which input is discarded.
     """
 
     def __init__(self, app: ASGIApp) -> None:
@@ -163,6 +216,7 @@ class WholeBody:
         headers = dict(scope.get("headers", ()))
         has_more = b"content-length" in headers or b"transfer-encoding" in headers
         is_asked = b"expect" not in headers  # Otherwise the client sends the body when the application receives it.
+        closes = False
 
         async def receive_part() -> Message:
             nonlocal has_more, is_asked
@@ -171,16 +225,24 @@ class WholeBody:
             has_more = message.get("more_body", False)
             return message
 
-        async def receive_rest() -> None:
-            give_up_at = time.monotonic() + REQUEST_SECONDS
+        async def discard(seconds: float, size_max: float = math.inf) -> None:
             with suppress(TimeoutError):
-                while has_more and is_asked and time.monotonic() < give_up_at:
-                    async with asyncio.timeout(LINGER_SECONDS):
-                        await receive_part()
+                async with asyncio.timeout(seconds):
+                    while has_more and is_asked and size_max > 0:
+                        async with asyncio.timeout(LINGER_SECONDS):
+                            size_max -= len((await receive_part()).get("body", b""))
 
         async def send_afterwards(message: Message) -> None:
+            nonlocal closes
             if message["type"] == "http.response.start":
-                await receive_rest()
+                is_unauthenticated = message["status"] == HTTPStatus.UNAUTHORIZED
+                await discard(REQUEST_SECONDS, UNAUTHENTICATED_BYTES_MAX if is_unauthenticated else math.inf)
+                if closes := is_unauthenticated and has_more and is_asked:
+                    message = {**message, "headers": [*message["headers"], (b"connection", b"close")]}
+            elif closes and not message.get("more_body"):
+                await send({**message, "more_body": True})
+                await discard(LINGER_SECONDS)
+                message = {"type": "http.response.body"}
             await send(message)
 
         await self._app(scope, receive_part, send_afterwards)

@@ -6,8 +6,8 @@ import asyncio
 import socket
 import threading
 import time
-from collections.abc import Coroutine
-from contextlib import suppress
+from collections.abc import Callable, Coroutine
+from contextlib import ExitStack, suppress
 from functools import partial
 from http import HTTPStatus
 from typing import Any, Final
@@ -15,10 +15,12 @@ from typing import Any, Final
 import uvicorn
 
 from fileserver.config import ClusterConfig
-from fileserver.connections.sockets.entrance import TlsPort, user_of
+from fileserver.connections.sockets.entrance import REFUSALS_MAX, TlsPort, user_of
+from fileserver.connections.sockets.listeners import other_machine
+from fileserver.server.http.limits import REQUEST_SECONDS, ConnectionLimits
 from fileserver.server.monitoring.probes import NEEDS_HTTPS
 from fileserver.server.network.encryption import CHECK_SECONDS, Encryption, InUse
-from fileserver.web.connections.http import CERTIFIED_USER, REQUEST_SECONDS, HttpConnection
+from fileserver.web.connections.http import CERTIFIED_USER, LINGER_SECONDS, HttpConnection
 from raftnode.network.tls.tls_socket import FIRST_RECORD
 
 _PAUSE_SECONDS: Final = 0.1
@@ -45,9 +47,11 @@ class HttpsServer(uvicorn.Server):
     transition.
     """
 
-    def __init__(self, config: uvicorn.Config, port: TlsPort) -> None:
+    def __init__(self, config: uvicorn.Config, port: TlsPort, limits: ConnectionLimits) -> None:
         super().__init__(config)
         self._port: Final = port
+        self._limits: Final = limits
+        self._over_limit: Final[set[socket.socket]] = set()  # They get a brief handshake, to learn the reason.
         self._tasks: Final[set[asyncio.Task[None]]] = set()
 
     async def startup(self, sockets: list[socket.socket] | None = None) -> None:
@@ -79,20 +83,37 @@ class HttpsServer(uvicorn.Server):
                 self._begin(self._serve_client(accepted))
 
     async def _serve_client(self, client: socket.socket) -> None:
-        make_connection = partial(
-            _HttpsConnection, config=self.config, server_state=self.server_state, app_state=self.lifespan.state
-        )
+        limits, address = self._limits, other_machine(client)
+        is_over_limit = limits.is_full(address)
+        if is_over_limit and len(self._over_limit) >= REFUSALS_MAX:
+            client.close()
+            return
         loop = asyncio.get_running_loop()
-        with suppress(OSError):
+        with suppress(OSError), ExitStack() as handshake:
+            if is_over_limit:
+                self._over_limit.add(client)
+                handshake.callback(self._over_limit.remove, client)
+            else:
+                limits.add(address)
+                handshake.callback(limits.remove, address)
+            seconds = LINGER_SECONDS if is_over_limit else REQUEST_SECONDS
+            make_connection = partial(
+                _HttpsConnection,
+                handshake.close,
+                limits,
+                config=self.config,
+                server_state=self.server_state,
+                app_state=self.lifespan.state,
+            )
             try:
-                async with asyncio.timeout(REQUEST_SECONDS):
+                async with asyncio.timeout(min(seconds, limits.idle_seconds)):
                     beginning = await _first_byte(client)
                 uses_tls = beginning == bytes([FIRST_RECORD])
                 _, connection = await loop.connect_accepted_socket(
                     make_connection,
                     client,
                     ssl=self._port.context if uses_tls else None,
-                    ssl_handshake_timeout=REQUEST_SECONDS if uses_tls else None,
+                    ssl_handshake_timeout=seconds if uses_tls else None,
                 )
                 if not (uses_tls or self._port.allow_plain):
                     connection.refuse(HTTPStatus.BAD_REQUEST, NEEDS_HTTPS)
@@ -104,8 +125,14 @@ class HttpsServer(uvicorn.Server):
 class _HttpsConnection(HttpConnection):
     """A connection whose requests have the user whom the client's certificate names."""
 
+    def __init__(self, end_handshake: Callable[[], None], limits: ConnectionLimits, **arguments: Any) -> None:
+        """``end_handshake`` stops counting the handshake, since the connection counts itself."""
+        super().__init__(limits, **arguments)
+        self._end_handshake: Final = end_handshake
+
     def connection_made(self, transport: asyncio.Transport) -> None:  # type: ignore[override]
         """See asyncio.Protocol."""
+        self._end_handshake()
         self.app_state = {**self.app_state, CERTIFIED_USER: user_of(transport.get_extra_info("peercert") or {})}
         super().connection_made(transport)
 

@@ -54,7 +54,7 @@ def _whole(name: str, text: bytes) -> int:
 
 def checked_name(name: bytes) -> bytes:
     """Return the name of a file as the line protocol has it. Raises Problem."""
-    stored = stored_name(name)
+    stored = stored_name(name) if len(name) <= NAME_BYTES_MAX else name
     if not stored:
         raise Problem(HTTPStatus.BAD_REQUEST, "the name of the file is missing")
     if len(stored) > NAME_BYTES_MAX:
@@ -62,10 +62,20 @@ def checked_name(name: bytes) -> bytes:
     return stored
 
 
-def file_name(request: Request) -> bytes:
-    """Return the name of the file in a path ``/files/<name>``. Raises Problem."""
+def name_filter(given: Mapping[str, bytes], key: str) -> bytes:
+    """Return a parameter that names are compared with, such as a prefix. What no name is long enough for is cut off."""
+    return stored_name(given.get(key, b"")[: NAME_BYTES_MAX + 1])
+
+
+def file_and_parameters(request: Request, *known: str) -> tuple[bytes, Mapping[str, bytes]]:
+    """Return the name of the file in ``/files/<name>`` or ``/files/?name=``, and the parameters. Raises Problem.
+
+    The second form is for names such as ``..`` and ``a//b``, which browsers and proxies change in a path.
+    """
     path = unquote_to_bytes(request.scope["raw_path"])  # The decoded path has lost bytes that aren't UTF-8.
-    return checked_name(path.removeprefix(b"/files/"))
+    name = path.removeprefix(b"/files/")
+    given = parameters(request, *known) if name else parameters(request, *known, "name")
+    return checked_name(name or given.get("name", b"")), given
 
 
 def expires_in(request: Request, given: Mapping[str, bytes]) -> int | None:

@@ -1,4 +1,4 @@
-"""Refuse requests that pages of other sites have caused."""
+"""Refuse requests that pages of other sites have caused, and those on connections over the limit."""
 
 from __future__ import annotations
 
@@ -14,6 +14,7 @@ from starlette.types import ASGIApp, Receive, Scope, Send
 
 from fileserver.config import ClusterConfig
 from fileserver.server.http.origins import Origins
+from fileserver.web.connections.http import TOO_MANY
 from fileserver.web.responses.problems import Problem
 from fileserver.web.upstream.line_client import LineClient
 from fileserver.web.upstream.status import ask_status
@@ -46,8 +47,11 @@ class Guard:
                 await self._learn()
                 refusal = self._origins.refusal(scope["method"], scope["path"], headers)
             if refusal is not None:
-                app = Problem(HTTPStatus.FORBIDDEN, refusal).response()
-            elif self._origins.is_own(origin := headers.get("origin", ""), headers.get("host", "")):
+                app = Problem(HTTPStatus.FORBIDDEN, refusal).response(scope)
+            elif too_many := scope["state"].get(TOO_MANY):
+                retry = {"Retry-After": "1", "Connection": "close"}
+                app = Problem(HTTPStatus.SERVICE_UNAVAILABLE, too_many, retry).response(scope)
+            if refusal is None and self._origins.is_own(origin := headers.get("origin", ""), headers.get("host", "")):
                 app = CORSMiddleware(app, [origin], ["*"], ["*"], allow_credentials=True, expose_headers=_EXPOSED)
         await app(scope, receive, send)
 

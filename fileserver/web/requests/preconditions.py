@@ -11,11 +11,12 @@ from starlette.datastructures import Headers
 
 from fileserver.web.responses.problems import Problem
 
-_ELEMENT: Final = r'(?:(W/)?"([^"]*)"|([0-9]+))'  # Without quotation marks it isn't an entity tag, but clear enough.
+_ELEMENT: Final = r'(?:(?:W/)?"([^"]*)"|([0-9]+))'  # Without quotation marks it isn't an entity tag, but clear enough.
+# The quantifiers are possessive, so that long runs of spaces take linear time.
 _find_tags: Final = re.compile(_ELEMENT).findall
-_is_list: Final = re.compile(rf"[\s,]*(?:{_ELEMENT}(?:\s*,[\s,]*|\s*$))+").fullmatch
+_is_list: Final = re.compile(rf"[\s,]*+(?:{_ELEMENT}\s*+(?:,[\s,]*+|$))+").fullmatch
 _match_range: Final = re.compile(
-    r"bytes\s*=\s*(?:([0-9]{1,18})\s*-\s*([0-9]{0,18})|-\s*([0-9]{1,18}))\s*", re.IGNORECASE
+    r"bytes\s*+=\s*+(?:([0-9]{1,18})\s*+-\s*+([0-9]{0,18})|-\s*+([0-9]{1,18}))\s*+", re.IGNORECASE
 ).fullmatch
 
 CONDITIONAL: Final = ("if-match", "if-none-match", "range")
@@ -24,10 +25,13 @@ CONDITIONAL: Final = ("if-match", "if-none-match", "range")
 
 @attrs.frozen(slots=True)
 class _Tags:
-    """The entity tags of a header."""
+    """The entity tags of a header.
 
-    strong: frozenset[str]
-    weak: frozenset[str]
+    Weak tags count as strong ones, also in `If-Match`: a proxy that compresses responses turns ``"5"`` into ``W/"5"``,
+    which still means version 5 and no other.
+    """
+
+    versions: frozenset[str]
     are_any: bool = False
 
     @classmethod
@@ -37,12 +41,11 @@ class _Tags:
         if name not in headers:
             return None
         if value == "*":
-            return cls(frozenset(), frozenset(), are_any=True)
+            return cls(frozenset(), are_any=True)
         if not _is_list(value):
             why = f'{name} is neither * nor a list of ETags such as "5"; it is {value!r}'
             raise Problem(HTTPStatus.BAD_REQUEST, why)
-        tags = [(weak, quoted or plain) for weak, quoted, plain in _find_tags(value)]
-        return cls(frozenset(tag for weak, tag in tags if not weak), frozenset(tag for weak, tag in tags if weak))
+        return cls(frozenset(quoted or plain for quoted, plain in _find_tags(value)))
 
 
 @attrs.frozen(slots=True)
@@ -66,13 +69,13 @@ class Preconditions:
     def check_match(self, version: str | None) -> None:
         """Raise Problem unless `If-Match` is met."""
         match = self.match
-        if match is not None and (version is None or not (match.are_any or version in match.strong)):
+        if match is not None and (version is None or not (match.are_any or version in match.versions)):
             raise _failed(version, "If-Match")
 
     def is_known(self, version: str | None) -> bool:
         """Whether `If-None-Match` has this version: the client has the file already."""
         tags = self.none_match
-        return not (tags is None or version is None) and (tags.are_any or version in tags.strong | tags.weak)
+        return not (tags is None or version is None) and (tags.are_any or version in tags.versions)
 
     def required_version(self, version: str | None) -> bytes | None:
         """Return which version a change has to find, if the file had this one when they were checked.

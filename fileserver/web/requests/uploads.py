@@ -50,7 +50,7 @@ async def received(request: Request, limits: Limits, present_bytes: int = 0) -> 
     too_large = Problem(
         HTTPStatus.REQUEST_ENTITY_TOO_LARGE, f"the file would become larger than {size_max} bytes, which is the limit"
     )
-    content = _arriving(request, limits.silence_seconds)
+    content = arriving(request, limits.silence_seconds)
     if "content-range" in request.headers:  # RFC 9110, 14.5. Otherwise a part would replace the whole file.
         raise Problem(HTTPStatus.BAD_REQUEST, "a part of a file can't be written; leave out Content-Range")
     if "transfer-encoding" not in request.headers:
@@ -73,7 +73,7 @@ async def received(request: Request, limits: Limits, present_bytes: int = 0) -> 
         yield Upload(size, _chunks(file))
 
 
-async def _arriving(request: Request, silence_seconds: float) -> AsyncIterator[bytes]:
+async def arriving(request: Request, silence_seconds: float) -> AsyncIterator[bytes]:
     """Yield the content as it arrives. Raises Problem if the client stops."""
     chunks = request.stream()
     while True:

@@ -6,15 +6,19 @@ from collections.abc import Awaitable, Callable, Mapping
 from http import HTTPStatus
 from typing import Any, Final
 
+from starlette.datastructures import Headers
 from starlette.exceptions import HTTPException
 from starlette.requests import ClientDisconnect, Request
 from starlette.responses import JSONResponse, Response
+from starlette.types import Scope
 
 from fileserver.protocol.replies import OVER_QUOTA, TOO_LARGE
+from fileserver.server.http import event_streams
 from fileserver.web.upstream.line_client import LineClient, NoReplyError, Refused
 from fileserver.web.upstream.status import ask_status
 
 _RETRY: Final = {"Retry-After": "1"}
+_PASSING: Final = (HTTPStatus.SERVICE_UNAVAILABLE, HTTPStatus.GATEWAY_TIMEOUT)
 _TOO_LARGE: Final = TOO_LARGE.decode().strip()
 _OVER_QUOTA: Final = OVER_QUOTA.decode().strip()
 
@@ -29,10 +33,16 @@ class Problem(Exception):
         """What is wrong and what to do."""
         self.headers: Final = headers
 
-    def response(self) -> Response:
-        """Return the response that tells the client."""
+    def response(self, scope: Scope) -> Response:
+        """Return the response to a request. Caches may not keep it: a missing file can be written at any moment."""
+        headers = {"Cache-Control": "no-store", **(self.headers or {})}
+        if self.status in _PASSING and event_streams.is_event_source(
+            scope["method"], scope["path"], Headers(scope=scope)
+        ):
+            stream = event_streams.retry_later(int(headers.get("Retry-After", 1)), self.detail)
+            return Response(stream, headers=headers, media_type=event_streams.MEDIA_TYPE)
         body = {"title": self.status.phrase, "status": int(self.status), "detail": self.detail}
-        return JSONResponse(body, self.status, self.headers, "application/problem+json")
+        return JSONResponse(body, self.status, headers, "application/problem+json")
 
 
 def _problem_of(refused: Refused) -> Problem:
@@ -63,8 +73,8 @@ def _problem_of(refused: Refused) -> Problem:
 def handlers(client: LineClient) -> Mapping[Any, Callable[[Request, Any], Awaitable[Response]]]:
     """Return what turns exceptions into responses. ``client`` is that of this server."""
 
-    async def problem(_: Request, error: Problem) -> Response:
-        return error.response()
+    async def problem(request: Request, error: Problem) -> Response:
+        return error.response(request.scope)
 
     async def refused(request: Request, error: Refused) -> Response:
         if error.word == "ERR_REDIRECT":
@@ -72,26 +82,25 @@ def handlers(client: LineClient) -> Mapping[Any, Callable[[Request, Any], Awaita
             http_of = {server["client"]: server["http"] for server in status["servers"]}
             if error.text in http_of:
                 path, query = request.scope["raw_path"].decode(), request.scope["query_string"].decode()
-                url = f"{request.url.scheme}://{http_of[error.text]}{path}{'?' * bool(query)}{query}"
+                url = f"{request.scope['scheme']}://{http_of[error.text]}{path}{'?' * bool(query)}{query}"
                 return Response(status_code=HTTPStatus.TEMPORARY_REDIRECT, headers={"Location": url})
-        return _problem_of(error).response()
+        return _problem_of(error).response(request.scope)
 
-    async def no_reply(_: Request, error: NoReplyError) -> Response:
+    async def no_reply(request: Request, error: NoReplyError) -> Response:
         if error.maybe_applied:
-            return Problem(HTTPStatus.GATEWAY_TIMEOUT, f"outcome unknown: {error}").response()
-        return Problem(HTTPStatus.SERVICE_UNAVAILABLE, f"not applied: {error}", _RETRY).response()
+            return Problem(HTTPStatus.GATEWAY_TIMEOUT, f"outcome unknown: {error}").response(request.scope)
+        return Problem(HTTPStatus.SERVICE_UNAVAILABLE, f"not applied: {error}", _RETRY).response(request.scope)
 
     async def http_exception(request: Request, error: HTTPException) -> Response:
         detail = error.detail
         if error.status_code == HTTPStatus.NOT_FOUND:
-            detail = (
-                f"there is nothing at {request.url.path}; files are at /files/<name>, and /openapi.json lists the rest"
-            )
-        return Problem(HTTPStatus(error.status_code), detail, error.headers).response()
+            path = request.scope["path"]
+            detail = f"there is nothing at {path}; files are at /files/<name>, and /openapi.json lists the rest"
+        return Problem(HTTPStatus(error.status_code), detail, error.headers).response(request.scope)
 
-    async def failed(_request: Request, _error: Exception) -> Response:
+    async def failed(request: Request, _error: Exception) -> Response:
         why = "this is a bug in the server, which has logged it in server.log"
-        return Problem(HTTPStatus.INTERNAL_SERVER_ERROR, why).response()
+        return Problem(HTTPStatus.INTERNAL_SERVER_ERROR, why).response(request.scope)
 
     async def disconnected(_request: Request, _error: ClientDisconnect) -> Response:
         return Response()  # Nobody gets it.

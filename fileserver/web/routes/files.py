@@ -11,7 +11,7 @@ from starlette.requests import Request
 from starlette.responses import Response
 
 from fileserver.web.requests import uploads
-from fileserver.web.requests.arguments import author, expires_in, file_name, number, parameters
+from fileserver.web.requests.arguments import author, expires_in, file_and_parameters, number
 from fileserver.web.requests.preconditions import CONDITIONAL, Preconditions, requested_range
 from fileserver.web.responses import content_types
 from fileserver.web.responses.contents import headers_of, send_content, whole_content
@@ -21,8 +21,8 @@ from fileserver.web.upstream.line_client import Content, LineConnection, Refused
 
 async def read(request: Request, server: LineConnection) -> Response:
     """Answer a GET or HEAD."""
-    name = file_name(request)
-    wanted = number(parameters(request, "version"), "version")
+    name, given = file_and_parameters(request, "version")
+    wanted = number(given, "version")
     version = () if wanted is None else (b"%d" % wanted,)
     if request.method == "GET" and not any(header in request.headers for header in CONDITIONAL):
         reply = await server.request(b"read", name, *version)
@@ -93,8 +93,8 @@ def _changed(before: _Before, version: bytes) -> Response:
 
 async def write(request: Request, server: LineConnection, limits: uploads.Limits) -> Response:
     """Answer a PUT."""
-    name = file_name(request)
-    seconds = b"%d" % (expires_in(request, parameters(request, "expires_in")) or 0)
+    name, given = file_and_parameters(request, "expires_in")
+    seconds = b"%d" % (expires_in(request, given) or 0)
     server.introduce(author(request))
     before = await _look(request, server, name)
     async with uploads.received(request, limits) as upload:
@@ -130,8 +130,7 @@ async def _create_or_replace(
 
 async def append(request: Request, server: LineConnection, limits: uploads.Limits) -> Response:
     """Answer a POST."""
-    name = file_name(request)
-    given = parameters(request, "append", "expires_in")
+    name, given = file_and_parameters(request, "append", "expires_in")
     if "append" not in given:
         raise Problem(HTTPStatus.BAD_REQUEST, "POST needs ?append after the name; use PUT to write a whole file")
     seconds = expires_in(request, given)
@@ -145,8 +144,8 @@ async def append(request: Request, server: LineConnection, limits: uploads.Limit
 
 async def touch(request: Request, server: LineConnection) -> Response:
     """Answer a PATCH, which changes nothing but the expiry."""
-    name = file_name(request)
-    seconds = expires_in(request, parameters(request, "expires_in"))
+    name, given = file_and_parameters(request, "expires_in")
+    seconds = expires_in(request, given)
     if seconds is None:
         raise Problem(HTTPStatus.BAD_REQUEST, "PATCH needs Expires-In: the seconds from now, or 0 for never")
     if "transfer-encoding" in request.headers or request.headers.get("content-length", "0") != "0":
@@ -186,8 +185,7 @@ def _existing_file() -> Iterator[None]:
 
 async def delete(request: Request, server: LineConnection) -> Response:
     """Answer a DELETE."""
-    name = file_name(request)
-    parameters(request)
+    name, _ = file_and_parameters(request)
     server.introduce(author(request))
     required = None
     if any(header in request.headers for header in CONDITIONAL):

@@ -10,8 +10,8 @@ from typing import Final
 from starlette.requests import Request
 from starlette.responses import Response, StreamingResponse
 
-from fileserver.protocol.names import stored_name
-from fileserver.web.requests.arguments import header_number, number, parameters
+from fileserver.server.http.event_streams import MEDIA_TYPE
+from fileserver.web.requests.arguments import checked_name, header_number, number, parameters
 from fileserver.web.responses.contents import headers_of, whole_content
 from fileserver.web.routes.lists import Item, change_of
 from fileserver.web.upstream.line_client import LineConnection, NoReplyError, Refused
@@ -37,12 +37,13 @@ async def watch(request: Request, server: LineConnection) -> Response:
     last_id, after = header_number(request, "Last-Event-ID"), number(given, "after")
     if last_id is not None:
         after = last_id  # A browser that connects again repeats the query as it was.
-    prefix = stored_name(given.get("prefix", b""))
+    prefix = checked_name(given["prefix"]) if given.get("prefix") else b""
     reply = await server.request(b"follow", b"*" if after is None else b"%d" % after, prefix)
-    headers = {"Cache-Control": "no-store", "X-Accel-Buffering": "no"}
+    # Proxies would hold events back while they compress or buffer the stream.
+    headers = {"Cache-Control": "no-store, no-transform", "X-Accel-Buffering": "no"}
     pause_seconds, latest = number(given, "pause") or 0, number(given, "latest") or 0
     events = _events(server, reply.fields[0], prefix, pause_seconds, latest)
-    return StreamingResponse(events, headers=headers, media_type="text/event-stream")
+    return StreamingResponse(events, headers=headers, media_type=MEDIA_TYPE)
 
 
 async def _events(
@@ -75,11 +76,17 @@ async def _events(
         else:
             try:
                 changes = [_change(fields), *await _collect(server)]
+                awaits_progress = False
                 if latest and (skipped := len(changes) - latest) > 0:
                     yield _skipped(changes[skipped - 1]["version"], skipped)
                     del changes[:skipped]
                 yield "".join(map(_event, merged(changes)))
-                await asyncio.sleep(pause_seconds)
+                left_seconds: float = pause_seconds
+                while left_seconds > KEEP_ALIVE_SECONDS:
+                    await asyncio.sleep(KEEP_ALIVE_SECONDS)
+                    left_seconds -= KEEP_ALIVE_SECONDS
+                    yield ": paused\n"
+                await asyncio.sleep(left_seconds)
                 after = changes[-1]["version"]
                 if latest and (skipped := await _newest_version(server) - latest - after) > 0:
                     after += skipped
@@ -95,7 +102,8 @@ async def _collect(server: LineConnection) -> list[Item]:
     changes = []
     asyncio.get_running_loop().call_later(_COLLECT_SECONDS, server.send_line, b"unwatch")
     while (line := await server.next_line())[0] != b"OK":
-        changes.append(_change([field.decode() for field in line[1:]]))
+        if line[0] != b"PROGRESS":  # A change can overtake this reply.
+            changes.append(_change([field.decode() for field in line[1:]]))
     return changes
 
 

@@ -10,9 +10,8 @@ import attrs
 from starlette.requests import Request
 from starlette.responses import Response, StreamingResponse
 
-from fileserver.protocol.names import stored_name
 from fileserver.protocol.requests import NAME_BYTES_MAX
-from fileserver.web.requests.arguments import number, parameters
+from fileserver.web.requests.arguments import name_filter, number, parameters
 from fileserver.web.upstream.line_client import LineConnection
 
 _ALL: Final = 10**15
@@ -52,12 +51,10 @@ async def list_files(request: Request, server: LineConnection) -> Response:
     """List files by name."""
     given = parameters(request, "prefix", "after", "limit")
     limit = number(given, "limit")
-    page = _Page(
-        stored_name(given.get("prefix", b"")), stored_name(given.get("after", b"")), _ALL if limit is None else limit
-    )
-    start = max(page.prefix, page.after)[:NAME_BYTES_MAX] or b"!"
+    page = _Page(name_filter(given, "prefix"), name_filter(given, "after"), _ALL if limit is None else limit)
+    start = _cut(max(page.prefix, page.after), NAME_BYTES_MAX) or b"!"
     # `after` itself may be in the list, and one more file tells whether there is a next page.
-    await server.request(b"page", b"%d" % (page.limit + 2), start, page.prefix[:_PREFIX_BYTES_MAX])
+    await server.request(b"page", b"%d" % (page.limit + 2), start, _cut(page.prefix, _PREFIX_BYTES_MAX))
     return _response(server, "files", page.take, lambda: {"next": page.last_name if page.has_more else None})
 
 
@@ -65,8 +62,8 @@ async def list_changes(request: Request, server: LineConnection) -> Response:
     """List changes, oldest first."""
     given = parameters(request, "from", "to", "prefix", "client")
     first, last = number(given, "from"), number(given, "to")
-    prefix, wanted_client = stored_name(given.get("prefix", b"")), stored_name(given.get("client", b"")).decode()
-    await server.request(b"log", b"%d" % (first or 0), b"%d" % (last or 0), prefix[:_PREFIX_BYTES_MAX])
+    prefix, wanted_client = name_filter(given, "prefix"), name_filter(given, "client").decode()
+    await server.request(b"log", b"%d" % (first or 0), b"%d" % (last or 0), _cut(prefix, _PREFIX_BYTES_MAX))
 
     def changes(lines: Iterable[bytes]) -> list[Item]:
         found = [change_of(line.decode().split(" ")) for line in lines]
@@ -74,6 +71,11 @@ async def list_changes(request: Request, server: LineConnection) -> Response:
         return [each for each in found if each["name"].startswith(start) and wanted_client in ("", each["client"])]
 
     return _response(server, "changes", changes, dict)
+
+
+def _cut(name: bytes, size_max: int) -> bytes:
+    """Return the beginning of a name, in whole characters."""
+    return name[:size_max].decode("utf-8", "ignore").encode()
 
 
 def change_of(fields: Sequence[str]) -> Item:

@@ -17,6 +17,8 @@ from fileserver.server.monitoring.probes import METRICS_TYPE, PATHS, Metrics
 ANSWER_SECONDS: Final = 2.0
 NO_ANSWER: Final = f"the server process hasn't answered within {ANSWER_SECONDS:.0f} s"
 _WAITING_MAX: Final = 100
+_METHOD_LENGTH_MAX: Final = 16
+"""Enough to tell all real methods apart. A long line would block the channel for other requests."""
 _UNHEALTHY: Final = """\
 # HELP quintet_healthy 1 if this server can serve requests.
 # TYPE quintet_healthy gauge
@@ -48,7 +50,7 @@ class Probes:
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         """Answer a request: see ASGI."""
         path: bytes = scope["raw_path"]
-        response = await self._ask(f"{scope['method']} {path.decode('latin-1')}")
+        response = await self._ask(f"{scope['method'][:_METHOD_LENGTH_MAX]} {path.decode('latin-1')}")
         await response(scope, receive, send)
 
     async def _ask(self, line: str) -> Response:

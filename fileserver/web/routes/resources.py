@@ -11,9 +11,9 @@ from starlette.requests import Request
 from starlette.responses import Response
 from starlette.types import Receive, Scope, Send
 
-from fileserver.web.requests.users import problem_of_denial, requester_of
+from fileserver.web.requests.users import signed_in
 from fileserver.web.responses.problems import Problem
-from fileserver.web.upstream.line_client import LineClient, LineConnection, NoReplyError, Refused
+from fileserver.web.upstream.line_client import LineClient, LineConnection, NoReplyError
 
 Handler: TypeAlias = Callable[[Request, LineConnection], Awaitable[Response]]
 
@@ -38,13 +38,8 @@ class Resource:
             why = f"{method} isn't possible here; the methods are {self._allow['Allow']}"
             raise Problem(HTTPStatus.METHOD_NOT_ALLOWED, why, self._allow)
         request = Request(scope, receive, send)
-        async with self._client.connection(requester_of(request)) as server:
-            try:
-                response = await handler(request, server)
-            except Refused as error:
-                if error.word != "ERR_DENIED":
-                    raise
-                raise problem_of_denial(request, error.text) from None
+        async with signed_in(self._client, request) as server:
+            response = await handler(request, server)
             try:
                 await response(scope, receive, send)
             except NoReplyError:

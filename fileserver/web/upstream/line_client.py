@@ -89,13 +89,12 @@ class LineConnection:
         self._reader: Final = reader
         self._writer: Final = writer
         self._reply_seconds: Final = reply_seconds
-        self._author = b""  # The name under which the server records changes.
+        self._author = b""  # The name to send before the next request, if any.
         self._early_replies = 0  # How many replies come before that to the next request.
         self._unread_bytes = 0  # Of the content of the last reply, with its line end.
         self._is_busy = False  # A request has been begun, and its reply hasn't arrived.
         self.requester: Final = requester
         """For whom it is."""
-        self._must_sign_in = bool(requester.credentials)
 
     @property
     def is_usable(self) -> bool:
@@ -108,11 +107,11 @@ class LineConnection:
         self._writer.transport.abort()
 
     def introduce(self, author: bytes) -> None:
-        """Have the changes that follow recorded under this name."""
-        if author != self._author:
-            self._writer.write(b"client %b\r\n" % author)
-            self._author = author
-            self._early_replies += 1
+        """Have the changes that follow recorded under this name. Call this before the first request, if at all.
+
+        It also tells the server that another HTTP request begins, which counts once against a user's limit.
+        """
+        self._author = author
 
     async def request(self, *fields: bytes, content: Content | None = None) -> Reply:
         """Send a request, with the content that its fields announce, and return the line of the reply.
@@ -121,12 +120,12 @@ class LineConnection:
             Refused: the reply is an error.
             NoReplyError: there is none.
         """
-        if self._must_sign_in and fields[0] != b"auth":
-            # Wait for the reply: a request behind a wrong token would be executed as one of `anyone`.
-            await self.request(b"auth", self.requester.credentials)
-            self._must_sign_in = False
         self._is_busy = True
         line = b" ".join(fields) + b"\r\n"
+        if self._author:
+            line = b"client %b\r\n%b" % (self._author, line)
+            self._author = b""
+            self._early_replies += 1
         seconds = self._reply_seconds
         is_sent = False
         try:
@@ -251,7 +250,12 @@ class LineClient:
 
     @asynccontextmanager
     async def connection(self, requester: Requester) -> AsyncIterator[LineConnection]:
-        """Lend a connection. If the caller leaves a reply unread, it is closed afterwards. Raises NoReplyError."""
+        """Lend a connection. If the caller leaves a reply unread, it is closed afterwards.
+
+        Raises:
+            Refused: signing in failed.
+            NoReplyError: the server can't be reached.
+        """
         connection = await self._take(requester)
         try:
             yield connection
@@ -268,13 +272,29 @@ class LineClient:
         for connection in [each for each in reversed(self._free) if each.requester == requester]:
             self._free.remove(connection)
             if connection.is_usable and time.monotonic() < connection.free_since + self._idle_seconds:
+                connection.introduce(b"-")
                 return connection
             connection.close()
         try:
             reader, writer = await self._connect(requester)
         except OSError as error:
             raise NoReplyError(_why(error, 0), maybe_applied=False) from error
-        return LineConnection(reader, writer, self._reply_seconds, requester)
+        connection = LineConnection(reader, writer, self._reply_seconds, requester)
+        if requester.credentials:
+            try:  # Wait for the reply: a request that follows a wrong token would be executed as that of `anyone`.
+                await connection.request(b"auth", requester.credentials)
+            except BaseException:
+                connection.close()
+                raise
+        return connection
+
+    async def check_credentials(self, requester: Requester) -> None:
+        """Sign in anew: the token of a free connection may have been replaced. Raises Refused or NoReplyError."""
+        for connection in [each for each in self._free if each.requester == requester]:
+            self._free.remove(connection)
+            connection.close()
+        async with self.connection(requester):
+            pass
 
     def close(self) -> None:
         """Close the free connections."""

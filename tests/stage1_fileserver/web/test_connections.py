@@ -9,7 +9,7 @@ import pytest
 
 from fileserver.server.monitoring.probes import NOT_HTTP
 from fileserver.web.connections import http
-from tests.stage1_fileserver.web.web_server import Web
+from tests.stage1_fileserver.web.web_server import Web, web_next_to
 
 
 def everything_said(web: Web, *sent: bytes) -> bytes:
@@ -65,14 +65,28 @@ def test_a_path_may_be_written_in_other_ways(web: Web, target: bytes) -> None:
     assert said.startswith(b"HTTP/1.1 200 ")
 
 
-def test_connections_without_requests_are_closed(web: Web, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_connections_without_requests_are_closed(web: Web) -> None:
     """So they can't keep others out by using up the open files."""
-    monkeypatch.setattr(http, "REQUEST_SECONDS", 0.2)
-    assert everything_said(web) == b""
-    assert everything_said(web, b"GET /fi").startswith(b"HTTP/1.1 408 ")
-    twice = everything_said(web, b"GET /files HTTP/1.1\r\nHost: localhost\r\n\r\n", b"GET /files HTTP/1.1\r\n")
+    with web_next_to(web.client_port, idle_timeout_us=500_000, request_progress_timeout_us=200_000) as strict:
+        assert everything_said(strict) == b""
+        assert everything_said(strict, b"GET /fi").endswith(b"didn't arrive within 0.2 s\n")
+        twice = everything_said(strict, b"GET /files HTTP/1.1\r\nHost: localhost\r\n\r\n", b"GET /files HTTP/1.1\r\n")
     assert twice.startswith(b"HTTP/1.1 200 ")
     assert b"HTTP/1.1 408 " in twice
+
+
+def test_the_rest_of_a_refused_body_does_not_keep_a_connection_open(web: Web) -> None:
+    with web_next_to(web.client_port, idle_timeout_us=500_000) as strict, strict.connect() as client:
+        client.sendall(b"PUT /nothing HTTP/1.1\r\nHost: localhost\r\nContent-Length: 9\r\nExpect: 100-continue\r\n\r\n")
+        assert client.recv(12) == b"HTTP/1.1 404"
+        client.sendall(b"x")
+        while client.recv(65536):
+            pass
+
+
+def test_the_size_of_a_head_is_limited_however_it_arrives(web: Web) -> None:
+    assert web("GET", "/files?limit=0", Cookie="x" * 60_000).status == 200
+    assert web("GET", "/files?limit=0", Cookie="x" * 70_000).status == 431
 
 
 def test_silent_connections_make_room_for_others(web: Web, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from concurrent.futures import ThreadPoolExecutor
+from urllib.parse import quote
 
 import pytest
 
@@ -110,7 +111,7 @@ def test_changing_only_an_expected_version(web: Web, path: str, method: str) -> 
     assert change(If_Match='"1"') == change(If_Match="*") == (412 if may_create else 404)
     old = web("PUT", path, b"one").etag
     new = web("PUT", path, b"two").etag
-    for headers in ({"If_Match": old}, {"If_Match": f"W/{new}"}, {"If_None_Match": "*"}, {"If_None_Match": new}):
+    for headers in ({"If_Match": old}, {"If_Match": f"W/{old}"}, {"If_None_Match": "*"}, {"If_None_Match": new}):
         assert change(**headers) == 412, headers
     assert web("GET", path).body == b"two"
     assert change(If_Match=f"{old}, {new}", If_None_Match=old) in (200, 204)
@@ -255,3 +256,28 @@ def test_misspelt_parameters_are_named(web: Web, path: str) -> None:
     assert (answer.status, "'expire_in'" in answer.json["detail"]) == (400, True)
     assert web("PUT", f"{path}?expires_in=5&expires_in=6", b"x").status == 400
     assert web("GET", path).status == 404
+
+
+def test_an_etag_that_a_proxy_has_weakened_is_a_condition_too(web: Web, path: str) -> None:
+    weak = f"W/{web('PUT', path, b'one').etag}"
+    assert [web("PUT", path, b"two", If_Match=weak).status for _ in range(2)] == [200, 412]
+
+
+@pytest.mark.parametrize("target", ["/files/missing", "/get?key=missing", "/log/999999999", "/nothing", "/set"])
+def test_caches_may_not_keep_errors(web: Web, target: str) -> None:
+    answer = web("GET", target)
+    assert (answer.status >= 400, answer.headers["cache-control"]) == (True, "no-store")
+
+
+@pytest.mark.parametrize(
+    "name", [".", "..", "/", "odd//a", "odd/../b", "odd/?#&+;=%", "odd/%2F\\", "*", "odd/\uffff", "odd/x" + "é" * 122]
+)
+def test_every_name_works_in_every_route(web: Web, name: str) -> None:
+    quoted = quote(name, safe="")
+    etag = web("PUT", f"/files/{quoted}", b"one").etag
+    assert web("POST", f"/files/?append&name={quoted}", b"two", If_Match=etag or "").status == 200
+    assert web("GET", f"/files/{quoted}").body == web("GET", f"/get?key={quoted}").body == b"onetwo"
+    assert web("GET", f"/files?prefix={quoted}&limit=1").json["files"][0]["name"] == name
+    assert name not in [file["name"] for file in web("GET", f"/files?after={quoted}").json["files"]]
+    assert web("GET", f"/log?prefix={quoted}").json["changes"][-1]["name"] == name
+    assert web("DELETE", f"/files/?name={quoted}").status == 204

@@ -183,6 +183,24 @@ def test_a_watch_ends_if_its_server_cannot_go_on(monkeypatch: pytest.MonkeyPatch
         assert web("GET", "/watch").body == b"retry: 1000\nid: 5\n\n"
 
 
+@pytest.mark.parametrize("reply", [b"", b"ERR_BUSY 1 slow down\r\n", b"ERR_INTERNAL not applied: no leader\r\n"])
+def test_an_event_source_is_told_to_retry_instead_of_getting_503(reply: bytes) -> None:
+    with scripted(replying(reply)) as web:
+        assert web("GET", "/watch").status == 503
+        answer = web("GET", "/watch", Accept="text/event-stream")
+    assert (answer.status, answer.headers["content-type"]) == (200, "text/event-stream; charset=utf-8")
+    assert answer.body.endswith(b"\nretry: 1000\n")
+
+
+def test_a_change_may_overtake_the_reply_to_a_keep_alive(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("fileserver.web.routes.history.KEEP_ALIVE_SECONDS", 0.5)
+    replies = b"WATCH 5\r\n", b"CHANGE 6 write a 1 0 - 0\r\nPROGRESS 6\r\n", b"OK\r\n"
+    with scripted(replying(*replies)) as web:
+        body = web("GET", "/watch?pause=1").body
+    assert b"id: 6\nevent: write\n" in body
+    assert body.endswith(b": paused\n"), "proxies close connections that are silent during a long pause"
+
+
 def push(connection: socket.socket) -> int:
     """Send until nothing moves for a moment, and return how much was sent."""
     connection.settimeout(0.5)
@@ -195,8 +213,7 @@ def push(connection: socket.socket) -> int:
     return sent
 
 
-def test_a_client_that_does_not_read_fills_no_memory_and_is_disconnected(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("fileserver.web.connections.http.UNREAD_SECONDS", 1)
+def test_a_client_that_does_not_read_fills_no_memory_and_is_disconnected() -> None:
     sent: list[int] = []
 
     def converse(connection: socket.socket) -> None:
@@ -209,7 +226,7 @@ def test_a_client_that_does_not_read_fills_no_memory_and_is_disconnected(monkeyp
         done.set()
 
     done = threading.Event()
-    with scripted(converse) as web, web.connect() as client:
+    with scripted(converse, request_progress_timeout_us=1_000_000) as web, web.connect() as client:
         client.sendall(b"GET /files/x HTTP/1.1\r\nHost: localhost\r\n\r\n")
         assert done.wait(20)
     assert sent[0] < BUFFERS_BYTES_MAX

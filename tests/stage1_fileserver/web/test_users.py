@@ -51,8 +51,20 @@ def test_without_credentials_nothing_is_allowed(web: Web) -> None:
         answer = web(method, path, b"" if method in ("PUT", "POST") else None)
         assert answer.status == 401, path
         assert answer.headers["www-authenticate"].startswith("Bearer ")
-    opened = web("GET", "/files/conf/a", Sec_Fetch_Mode="navigate", Sec_Fetch_Site="none")
-    assert opened.headers["www-authenticate"].startswith("Basic ")
+
+
+@pytest.mark.parametrize(
+    ("headers", "is_asked_for_basic"),
+    [
+        ({"User_Agent": "Mozilla/5.0", "Sec_Fetch_Mode": "navigate", "Sec_Fetch_Site": "none"}, True),
+        ({"User_Agent": "Mozilla/5.0", "Accept": "text/html,*/*;q=0.8"}, True),  # A link, over plain HTTP.
+        ({"User_Agent": "Mozilla/5.0", "Accept": "*/*"}, False),  # The page, which has its own form.
+        ({"User_Agent": "Mozilla/5.0", "Sec_Fetch_Mode": "cors"}, False),
+        ({"User_Agent": "Wget/1.21"}, True),
+    ],
+)
+def test_who_is_prompted_for_a_token(web: Web, headers: dict[str, str], is_asked_for_basic: bool) -> None:
+    assert ("Basic " in web("GET", "/files/conf/a", **headers).headers["www-authenticate"]) is is_asked_for_basic
 
 
 @pytest.mark.parametrize("authorization", [basic("anna", "secret"), "Bearer anna.secret", "bearer  anna.secret "])
@@ -101,7 +113,7 @@ def test_signing_in_with_a_cookie(web: Web) -> None:
     answer = web("POST", "/session", b'{"user": "anna", "token": " secret"}')
     assert answer.status == 204
     cookie, *attributes = answer.headers["set-cookie"].split("; ")
-    assert {"HttpOnly", "SameSite=strict", "Path=/"} <= {*attributes}
+    assert attributes == ["HttpOnly", "SameSite=strict"]
     assert web("GET", "/session", Cookie=cookie).json == {"user": "anna", "can_sign_out": True}
     assert web("GET", "/session").json["user"] is None
     assert web("GET", "/files/conf/a", Cookie=cookie).status == 200
@@ -110,3 +122,38 @@ def test_signing_in_with_a_cookie(web: Web) -> None:
         assert web("GET", "/files/conf/a", Cookie=cookie, **headers).status == 403
         assert web("POST", "/session", b'{"user": "anna", "token": "secret"}', **headers).status == 403
     assert 'quintet-user=""' in web("DELETE", "/session", Cookie=cookie).headers["set-cookie"]
+
+
+@pytest.mark.parametrize(
+    "headers",
+    [{"X_Forwarded_Proto": "https"}, {"Forwarded": "for=10.0.0.7;proto=https"}, {"Origin": "https://localhost"}],
+)
+def test_the_cookie_is_secure_if_a_proxy_ends_tls(web: Web, headers: dict[str, str]) -> None:
+    answer = web("POST", "/session", b'{"user": "anna", "token": "secret"}', Host="localhost", **headers)
+    assert answer.headers["set-cookie"].endswith("; Secure")
+
+
+def test_a_cookie_with_a_wrong_token_is_removed(web: Web) -> None:
+    """Otherwise it would take precedence over the token that the browser then prompts for."""
+    answer = web("GET", "/files/conf/a", Cookie='other=1; quintet-user="YW5uYTpvbGQ="')  # anna:old
+    assert answer.status == 401
+    assert "Max-Age=0" in answer.headers["set-cookie"]
+
+
+def test_the_size_of_a_sign_in_is_limited_whatever_content_length_says(web: Web) -> None:
+    with web.connect() as client:
+        head = b"POST /session HTTP/1.1\r\nHost: localhost\r\nContent-Length: 10\r\nTransfer-Encoding: chunked\r\n\r\n"
+        client.sendall(head + b"2000\r\n" + bytes(0x2000) + b"\r\n0\r\n\r\n")
+        assert client.recv(12) == b"HTTP/1.1 413"
+
+
+def test_a_sign_in_that_stops_halfway_is_disconnected(web: Web) -> None:
+    with web_next_to(web.client_port, request_progress_timeout_us=200_000) as strict, strict.connect() as client:
+        client.sendall(b"POST /session HTTP/1.1\r\nHost: localhost\r\nContent-Length: 10\r\n\r\n")
+        assert client.makefile("rb").read().startswith(b"HTTP/1.1 408 ")
+
+
+def test_a_large_body_ends_the_connection_of_a_client_that_has_to_sign_in(web: Web) -> None:
+    answer = web("PUT", "/files/conf/a", bytes(2_000_000))
+    assert (answer.status, answer.headers.get("connection")) == (401, "close")
+    assert "connection" not in web("PUT", "/files/conf/a", bytes(1000)).headers

@@ -17,6 +17,7 @@ from typing import Any, Final
 import attrs
 
 from fileserver.config import Address, ClusterConfig, ServerConfig
+from fileserver.server.http.limits import ConnectionLimits
 from fileserver.web.app import make_app
 from fileserver.web.serving import make_server
 from fileserver.web.upstream.line_client import CHUNK_BYTES, Requester
@@ -113,7 +114,7 @@ def web_next_to(client_port: int, **settings: Any) -> Iterator[Web]:
             return await asyncio.open_connection("127.0.0.1", client_port, limit=CHUNK_BYTES)
 
         app = make_app(config, 1, NoProbes(), connect)  # type: ignore[arg-type]
-        server = make_server(app)
+        server = make_server(app, ConnectionLimits.of(config))
         thread = threading.Thread(target=server.run, args=([listener],))
         thread.start()
         try:

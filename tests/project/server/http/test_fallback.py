@@ -2,6 +2,10 @@
 
 import json
 import socket
+import ssl
+import struct
+from contextlib import AsyncExitStack
+from functools import partial
 from typing import Any
 
 import h11
@@ -10,8 +14,10 @@ import trio
 import trio.testing
 from trio.testing import MockClock
 
+from fileserver.connections.sockets.entrance import TlsPort
 from fileserver.server.http import fallback
 from fileserver.server.http.fallback import serve_connection, serve_http
+from fileserver.server.http.limits import REQUEST_SECONDS, ConnectionLimits
 from fileserver.server.monitoring.probes import NOT_HTTP, Response, respond
 
 STATUS: dict[str, Any] = {"id": 2, "role": "follower", "leader": 1, "servers": [{"id": 1}, {"id": 2}]}
@@ -228,7 +234,7 @@ async def test_a_client_that_goes_away_in_mid_request(client: trio.abc.Stream) -
 async def test_a_silent_client_is_closed(autojump_clock: MockClock, client: trio.abc.Stream) -> None:
     started_at = trio.current_time()
     assert await client.receive_some() == b""
-    assert trio.current_time() - started_at == pytest.approx(fallback.REQUEST_TIMEOUT_SECONDS)
+    assert trio.current_time() - started_at == pytest.approx(REQUEST_SECONDS)
 
 
 async def test_a_request_that_does_not_arrive_in_time(autojump_clock: MockClock, client: trio.abc.Stream) -> None:
@@ -257,3 +263,33 @@ async def test_silent_connections_do_not_keep_others_out(nursery: trio.Nursery) 
     for stream in streams:
         await trio.aclose_forcefully(stream)
     listener.close()
+
+
+async def test_a_body_of_many_tiny_chunks_is_not_parsed_to_its_end(client: trio.abc.Stream) -> None:
+    await client.send_all(
+        b"GET /health HTTP/1.1\r\nHost: h\r\nTransfer-Encoding: chunked\r\n\r\n" + b"1\r\nx\r\n" * 1000
+    )
+    head, body = await read_response(client)
+    assert (b"Connection: close" in head, body) == (True, b"ok\n")
+
+
+async def test_a_client_that_resets_its_connection_before_the_handshake(nursery: trio.Nursery) -> None:
+    tls = TlsPort(ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), allow_plain=True)
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        with socket.create_connection(listener.getsockname()) as rude:
+            rude.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+        nursery.start_soon(serve_http, [listener], answer, nursery, tls)
+        async with await trio.open_tcp_stream(*listener.getsockname()) as stream:
+            await stream.send_all(b"GET /health HTTP/1.1\r\nHost: h\r\n\r\n")
+            assert (await read_response(stream))[1] == b"ok\n"
+
+
+async def test_connections_per_address(nursery: trio.Nursery) -> None:
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        nursery.start_soon(serve_http, [listener], answer, nursery, None, ConnectionLimits(per_address=1))
+        connect = partial(trio.open_tcp_stream, *listener.getsockname(), local_address="127.0.0.2")
+        async with AsyncExitStack() as streams:
+            for status in (b" 200 ", b" 503 "):
+                stream = await streams.enter_async_context(await connect())
+                await stream.send_all(b"GET /health HTTP/1.1\r\nHost: h\r\n\r\n")
+                assert status in (await read_response(stream))[0]

@@ -1,0 +1,60 @@
+"""The limits of connections to the HTTP port, whether the web process or the fallback serves it."""
+
+from __future__ import annotations
+
+from collections import Counter
+from typing import Final
+
+import attrs
+
+from fileserver.config import ClusterConfig
+
+REQUEST_SECONDS: Final = 10.0
+"""The longest wait for a request, without its body, whatever the configuration allows on other ports."""
+UNAUTHENTICATED_BYTES_MAX: Final = 128 * 1024
+"""How much of a body to receive from a client that has to sign in first, or that the fallback serves."""
+
+
+@attrs.define(eq=False)
+class ConnectionLimits:
+    """Timeouts, and the number of connections from each other machine."""
+
+    per_address: int = 0
+    """0 for any number."""
+    idle_seconds: float = REQUEST_SECONDS
+    """How long a connection may wait before a request begins."""
+    head_seconds: float = REQUEST_SECONDS
+    """How long a request may take from its first byte to the end of its headers."""
+    unread_seconds: float = 60.0
+    """How long a client may leave a response unread."""
+    _connections: Counter[str] = attrs.field(factory=Counter, init=False)
+
+    @classmethod
+    def of(cls, config: ClusterConfig) -> ConnectionLimits:
+        """Return the limits that a configuration sets."""
+        progress_seconds = config.request_progress_timeout_us / 1e6
+        return cls(
+            config.connections_per_address,
+            idle_seconds=min(config.idle_timeout_us / 1e6 or REQUEST_SECONDS, REQUEST_SECONDS),
+            head_seconds=min(progress_seconds, REQUEST_SECONDS),
+            unread_seconds=progress_seconds,
+        )
+
+    @property
+    def why_too_many(self) -> str:
+        """What to tell a client that isn't admitted."""
+        return f"your address has {self.per_address} connections already (connections_per_address); close one first"
+
+    def is_full(self, address: str) -> bool:
+        """Return whether an address has as many connections as it may. The empty one, this machine, never has."""
+        return bool(address) and 0 < self.per_address <= self._connections[address]
+
+    def add(self, address: str) -> None:
+        """Count a connection."""
+        self._connections[address] += 1
+
+    def remove(self, address: str) -> None:
+        """Stop counting a connection."""
+        self._connections[address] -= 1
+        if not self._connections[address]:
+            del self._connections[address]
