@@ -70,8 +70,6 @@ def visit(browser: Browser, cluster: Cluster) -> Iterator[Visit]:
         page = context.new_page()
 
         def log(message: ConsoleMessage) -> None:
-            if "/watch?" in message.location["url"]:
-                return  # On a busy machine, the server may end a stream. The page then opens another.
             if message.type in {"error", "warning"} and not any(part in message.text for part in expected):
                 problems.append(f"{message.text} ({message.location})")
 

@@ -12,7 +12,7 @@ export function fileAddress(name, tab = "") {
 
 /** Return the folder that a file or folder is in: everything up to the last "/" before its end. */
 export function folderOf(name) {
-  return name.slice(0, name.lastIndexOf("/", name.length - 2) + 1);
+  return name.slice(0, name.slice(0, -1).lastIndexOf("/") + 1);
 }
 
 /** Encode a name, but leave slashes as they are: people read and type these addresses. */

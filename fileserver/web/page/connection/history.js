@@ -7,6 +7,7 @@
 
 import { Names } from "../files/names.js";
 import { path } from "../files/requests.js";
+import { Watch } from "./watch.js";
 
 const LISTED_AT_ONCE = 10_000;
 const KEPT_CHANGES = 1000;
@@ -51,7 +52,7 @@ export class History extends EventTarget {
     super();
     this.#servers = servers;
     servers.addEventListener("change", () => {
-      const isElsewhere = this.#source?.url.startsWith(servers.url("")) === false;
+      const isElsewhere = this.#source?.url.href.startsWith(servers.url("")) === false;
       if (servers.state === "connected" && isElsewhere) this.#follow();
     });
     // Browsers allow few connections per server, and every open stream takes one.
@@ -142,23 +143,22 @@ export class History extends EventTarget {
     if (document.hidden || this.#version === null || !this.keepsHistory) return;
     // With a pause, a busy cluster sends only the last change of each file, once per second.
     const url = this.#servers.url(`watch?after=${this.#version}&pause=1&latest=${FOLLOWED_PER_SECOND}`);
-    const source = new EventSource(url, { withCredentials: true });
-    this.#source = source;
-    for (const what of ["write", "append", "delete", "expire"]) {
-      source.addEventListener(what, (event) => this.#receive(JSON.parse(event.data)));
-    }
-    source.addEventListener("skipped", (event) => this.#skip(JSON.parse(event.data)));
-    source.onerror = () => {
-      // Closed means that the server has refused: it may no longer know the changes since then.
-      const isRefused = source.readyState === EventSource.CLOSED;
-      this.#unfollow();
-      this.#recover(isRefused, this.#run);
-    };
+    this.#source = new Watch(url, this.#servers.headers(url), {
+      onevent: (event) => (event.what === "skipped" ? this.#skip(event) : this.#receive(event)),
+      onend: (isRefused) => {
+        this.#source = null;
+        this.#recover(isRefused, this.#run);
+      },
+    });
   }
 
-  /** Go on after the stream has broken, with another server if the present one doesn't answer. */
+  /**
+   * Go on after the stream has ended, with another server if the present one doesn't answer.
+   *
+   * A server that has refused it may no longer know the changes since then, or need a sign-in.
+   */
   async #recover(isRefused, run) {
-    await new Promise((resolve) => setTimeout(resolve, isRefused ? AGAIN_MS : 0));
+    await new Promise((resolve) => setTimeout(resolve, AGAIN_MS));
     await this.#servers.request("livez").catch(() => {});
     if (run !== this.#run || this.#source !== null || document.hidden) return;
     if (isRefused) this.start();

@@ -51,6 +51,21 @@ export class Servers extends EventTarget {
     return new URL(path, this.#current.base);
   }
 
+  /** Return the headers that every request to a server needs. */
+  headers(base, method = "GET") {
+    return {
+      // Cookies aren't sent to another host. The page's own server may be behind a proxy that needs this header itself.
+      ...(base.origin !== location.origin && this.#session.authorization),
+      // Behind a proxy that replaces Host, only this tells the server that a change comes from its own page.
+      ...(!["GET", "HEAD"].includes(method) && { "X-Requested-With": "quintet" }),
+    };
+  }
+
+  /** Ask the user to sign in; return whether they have. */
+  signIn() {
+    return this.#session.signIn(this);
+  }
+
   /**
    * Take in which servers there are: `{id, http}`. They can change.
    *
@@ -82,15 +97,16 @@ export class Servers extends EventTarget {
       const response = await this.onAnyServer(async (base, givenUp) => {
         const either = signal ? AbortSignal.any([givenUp, signal]) : givenUp;
         // Chromium would join the parts of a file that it has stored with those of the next version.
-        const request = { ...options, cache: "no-store", credentials: "include", signal: either };
+        const headers = { ...this.headers(base, options.method), ...options.headers };
+        const request = { ...options, headers, cache: "no-store", credentials: "include", signal: either };
         const answer = await fetch(new URL(path, base), request);
-        const { ok, status, headers } = answer;
-        return { ok, status, headers, body: await (ok ? answer[as]() : answer.text()) };
+        const { ok, status } = answer;
+        return { ok, status, headers: answer.headers, body: await (ok ? answer[as]() : answer.text()) };
       }, signal);
       if (response.ok || accept.includes(response.status)) return response;
-      if (response.status === 401 && (await this.#session.signIn(this))) continue;
-      // 503: nothing was changed. 504: unknown, which the condition takes care of.
-      if (![503, 504].includes(response.status) || tries === BUSY_TRIES) {
+      if (response.status === 401 && (await this.signIn())) continue;
+      // 503: nothing was changed. 502 (from a proxy) and 504: unknown, which the condition takes care of.
+      if (![502, 503, 504].includes(response.status) || tries === BUSY_TRIES) {
         throw new Refused(response.status, detailOf(response.body));
       }
       const seconds = Number(response.headers.get("Retry-After")) || 1;

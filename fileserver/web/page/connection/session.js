@@ -1,9 +1,15 @@
-/** Signs the user in when a server asks for it. The server keeps the token in a cookie that scripts can't read. */
+/**
+ * Signs the user in when a server asks for it. The server keeps the token in a cookie that scripts can't read.
+ *
+ * Browsers don't send that cookie to servers on other hosts. For these, the token stays in memory until the page closes.
+ */
 
 import { ask } from "../parts/dialogs.js";
 import { element } from "../parts/elements.js";
 
 export class Session {
+  /** The header that signs the user in without the cookie; empty until the form has been used. */
+  authorization = {};
   #settings;
   /** The dialog that is open, if any: many requests may need it at the same time. */
   #question = null;
@@ -45,6 +51,8 @@ export class Session {
       const body = JSON.stringify({ user: user.value, token: token.value });
       const answer = await servers.request("session", { method: "POST", body, accept: [400, 401] });
       if (answer.ok) {
+        const bytes = new TextEncoder().encode(`${user.value.trim()}:${token.value.trim()}`);
+        this.authorization = { Authorization: `Basic ${btoa(String.fromCharCode(...bytes))}` };
         this.#settings.clientName = user.value.trim();
         return true;
       }
@@ -56,7 +64,7 @@ export class Session {
    * certificate stays. */
   async user(servers) {
     const { body } = await servers.request("session", { as: "json" });
-    return { name: body.user, canSignOut: body.can_sign_out };
+    return { name: body.user, canSignOut: body.can_sign_out || "Authorization" in this.authorization };
   }
 
   /** Show the name of a user who has signed in without the form: by a certificate. */
@@ -67,6 +75,7 @@ export class Session {
 
   async signOut(servers) {
     await servers.request("session", { method: "DELETE" });
+    this.authorization = {};
     this.#settings.clientName = "";
     location.reload();
   }

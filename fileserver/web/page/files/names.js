@@ -1,8 +1,5 @@
 /** All files of the cluster, sorted by name, and the folders that their names suggest. */
 
-/** The greatest name that begins with a prefix sorts before this. */
-const AFTER_ALL = "\uffff";
-
 /**
  * @typedef {object} Entry
  * @property {string} name
@@ -69,7 +66,7 @@ export class Names {
 
   /** Return the files whose names begin with a prefix, in order. */
   withPrefix(prefix) {
-    return this.#sorted.slice(this.#position(prefix), this.#position(prefix + AFTER_ALL));
+    return this.#sorted.slice(this.#position(prefix), this.#end(prefix));
   }
 
   /**
@@ -78,7 +75,7 @@ export class Names {
    * A folder is `{folder, count, size, version}`; the last three are sums and the newest version of all its files.
    */
   inFolder(folder) {
-    const end = this.#position(folder + AFTER_ALL);
+    const end = this.#end(folder);
     const [folders, files] = [[], []];
     let at = this.#position(folder);
     while (at < end) {
@@ -89,7 +86,7 @@ export class Names {
         at += 1;
       } else {
         const inner = entry.name.slice(0, slash + 1);
-        const next = this.#position(inner + AFTER_ALL, at);
+        const next = this.#end(inner, at);
         folders.push(this.#summary(inner, at, next));
         at = next;
       }
@@ -117,11 +114,21 @@ export class Names {
   }
 
   /** Return where a name belongs. */
-  #position(name, from = 0) {
+  #position(name) {
+    return this.#skip((other) => other < name);
+  }
+
+  /** Return where the names with a prefix end. */
+  #end(prefix, from = 0) {
+    return this.#skip((other) => other < prefix || other.startsWith(prefix), from);
+  }
+
+  /** Return the position of the first name for which `isBefore` is false. */
+  #skip(isBefore, from = 0) {
     let [low, high] = [from, this.#sorted.length];
     while (low < high) {
       const middle = (low + high) >> 1;
-      if (this.#sorted[middle].name < name) low = middle + 1;
+      if (isBefore(this.#sorted[middle].name)) low = middle + 1;
       else high = middle;
     }
     return low;

@@ -114,8 +114,10 @@ export class Files {
 
 /** Return the path of a file on any server. */
 export function path(name, version = null) {
-  // Slashes too: browsers would resolve "..", which a name may contain.
-  return `files/${encodeURIComponent(name)}${version === null ? "" : `?version=${version}`}`;
+  // Browsers and proxies resolve "." and ".." in a path, even percent-encoded ones, and merge slashes.
+  const isPlain = !name.split("/").some((part) => ["", ".", ".."].includes(part));
+  const start = isPlain ? `files/${encodeURIComponent(name)}` : `files/?name=${encodeURIComponent(name)}`;
+  return version === null ? start : `${start}${isPlain ? "?" : "&"}version=${version}`;
 }
 
 function expiry(expiresAtMs) {

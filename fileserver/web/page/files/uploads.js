@@ -108,10 +108,13 @@ export class Uploads {
     const { servers, files } = this.#page;
     const headers = files.headers(version, expiresAtMs);
     try {
-      const status = await servers.onAnyServer(
-        (base, givenUp) => send(new URL(path(name), base), file, headers, show, [givenUp, cancelled.signal]),
-        cancelled.signal,
-      );
+      const attempt = (base, givenUp) => {
+        const all = { ...servers.headers(base, "PUT"), ...headers };
+        return send(new URL(path(name), base), file, all, show, [givenUp, cancelled.signal]);
+      };
+      let status;
+      do status = await servers.onAnyServer(attempt, cancelled.signal);
+      while (status === 401 && (await servers.signIn()));
       // After a lost connection, the file may be there already.
       if (status >= 400 && !(status === 412 && (await files.has(name, file)))) throw new Error(explain(status));
       progress.remove();
@@ -149,6 +152,7 @@ function send(url, file, headers, show, signals) {
 function explain(status) {
   if (status === 412) return "Somebody has changed this file meanwhile.";
   if (status === 413) return "The file is too large for this cluster.";
+  if (status === 507) return "There is no room for the file, or it exceeds a quota.";
   if (status === 503) return "The servers are busy.";
   return `The server refused it with status ${status}.`;
 }
