@@ -84,7 +84,7 @@ _PROBLEMS: Final[Json] = {
     "416": _problem("The file is shorter.", "Content-Range"),
     "503": _problem("Overloaded, or without a leader. Nothing was changed; try again.", "Retry-After"),
     "504": _problem("It isn't known whether the change was made."),
-    "507": _problem("There is no room for the temporary file of a content without Content-Length."),
+    "507": _problem("A quota would be exceeded, or there is no room for the temporary file of chunked content."),
 }
 
 
@@ -253,7 +253,7 @@ _PATHS: Final[Json] = {
             parameters=("prefix", "after_version", "pause", "latest", "Last-Event-ID"),
         ),
     },
-    "/set": {"get": _operation("Write a file", {"200": _ok("Done.", _PLAIN)}, "504", parameters=("key", "val"))},
+    "/set": {"get": _operation("Write a file", {"200": _ok("Done.", _PLAIN)}, "504", "507", parameters=("key", "val"))},
     "/get": {"get": _operation("Read a file", {"200": _ok("Its content.", _PLAIN)}, "404", parameters=("key",))},
     "/delete": {"get": _operation("Delete a file", {"200": _ok("Done.", _PLAIN)}, "404", "504", parameters=("key",))},
     "/livez": _probe("Whether the server works", _PLAIN),

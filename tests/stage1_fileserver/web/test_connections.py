@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import logging
 import socket
+from contextlib import ExitStack
 
 import pytest
 
@@ -113,3 +114,23 @@ def test_a_client_may_say_that_it_sends_no_more_requests(web: Web) -> None:
         while more := client.recv(65536):
             said += more
     assert said.count(b"HTTP/1.1 200 ") == 3
+
+
+@pytest.mark.parametrize(
+    "end",
+    [
+        b"Range: bytes=0-" + b" " * 60_000 + b"x\r\n\r\n",
+        b'Cookie: a="' + b"\\" * 60_000 + b'"\r\n\r\n',
+        b"X:" + b" " * 60_000 + b"\0\r\n\r\n",
+        b"Transfer-Encoding: chunked\r\n\r\n1;" + b" " * 60_000 + b"\nx\r\n",
+    ],
+    ids=["range", "cookie", "header", "chunk"],
+)
+def test_long_runs_of_one_character_take_linear_time(web: Web, path: str, end: bytes) -> None:
+    """Quadratic time would be minutes in all, and the connections would time out."""
+    web("PUT", path, b"x")
+    with ExitStack() as stack:
+        clients = [stack.enter_context(web.connect()) for _ in range(20)]
+        for client in clients:
+            client.sendall(f"GET {path} HTTP/1.1\r\nHost: localhost\r\n".encode() + end)
+        assert clients[-1].recv(12) in (b"HTTP/1.1 200", b"HTTP/1.1 400")
