@@ -45,3 +45,22 @@ def test_signing_in_and_out(cluster: Cluster, visit: Visit, token: str) -> None:
     page.get_by_role("button", name="anna").click()
     page.get_by_role("button", name="Sign out").click()
     expect(dialog).to_contain_text("This cluster shows its files only to its users.")
+
+
+def test_the_user_stays_signed_in_with_a_server_on_another_host(cluster: Cluster, visit: Visit, token: str) -> None:
+    page = visit("livez", expected=("Failed to load resource", "ERR_", "Cross-Origin-Opener-Policy"))
+    page.goto(f"http://files.test:{cluster.port(1) + 100}/#/file/conf/app")  # The others are at 127.0.0.1.
+    page.get_by_role("dialog").get_by_label("User").fill("anna")
+    page.get_by_role("dialog").get_by_label("Token").fill(token)
+    page.keyboard.press("Enter")
+    expect(page.get_by_label("Content", exact=True)).to_have_text("on")
+    expect(page.locator("#connection")).to_have_text("Connected to server 1")
+    cluster.pause(1)
+    try:
+        with Client(
+            f"127.0.0.1:{cluster.port(2)}", auth=("operator", read_operator_token(cluster.place(2)) or "")
+        ) as admin:
+            admin.write("conf/app", "off")
+        expect(page.get_by_label("Content", exact=True)).to_have_text("off")
+    finally:
+        cluster.resume(1)
