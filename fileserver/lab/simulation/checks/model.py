@@ -179,7 +179,7 @@ class FilesModel:
             if operation == FLAGS:
                 if isinstance(applied[-1].outcome, int):
                     applied[-1] = attrs.evolve(applied[-1], flags=argument)
-                    self._set_flags(name, argument)
+                    self._set_flags(name, self.past[name][-1].flags & exptime | argument)
                 continue
             together = [*islice(commands, argument)] if operation == TOGETHER else []
             before = self.past[name][-1] if name.startswith(CACHED) else None
