@@ -94,6 +94,7 @@ export class Servers extends EventTarget {
    */
   async request(path, { as = "text", accept = [], signal = null, ...options } = {}) {
     for (let tries = 1; ; tries += 1) {
+      const { authorization } = this.#session;
       const response = await this.onAnyServer(async (base, givenUp) => {
         const either = signal ? AbortSignal.any([givenUp, signal]) : givenUp;
         // Chromium would join the parts of a file that it has stored with those of the next version.
@@ -104,7 +105,9 @@ export class Servers extends EventTarget {
         return { ok, status, headers: answer.headers, body: await (ok ? answer[as]() : answer.text()) };
       }, signal);
       if (response.ok || accept.includes(response.status)) return response;
-      if (response.status === 401 && (await this.signIn())) continue;
+      // A wrong token is answered late, so the user may have signed in meanwhile.
+      const hasSignedIn = authorization !== this.#session.authorization;
+      if (response.status === 401 && (hasSignedIn || (await this.signIn()))) continue;
       // 503: nothing was changed. 502 (from a proxy) and 504: unknown, which the condition takes care of.
       if (![502, 503, 504].includes(response.status) || tries === BUSY_TRIES) {
         throw new Refused(response.status, detailOf(response.body));
