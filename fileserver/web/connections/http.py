@@ -124,7 +124,7 @@ class HttpConnection(H11Protocol):
     def handle_events(self) -> None:
         """Start the requests that have arrived."""
         super().handle_events()
-        if self.cycle and not self.cycle.response_complete:  # Not for the rest of a refused body.
+        if self.conn.our_state in {h11.SEND_RESPONSE, h11.SEND_BODY}:  # Not for the rest of a refused body.
             self._stop_waiting()
 
     def on_response_complete(self) -> None:
