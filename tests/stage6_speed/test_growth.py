@@ -1,7 +1,4 @@
-"""Limits that hold on a busy machine, too: the memory that a file takes, and the pause when a leader dies.
-
-Each measures three real servers, so ``bin/test`` runs these tests alone. ``bin/bench suite`` measures more.
-"""
+"""Measurements of three real servers, which ``bin/test`` runs alone. Only ``bin/bench suite`` has limits on time."""
 
 from __future__ import annotations
 
@@ -10,10 +7,15 @@ import pytest
 from fileserver.lab.bench.measurements.growth import GROWTH
 from fileserver.lab.bench.measurements.rounds import MeasureOptions
 
+OPTIONS = MeasureOptions(seconds=1.0, rounds=1, servers=3, tell=print)
+
 
 @pytest.mark.slow
-@pytest.mark.parametrize("name", ["memory", "failover"])
-def test_limits_are_kept(name: str) -> None:
-    results = GROWTH[name](MeasureOptions(seconds=1.0, rounds=1, servers=3, tell=print))
-    missed = [f"{each.what}: {each.value}, limit {each.limit}" for each in results if not each.is_ok]
-    assert not missed
+def test_a_file_takes_little_memory() -> None:
+    (result,) = GROWTH["memory"](OPTIONS)
+    assert result.is_ok, f"{result.what}: {result.value}, limit {result.limit}"
+
+
+@pytest.mark.slow
+def test_clients_get_no_errors_when_the_leader_is_killed_under_load() -> None:
+    assert [result.errors for result in GROWTH["failover"](OPTIONS)] == [0, 0]

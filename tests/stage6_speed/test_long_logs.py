@@ -1,10 +1,9 @@
-"""A round of replication must not take longer when there are more log entries in memory."""
+"""A round of replication must not take more work when there are more log entries in memory."""
 
 from __future__ import annotations
 
-import time
 from collections.abc import Callable
-from timeit import repeat
+from statistics import median
 
 import pytest
 
@@ -12,16 +11,26 @@ from statemachine.interface.events import Submit
 from statemachine.interface.messages import AppendEntries
 from tests.stage2_statemachine import states
 from tests.stage2_statemachine.states import accept, receive, save_all, saved, step
+from tests.stage6_speed.counting import lines_run, peak_bytes
 
 SHORT, LONG = 10, 100_000
 RATIO_MAX = 2
-ROUNDS, REPEATS = 50, 9
+ROUNDS = 9
 TERM = 4
+
+
+class Entry(bytes):
+    """An entry whose size takes a line of Python, so that ``sum(map(len, entries))`` counts as work."""
+
+    __slots__ = ()
+
+    def __len__(self) -> int:
+        return super().__len__()
 
 
 def _leaders_round(entries: int) -> Callable[[], None]:
     raft = states.leader(term=TERM)
-    saved(raft, step(raft, Submit((b"entry",) * entries)))
+    saved(raft, step(raft, Submit((Entry(b"entry"),) * entries)))
     accept(raft, 2, 3)
     save_all(raft)
 
@@ -39,7 +48,7 @@ def _followers_round(entries: int) -> Callable[[], None]:
 
     def take_round(more: int = 1) -> None:
         last_index, committed = raft.log.last_index, raft.commit_index
-        message = AppendEntries(TERM, 2, last_index, TERM, TERM, (b"entry",) * more, last_index, 0)
+        message = AppendEntries(TERM, 2, last_index, TERM, TERM, (Entry(b"entry"),) * more, last_index, 0)
         saved(raft, receive(raft, 2, message))
         assert raft.commit_index > committed
 
@@ -48,10 +57,10 @@ def _followers_round(entries: int) -> Callable[[], None]:
 
 
 @pytest.mark.parametrize("rounds_of", [_leaders_round, _followers_round])
-def test_a_round_takes_no_longer_with_a_long_log(rounds_of: Callable[[int], Callable[[], None]]) -> None:
-    """Compare the shortest CPU times of several tries, because noise only adds."""
-    times = {
-        entries: min(repeat(rounds_of(entries), timer=time.process_time, number=ROUNDS, repeat=REPEATS))
-        for entries in (SHORT, LONG)
-    }
-    assert times[LONG] < RATIO_MAX * times[SHORT], f"seconds for {ROUNDS} rounds, by entries in memory: {times}"
+@pytest.mark.parametrize("count", [lines_run, peak_bytes])
+def test_a_round_takes_no_more_work_with_a_long_log(
+    rounds_of: Callable[[int], Callable[[], None]], count: Callable[[Callable[[], None]], int]
+) -> None:
+    """Compare medians, because a growing list is reallocated now and then."""
+    short, long = (median(map(count, [rounds_of(entries)] * ROUNDS)) for entries in (SHORT, LONG))
+    assert long < RATIO_MAX * short

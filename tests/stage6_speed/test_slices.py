@@ -1,26 +1,20 @@
-"""What takes long is done in slices, each of which costs little compared with a round of requests by 63 others."""
+"""What takes long is done in slices, each of which costs little compared with a round of requests by 63 others.
+
+The cost is counted in lines of Python. ``bin/bench suite --only greedy-client`` measures the time.
+"""
 
 from __future__ import annotations
-
-import statistics
-import time
-from collections.abc import Callable
 
 import pytest
 
 from fileserver.store.commands import WRITE
 from tests.stage1_fileserver.fake_backend import Client, Server
+from tests.stage6_speed.counting import lines_run
 
 FILES = 5000
 OTHERS = 63
 TURNS = 9
-
-
-def cpu_ns(function: Callable[[], object]) -> int:
-    """Return the CPU time that a call takes, which other processes hardly change."""
-    began_ns = time.thread_time_ns()
-    function()
-    return time.thread_time_ns() - began_ns
+SLICE_FILES_MAX = 100
 
 
 @pytest.mark.parametrize("request_", [b"list", b"log", b"dump"])
@@ -42,9 +36,10 @@ def test_a_slice_costs_little_next_to_a_round(request_: bytes) -> None:
     greedy.sends(request_ + b"\r\n")
     server.backend.complete_reads()
     for _ in range(TURNS):
-        greedy.takes()
-        slices.append(cpu_ns(server.long_replies.turn))
-        rounds.append(cpu_ns(write_others))
+        sent_bytes = len(greedy.takes())
+        assert sent_bytes < 2 * SLICE_FILES_MAX * 256, "one line of Python can send any number of files"
+        slices.append(lines_run(server.long_replies.turn))
+        rounds.append(lines_run(write_others))
         for client in others:
             assert client.takes()
-    assert statistics.median(slices) < 0.4 * statistics.median(rounds)
+    assert 0 < max(slices) < 0.4 * min(rounds)

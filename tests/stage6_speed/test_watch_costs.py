@@ -5,38 +5,18 @@ The work grows with the events that are sent, whatever the number of those who w
 
 from __future__ import annotations
 
-import sys
 from collections.abc import Callable
-from types import FrameType
-from typing import Any
 
 import pytest
 
 from fileserver.store.commands import WRITE
 from tests.stage1_fileserver.fake_backend import Client, Server
+from tests.stage6_speed.counting import lines_run
 
 FEW, MANY = 10, 300
 BATCHES, BATCH = 2, 64
 """The changes of 64 writers come together."""
 Name = Callable[[int], bytes]
-
-
-def lines_run(function: Callable[[], None]) -> int:
-    """Count the lines that a function runs, in everything that it calls."""
-    count = 0
-
-    def trace(_frame: FrameType, event: str, _argument: Any) -> Any:
-        nonlocal count
-        count += event == "line"
-        return trace
-
-    before = sys.gettrace()
-    sys.settrace(trace)
-    try:
-        function()
-    finally:
-        sys.settrace(before)
-    return count
 
 
 def cost(watches: int, watched: Name, written: Name) -> tuple[int, int]:

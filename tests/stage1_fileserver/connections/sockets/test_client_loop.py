@@ -535,20 +535,30 @@ async def test_many_new_clients_do_not_hold_up_others(alone: Server) -> None:
         each.close()
 
 
+@pytest.fixture
+def pauses(monkeypatch: pytest.MonkeyPatch) -> list[float]:
+    """Record each pause with which the server throttles a client. They are long enough for others to send requests."""
+    monkeypatch.setattr(client_loop, "REST_SECONDS", 0.0123)
+    sleep, recorded = trio.sleep, []
+
+    async def recording_sleep(seconds: float) -> None:
+        if seconds == client_loop.REST_SECONDS:
+            recorded.append(seconds)
+        await sleep(seconds)
+
+    monkeypatch.setattr(trio, "sleep", recording_sleep)
+    return recorded
+
+
 @pytest.mark.parametrize("request_", [b"list", b"log", b"dump"])
-async def test_long_replies_leave_time_to_others(
-    alone: Server, monkeypatch: pytest.MonkeyPatch, request_: bytes
-) -> None:
+async def test_long_replies_leave_time_to_others(alone: Server, pauses: list[float], request_: bytes) -> None:
     """The server rests after every hundred files, but only while there are other requests."""
-    monkeypatch.setattr(client_loop, "REST_SECONDS", 0.02)
     client, other = await alone.connect(), await alone.connect()
-    for number in range(1000):
-        await client.send(b"write file-%d 1\r\n1\r\n" % number)
-    for _ in range(1000):
-        await client.reply()
-    took_seconds = []
+    await client.send(b"".join(b"write file-%d 1\r\n1\r\n" % number for number in range(2000)))
+    await client.replies(2000)
+    counts = []
     for has_others in (False, True):
-        began_at = trio.current_time()
+        pauses.clear()
         async with trio.open_nursery() as nursery:
             if has_others:
                 nursery.start_soon(ask_again_and_again, other)
@@ -556,31 +566,29 @@ async def test_long_replies_leave_time_to_others(
             while b"ERR_FILE_NOT_FOUND" not in await client.reply():
                 pass
             nursery.cancel_scope.cancel()
-        took_seconds.append(trio.current_time() - began_at)
-    assert took_seconds[0] + 5 * client_loop.REST_SECONDS < took_seconds[1]
+        counts.append(len(pauses))
+    assert counts[0] <= 1, "after the client's own writes"
+    assert counts[1] >= 5
 
 
 @pytest.mark.parametrize("request_", [b"read large\r\n", b"write small 100000\r\n%b\r\n" % bytes(100_000)])
 async def test_a_client_that_moves_much_data_leaves_time_to_others(
-    alone: Server, monkeypatch: pytest.MonkeyPatch, request_: bytes
+    alone: Server, pauses: list[float], monkeypatch: pytest.MonkeyPatch, request_: bytes
 ) -> None:
     """It rests, but only while there are others."""
     monkeypatch.setattr(client_loop, "SECONDS_PER_SENT_BYTE", 0.2e-6)
     client, *others = [await alone.connect() for _ in range(17)]
     assert await client.ask(b"write large 1000000\r\n%b\r\n" % bytes(1_000_000)) == b"OK 1\r\n"
-    took_seconds = []
     for has_others in (False, True):
         async with trio.open_nursery() as busy:
             if has_others:
                 for other in others:
                     busy.start_soon(ask_again_and_again, other)
-            began_at = trio.current_time()
             for _ in range(6):
                 busy.start_soon(client.send, request_)
                 assert all(await client.replies(1))
-            took_seconds.append(trio.current_time() - began_at)
             busy.cancel_scope.cancel()
-    assert max(took_seconds[0], 0.4) < took_seconds[1]
+        assert bool(pauses) == has_others
 
 
 async def ask_again_and_again(client: ProtocolClient) -> None:
