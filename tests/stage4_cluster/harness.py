@@ -32,6 +32,8 @@ END_SECONDS: Final = 30.0
 POLL_SECONDS: Final = 0.02
 QUICK_ELECTIONS: Final = {"election_timeout_ms": [150, 300], "heartbeat_ms": 30}
 """Settings for tests that need elections to be over soon."""
+RARE_ELECTIONS: Final = {"election_timeout_ms": [1500, 2000]}
+"""Settings for tests that need the leader to stay, even if a busy machine stalls it for a moment."""
 
 Value = TypeVar("Value")
 Status = dict[str, Any]

@@ -12,7 +12,8 @@ import pytest
 import trio
 
 from tests.stage4_cluster.conftest import Figure, MakeCluster
-from tests.stage4_cluster.harness import QUICK_ELECTIONS, Cluster, eventually, noise
+from tests.stage4_cluster.expiry import LATE_SECONDS_MAX
+from tests.stage4_cluster.harness import QUICK_ELECTIONS, RARE_ELECTIONS, Cluster, eventually, noise
 from tests.stage4_cluster.line_client import NOT_FOUND, LineClient, change, connected, version_in
 
 MIB = 1 << 20
@@ -21,7 +22,7 @@ MIB = 1 << 20
 @pytest.mark.slow
 async def test_small_writes_continue_while_a_large_file_is_written(make_cluster: MakeCluster, figure: Figure) -> None:
     """Large files are sent in pieces, with heartbeats and small changes in between. So there is no election."""
-    cluster = make_cluster(3)
+    cluster = make_cluster(3, **RARE_ELECTIONS)
     leader = await cluster.start()
     before = await cluster.same_everywhere()
     content = noise(1, 64 * MIB)
@@ -57,6 +58,7 @@ async def test_small_writes_continue_while_a_large_file_is_written(make_cluster:
         assert file is not None
         assert file.version == version
         assert file.content == content
+    assert len(took_seconds) >= 512, "at least one small write for each of the pieces, on average"
     took_seconds.sort()
     middle, late = (took_seconds[int(len(took_seconds) * part)] * 1000 for part in (0.5, 0.99))
     figure(
@@ -205,7 +207,7 @@ async def test_incomplete_uploads_take_little_memory_and_time_out(make_cluster: 
 
 
 async def test_a_server_that_does_not_forward_redirects(make_cluster: MakeCluster) -> None:
-    cluster = make_cluster(3, forward=False, **QUICK_ELECTIONS)
+    cluster = make_cluster(3, forward=False, **RARE_ELECTIONS)
     leader = await cluster.start()
     async with connected(cluster.port(await cluster.follower())) as client:
         redirect = b"ERR_REDIRECT 127.0.0.1:%d\r\n" % cluster.port(leader)
@@ -289,12 +291,12 @@ async def test_long_lists_while_files_change(make_cluster: MakeCluster) -> None:
 
 async def test_many_files_expire_at_the_same_time(make_cluster: MakeCluster, figure: Figure) -> None:
     """Other clients are served in the meantime, and each expiry uses one version."""
-    cluster = make_cluster(3)
+    cluster = make_cluster(3, **RARE_ELECTIONS)
     leader = await cluster.start()
     term = (await cluster.same_everywhere())["term"]
     count = 10_000
     started_at = trio.current_time()
-    last = await fill(cluster, leader, "storm", count, 4)
+    await fill(cluster, leader, "storm", count, 4)
     filled_at = trio.current_time()
     longest = 0.0
     writes = 0
@@ -305,10 +307,11 @@ async def test_many_files_expire_at_the_same_time(make_cluster: MakeCluster, fig
             await writer.write("small", b"x")
             writes += 1
             longest = max(longest, trio.current_time() - asked_at)
+            listed_at = trio.current_time()
             left = len(await lister.list("storm/"))
             assert left == count or trio.current_time() - started_at >= 4.0, "no file expires early"
-        assert trio.current_time() - filled_at <= 4.0 + 1.0 + 1.0, "at most 1 s late, plus a second for the test"
-        assert await writer.write("small", b"x") == last + count + writes + 1
+            assert not left or listed_at <= filled_at + 4.0 + LATE_SECONDS_MAX, "nor late"
+        assert await writer.write("small", b"x") == 2 * count + writes + 1
     status = await cluster.same_everywhere()
     assert status["term"] == term
     figure(f"while {count} files expired, the longest of {writes} writes took {longest * 1000:.0f} ms")

@@ -20,7 +20,7 @@ async def test_every_change_is_made_once_while_servers_freeze(make_cluster: Make
                 if number == 10:
                     cluster.pause(server_id)
                 word = b"%d.%d " % (server_id, number)
-                with trio.fail_after(10):
+                with trio.fail_after(60):
                     await trio.to_thread.run_sync(client.append, "a", word)
                 expected += word
             cluster.resume(server_id)

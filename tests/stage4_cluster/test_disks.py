@@ -17,7 +17,15 @@ import trio
 from fileserver.lab.torture.preload import Controls, build_library
 from tests.stage4_cluster import ports
 from tests.stage4_cluster.conftest import Figure, MakeCluster
-from tests.stage4_cluster.harness import QUICK_ELECTIONS, Cluster, configuration, eventually, noise, run_program
+from tests.stage4_cluster.harness import (
+    QUICK_ELECTIONS,
+    RARE_ELECTIONS,
+    Cluster,
+    configuration,
+    eventually,
+    noise,
+    run_program,
+)
 from tests.stage4_cluster.line_client import LineClient, change, connected, version_in
 
 MIB = 1 << 20
@@ -447,7 +455,7 @@ async def test_a_directory_of_another_server_or_cluster_is_refused(make_cluster:
 
 async def test_a_peer_of_another_cluster_is_refused(make_cluster: MakeCluster) -> None:
     """Its messages have no effect on the cluster's term, and both sides log the reason once."""
-    cluster = make_cluster(3, **QUICK_ELECTIONS)
+    cluster = make_cluster(3, **RARE_ELECTIONS)
     cluster.launch(1, 2)
     await cluster.leader()
     before = await cluster.same_everywhere()

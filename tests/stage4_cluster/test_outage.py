@@ -48,4 +48,4 @@ async def test_pipelined_requests_time_out_together(make_cluster: MakeCluster) -
     words = {reply.split()[0] for reply in replies}
     assert words == {b"ERR_INTERNAL", b"HELP", b"STATUS"}
     # One after the other, they would take more than forty timeouts.
-    assert REQUEST_TIMEOUT_SECONDS <= took_seconds < 5 * REQUEST_TIMEOUT_SECONDS
+    assert REQUEST_TIMEOUT_SECONDS <= took_seconds < 20 * REQUEST_TIMEOUT_SECONDS

@@ -9,6 +9,7 @@ from itertools import count
 import pytest
 import trio
 
+from tests.stage4_cluster.expiry import ExpiringFile
 from tests.stage4_cluster.harness import Cluster, eventually
 from tests.stage4_cluster.line_client import NOT_FOUND, LineClient, cas, change, connected, version_in
 
@@ -317,31 +318,16 @@ async def test_files_expire_on_time_and_each_takes_a_version(five: Cluster) -> N
         first = await clients[0].write("before-expiry", b"")
 
         async def watch(client: LineClient, name: str) -> None:
-            started_at = trio.current_time()
-            await client.write(name, b"soon gone", 2)
-            written_at = trio.current_time()
-            file = await client.stat(name)
+            lasting = await ExpiringFile.write(client, f"{name}-lasting", 1000)
+            await (await ExpiringFile.write(client, name, 2)).check_expiry(client)
+            file = await client.stat(lasting.name)
             assert file is not None
-            assert file.seconds_left == 2
-
-            async def counts_down() -> bool:
-                file = await client.stat(name)
-                return file is not None and file.seconds_left == 1
-
-            await eventually("one second is left", counts_down)
-            assert trio.current_time() - started_at >= 1.0
-
-            async def has_gone() -> bool:
-                return await client.read(name) is None
-
-            await eventually("the file expires", has_gone)
-            assert trio.current_time() - started_at >= 2.0, "no file expires early"
-            assert trio.current_time() - written_at <= 3.0 + 0.5, "at most 1 s late, plus half a second for the test"
+            assert 1000 - (trio.current_time() - lasting.asked_at) <= file.seconds_left <= 998, "it counts down"
 
         async with trio.open_nursery() as nursery:
             for client in clients:
                 nursery.start_soon(watch, client, f"file-{next(_numbers)}")
-        assert await clients[0].write("before-expiry", b"") == first + 5 + 5 + 1
+        assert await clients[0].write("before-expiry", b"") == first + 10 + 5 + 1
 
 
 async def test_a_later_change_replaces_the_expiry(five: Cluster) -> None:
@@ -350,12 +336,12 @@ async def test_a_later_change_replaces_the_expiry(five: Cluster) -> None:
 
         async def replace(client: LineClient, name: str) -> None:
             kept = [f"{name}-{way}" for way in ("write", "cas", "append", "touch")]
-            versions = [await client.write(each, b"soon gone", 1) for each in kept]
-            await client.write(f"{name}-gone", b"", 1)
-            await client.write(kept[0], b"")
-            version_in(await client.ask(cas(kept[1], versions[1], b"")))
-            version_in(await client.ask(change("append", kept[2], b"", 0)))
-            version_in(await client.ask(f"touch {kept[3]} 0\r\n".encode()))
+            requests = [change("write", each, b"soon gone", 2) for each in (*kept, f"{name}-gone")]
+            requests += [change("write", kept[0], b""), change("cas", f"{kept[1]} *", b"")]
+            requests += [change("append", kept[2], b"", 0), f"touch {kept[3]} 0\r\n".encode()]
+            await client.send(b"".join(requests))  # Together, so that they are applied before anything expires.
+            for reply in await client.replies(len(requests)):
+                version_in(reply)
 
             async def has_gone() -> bool:
                 return await client.stat(f"{name}-gone") is None

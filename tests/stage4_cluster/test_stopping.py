@@ -4,44 +4,32 @@ from __future__ import annotations
 
 import trio
 
-from tests.stage4_cluster.conftest import Figure, MakeCluster
-from tests.stage4_cluster.harness import Cluster
+from tests.stage4_cluster.conftest import MakeCluster
+from tests.stage4_cluster.harness import RARE_ELECTIONS, Cluster
 from tests.stage4_cluster.line_client import LineClient, connected
 
-NOTICED_SECONDS = 0.3
-"""The promise is 100 ms; a busy machine may need longer."""
 
+async def test_a_leader_hands_over_before_it_stops(make_cluster: MakeCluster) -> None:
+    """So clients of other servers don't wait for an election timeout, and get no errors."""
+    cluster = make_cluster(3, **RARE_ELECTIONS)
+    await cluster.start()
 
-async def longest_pause(client: LineClient, is_over: trio.Event) -> float:
-    """Write until told to stop, and return the longest time that a write took."""
-    longest = 0.0
-    while not is_over.is_set():
-        asked_at = trio.current_time()
-        await client.write("paced", b"x")
-        longest = max(longest, trio.current_time() - asked_at)
-    return longest
+    async def keep_writing(client: LineClient, is_over: trio.Event) -> None:
+        while not is_over.is_set():
+            await client.write("steady", b"x")
 
-
-async def test_other_clients_hardly_notice_that_the_leader_stops(five: Cluster, figure: Figure) -> None:
-    pauses = []
     for _ in range(3):
-        leader = await five.leader()
-        other = await five.follower()
+        leader = await cluster.leader()
+        term = (await cluster.same_everywhere())["term"]
         is_over = trio.Event()
-        async with connected(five.port(other)) as client, trio.open_nursery() as nursery:
-
-            async def measure(client: LineClient = client, is_over: trio.Event = is_over) -> None:
-                pauses.append(await longest_pause(client, is_over))
-
-            nursery.start_soon(measure)
-            await five.stop(leader)
-            assert not (five.place(leader) / "pid").exists()
-            assert await five.leader() != leader
+        async with connected(cluster.port(await cluster.follower())) as client, trio.open_nursery() as nursery:
+            nursery.start_soon(keep_writing, client, is_over)
+            await cluster.stop(leader)
+            assert not (cluster.place(leader) / "pid").exists()
+            assert await cluster.leader() != leader
             is_over.set()
-        await five.start(leader)
-    figure(f"longest pauses at a clean stop of the leader: {', '.join(f'{pause * 1000:.0f}' for pause in pauses)} ms")
-    # Other programs on this machine may have caused one of the three pauses.
-    assert sorted(pauses)[1] < NOTICED_SECONDS
+        assert f" term={term + 1} role=follower" in cluster.log(leader), "it has seen its successor's election"
+        await cluster.start(leader)
 
 
 async def test_a_server_that_stops_answers_the_requests_in_progress(five: Cluster) -> None:

@@ -125,18 +125,16 @@ async def test_clients_of_a_dead_server_do_not_disturb_the_leader(
     cluster = make_cluster(3, tls=settings(certificates))
     cluster.tls = trusting
     leader = await cluster.start()
-    slowest_seconds = 0.0
-    async with connected(cluster.port(leader), tls=trusting) as client, trio.open_nursery() as nursery:
-        command = [sys.executable, "-m", "tests.stage4_cluster.crowd", cluster.port(leader), CROWD]
-        crowd = await nursery.start(
-            trio.run_process,
-            [*map(str, command), str(certificates / "ca.pem")],
-        )
-        started_at = trio.current_time()
-        while crowd.poll() is None:
-            asked_at = trio.current_time()
-            await client.write("y", b"1")
-            slowest_seconds = max(slowest_seconds, trio.current_time() - asked_at)
-    seconds = trio.current_time() - started_at
-    figure(f"{CROWD} handshakes in {seconds:.1f} s; slowest write {slowest_seconds:.3f} s")
-    assert slowest_seconds < max(0.3, seconds / 5)
+    pid = cluster.pid(leader)
+    loop_before, all_before = cpu_ticks(f"/proc/{pid}/task/{pid}"), cpu_ticks(f"/proc/{pid}")
+    command = [sys.executable, "-m", "tests.stage4_cluster.crowd", cluster.port(leader), CROWD, certificates / "ca.pem"]
+    await trio.run_process([*map(str, command)])
+    loop_ticks, all_ticks = cpu_ticks(f"/proc/{pid}/task/{pid}") - loop_before, cpu_ticks(f"/proc/{pid}") - all_before
+    figure(f"the leader's event loop did {loop_ticks / all_ticks:.0%} of the work for {CROWD} new clients")
+    assert loop_ticks < all_ticks / 2, "the handshakes happen in another thread"
+
+
+def cpu_ticks(task: str) -> int:
+    """Return the CPU time of a process or thread, by its folder in /proc."""
+    user, system = Path(task, "stat").read_text().rpartition(")")[2].split()[11:13]
+    return int(user) + int(system)
