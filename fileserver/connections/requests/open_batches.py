@@ -148,7 +148,7 @@ class OpenBatches:
 
     def compare(self, request: Request) -> bytes:
         """Compare this server with a digest of most servers; return the reply."""
-        checkpoint, digest = request.name.split()
+        checkpoint, _, digest = request.name.partition(b" ")
         return self._backend.compare(checkpoint, digest)
 
     def submit(self) -> None:
