@@ -18,6 +18,8 @@ from rich.table import Table
 
 from fileserver.cli.common import CONTEXT_SETTINGS, FiniteRange, Program
 from tests.fuzzing.judging import replay
+from tests.fuzzing.server import long_run
+from tests.fuzzing.server.rounds import TARGET as SERVER
 from tests.fuzzing.targets import TARGETS
 from tests.fuzzing.worker import Task, atheris_is_there
 
@@ -61,7 +63,7 @@ class Row:
 
 
 @click.command(cls=Program, context_settings=CONTEXT_SETTINGS)
-@click.argument("name", metavar="TARGET", type=click.Choice([*TARGETS, ALL]))
+@click.argument("name", metavar="TARGET", type=click.Choice([*TARGETS, ALL, SERVER]))
 @click.option(
     "--inputs",
     "inputs_count",
@@ -102,9 +104,16 @@ def main(
     A finding is an unexpected exception, a broken invariant, more than 50 ms of CPU time for one input, or more memory
     than twice the input plus 1 MB. Its input is saved in a file, which --replay runs again. The exit status is 1 if
     there are findings.
+
+    The target server, which isn't part of all, is a whole server process. Each input is a conversation on one of its
+    three client ports, 15,000 by default. Findings are a crash, an error in the log, status 500, growing memory,
+    another state after a restart, or a request that holds up the loop for more than 100 ms of CPU time. --jobs and
+    --engine don't apply to it.
     """
     if replayed is not None:
         sys.exit(_replay(name, replayed))
+    if name == SERVER:
+        sys.exit(long_run.run(seed, inputs_count, minutes, directory))
     if inputs_count is None and minutes is None:
         inputs_count = _INPUTS_DEFAULT
     if engine == "atheris" and not atheris_is_there():
@@ -134,7 +143,8 @@ def _replay(name: str, path: Path) -> int:
     """Run one input and print what is wrong with it; return the exit status."""
     if name == ALL:
         raise click.UsageError("--replay needs the one TARGET that the input is for")
-    findings = replay(TARGETS[name], path.read_bytes())
+    data = path.read_bytes()
+    findings = long_run.replay(data) if name == SERVER else replay(TARGETS[name], data)
     for finding in findings:
         click.echo(f"{finding.kind.value}: {finding.place}\n{finding.text}")
     if not findings:

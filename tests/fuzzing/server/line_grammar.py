@@ -1,0 +1,121 @@
+"""The requests of the line protocol. They come from the parser's own table, so new commands are fuzzed, too."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator, Mapping
+from typing import Any, Final
+
+from fileserver.connections.requests.transactions import REQUESTS_MAX
+from fileserver.protocol.request_line import COMMANDS
+from fileserver.store.users import SETTINGS_BYTES_MAX, hash_token
+from tests.fuzzing.server import templates
+from tests.fuzzing.server.templates import NUMBERS, TOKENS, WORDS, Field, Flood, Grammar, Template
+
+
+def token_setting(user: bytes) -> bytes:
+    """Return the setting that gives a user the token in `TOKENS`."""
+    return b"token salt " + hash_token(b"salt", TOKENS[user])
+
+
+_USER_SETTINGS: Final = (
+    *(b"write " + word for word in WORDS),
+    *(b"requests " + number for number in NUMBERS),
+    *(b"", b"\n", b"admin", b"token", b"token \xff \xff", b"token a b c", b"read a b"),
+    b"".join(b"read %05d\n" % number for number in range(SETTINGS_BYTES_MAX // 11)),
+    *(b"read ".ljust(SETTINGS_BYTES_MAX + step, b"x") for step in (0, 1)),
+)
+_FIELDS: Final = {
+    "name": templates.NAME,
+    "prefix": templates.PREFIX,
+    "user": templates.USER,
+    "token": templates.TOKEN,
+    "numbytes": templates.CONTENT_SIZE,
+    "content": templates.CONTENT,
+    "exptime": templates.SECONDS,
+    **dict.fromkeys(("version", "after", "to"), templates.VERSION),
+    **dict.fromkeys(("first", "count", "flags", "id"), templates.NUMBER),
+    **dict.fromkeys(("bytes", "files"), Field((b"0", b"100000"), NUMBERS)),
+    "from": Field((templates.RECENT, b"a/"), (*NUMBERS, *WORDS)),
+    "index": Field((b"0",), NUMBERS),
+    "client": Field((b"one", b"two", b"three"), WORDS),
+    "number": Field((b"1", templates.RECENT, templates.RECENT), NUMBERS),
+    "backup": Field((b"backup",), WORDS),
+    "other": Field((b"1", b"word"), (*NUMBERS, *WORDS)),
+    "user_content": Field((b"read a/", b"write b/\nrequests 1000", b"admin a/"), _USER_SETTINGS),
+    "backup_content": Field(
+        (b"", b"quota 0 1000 a/\n"),
+        (
+            *(b"user root admin \nuser %b read a/\n" % word for word in WORDS),
+            *(b"user root admin \nuser bob %b\n" % setting for setting in _USER_SETTINGS),
+            *(b"quota 1 1 %b\n" % word for word in WORDS),
+            *(b"quota %b %b a/\n" % (number, number) for number in NUMBERS),
+            *(b"quota 1 1 a/\n" * 2, b"user\n", b"".join(b"quota 1 1 %d\n" % number for number in range(15_000))),
+        ),
+    ),
+    "many_changes": Field(
+        (b"write a/1 1\r\nx\r\ncheck a/1 *\r\ndelete a/1\r\nappend a/1 1\r\ny\r\ntouch a/1 3600\r\n",),
+        [
+            request * (REQUESTS_MAX + step)
+            for request in (b"append a/2 200\r\n%b\r\n" % bytes(200), b"check a/2 0\r\n", b"touch a/2 3600\r\n")
+            for step in (0, 1)
+        ],
+    ),
+}
+_CONTENTS: Final = {
+    "add-user": "user_content",
+    "change-user": "user_content",
+    "import-end": "backup_content",
+    "members": "members_content",
+}
+
+
+def _members(server: Mapping[str, Any]) -> Field:
+    """Return documents for ``members``. None names another address, since the server would connect to it."""
+    wrong: list[Any] = [None, True, -1, 0, 1.5, 2**64, "", "\ud800", [], {}]
+    documents = [
+        {"voters": [server], "learners": []},
+        {"voters": [], "learners": []},
+        {"voters": [], "learners": [server]},
+        {"voters": [server], "learners": [server]},
+        *({"voters": value, "learners": []} for value in wrong),
+        *({"voters": [server], "learners": [value]} for value in wrong),
+        *({"voters": [{**server, key: value}], "learners": []} for key in ("id", "peer", "x") for value in wrong),
+    ]
+    same, *others = (json.dumps(document).encode() for document in documents)
+    return Field((same,), (*others, b"", b"\xff", b"[" * 100_000, b"9" * 5000))
+
+
+def _forms(usage: str) -> Iterator[str]:
+    """Yield the templates of a command, with more and more of its optional fields."""
+    command, *words = usage.split()
+    names = [word.strip("[<>]") for word in words]
+    if command.endswith("-user"):
+        names[0] = "user"
+    fields = ["{%s}" % (name if name in _FIELDS else "other") for name in names]
+    content = "{{{}}}\r\n".format(_CONTENTS.get(command, "content")) if "numbytes" in names else ""
+    for count in range(sum(not word.startswith("[") for word in words), len(words) + 1):
+        yield " ".join([command, *fields[:count]]) + "\r\n" + content
+
+
+def grammar(server: Mapping[str, Any]) -> Grammar:
+    """Return the requests for a server with this entry in ``cluster.json``."""
+    texts = [form for command in COMMANDS.values() for form in _forms(command.usage)]
+    texts += [
+        "once {client} {number} append a/1 1\r\nx\r\n",
+        "flags {flags} write a/1 1\r\nx\r\n",
+        "flags {flags} import-file a/flagged 1 1\r\nx\r\n",
+        "begin\r\n{many_changes}once {client} {number} commit\r\n",
+        "checkpoint now\r\nstatus\r\ncompare now {other}\r\n",
+    ]
+    fields = {**_FIELDS, "members_content": _members(server)}
+    floods = (
+        Flood(b"write a/1 ", b"1"),
+        Flood(b"read ", b"\xff\xf1", 1 << 20),
+        Flood(b"read \xff\xfa", b"x"),
+        Flood(b"begin\r\n", b"write a/1 100000\r\n%b\r\n" % bytes(100_000)),
+        Flood(b"", b"write a/1 100000 never\r\n%b\r\n" % bytes(100_000)),
+        Flood(b"", b"read a/large\r\n", 100_000),
+        Flood(b"", b"help\r\n", 1 << 20),
+    )
+    return Grammar("client", [Template(text, fields) for text in texts], floods)
