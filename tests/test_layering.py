@@ -49,6 +49,7 @@ FOLDERS = {
         "histogram",
         "runtime",
         "versions",
+        "cluster_id",
         "cluster_clock",
         "eventloop",
         "network",

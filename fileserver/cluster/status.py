@@ -38,7 +38,8 @@ def status_of(
     """Return the values, ready for JSON. ``clock_us`` is the cluster clock as this server extrapolates it."""
     raft = node.raft
     failure = LEFT_BEHIND if node.disk_space.is_left_behind else CATCHING_UP if node.catching_up.look() else None
-    if failure is None and raft.leader_id is None and (node.inbox.refusals or _may_have_forgotten(raft)):
+    waits = not raft.options.may_found and not raft.log.last_index
+    if failure is None and raft.leader_id is None and (node.inbox.refusals or _may_have_forgotten(raft) or waits):
         failure = _why_no_leader(node)
     if failure is None and store.unfinished_import is not None:
         failure = IMPORTING
@@ -146,6 +147,8 @@ def _why_no_leader(node: Node) -> str:
     """Explain why there is no leader although a majority may be running."""
     if node.inbox.refusals:
         return f"no leader is known: {'; '.join(sorted(set(node.inbox.refusals.values())))}"
+    if not node.raft.options.may_found and not node.raft.log.last_index:
+        return 'no leader is known: this server has no data, and waits for its cluster because "new_cluster" is false'
     servers = _may_have_forgotten(node.raft)
     if not servers:
         return "no leader is known"

@@ -38,6 +38,8 @@ class ClusterConfig:
     """How much content of earlier changes to keep in memory; 0 keeps no history."""
     forward: bool = True
     """Whether followers forward requests to the leader, instead of redirecting the client."""
+    new_cluster: bool = True
+    """Whether servers with empty directories may start a new cluster. Otherwise they only join an existing one."""
     allow_stop: bool = False
     """Whether clients can stop the servers."""
     allow_flush: bool = False
@@ -105,6 +107,7 @@ class ClusterConfig:
             "http_hosts": list(self.http_hosts),
             "idle_timeout": self.idle_timeout_us / 1_000_000,
             "request_progress_timeout": self.request_progress_timeout_us / 1_000_000,
+            **({} if self.new_cluster else {"new_cluster": False}),  # Release 0.2.0 refuses the key.
             **({"tls": self.tls} if self.tls else {}),
         }
         return json.dumps({key: _without_fraction(value) for key, value in document.items()}, indent=1) + "\n"

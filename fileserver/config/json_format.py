@@ -147,6 +147,7 @@ _SETTINGS: dict[str, tuple[Callable[[str, Any], tuple[Any, ...]], tuple[str, ...
     "snapshot_log_bytes": (_snapshot_log_bytes, ("snapshot_log_bytes",)),
     "history_bytes": (_history_bytes, ("history_bytes",)),
     "forward": (_flag, ("forward",)),
+    "new_cluster": (_flag, ("new_cluster",)),
     "allow_stop": (_flag, ("allow_stop",)),
     "allow_flush": (_flag, ("allow_flush",)),
     "audit_log": (_flag, ("audit_log",)),

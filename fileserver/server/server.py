@@ -6,6 +6,7 @@ import logging
 import os
 import random
 import socket
+import time
 from collections.abc import Callable, Sequence
 from contextlib import closing, nullcontext
 from functools import partial
@@ -30,7 +31,7 @@ from fileserver.server.directory import identity, members_file
 from fileserver.server.directory.member_watch import watch_members
 from fileserver.server.directory.members_file import Members, first_members
 from fileserver.server.directory.operator_token import write_operator_token
-from fileserver.server.directory.quarantine import stop_if_different
+from fileserver.server.directory.quarantine import stop_if_different, stop_if_superseded
 from fileserver.server.directory.recovery import recover
 from fileserver.server.http.web_process import WebProcess
 from fileserver.server.logs.audit_log import audit_log
@@ -166,6 +167,7 @@ async def _serve(
                 nursery.start_soon(loop.run, turn, backend.deadline_us)
                 nursery.start_soon(watch_members, directory, config, node, transport, stop_requested)
                 nursery.start_soon(stop_if_different, directory, backend.comparison)
+                nursery.start_soon(stop_if_superseded, directory, transport)
                 nursery.start_soon(backend.memory.watch, store)
                 nursery.start_soon(backend.disk.watch, directory)
                 for task in (backend.watch, web.run, encryption.follow_files):
@@ -235,10 +237,12 @@ def _node_options(config: ClusterConfig, server_id: int, members: Configuration)
         server_id=server_id,
         configuration=members,
         supported_version=SUPPORTED,
+        started_at_ms=time.time_ns() // 1_000_000,
         raft=Options(
             election_timeout_us_min=config.election_timeout_min_us,
             election_timeout_us_max=config.election_timeout_max_us,
             heartbeat_us=config.heartbeat_us,
+            may_found=config.new_cluster,
         ),
         snapshot_log_bytes=config.snapshot_log_bytes,
     )

@@ -24,6 +24,7 @@ from zlib import crc32
 import attrs
 import cbor2
 
+from raftnode.cluster_id import is_older
 from raftnode.network.encoding.frames import BadFrame, FrameDecoder, frame
 from raftnode.network.links import Link
 
@@ -94,6 +95,15 @@ def is_ahead(one: Hello, other: Hello) -> bool:
     """
     is_same_cluster = one.cluster == other.cluster and one.cluster_id != 0 and other.cluster_id in (0, one.cluster_id)
     return is_same_cluster and one.members_index > other.members_index
+
+
+def supersedes(theirs: Hello, ours: Hello) -> bool:
+    """Return whether the server that has dialled belongs to an older cluster that counts this server as a member.
+
+    Then this server has lost its disk, and has founded another cluster instead of joining its own.
+    """
+    is_for_us = theirs.cluster == ours.cluster and theirs.recipient in (0, ours.server_id)
+    return is_for_us and is_older(theirs.cluster_id, ours.cluster_id)
 
 
 def common_version(one: Hello, other: Hello) -> int | None:

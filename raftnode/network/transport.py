@@ -45,6 +45,7 @@ from raftnode.network.handshake import (
     receive_hello,
     refusal_reason,
     send_hello,
+    supersedes,
 )
 from raftnode.network.links import Address, Link, Listener, Network, Poller, peer_address
 from raftnode.network.peer import Incoming, Peer, TransportLimits
@@ -94,6 +95,8 @@ class Transport:
     """Peers that are running, but refuse connections or are refused, with the reason."""
     not_member_for: set[int] = attrs.Factory(set)
     """The peers whose latest refusal said that this server isn't a member."""
+    superseded: trio.Event = attrs.Factory(trio.Event)
+    """Set when a server of an older cluster of this name has dialled this one as a member."""
     random: Random = attrs.Factory(Random)
     """For the jitter of pauses."""
     limits: TransportLimits = attrs.Factory(TransportLimits)
@@ -377,6 +380,8 @@ class Transport:
                 is_kept = True
             else:
                 self._warn(subject, refusal)
+                if supersedes(theirs, self.identity):
+                    self.superseded.set()
         except trio.TooSlowError:
             self._warn(subject, "no handshake in time")
         except (BadFrame, BadHello) as why:

@@ -22,6 +22,7 @@ from functools import partial
 from typing import Final, Protocol
 
 from raftnode.cluster_clock import MISSED_US_MIN, ClusterClock
+from raftnode.cluster_id import new_nonce
 from raftnode.disk_tasks.disk_space import DiskSpace
 from raftnode.disk_tasks.entry_reader import EntryReader
 from raftnode.disk_tasks.kept_clock import keep_clock, latest_time_us
@@ -149,7 +150,7 @@ class Node:
             self.raft,
             self.replica,
             self._appender,
-            generator.getrandbits(62) | 1,
+            new_nonce(generator, options.started_at_ms),
             self._send_proposals,
         )
         self.submissions: Final = self._proposer.submissions

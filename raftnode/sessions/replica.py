@@ -12,7 +12,7 @@ Results are kept until the sender acknowledges them.
 The **history** is a running checksum of all batches. Two replicas at one index have the same history unless their logs
 differ, which must never happen.
 
-The **cluster id** is a random number from the first session. It tells this cluster from another one that the same
+The **cluster id** is the nonce of the first session. It tells this cluster from another one that the same
 servers began after their disks were lost. It is 0 before that, and in clusters whose snapshot was written by an early
 version.
 

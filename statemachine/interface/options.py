@@ -23,6 +23,8 @@ class Options:
     """Chunks of a snapshot sent to one follower and not yet acknowledged."""
     majority_first: bool = True
     """Serve only the followers at once that a majority needs, and the others with the next heartbeat."""
+    may_found: bool = True
+    """Whether a server with an empty disk may help to start a new cluster. Otherwise it only joins an existing one."""
 
     def __attrs_post_init__(self) -> None:
         """Check the times.

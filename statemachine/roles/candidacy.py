@@ -16,7 +16,8 @@ noticed that it was replaced, as it does within an election timeout.
 If the servers that remember are no longer a majority, votes of forgetful servers elect as well, but only if every
 server has answered and none that remembers has said no. Then the new leader has all that is left. If nobody remembers
 anything, the cluster is taken to be new. It starts without the servers that don't answer, but only after several
-attempts: they may just be slow to start because they have data to read.
+attempts: they may just be slow to start because they have data to read. Servers without
+``Options.may_found`` take no part in that: they neither campaign before they have caught up, nor vote for empty logs.
 """
 
 from __future__ import annotations

@@ -143,6 +143,8 @@ class RoleState:
         the logs end with the same term, then whichever log is longer is more up-to-date" (thesis 3.6.1).
         """
         log = self.raft.log
+        if not message.last_log_index and not self.raft.options.may_found:
+            return False
         return (message.last_log_term, message.last_log_index) >= (log.last_term, log.last_index)
 
     def _answer_vote(self, candidate: ServerId, term: int, *, granted: bool, pre_vote: bool) -> None:

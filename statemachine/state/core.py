@@ -202,6 +202,8 @@ class Core(ABC):
         "A server that is not part of its own latest configuration should still start new elections, as it might still
         be needed until the Cnew entry is committed" (thesis 4.2.2).
         """
+        if not self.options.may_found and (self.may_have_forgotten or not self.log.last_index):
+            return False  # Its members may be those with which the cluster began, and may be itself alone.
         return self.server_id in self.configuration.electors or self.server_id in self.committed_configuration.electors
 
     def _find_configurations(self, first_index: int, entries: Sequence[bytes]) -> bool:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import random
 
+import attrs
 import pytest
 
 from statemachine.interface.configuration import Configuration
@@ -235,3 +236,14 @@ def test_safe_while_disks_are_lost(seed: int) -> None:
             # By then a replaced leader has noticed that it was replaced.
             cluster.run(2 * SMALL_LIMITS.election_timeout_us_max)
     recover(cluster)
+
+
+@pytest.mark.parametrize("may_have_forgotten", [False, True])
+def test_a_server_that_may_only_join_neither_campaigns_nor_votes_for_an_empty_log(*, may_have_forgotten: bool) -> None:
+    restored = Restored(hard_state=HardState(0, None, may_have_forgotten))
+    raft = Raft(1, FIVE, attrs.evolve(OPTIONS, may_found=False), random.Random(0), restored, 0)
+    step(raft, Timeout(), raft.deadline_us)
+    assert raft.role is Role.FOLLOWER
+    for last_index, is_granted in ((0, False), (1, True)):
+        ready = receive(raft, 2, RequestVote(1, 2, last_index, last_index, pre_vote=True, leadership_transfer=False))
+        assert [each.message.vote_granted for each in ready.messages] == [is_granted]

@@ -140,12 +140,17 @@ async def test_data_of_an_earlier_cluster_is_not_mixed_with_a_new_one(make_clust
     async with connected(cluster.port(1)) as client:
         await client.write("precious", b"of another cluster")
     cluster.launch(2)
-
-    async def is_refused() -> bool:
-        return all("data of another cluster" in cluster.log(server_id) for server_id in cluster.ids)
-
-    await eventually("all servers log why they refuse to connect", is_refused)
+    for server_id in (1, 3):
+        assert await cluster.exit_status(server_id) == 1
+        assert "an older cluster of this name counts this server as a member" in cluster.log(server_id)
+    assert "data of another cluster" in cluster.log(2)
     cluster.kill(2)
+    cluster.launch(1)
+    assert await cluster.exit_status(1) == 1
+    # To keep the new data, delete the marks.
+    for server_id in (1, 3):
+        (cluster.place(server_id) / "superseded").unlink()
+    await cluster.start(1, 3)
     await cluster.same_everywhere()
     # To restore the old data, remove the new data and start all servers.
     cluster.kill(1, 3)
@@ -154,6 +159,40 @@ async def test_data_of_an_earlier_cluster_is_not_mixed_with_a_new_one(make_clust
     await cluster.start()
     await cluster.same_everywhere()
     async with connected(cluster.port(3)) as client:
+        await check_files(client, {"precious": b"acknowledged"})
+
+
+async def test_an_empty_server_waits_for_its_cluster_even_if_the_configuration_names_no_other(
+    make_cluster: MakeCluster,
+) -> None:
+    cluster = make_cluster(3, **QUICK_ELECTIONS)
+    everyone = json.loads(cluster.config_file.read_text())
+    alone = everyone | {"servers": everyone["servers"][:1]}
+    cluster.config_file.write_text(json.dumps(alone))
+    await cluster.start(1)
+    async with connected(cluster.port(1)) as client:
+        await client.write("precious", b"acknowledged")
+        members = json.dumps({"voters": everyone["servers"], "learners": []}).encode()
+        assert await client.ask(b"members 0 %d\r\n%b\r\n" % (len(members), members)) == b"OK\r\n"
+    cluster.config_file.write_text(json.dumps(alone | {"new_cluster": False, "request_timeout": 1}))
+    await cluster.start(2, 3)
+
+    async def do_all_vote() -> bool:
+        statuses = (await cluster.statuses() or {}).values()
+        return [server["voter"] for status in statuses for server in status["servers"]] == [True] * 9
+
+    await eventually("the cluster has grown", do_all_vote)
+    await cluster.same_everywhere()
+    await cluster.stop(1, 2, 3)
+    shutil.rmtree(cluster.place(1))
+    cluster.launch(1)
+    status = await eventually("server 1 runs", lambda: cluster.status(1))
+    assert '"new_cluster" is false' in status["failure"]
+    async with connected(cluster.port(1)) as client:
+        assert (await client.ask(b"write precious 4\r\nlost\r\n")).startswith(b"ERR_INTERNAL not applied")
+    await cluster.start(2, 3)
+    await cluster.same_everywhere()
+    async with connected(cluster.port(1)) as client:
         await check_files(client, {"precious": b"acknowledged"})
 
 

@@ -75,7 +75,8 @@ def recover(
     print(f"server {server} is a cluster of its own now; files: {new.files}, next version {new.version + 1}")
     start = as_typed(f"bin/fileserver --config cluster.json --id {server} --dir {directory}")
     print(f"start it with {start}\nand add others with {as_typed('bin/fs members add')}")
-    print("these have to start with empty directories, and with a cluster.json that names only this server")
+    print("these have to start with empty directories")
+    print('set "new_cluster": false in every cluster.json, so that no empty server starts another cluster')
     old = [str(path) for path in servers_in(directory.absolute().parent) if path != directory.absolute()]
     if old:
         print(f"first move these away, which belong to the old cluster: {', '.join(old)}")

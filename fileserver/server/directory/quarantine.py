@@ -1,6 +1,8 @@
-"""Keep a server from serving when its files differ from those of most servers (:mod:`fileserver.cluster.comparison`).
+"""Keep a server from serving data that its clients can't rely on.
 
-A restart wouldn't help if they differ on disk, too. So a mark in the directory also keeps the server from starting.
+Either its files differ from those of most servers (:mod:`fileserver.cluster.comparison`), or they belong to a cluster
+that was founded by mistake (:func:`raftnode.network.handshake.supersedes`). A restart wouldn't help, so a mark in the
+directory also keeps the server from starting.
 """
 
 from __future__ import annotations
@@ -13,9 +15,11 @@ import trio
 
 from fileserver.cluster.comparison import Comparison
 from fileserver.server.directory.durable_file import write_durably
+from raftnode.network.transport import Transport
 from raftnode.storage.errors import StorageError
 
 MARK_NAME: Final = "differs"
+SUPERSEDED_NAME: Final = "superseded"
 
 
 class FilesDiffer(StorageError):
@@ -28,10 +32,31 @@ class FilesDiffer(StorageError):
         )
 
 
+class Superseded(StorageError):
+    """The server belongs to a new cluster, although an older one counts it as a member."""
+
+    def __init__(self, directory: Path) -> None:
+        super().__init__(
+            "an older cluster of this name counts this server as a member, but the server has the data of a new one: "
+            f'move {directory} away, and start the server with "new_cluster": false. To keep the new cluster instead, '
+            f"stop the servers of the old one and delete {directory / SUPERSEDED_NAME}"
+        )
+
+
 def require_sound(directory: Path) -> None:
-    """Raise FilesDiffer if the server has stopped because of that."""
+    """Raise FilesDiffer or Superseded if the server has stopped because of that."""
     if (directory / MARK_NAME).exists():
         raise FilesDiffer(directory)
+    if (directory / SUPERSEDED_NAME).exists():
+        raise Superseded(directory)
+
+
+async def stop_if_superseded(directory: Path, transport: Transport) -> None:
+    """Wait until an older cluster claims this server, and raise Superseded."""
+    await transport.superseded.wait()
+    with suppress(OSError):
+        await trio.to_thread.run_sync(write_durably, directory / SUPERSEDED_NAME, "see server.log\n")
+    raise Superseded(directory)
 
 
 async def stop_if_different(directory: Path, comparison: Comparison) -> None:

@@ -11,6 +11,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from raftnode.cluster_id import new_nonce
 from raftnode.network.handshake import (
     HIGHEST_VERSION,
     BadHello,
@@ -23,6 +24,7 @@ from raftnode.network.handshake import (
     is_ahead,
     refusal_reason,
     send_hello,
+    supersedes,
 )
 from raftnode.network.links import Address
 from tests.stage3_raftnode.network.memory_network import PIPE_BYTES_MAX, MemoryNetwork
@@ -203,3 +205,25 @@ def test_only_a_refusal_as_a_member_shows_later_members() -> None:
     assert not is_ahead(answer_to(old, ours, refusal_reason(old, ours, {2})), old)
     removed = attrs.evolve(old, supported_version=2)
     assert is_ahead(answer_to(removed, ours, refusal_reason(removed, ours, {3})), removed)
+
+
+EARLY, LATE, UNDATED = new_nonce(Random(2), 1_000), new_nonce(Random(1), 2_000), 2**62 - 1
+
+
+@pytest.mark.parametrize(
+    ("theirs", "our_id", "expected"),
+    [
+        ({"cluster_id": EARLY, "recipient": 1}, LATE, True),
+        ({"cluster_id": UNDATED}, LATE, True),
+        ({"cluster_id": LATE}, EARLY, False),
+        ({"cluster_id": EARLY}, UNDATED, False),
+        ({"cluster_id": 0}, LATE, False),
+        ({"cluster_id": EARLY}, 0, False),
+        ({"cluster_id": EARLY, "recipient": 3}, LATE, False),
+        ({"cluster_id": EARLY, "cluster": "other"}, LATE, False),
+    ],
+)
+def test_a_server_gives_way_only_to_an_older_cluster_that_means_it(
+    theirs: dict[str, Any], our_id: int, *, expected: bool
+) -> None:
+    assert supersedes(attrs.evolve(OURS, server_id=2, **theirs), attrs.evolve(OURS, cluster_id=our_id)) is expected
