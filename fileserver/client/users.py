@@ -105,6 +105,8 @@ class Users:
 
     def remove(self, name: str) -> None:
         """Remove a user."""
+        if name == "*":
+            raise BadRequestError("* stands for all users: use remove_all, or users remove --all, if you mean that")
         self._call(Request([b"remove-user", encode_client(name)], changes=True))
 
     def remove_all(self) -> None:

@@ -120,3 +120,8 @@ def test_the_client_library(alone: Address, root: str) -> None:
                     client.write("conf/x", b"")
         with Client([alone], auth=lambda _: ("anna", "wrong")) as wrong, pytest.raises(DeniedError):
             wrong.list()
+
+
+def test_a_star_does_not_remove_all_users(fs_as: Run, root: str) -> None:
+    assert fs_as("root", root, "users", "remove", "*").returncode == 2
+    assert b"root admin" in fs_as("root", root, "users").stdout
