@@ -156,5 +156,5 @@ async def _connect(address: Address, tls: ssl.SSLContext | None) -> trio.abc.Str
         await trio.aclose_forcefully(stream)
         raise ConnectionRefusedError
     if tls is not None:
-        return trio.SSLStream(stream, tls, server_hostname=address.host, https_compatible=True)
+        return trio.SSLStream(stream, tls, server_hostname=address.host.removesuffix("."), https_compatible=True)
     return stream

@@ -136,7 +136,7 @@ class Origins:
 
 def _as_sent(name: str) -> str:
     """Return a host name as browsers write it."""
-    return (name if name.isascii() else name.encode("idna").decode()).lower()
+    return (name if name.isascii() else name.encode("idna").decode()).lower().removesuffix(".")
 
 
 def _host_name(host: str) -> str:
