@@ -11,7 +11,8 @@ from __future__ import annotations
 import io
 import shutil
 import tempfile
-from collections.abc import Iterable, Iterator
+import time
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager, suppress
 from typing import BinaryIO, Final, cast
 
@@ -23,7 +24,9 @@ from fileserver.backup.progress import Progress
 from fileserver.client.bulk import BulkClient, Change
 from fileserver.client.dumps import Dump
 from fileserver.client.errors import DeniedError, ProtocolError
+from fileserver.store.imports import SKIPPED_VERSIONS, last_skipped_version
 from fileserver.store.settings import ClusterSettings
+from fileserver.store.versions import RECENT_IMPORTS_SINCE
 
 _BUFFER_BYTES: Final = 1024 * 1024
 _WHAT: Final = b"restore"
@@ -63,8 +66,12 @@ def check(file: BinaryIO) -> Backup:
     return Backup(dump.version, dump.files, settings, archive.checksum.hex())
 
 
-def restore(client: BulkClient, file: BinaryIO, progress: Progress) -> Backup:
+def restore(
+    client: BulkClient, file: BinaryIO, progress: Progress, cluster_version: Callable[[], int] = lambda: 1
+) -> Backup:
     """Load a backup. Nothing is changed if the file is damaged or the cluster isn't new.
+
+    ``cluster_version`` asks the cluster for that, which only matters for a backup of a recently restored cluster.
 
     Raises:
         BadBackup: it is damaged or isn't a backup.
@@ -72,12 +79,15 @@ def restore(client: BulkClient, file: BinaryIO, progress: Progress) -> Backup:
     """
     if not file.seekable():
         with _spooled(file) as copy:
-            return restore(client, copy, progress)
+            return restore(client, copy, progress, cluster_version)
     start = file.tell()
     backup = check(file)
     file.seek(start)
     name = backup.checksum.encode()
-    _require_ok(client.change([Change(_WHAT, [b"import %b %d\r\n" % (name, backup.version)])]))
+    base = last_skipped_version(backup.version, time.time_ns() // 1000) - SKIPPED_VERSIONS
+    if base < backup.version and cluster_version() < RECENT_IMPORTS_SINCE:
+        base = backup.version
+    _require_ok(client.change([Change(_WHAT, [b"import %b %d\r\n" % (name, base)])]))
     dump = Dump(cast("BinaryIO", io.BufferedReader(ArchiveReader(file), _BUFFER_BYTES)))
     progress.start(dump.files)
     _require_ok(send_all(client, _imports(dump), progress))

@@ -40,7 +40,7 @@ from fileserver.store.file_table import FileTable
 from fileserver.store.formats.batches import Payload, decode_batch
 from fileserver.store.formats.snapshot import StoreRestore, StoreSnapshot, StoreState
 from fileserver.store.history import EXPIRE, History
-from fileserver.store.imports import SKIPPED_VERSIONS
+from fileserver.store.imports import last_skipped_version
 from fileserver.store.quotas import Quota
 from fileserver.store.state import State
 from fileserver.store.uploads import Uploads
@@ -111,9 +111,9 @@ class Store(State):
         """Drop the unfinished uploads of a session that has ended."""
         self.uploads.end_session(session)
 
-    def skip_versions(self) -> None:
-        """Skip the versions that others may have given out, and begin a new history."""
-        self.version += SKIPPED_VERSIONS
+    def skip_versions(self, date_us: int = 0) -> None:
+        """Skip the versions that others may have given out, and begin a new history. 0 is an unknown date."""
+        self.version = last_skipped_version(self.version, date_us)
         self.history.restart(self.version + 1)
 
     # Reads

@@ -7,7 +7,8 @@ command does need a new version, and must not be used before ``State.cluster_ver
 version  what is new
 =======  ==========================================================================================================
 1        everything in release 0.2.0
-2        the command `DIGEST`; clients without any permission can't commit empty transactions
+2        the command `DIGEST`; clients without any permission can't commit empty transactions;
+         an import accepts files with any version below the store's
 =======  ==========================================================================================================
 """
 
@@ -21,3 +22,5 @@ SUPPORTED_VERSION: Final = max(FIRST_RELEASES)
 
 DIGESTS_SINCE: Final = 2
 EMPTY_TRANSACTIONS_CHECKED_SINCE: Final = 2
+RECENT_IMPORTS_SINCE: Final = 2
+"""An import accepts files with any version below the store's, as a backup of a recently restored cluster has them."""

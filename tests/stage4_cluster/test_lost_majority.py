@@ -33,7 +33,7 @@ async def test_one_server_goes_on_alone_and_others_join_it(make_cluster: MakeClu
         file = await client.read("precious")
         assert file is not None
         assert (file.version, file.content) == (version, b"acknowledged")
-        assert await client.write("new", b"") == version + 10**12 + 1
+        assert await client.write("new", b"") > version + 10**12
 
     cluster.launch(other)  # with its old files
 

@@ -187,3 +187,35 @@ def test_a_service_is_found_in_its_usual_directories(tmp_path: Path) -> None:
     )
     assert done.returncode == 0, done.stderr
     assert b"2 users" in done.stdout
+
+
+def test_versions_rise_across_restores_and_recoveries(site: Site) -> None:
+    site.configure(1, (1,))
+    state = site.home(1) / "state"
+    versions = []
+
+    def write() -> None:
+        versions.append(int(site.ok(1, "bin/fs write account x")))
+
+    site.start(1)
+    write()
+    site.ok(1, "bin/fs backup 0")
+    # The same backup twice, one of a restored cluster twice, and then the oldest again.
+    for number, backup in enumerate((0, 0, 2, 2, 0), 1):
+        site.kill(1)
+        shutil.rmtree(state)
+        site.start(1)
+        site.ok(1, f"bin/fs restore {backup}")
+        write()
+        site.ok(1, f"bin/fs backup {number}")
+    site.kill(1)
+    shutil.copytree(state, site.directory / "survivor")
+    for _ in range(2):
+        shutil.rmtree(state)
+        shutil.copytree(site.directory / "survivor", state)
+        site.follow(1, "bin/fileserver recover /var/lib/quintet", "y\n")
+        site.start(1)
+        write()
+        site.kill(1)
+    assert versions == sorted({*versions})
+    assert versions[-1] < 2**53

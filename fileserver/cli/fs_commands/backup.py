@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import signal
 import sys
+import time
 from collections.abc import Iterator
 from contextlib import contextmanager, nullcontext
 from pathlib import Path
@@ -23,7 +24,7 @@ from fileserver.backup.restoring import check as check_backup
 from fileserver.backup.restoring import restore as load
 from fileserver.backup.saving import save
 from fileserver.cli.common import AddressList, PathOption, discard_output, ended_as_by_interrupt, fail
-from fileserver.cli.fs_commands.connection import administrator, bulk_client
+from fileserver.cli.fs_commands.connection import administrator, bulk_client, connected
 from fileserver.cli.fs_commands.errors import EXIT_UNWRITABLE, explained_errors
 from fileserver.cli.terminal import is_terminal, one_line
 from fileserver.client import BadRequestError, DeniedError, NotAppliedError, OutcomeUnknownError, UnreachableError
@@ -31,6 +32,8 @@ from fileserver.config import Address
 from fileserver.store.settings import ClusterSettings
 from raftnode.network.tls.files import TlsFiles
 
+_UPGRADE_SECONDS: Final = 10.0
+_POLL_SECONDS: Final = 0.05
 _DASH: Final = "-"
 _STANDARD_OUTPUT: Final = (_DASH, "/dev/stdout", "/dev/fd/1")
 _SHOWN_FILES: Final = 1000
@@ -158,7 +161,7 @@ def restore(context: click.Context, file: str, check: bool) -> None:
             bulk_client(context) as client,
             nullcontext(sys.stdin.buffer) if file == _DASH else open(file, "rb") as source,
         ):
-            restored = check_backup(source) if check else load(client, source, bar)
+            restored = check_backup(source) if check else load(client, source, bar, lambda: _cluster_version(context))
     except BadBackup as error:
         fail(f"{name} can't be restored: {error}")
     except NotEmpty:
@@ -169,6 +172,18 @@ def restore(context: click.Context, file: str, check: bool) -> None:
     what = f"{_count(restored.files, 'file')}{_counted(restored.settings)}"
     note = "" if restored.settings.users else "; the backup has no users"
     print(f"{what} {done}, as they were at version {restored.version}{note}")
+
+
+def _cluster_version(context: click.Context) -> int:
+    """Return the cluster version. That of a new cluster rises shortly after its start, so wait a little for that."""
+    deadline = time.monotonic() + _UPGRADE_SECONDS
+    with connected(context) as client:
+        while True:
+            status = client.status()
+            version: int = status.get("cluster_version", 1)
+            if version >= status.get("supported_version", 1) or time.monotonic() > deadline:
+                return version
+            time.sleep(_POLL_SECONDS)
 
 
 def _counted(settings: ClusterSettings) -> str:

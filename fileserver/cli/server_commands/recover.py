@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
@@ -61,7 +62,9 @@ def recover(
             fail(f"{directory} has no files of a server")
         _refuse_if_the_cluster_works(contents.server_id, members)
         _ask(directory, contents, members, yes=yes)
-        new = new_cluster.make_new_cluster(OsFileSystem(), directory, members.servers[contents.server_id])
+        new = new_cluster.make_new_cluster(
+            OsFileSystem(), directory, members.servers[contents.server_id], time.time_ns() // 1000
+        )
         new_cluster.record(directory, new)
     except DirectoryInUse as error:
         fail(f"{error}: stop it first")

@@ -42,8 +42,10 @@ class NewCluster:
     members: Members
 
 
-def make_new_cluster(filesystem: FileSystem, directory: Path, server: ServerConfig) -> NewCluster:
+def make_new_cluster(filesystem: FileSystem, directory: Path, server: ServerConfig, date_us: int = 0) -> NewCluster:
     """Let the server in this directory be the only member of a new cluster.
+
+    Its versions go on from ``date_us``, the microseconds since 1970, if that is known.
 
     Raises:
         StorageError: the directory is in use or damaged, or the disk is full. Nothing has changed then.
@@ -57,7 +59,7 @@ def make_new_cluster(filesystem: FileSystem, directory: Path, server: ServerConf
         index, term = replica.applied_index + 1, max(recovered.hard_state.current_term, snapshot_term) + 1
         members = configuration_of([server])
         replica.begin_new_cluster(index, members, int.from_bytes(filesystem.random_bytes(8), "little") & _ID_MAX | 1)
-        store.skip_versions()
+        store.skip_versions(date_us)
         writer = storage.snapshots.create(index, term)
         for chunk in replica.snapshot():
             writer.append(chunk)

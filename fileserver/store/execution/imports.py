@@ -8,10 +8,11 @@ from fileserver.store.contents import Content, pieces_of, size_of
 from fileserver.store.imports import IMPORTED_VERSION_MAX, SKIPPED_VERSIONS, Import
 from fileserver.store.settings import ClusterSettings
 from fileserver.store.state import MICROSECONDS, State
+from fileserver.store.versions import RECENT_IMPORTS_SINCE
 
 
 def begin_import(state: State, session: int, name: Name, argument: int, exptime: int, content: Content | int) -> Result:
-    """Begin to take over the backup ``name``, or go on with it; ``argument`` is its last version."""
+    """Begin to take over the backup ``name``, or go on with it; versions go on far above ``argument``."""
     unfinished = state.unfinished_import
     if unfinished is None:
         if state.version or not 0 <= argument <= IMPORTED_VERSION_MAX:
@@ -30,7 +31,8 @@ def import_file(state: State, session: int, name: Name, argument: int, exptime: 
     if whole is None:
         return UPLOAD_LOST
     unfinished = state.unfinished_import
-    if unfinished is None or not 0 < argument <= state.version - SKIPPED_VERSIONS:
+    gap = 1 if state.cluster_version >= RECENT_IMPORTS_SINCE else SKIPPED_VERSIONS
+    if unfinished is None or not 0 < argument <= state.version - gap:
         return Refusal.VERSION, state.version
     old = state.lookup(name)
     if old is not None and old.version != argument:

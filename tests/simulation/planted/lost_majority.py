@@ -9,7 +9,7 @@ from fileserver.lab.simulation.cluster.server import SimulatedServer
 from fileserver.server.directory import new_cluster
 from fileserver.server.directory.new_cluster import NewCluster
 from fileserver.server.directory.replay import replay
-from fileserver.store import store
+from fileserver.store import imports
 from fileserver.store.store import Store
 from raftnode.sessions.replica import Replica
 from raftnode.storage.snapshots import SnapshotMeta, SnapshotStore
@@ -27,7 +27,7 @@ class VersionsReusedAfterRecovery(BuggyServer):
 
     def make_new_cluster(self) -> NewCluster:
         """Go on with the next version."""
-        with patch.object(store, "SKIPPED_VERSIONS", 0):
+        with patch.object(imports, "SKIPPED_VERSIONS", 0):
             return super().make_new_cluster()
 
 
