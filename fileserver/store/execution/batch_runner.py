@@ -45,20 +45,10 @@ def run_batch(state: State, session: int, columns: Columns) -> Sequence[Result]:
         if operations.count(WRITE) == count:
             return _write_all(state, names, contents, sizes)
         if operations == _ONCE_AND_WRITE * (count // 2) and arguments:
-            return _write_all_once(state, session, columns)
+            versions = range(state.version + 1, state.version + 1 + count // 2)
+            if state.clients.record_next(names[::2], arguments[::2], versions, state.clock_us):
+                return _write_all(state, names[1::2], contents[1::2], sizes[1::2])
     return _run_each(state, session, columns)
-
-
-def _write_all_once(state: State, session: int, columns: Columns) -> Sequence[Result]:
-    """Run nothing but plain writes that have a `ONCE` each; one by one if any of them was made before."""
-    operations, names, arguments, _, contents, sizes = columns
-    versions = range(state.version + 1, state.version + 1 + len(names) // 2)
-    end = 2 * state.clients.record_writes(names[::2], arguments[::2], versions, state.clock_us)
-    if end == len(names):
-        return _write_all(state, names[1::2], contents[1::2], sizes[1::2])
-    recorded = operations[1:end:2], names[1:end:2], (), (), contents[1:end:2], sizes[1:end:2]
-    rest = operations[end:], names[end:], arguments[end:], (), contents[end:], sizes[end:]
-    return _run_each(state, session, recorded) + _run_each(state, session, rest)
 
 
 def _write_all(state: State, names: Sequence[Name], contents: Sequence[ContentField], sizes: Sequence[int]) -> range:
