@@ -183,7 +183,7 @@ class History:
     def trim(self) -> None:
         """Drop what exceeds the limits. To be called after every batch."""
         if not self.limit_bytes:
-            self.first_version = self.first_with_content = self.next_version
+            self.restart(self.next_version)  # A snapshot may have brought changes from before, or from another server.
             return
         while self.kept_bytes > self.limit_bytes:
             self._drop_content(self._gone)

@@ -231,6 +231,7 @@ class StoreRestore:
             raise BadSnapshot("the totals in the header don't match the files")
         if not self._has_history:
             self._history.restart(state.version + 1)
+        self._history.trim()  # Its limits may be lower than those of the server that made the snapshot.
         table.finish_loading()
         for quota in self._quotas:
             table.set_quota(*quota)
@@ -313,6 +314,9 @@ class StoreRestore:
 
     def _read_run(self, fields: list[Any]) -> None:
         history = self._begun_history()
+        if self._skips_stale(history):
+            self._runs_left -= 1
+            return
         *numbers, name = fields if len(fields) > RUN_FIELDS else (*fields, None)
         content = self._take_content() if name is None else self._content_of_file(name)
         number, run = decode_run(numbers, content)
@@ -323,8 +327,16 @@ class StoreRestore:
 
     def _read_changes(self, fields: list[Any]) -> None:
         history = self._begun_history()
-        for row in fields:
-            history.load_row(decode_row(row, self._content_of_file, self._take_content))
+        if not self._skips_stale(history):
+            for row in fields:
+                history.load_row(decode_row(row, self._content_of_file, self._take_content))
+
+    def _skips_stale(self, history: History) -> bool:
+        """Drop a chunk of an empty history. Release 0.2.0 kept old changes there once history_bytes was set to 0."""
+        is_empty = history.first_version == history.next_version
+        if is_empty:
+            self._take_pieces()
+        return is_empty
 
     def _content_of_file(self, name: bytes) -> Content:
         return self._table.records[name][3]

@@ -141,13 +141,13 @@ class HistoryOffBreaksSnapshots(BuggyServer):
     conditions = _SETTINGS
 
     def patched(self) -> AbstractContextManager[object]:
-        """Keep the rows of an earlier snapshot, but not their versions."""
+        """Write a history whose rows and versions disagree."""
         copy = History.copy
 
         def with_old_rows(history: History) -> History:
             copied = copy(history)
             if not history.limit_bytes and history.next_version > 1:
-                copied.load_row(((b"file-0",), None, (1,), 0))
+                copied.begin_loading(history.next_version, 1, 1)
             return copied
 
         return patch.object(History, "copy", with_old_rows)

@@ -81,3 +81,11 @@ def test_a_restored_store_keeps_to_the_limits_of_its_own_history() -> None:
         for _ in range(300):
             run(store, write(b"a", b"x"))
     assert stores[1].history.first_version == stores[0].history.first_version > 1
+
+
+def test_changes_that_release_0_2_left_in_an_empty_history_are_dropped() -> None:
+    store = Store()
+    run(store, write(b"large", bytes(300_000)), write(b"large", b"small"), append(b"log", b"line"))
+    store.history.begin_loading(4, 4, 4)  # As after history_bytes was set to 0.
+    copy = restored(store.snapshot())
+    assert (copy.state_hash(), list(copy.history.changes(4, 9))) == (store.state_hash(), [])
