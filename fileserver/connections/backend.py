@@ -12,16 +12,17 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
 from enum import Enum, unique
-from typing import Final, Protocol, TypeAlias
+from typing import Final, Protocol, TypeAlias, TypeVar
 
 import attrs
 
 from fileserver.connections.upload_memory import UploadMemory
 from fileserver.protocol.requests import Request
-from fileserver.store.commands import CHECK, ONCE, Field, Result
+from fileserver.store.commands import CHECK, MAX_EXPTIME_SECONDS, ONCE, STORED_NAME_BYTES_MAX, Field, Result
 from fileserver.store.contents import pieces_of
 from fileserver.store.store import Store
 
+T = TypeVar("T")
 Flush: TypeAlias = Callable[[], None]
 
 
@@ -104,6 +105,18 @@ class Requester(Protocol):
     def failed(self, failure: Failure) -> None:
         """Take the reason why none of its requests got a result."""
 
+    def crashed(self, error: Exception) -> None:
+        """End the conversation, because handling one of its requests has raised an unexpected error."""
+
+
+def guarded(requester: Requester, action: Callable[..., T], *arguments: object) -> T | None:
+    """Do something for one client. If a bug makes it fail, end that client's conversation and return None."""
+    try:
+        return action(*arguments)
+    except Exception as error:  # noqa: BLE001 - the other clients must not suffer
+        requester.crashed(error)
+        return None
+
 
 def command_of(change: Request, content: Field, author: tuple[Field, ...]) -> tuple[Field, ...]:
     """Return the fields of the commands for a change, behind those that say who makes it."""
@@ -138,6 +151,10 @@ class ChangeBatch:
         """Add changes whose contents fit into a batch."""
         author = requester.author
         for change in changes:
+            if len(change.name) > STORED_NAME_BYTES_MAX or change.exptime > MAX_EXPTIME_SECONDS:
+                # The parser has let it through. Encoded, it would spoil the batch or stop every server.
+                raise ValueError(f"a change of operation {change.operation} has a field that the log can't hold")
+        for change in changes:
             content = change.content
             self.fields += command_of(change, content, author)  # type: ignore[arg-type]  # the content is bytes
             self.content_bytes += len(content)
@@ -157,13 +174,13 @@ class ChangeBatch:
         """Complete the batch with one result for each change."""
         start = 0
         for requester, count in zip(self._requesters, self._counts, strict=True):
-            requester.applied(results[start : start + count])
+            guarded(requester, requester.applied, results[start : start + count])
             start += count
 
     def failed(self, failure: Failure) -> None:
         """Complete the batch without results."""
         for requester in self._requesters:
-            requester.failed(failure)
+            guarded(requester, requester.failed, failure)
 
 
 class Upload:
@@ -201,12 +218,12 @@ class Upload:
     def applied(self, results: Sequence[Result]) -> None:
         """Complete the upload with the result of its command."""
         self._memory.release(self.content_bytes)
-        self._requester.applied(results)
+        guarded(self._requester, self._requester.applied, results)
 
     def failed(self, failure: Failure) -> None:
         """Complete the upload without a result."""
         self._memory.release(self.content_bytes)
-        self._requester.failed(failure)
+        guarded(self._requester, self._requester.failed, failure)
 
 
 class ReadBatch:
@@ -231,12 +248,12 @@ class ReadBatch:
     def ready(self) -> None:
         """Complete the batch from the store as it stands. The caller knows that it is recent enough."""
         for requester, requests in self._requests:
-            requester.read(requests)
+            guarded(requester, requester.read, requests)
 
     def failed(self, failure: Failure) -> None:
         """Complete the batch without looking at the store."""
         for requester, _ in self._requests:
-            requester.failed(failure)
+            guarded(requester, requester.failed, failure)
 
 
 class StatusBatch(ReadBatch):

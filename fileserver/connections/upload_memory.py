@@ -57,7 +57,9 @@ class UploadMemory:
     def leave(self, sender: Sender) -> None:
         """Forget the file that a sender was sending: it is complete, or never will be."""
         if sender in self._arriving:
-            self._paused.pop(sender, None)
+            if sender in self._paused:  # It may go on to its next request.
+                del self._paused[sender]
+                sender.resume_upload()
             if sender is self._first:
                 self._first = self._waited_since = None
             self.release(self._arriving.pop(sender))

@@ -91,7 +91,6 @@ class MemcachedConnection(Conversation[Call]):
         elif change is not None and type(change.requests[0].content) is not bytes:
             self._changes, self._under_way = [change], 1
             batches.add_upload(self, change.requests[0])
-            self._upload_is_paused = False  # The upload memory has forgotten this client, and wouldn't resume it.
         else:
             count_max = min(len(calls), batches.share)
             while count < count_max and _go_together(calls[count - 1], calls[count]) and batches.refusal is None:

@@ -8,7 +8,6 @@ from typing import Final, TypeAlias
 from fileserver.protocol.fields import LineError, change_number, client_name
 from fileserver.protocol.requests import Part
 from fileserver.store.commands import FLAGS, FLAGS_MAX, Field, Identity
-from fileserver.store.users import SETTINGS_BYTES_MAX
 
 RequestHead: TypeAlias = tuple[int, bytes, int, int]
 """The first fields of a :class:`~fileserver.protocol.requests.Request`: operation, name, argument and exptime."""
@@ -43,9 +42,14 @@ class Command:
             why = f"numbytes is not a whole number, or the name contains a space; usage: {self.usage}"
             raise LineError(why, is_end_unknown=True)
         size_bytes = int(numbytes)
-        if size_bytes > max_file_bytes:
-            raise LineError(f"content is larger than {max_file_bytes} bytes", is_end_unknown=True)
+        bytes_max = self.content_bytes_max(max_file_bytes)
+        if size_bytes > bytes_max:
+            raise LineError(f"content is larger than {bytes_max} bytes", is_end_unknown=True)
         return size_bytes
+
+    def content_bytes_max(self, max_file_bytes: int) -> int:
+        """Return how large the content may be."""
+        return max_file_bytes
 
     def parse(self, words: list[bytes], max_file_bytes: int) -> tuple[RequestHead, RequestTail]:
         """Return what a line of this command says. Raises LineError."""
@@ -56,26 +60,35 @@ class Command:
         return self.make_head(words, max_file_bytes), NO_TAIL
 
 
-class UserCommand(Command):
-    """A command that is followed by the settings of a user."""
+class SettingsCommand(Command):
+    """A command that is followed by settings. They have a limit of their own, whatever the limit of files is."""
 
-    __slots__ = ()
+    __slots__ = ("_bytes_max",)
 
-    def content_bytes(self, words: list[bytes], max_file_bytes: int) -> int:
-        """See :class:`Command`."""
-        return super().content_bytes(words, min(max_file_bytes, SETTINGS_BYTES_MAX))
+    def __init__(self, usage: str, make_head: Callable[[list[bytes], int], RequestHead], bytes_max: int) -> None:
+        super().__init__(usage, make_head)
+        self._bytes_max: Final = bytes_max
+
+    def content_bytes_max(self, max_file_bytes: int) -> int:
+        """Return the limit of the settings."""
+        return self._bytes_max
 
 
 class RepeatableChange(Command):
     """A command with ``once <client> <number>`` in front of it."""
 
-    __slots__ = ()
+    __slots__ = ("_change",)
 
     def __init__(self, change: Command) -> None:
         super().__init__(
             f"once <client> <number> {change.usage}",
             lambda words, max_file_bytes: change.make_head(words[3:], max_file_bytes),
         )
+        self._change: Final = change
+
+    def content_bytes_max(self, max_file_bytes: int) -> int:
+        """Return the limit of the change itself."""
+        return self._change.content_bytes_max(max_file_bytes)
 
     def parse(self, words: list[bytes], max_file_bytes: int) -> tuple[RequestHead, RequestTail]:
         """See :class:`Command`."""

@@ -9,7 +9,7 @@ import re
 from typing import Final
 
 from fileserver.protocol.requests import CLIENT_BYTES_MAX, NAME_BYTES_MAX, VERSION_MAX
-from fileserver.store.commands import ANY_VERSION, MAX_EXPTIME_SECONDS
+from fileserver.store.commands import ANY_VERSION, MAX_EXPTIME_SECONDS, STORED_NAME_BYTES_MAX
 
 _is_ascii_name: Final = re.compile(rb"[!-~]{1,%d}" % NAME_BYTES_MAX).fullmatch
 
@@ -50,6 +50,15 @@ def file_name(word: bytes) -> bytes:
     # Control characters are U+0000 to U+001F and U+007F to U+009F (category Cc).
     if any(character <= "\x1f" or "\x7f" <= character <= "\x9f" or character.isspace() for character in text):
         raise LineError("the name contains white space or a control character, such as Backspace and arrow keys send")
+    return word
+
+
+def quota_prefix(word: bytes) -> bytes:
+    """Check the prefix of a quota. It may end in the middle of a character."""
+    if len(word) > STORED_NAME_BYTES_MAX:
+        raise LineError(f"the prefix is longer than {STORED_NAME_BYTES_MAX} bytes")
+    if b"\r" in word:  # Backups have a line for each quota.
+        raise LineError("the prefix contains a carriage return")
     return word
 
 

@@ -27,8 +27,9 @@ from fileserver.protocol.requests import (
     make_request,
 )
 from fileserver.protocol.telnet import ESCAPE, match_sequences
-from fileserver.store.commands import WRITE
-from fileserver.store.contents import PART_BYTES
+from fileserver.store.commands import IMPORT_END, WRITE
+from fileserver.store.contents import PART_BYTES, pieces_of
+from fileserver.store.settings import why_not_storable
 
 _CR: Final = b"\r"
 _CRLF: Final = b"\r\n"
@@ -193,6 +194,8 @@ class RequestParser(InputBuffer):
         content = self._take_content(line_end)
         fault, self._fault = self._fault, ""
         self._head = None
+        if head[0] == IMPORT_END and (why := why_not_storable(b"".join(pieces_of(content)))):
+            fault = f"these aren't the users and quotas of a backup: {why}"
         return BadRequest(fault, False) if fault else make_request((*head, content, *self._tail))
 
     def _has_counted_cr(self) -> bool:

@@ -10,8 +10,24 @@ import re
 from collections.abc import Callable
 from typing import Final
 
-from fileserver.protocol.command import Command, FlaggedChange, PartialRead, RepeatableChange, RequestHead, UserCommand
-from fileserver.protocol.fields import LineError, client_name, count, exptime, file_name, version, version_or_any
+from fileserver.protocol.command import (
+    Command,
+    FlaggedChange,
+    PartialRead,
+    RepeatableChange,
+    RequestHead,
+    SettingsCommand,
+)
+from fileserver.protocol.fields import (
+    LineError,
+    client_name,
+    count,
+    exptime,
+    file_name,
+    quota_prefix,
+    version,
+    version_or_any,
+)
 from fileserver.protocol.requests import (
     ABORT,
     AUTH,
@@ -60,11 +76,14 @@ from fileserver.store.commands import (
     TOUCH,
     WRITE,
 )
-from fileserver.store.users import OPERATOR
+from fileserver.store.contents import PART_BYTES
+from fileserver.store.users import OPERATOR, SETTINGS_BYTES_MAX
 
 ALL_USERS: Final = b"*"
 TLS_HANDSHAKE: Final = b"\x16\x03"
 """What a client sends first if it expects TLS, for example because of https in a URL."""
+_ALL_SETTINGS_BYTES_MAX: Final = 16 << 20
+"""The users and quotas of a backup: enough for 100,000 users."""
 _BYTE_ORDER_MARK: Final = b"\xef\xbb\xbf"
 _may_announce_content: Final = re.compile(rb"[^A-Za-z\x80-\xff]*[0-9]|noreply").fullmatch
 """Whether content may follow a line that ends in this word: a number, or what memcached's clients add to one."""
@@ -188,7 +207,7 @@ def _set_quota(words: list[bytes], _: int) -> RequestHead:
     size_bytes, files = count(words[1]), count(words[2])
     if max(size_bytes, files) > MAX_EXPTIME_SECONDS:
         raise LineError(f"a quota is at most {MAX_EXPTIME_SECONDS}; 0 means any number")
-    return SET_QUOTA, words[3] if len(words) > 3 else b"", size_bytes, files
+    return SET_QUOTA, quota_prefix(words[3]) if len(words) > 3 else b"", size_bytes, files
 
 
 def _check(words: list[bytes], _: int) -> RequestHead:
@@ -230,7 +249,7 @@ COMMANDS: Final = {
         Command("backup", _backup),
         Command("import <backup> <version>", _import),
         Command("import-file <name> <version> <numbytes> [<exptime>]", _import_file),
-        Command("import-end <backup> <numbytes>", _import_end),
+        SettingsCommand("import-end <backup> <numbytes>", _import_end, _ALL_SETTINGS_BYTES_MAX),
         Command("log [<from> [<to> [<prefix>]]]", _log),
         Command("entry <version>", _entry),
         Command("watch [<after> [<prefix>]]", _watch),
@@ -240,8 +259,8 @@ COMMANDS: Final = {
         Command("client <name>", _introduce),
         Command("auth <user> <token>", _auth),
         Command("users", _without_fields(USERS)),
-        UserCommand("add-user <name> <numbytes>", _add_user),
-        UserCommand("change-user <name> <numbytes>", _change_user),
+        SettingsCommand("add-user <name> <numbytes>", _add_user, SETTINGS_BYTES_MAX),
+        SettingsCommand("change-user <name> <numbytes>", _change_user, SETTINGS_BYTES_MAX),
         Command("remove-user <name>", _remove_user),
         Command("quotas", _without_fields(QUOTAS)),
         Command("set-quota <bytes> <files> [<prefix>]", _set_quota),
@@ -253,7 +272,7 @@ COMMANDS: Final = {
         Command("help", _without_fields(HELP)),
         Command("quit", _without_fields(QUIT)),
         Command("stop", _without_fields(STOP)),
-        Command("members <index> <numbytes>", _members),
+        SettingsCommand("members <index> <numbytes>", _members, PART_BYTES),
         Command("leader <id>", _leader),
         Command("checkpoint <name>", _checkpoint),
         Command("compare <name> <digest>", _compare),

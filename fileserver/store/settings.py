@@ -10,9 +10,9 @@ from collections.abc import Collection, Mapping
 
 import attrs
 
-from fileserver.store.commands import Name
+from fileserver.store.commands import MAX_EXPTIME_SECONDS, STORED_NAME_BYTES_MAX, Name
 from fileserver.store.quotas import Quota
-from fileserver.store.users import UserTable
+from fileserver.store.users import SETTINGS_BYTES_MAX, USER_BYTES_MAX, UserTable
 
 
 @attrs.frozen
@@ -30,18 +30,18 @@ class ClusterSettings:
     @classmethod
     def parse(cls, text: bytes) -> ClusterSettings:
         """Read what `encode` returned. Raises ValueError."""
-        users: dict[Name, bytes] = {}
+        users: dict[Name, list[bytes]] = {}
         quotas = []
         for line in text.splitlines():
             word, name, value = line.split(b" ", 2)
             if word == b"user":
-                users[name] = users.get(name, b"") + value + b"\n"
+                users.setdefault(name, []).append(value + b"\n")
             elif word == b"quota":
                 files, prefix = value.split(b" ")
                 quotas.append(Quota(prefix, int(name), int(files)))
             else:
                 raise ValueError("a line is about neither a user nor a quota")
-        return cls(users, quotas)
+        return cls({name: b"".join(lines) for name, lines in users.items()}, quotas)
 
     def encode(self) -> bytes:
         """Return a line for each setting."""
@@ -50,3 +50,19 @@ class ClusterSettings:
         ]
         lines += [b"quota %d %d %b\n" % (each.bytes_max, each.files_max, each.prefix) for each in self.quotas]
         return b"".join(lines)
+
+
+def why_not_storable(text: bytes) -> str | None:
+    """Return why these settings must not enter the log: the store would accept them, but no snapshot could hold them."""
+    try:
+        settings = ClusterSettings.parse(text)
+    except ValueError:
+        return "a line describes neither"
+    # Token and permissions are set separately, each up to the limit.
+    if any(len(name) > USER_BYTES_MAX or len(own) > 3 * SETTINGS_BYTES_MAX for name, own in settings.users.items()):
+        return "the name or the settings of a user are too long"
+    for quota in settings.quotas:
+        is_in_range = all(0 <= most <= MAX_EXPTIME_SECONDS for most in (quota.bytes_max, quota.files_max))
+        if not is_in_range or len(quota.prefix) > STORED_NAME_BYTES_MAX:
+            return "a quota is out of range, or its prefix is too long"
+    return None

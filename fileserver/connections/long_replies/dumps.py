@@ -13,7 +13,7 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Final, Protocol
 
-from fileserver.connections.backend import Backend, Failure, FailureKind, Flush, Requester
+from fileserver.connections.backend import Backend, Failure, FailureKind, Flush, Requester, guarded
 from fileserver.protocol.replies import DUMP_END, dump_head, dumped_files, settings_part
 from fileserver.store.commands import Name
 from fileserver.store.settings import ClusterSettings
@@ -107,7 +107,8 @@ class Dumps:
     def turn(self) -> bool:
         """Send some files of the dump that has waited longest for its turn. Return True if there is more to do."""
         if self._ready:
-            self._send_slice(self._ready.popleft())
+            dump = self._ready.popleft()
+            guarded(dump.requester, self._send_slice, dump)
         return bool(self._ready)
 
     def _send_slice(self, dump: _Dump) -> None:

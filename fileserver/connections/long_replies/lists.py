@@ -11,7 +11,7 @@ from collections import deque
 from collections.abc import Callable
 from typing import Final, Protocol
 
-from fileserver.connections.backend import Backend, Failure, Flush, Requester
+from fileserver.connections.backend import Backend, Failure, Flush, Requester, guarded
 from fileserver.protocol.replies import list_line, sized_reply
 from fileserver.protocol.requests import Request
 from fileserver.store.commands import Name
@@ -123,7 +123,8 @@ class Lists:
                 self._open.append(self._waiting.popleft())
             if not self._open:
                 return False
-            listed += _LIST_FILES + self._add_slice(self._open.popleft())
+            current = self._open.popleft()
+            listed += _LIST_FILES + (guarded(current.requester, self._add_slice, current) or 0)
         return bool(self._open or self._waiting)
 
     def _add_slice(self, current: _List) -> int:

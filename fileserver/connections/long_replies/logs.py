@@ -9,7 +9,7 @@ from typing import Final
 
 import attrs
 
-from fileserver.connections.backend import Backend
+from fileserver.connections.backend import Backend, guarded
 from fileserver.connections.long_replies.lists import ListRequester
 from fileserver.protocol.history import gone_reply, log_line
 from fileserver.protocol.replies import sized_reply
@@ -67,15 +67,17 @@ class Logs:
         """List some more changes of the log whose turn it is. Return True if there is more to do."""
         if self._open:
             log = self._open.popleft()
-            changes = [change for change, _ in islice(log.changes, TURN_CHANGES)]
-            log.pieces.append(
-                b"".join([log_line(each, log.clock_us) for each in changes if each.name.startswith(log.prefixes)])
-            )
-            if log.requester.lost:
-                pass
-            elif len(changes) < TURN_CHANGES:
-                log.requester.answer(sized_reply(b"LOG", log.pieces))
-            else:
-                self.slices += 1
-                self._open.append(log)
+            guarded(log.requester, self._add_slice, log)
         return bool(self._open)
+
+    def _add_slice(self, log: _Log) -> None:
+        if log.requester.lost:
+            return
+        changes = [change for change, _ in islice(log.changes, TURN_CHANGES)]
+        lines = [log_line(each, log.clock_us) for each in changes if each.name.startswith(log.prefixes)]
+        log.pieces.append(b"".join(lines))
+        if len(changes) < TURN_CHANGES:
+            log.requester.answer(sized_reply(b"LOG", log.pieces))
+        else:
+            self.slices += 1
+            self._open.append(log)

@@ -21,7 +21,7 @@ from typing import Final, Protocol
 import attrs
 
 from fileserver.connections.access import readable
-from fileserver.connections.backend import Backend, Flush
+from fileserver.connections.backend import Backend, Flush, guarded
 from fileserver.connections.long_replies.dumps import DumpRequester
 from fileserver.protocol.history import change_line, event, gone_reply, progress_reply
 from fileserver.protocol.replies import DENIED, bad_request_reply
@@ -177,7 +177,8 @@ class Watches:
         self._look_at_new_changes()
         size_bytes = 0
         for _ in range(min(TURN_WATCHES, len(self._ready))):
-            size_bytes += self._send_slice(self._ready.popleft())
+            watch = self._ready.popleft()
+            size_bytes += guarded(watch.watcher, self._send_slice, watch) or 0
             if size_bytes >= TURN_BYTES:
                 break
         return self.are_behind

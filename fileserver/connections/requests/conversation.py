@@ -290,6 +290,10 @@ class Conversation(Generic[RequestT_co]):
             self._refuses_input = bool(self.has_input or self._requests)
         self.answer(failure.reply() * self._under_way)
 
+    def crashed(self, error: Exception) -> None:
+        """Raise the error again: without a socket, there is no connection to close instead."""
+        raise error
+
     def read(self, requests: Sequence[Request]) -> None:
         """Reply to reads from the store as it is now, or later if the client doesn't take its replies."""
         self._under_way = 0

@@ -7,7 +7,7 @@ from functools import partial
 from typing import Final
 
 from fileserver.connections.access import AccessControl, may_read, readable, rights_of, signed_in_user
-from fileserver.connections.backend import Backend, Failure, Flush, Requester
+from fileserver.connections.backend import Backend, Failure, Flush, Requester, guarded
 from fileserver.connections.long_replies.long_replies import LongReplies
 from fileserver.connections.long_replies.watches import Watcher
 from fileserver.protocol.history import entry_reply, gone_reply
@@ -178,7 +178,7 @@ class StoreReader:
 
         def clock_came(failure: Failure | None) -> None:
             if failure is None:
-                look_again()
+                guarded(requester, look_again)
             else:
                 requester.failed(failure)
             self._flush()

@@ -29,7 +29,7 @@ from typing import Final
 import trio
 
 from fileserver.connections.access import AccessControl, strangers_may_nothing
-from fileserver.connections.backend import Backend, FailureKind
+from fileserver.connections.backend import Backend, FailureKind, guarded
 from fileserver.connections.limits import Limits
 from fileserver.connections.long_replies.long_replies import LongReplies
 from fileserver.connections.requests.open_batches import LARGE_BYTES, OpenBatches
@@ -210,8 +210,11 @@ class ClientLoop:
             self._drop(connection)
             return
         connection.received_at = self._now
-        connection.receive(data)
-        connection.proceed()
+        try:
+            connection.receive(data)
+            connection.proceed()
+        except Exception as error:  # noqa: BLE001 - as `guarded` does, which would cost a call for each request
+            connection.crashed(error)
         if connection.has_input or not data:  # Otherwise `flush` settles it after a reply.
             self._settle(connection)
 
@@ -226,7 +229,7 @@ class ClientLoop:
                     self._resume_wanted.set()
                     break
                 del self._resumable[connection]
-                connection.proceed()
+                guarded(connection, connection.proceed)
                 self._settle(connection)
             self._batches.submit()
             self.flush()

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import fcntl
+import logging
 import socket
 import sys
 import termios
@@ -11,6 +12,7 @@ from collections.abc import Callable
 from typing import Any, Final, TypeAlias
 
 from fileserver.connections.access import signed_in_user
+from fileserver.connections.backend import Failure, FailureKind
 from fileserver.connections.limits import Limits
 from fileserver.connections.requests.connection import Connection
 from fileserver.connections.requests.conversation import Conversation
@@ -21,6 +23,9 @@ from raftnode.eventloop.polling import READABLE
 from raftnode.network.tls.tls_socket import TlsSocket
 
 ClientSocket: TypeAlias = socket.socket | TlsSocket
+
+_CRASHED: Final = Failure(FailureKind.OUTCOME_UNKNOWN, "this is a bug in the server, which has logged it in server.log")
+_log: Final = logging.getLogger(__name__)
 
 
 class SocketConnection(Conversation[Any]):
@@ -80,6 +85,16 @@ class SocketConnection(Conversation[Any]):
         except OSError:  # The client has disconnected.
             return ""
         return str(peer[0]) if isinstance(peer, tuple) else ""
+
+    def crashed(self, error: Exception) -> None:
+        """Log a bug, and close this connection. Nobody knows which of its requests have had an effect."""
+        _log.error("a request has failed because of a bug", exc_info=error, extra={"address": self.address})
+        self._send(_CRASHED.reply())
+        self._drop_input()
+        self._reads.clear()
+        self._under_way = 1  # Nothing more is begun.
+        self.closing = True
+        self._updated.append(self)
 
     def check_progress(self, now: float) -> None:
         """Notice that the client reads: it may take minutes to empty the system's buffers before more can be sent."""

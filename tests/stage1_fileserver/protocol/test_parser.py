@@ -546,3 +546,36 @@ def test_requests_about_the_servers() -> None:
         Request(COMPARE, b"now 5af", 0, 0, b""),
         BadRequest("the id of the server is not a whole number", close=False),
     ]
+
+
+def import_end(settings: bytes) -> bytes:
+    return b"import-end b %d\r\n%b\r\n" % (len(settings), settings)
+
+
+@pytest.mark.parametrize(
+    "data",
+    [
+        b"set-quota 1 1 %b\r\n" % (b"p" * 256),
+        b"set-quota 1 1 a\rb\r\n",
+        import_end(b"quota -1 0 p"),
+        import_end(b"quota 0 %d p" % 2**64),
+        import_end(b"quota 1 1 " + b"p" * 256),
+        import_end(b"user %b admin" % (b"u" * 65)),
+        import_end(b"neither"),
+    ],
+    ids=lambda data: data[:30],
+)
+def test_what_no_log_snapshot_or_backup_could_hold_is_refused(data: bytes) -> None:
+    parser = RequestParser()
+    parser.feed(data)
+    ((why, close),) = whys(parser.next_requests(9))
+    assert why
+    assert not close
+
+
+def test_settings_do_not_depend_on_the_limit_of_files() -> None:
+    parser = RequestParser(max_file_bytes=1)
+    parser.feed(b"once me 1 add-user u 5\r\nadmin\r\nmembers 0 2\r\n{}\r\n" + import_end(b"quota 1 1 p"))
+    assert [request.content for request in parser.next_requests(9)] == [b"admin", b"{}", b"quota 1 1 p"]
+    parser.feed(b"once me 2 add-user u 65537\r\n")
+    assert whys(parser.next_requests(9)) == [("content is larger than 65536 bytes", True)]

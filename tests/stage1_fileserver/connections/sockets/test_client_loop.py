@@ -840,3 +840,26 @@ async def test_a_file_written_past_the_connections_is_seen(server: Server, manua
     manual.complete_reads()
     server.loop.flush()
     assert await client.reply() == b"STAT 1 3 0\r\n"
+
+
+@pytest.mark.parametrize(
+    ("broken", "request_line"),
+    [
+        ("fileserver.protocol.request_line.file_name", b"stat x"),
+        ("fileserver.connections.requests.connection.change_replies", b"delete x"),
+        ("fileserver.connections.requests.reading.stat_reply", b"stat x"),
+        ("fileserver.connections.long_replies.lists.list_line", b"list"),
+        ("fileserver.connections.long_replies.logs.log_line", b"log"),
+    ],
+)
+async def test_a_bug_in_handling_a_request_costs_only_its_connection(
+    alone: Server, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture, broken: str, request_line: bytes
+) -> None:
+    unlucky, other = await alone.connect(), await alone.connect()
+    assert await other.ask(b"write x 0\r\n\r\n") == b"OK 1\r\n"
+    with monkeypatch.context() as patch:
+        patch.setattr(broken, lambda *_: 1 / 0)
+        assert (await unlucky.ask(request_line + b"\r\n")).startswith(b"ERR_INTERNAL outcome unknown: this is a bug")
+    assert await unlucky.ends()
+    assert "ZeroDivisionError" in caplog.text
+    assert (await other.ask(b"write x 0\r\n\r\n")).startswith(b"OK")
