@@ -43,6 +43,7 @@ from fileserver.connections.backend import (
 from fileserver.protocol.replies import OK, bad_request_reply
 from fileserver.store.commands import Result
 from fileserver.store.formats.batches import encode_batch
+from fileserver.store.formats.results import RestoredResults
 from fileserver.store.store import Store
 from raftnode.histogram import Histogram
 from raftnode.node.node import Node
@@ -170,6 +171,8 @@ class ClusterBackend:
         del self._changes[changes]
         batch = changes.batch
         self.answer_times.changes.add(len(batch), self._now_us() - changes.since_us)
+        if isinstance(results, RestoredResults):
+            results = results.completed(self.store.find_version(batch.names))
         if len(results) == len(batch):
             batch.applied(results)
         else:

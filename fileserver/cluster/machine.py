@@ -9,10 +9,10 @@ from collections.abc import Iterator, Sequence
 from typing import Any, Final
 
 import attrs
-import cbor2
 
 from fileserver.store.commands import BadBatch, Result
 from fileserver.store.formats.batches import Payload
+from fileserver.store.formats.results import pack_results, unpack_results
 from fileserver.store.formats.snapshot import StoreRestore
 from fileserver.store.store import Store
 from fileserver.store.versions import FIRST_RELEASES, SUPPORTED_VERSION
@@ -60,18 +60,11 @@ class StoreMachine:
 
     def pack_results(self, results: Any) -> bytes:
         """Encode the results of a batch."""
-        return cbor2.dumps(list(results))
+        return pack_results(results)
 
-    def unpack_results(self, packed: bytes) -> list[Result]:
-        """Decode results. They compare equal to those that `apply` returned (see :mod:`fileserver.store.commands`).
-
-        Raises:
-            ValueError: ``packed`` doesn't hold results.
-        """
-        results = cbor2.loads(packed)
-        if not isinstance(results, list):
-            raise ValueError(f"expected a list of results, got {results!r:.50}")
-        return results
+    def unpack_results(self, packed: bytes) -> Sequence[Result]:
+        """Decode results (:mod:`fileserver.store.formats.results`)."""
+        return unpack_results(packed)
 
     def snapshot(self) -> Iterator[bytes]:
         """Return the current state in chunks."""

@@ -147,6 +147,11 @@ class ChangeBatch:
         """Count the changes, which is the number of results to expect."""
         return self._count
 
+    @property
+    def names(self) -> Sequence[bytes]:
+        """The name of each command."""
+        return self.fields[1::5]  # type: ignore[return-value]
+
     def add(self, requester: Requester, changes: Sequence[Request]) -> None:
         """Add changes whose contents fit into a batch."""
         author = requester.author

@@ -43,6 +43,7 @@ _OTHER_REFUSALS: Final[Mapping[int, bytes]] = {
     Refusal.IMPORTING: IMPORTING,
     Refusal.DENIED: DENIED,
     Refusal.OVER_QUOTA: OVER_QUOTA,
+    Refusal.CONTENT_GONE: b"ERR_INTERNAL outcome unknown: this server fell behind, and the file has changed since\r\n",
     Refusal.BAD_USER: b"ERR_CMD_ERR these aren't the settings of a user, or the name is reserved\r\n",
     Refusal.USER_EXISTS: b"ERR_CMD_ERR there is a user with this name\r\n",
     Refusal.NO_USER: b"ERR_CMD_ERR there is no user with this name\r\n",

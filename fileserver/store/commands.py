@@ -76,8 +76,7 @@ Theory of operation
 
     Each command but `ONCE`, `BY` and `FLAGS` has one result. If it was carried out, that is the version of the file; or
     0 for `DELETE`, `PART`, `DROP`, `IMPORT_END`, `SET_USER`, `REMOVE_USER`, `SET_QUOTA` and `CHECKPOINT`. If it was
-    refused, the result is ``(Refusal, version)``. In snapshots results are encoded as CBOR, which turns the tuple into
-    a list and the :class:`Refusal` into an ``int``; they still compare equal.
+    refused, the result is ``(Refusal, version)``.
 """
 
 from __future__ import annotations
@@ -170,6 +169,8 @@ class Refusal(IntEnum):
     """Afterwards, no user would have all permissions."""
     OVER_QUOTA = 14
     """The files would take more than a quota allows."""
+    CONTENT_GONE = 15
+    """A `FETCH` was executed, but its result came in a snapshot, and the content that it found is no longer kept."""
 
 
 ContentField: TypeAlias = bytes | int

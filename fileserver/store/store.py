@@ -24,7 +24,7 @@ Invariants
 
 from __future__ import annotations
 
-from collections.abc import Collection, Sequence
+from collections.abc import Callable, Collection, Iterable, Sequence
 from hashlib import blake2b
 from typing import Final
 
@@ -42,6 +42,7 @@ from fileserver.store.formats.snapshot import StoreRestore, StoreSnapshot, Store
 from fileserver.store.history import EXPIRE, History
 from fileserver.store.imports import last_skipped_version
 from fileserver.store.quotas import Quota
+from fileserver.store.records import Record
 from fileserver.store.state import State
 from fileserver.store.uploads import Uploads
 from fileserver.store.users import UserTable
@@ -117,6 +118,16 @@ class Store(State):
         self.history.restart(self.version + 1)
 
     # Reads
+
+    def find_version(self, names: Iterable[Name]) -> Callable[[int], Record | None]:
+        """Return a function that finds a version among these files, or else in the history."""
+        current = {record.version: record for name in names if (record := self.lookup(name))}
+
+        def find(version: int) -> Record | None:
+            is_in_history = self.history.first_with_content <= version <= self.version
+            return current.get(version) or (self.history.file(version) if is_in_history else None)
+
+        return find
 
     def all_flags(self) -> dict[Name, int]:
         """Return a copy of all flags that aren't 0, by the name of their file."""
