@@ -32,6 +32,7 @@ from fileserver.cluster.status import redirect, redirect_to_leader, status_of, u
 from fileserver.cluster.suspension import Suspension
 from fileserver.config import ClusterConfig, ConfigError
 from fileserver.connections.backend import (
+    AdminBatch,
     ChangeBatch,
     ClockCallback,
     Failure,
@@ -94,6 +95,7 @@ class ClusterBackend:
         self._config = config
         self._node = node
         self._runtime = runtime
+        self._last_index_at_start = node.raft.log.last_index
         self._own_now_us = runtime.now_us
         self._timeout_us = config.request_timeout_us
         self._suspension = Suspension(
@@ -208,6 +210,20 @@ class ClusterBackend:
             batch.ready()
         else:
             self._wait_for_barrier(batch, batch.patience_us)
+
+    def confirm_users(self, batch: AdminBatch) -> None:
+        """Wait for a barrier, but not for long if there are no users: the last servers to be stopped have no majority.
+
+        That needs all that this server has ever known to be applied. After a start it knows no users at first.
+        """
+        raft, applied_index = self._node.raft, self._node.replica.applied_index
+        known_index = max(raft.known_commit_index, min(self._last_index_at_start, raft.log.last_index))
+        is_complete = applied_index >= known_index and not raft.may_have_forgotten
+        batch.is_barrier_optional = is_complete and not self.store.users.by_name
+        if batch.is_barrier_optional and raft.leader_id is None:
+            batch.ready()
+        else:
+            self._wait_for_barrier(batch, batch.patience_us if batch.is_barrier_optional else self._timeout_us)
 
     def _wait_for_barrier(self, batch: ReadBatch, patience_us: int) -> None:
         now_us = self._now_us()

@@ -284,6 +284,27 @@ class StatusBatch(ReadBatch):
         self.ready()
 
 
+class AdminBatch(ReadBatch):
+    """Requests about the server or the cluster, which wait until the users are known to be up to date."""
+
+    __slots__ = ("is_barrier_optional",)
+
+    patience_us: Final = 1_000_000
+    """How long to wait for a barrier that is optional."""
+
+    def __init__(self, flush: Flush) -> None:
+        super().__init__(flush)
+        self.is_barrier_optional = False
+        """Set by the backend if it may rely on its own state when the cluster doesn't answer."""
+
+    def failed(self, failure: Failure) -> None:
+        """Fail the requests, unless the barrier is optional."""
+        if self.is_barrier_optional:
+            self.ready()
+        else:
+            super().failed(failure)
+
+
 ClockCallback: TypeAlias = Callable[[Failure | None], None]
 
 
@@ -305,6 +326,9 @@ class Backend(Protocol):
 
     def look(self, batch: StatusBatch) -> None:
         """Do the same, but complete the batch soon, whatever the store has by then."""
+
+    def confirm_users(self, batch: AdminBatch) -> None:
+        """Call ``batch.ready()`` when permissions can be decided from the store."""
 
     def clock_us(self) -> int:
         """Return the cluster clock as this server extrapolates it; never less than the store's own."""
@@ -333,7 +357,7 @@ class Backend(Protocol):
         """Begin to let another server lead; return the reply."""
 
     def compare(self, checkpoint: bytes, digest: bytes) -> bytes:
-        """Stop serving if this server hasn't what most servers have at a checkpoint; return the reply."""
+        """Stop serving if most servers have reported this digest for a checkpoint, and this one hasn't; return the reply."""
 
     def status(self) -> Mapping[str, object]:
         """Return the values of the `status` reply, ready for JSON."""

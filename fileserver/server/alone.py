@@ -20,7 +20,15 @@ import trio
 from fileserver.cluster.clock_waiters import ClockWaiters
 from fileserver.cluster.memory_watch import MemoryWatch
 from fileserver.cluster.status import versions_of
-from fileserver.connections.backend import ChangeBatch, ClockCallback, Failure, ReadBatch, StatusBatch, Upload
+from fileserver.connections.backend import (
+    AdminBatch,
+    ChangeBatch,
+    ClockCallback,
+    Failure,
+    ReadBatch,
+    StatusBatch,
+    Upload,
+)
 from fileserver.connections.limits import Limits, raise_open_files_limit
 from fileserver.connections.sockets.client_loop import ClientLoop
 from fileserver.protocol.replies import bad_request_reply
@@ -98,6 +106,10 @@ class AloneBackend:
 
     def look(self, batch: StatusBatch) -> None:
         """Send the status at once."""
+        batch.ready()
+
+    def confirm_users(self, batch: AdminBatch) -> None:
+        """Go on at once."""
         batch.ready()
 
     def clock_us(self) -> int:

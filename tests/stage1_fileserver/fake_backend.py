@@ -46,6 +46,9 @@ class ManualBackend:
     def look(self, batch: StatusBatch) -> None:
         self.reads.append(batch)
 
+    def confirm_users(self, batch: ReadBatch) -> None:
+        batch.ready()
+
     def clock_us(self) -> int:
         return self.now_us
 

@@ -68,3 +68,27 @@ async def test_a_client_that_has_not_signed_in_cannot_fill_the_memory_with_a_tra
         await client.send(b"begin\r\n" + change("write", "x", bytes(100_000)) * 2)
         assert [reply.split()[0] for reply in await client.replies(3)] == [b"OK", b"QUEUED", b"ERR_DENIED"]
         assert await client.is_closed()
+
+
+async def test_a_server_that_has_not_applied_its_log_obeys_only_the_operator(make_cluster: MakeCluster) -> None:
+    cluster = make_cluster(2, allow_stop=True, request_timeout=1)
+    await cluster.start()
+    await require_sign_in(cluster)
+    await cluster.stop(1, 2)
+    cluster.launch(1)
+    await cluster.without_leader(1)
+    async with connected(cluster.port(1)) as client:
+        assert (await client.ask(b"stop\r\n")).startswith(b"ERR_INTERNAL not applied")
+    async with signed_in(cluster, "operator") as operator:
+        assert await operator.ask(b"stop\r\n") == OK
+    assert await cluster.exit_status(1) == 0
+
+
+async def test_without_users_the_last_servers_can_be_stopped_without_a_majority(make_cluster: MakeCluster) -> None:
+    cluster = make_cluster(3, allow_stop=True)
+    await cluster.start()
+    await cluster.same_everywhere()
+    for server_id in cluster.ids:
+        async with connected(cluster.port(server_id)) as client:
+            assert await client.ask(b"stop\r\n") == OK
+        assert await cluster.exit_status(server_id) == 0

@@ -59,12 +59,14 @@ from fileserver.protocol.requests import (
 )
 from fileserver.store.commands import CHECK, CHECKPOINT, REMOVE_USER, SET_QUOTA, SET_USER, Result
 from fileserver.store.contents import PART_BYTES
+from fileserver.store.users import BY_SERVER
 
 _WATCHING_REPLY: Final = bad_request_reply("this connection is watching; send unwatch first")
 _NO_TRANSACTION_REPLY: Final = bad_request_reply("there is no transaction; start one with begin")
 _WHILE_WATCHING: Final = frozenset({UNWATCH, PROGRESS, QUIT})
 _ENDING_GROUP: Final = (WATCH, AUTH)
 """They change how the requests after them are treated."""
+_OF_ADMINS: Final = frozenset({STOP, MEMBERS, LEADER, COMPARE})
 _MAY_NOT_STOP_REPLY: Final = bad_request_reply(
     'this server can\'t be stopped by clients: set "allow_stop": true in its configuration, or send it SIGTERM'
 )
@@ -248,19 +250,26 @@ class Connection(Conversation[Request | BadRequest]):
             self._send(OK)
             self.closing = True
         else:
-            self._administer(request)
+            self._begin_to_administer(request)
         if self.closing:
             self._drop_input()
 
-    def _administer(self, request: Request) -> None:
-        """Carry out a request of an admin about this server or the cluster."""
+    def _begin_to_administer(self, request: Request) -> None:
+        """Execute an admin's request once the users are up to date. The operator needs no cluster to stop a server."""
         if request.operation == STOP and not self._may_stop:
             self._send(_MAY_NOT_STOP_REPLY)
-        elif not rights_of(self._reader.store, self).has_all:
+        elif request.operation != COMPARE and self.credential == BY_SERVER:
+            self._administer(request)
+        else:
+            self._under_way = 1
+            self._batches.add_admin(self, request)
+
+    def _administer(self, request: Request) -> None:
+        """Execute a request about this server or the cluster."""
+        if not rights_of(self._reader.store, self).has_all:
             self._reader.access.note_denied(self, request.operation, b"")
             self._send(DENIED)
         elif request.operation == MEMBERS:
-            self._batches.upload_memory.leave(self)
             self._send(self._batches.change_members(request))
         elif request.operation == LEADER:
             self._send(self._batches.move_leader(request))
@@ -269,6 +278,7 @@ class Connection(Conversation[Request | BadRequest]):
         else:
             self._send(OK)
             self.closing = self.stops_server = True
+            self._drop_input()
 
     def lose(self) -> None:
         """Drop everything: the client is no longer connected."""
@@ -340,6 +350,9 @@ class Connection(Conversation[Request | BadRequest]):
     def _answer_reads(self) -> None:
         while self._reads and not self._under_way and self.unsent_bytes <= OUTPUT_BYTES_MAX:
             request = self._reads.popleft()
+            if request.operation in _OF_ADMINS:
+                self._administer(request)
+                continue
             self._was_list = request.operation == LIST
             self._under_way = 1
             self._reader.answer(self, request)

@@ -7,6 +7,7 @@ from collections.abc import Sequence
 from typing import Final, Protocol
 
 from fileserver.connections.backend import (
+    AdminBatch,
     Backend,
     ChangeBatch,
     Failure,
@@ -44,6 +45,7 @@ class OpenBatches:
     """
 
     __slots__ = (
+        "_admins",
         "_backend",
         "_changes",
         "_clients_lately",
@@ -84,6 +86,7 @@ class OpenBatches:
         self._changes = ChangeBatch(flush)
         self._reads = ReadBatch(flush)
         self._statuses = self._no_statuses()
+        self._admins = AdminBatch(flush)
         self._uploads: list[Upload] = []
 
     def _no_statuses(self) -> StatusBatch:
@@ -138,6 +141,10 @@ class OpenBatches:
         """Add a request for the status."""
         self._statuses.add(requester, (request,))
 
+    def add_admin(self, requester: Requester, request: Request) -> None:
+        """Add a request that only an admin may make."""
+        self._admins.add(requester, (request,))
+
     def change_members(self, request: Request) -> bytes:
         """Begin to change the members of the cluster; return the reply."""
         return self._backend.change_members(request.argument, b"".join(pieces_of(request.content)))
@@ -162,6 +169,9 @@ class OpenBatches:
         if self._statuses:
             statuses, self._statuses = self._statuses, self._no_statuses()
             self._backend.look(statuses)
+        if self._admins:
+            admins, self._admins = self._admins, AdminBatch(self._flush)
+            self._backend.confirm_users(admins)
         uploads, self._uploads = self._uploads, []
         for upload in uploads:
             self._backend.submit_upload(upload)
