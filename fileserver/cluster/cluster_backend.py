@@ -89,7 +89,7 @@ class ClusterBackend:
         self.answer_times: Final = AnswerTimes()
         self.memory: Final = MemoryWatch()
         self.disk: Final = DiskUsage()
-        self.comparison: Final = Comparison(store, runtime)
+        self.comparison: Final = Comparison(store, node, runtime)
         self._status_times: Final = Histogram(())
         """The part of the answer times of reads that is due to monitoring."""
         self._config = config
@@ -294,9 +294,8 @@ class ClusterBackend:
 
     def compare(self, checkpoint: bytes, digest: bytes) -> bytes:
         """Stop serving if this server hasn't what most servers have at a checkpoint; return the reply."""
-        if self.comparison.compare(checkpoint, digest):
-            return OK
-        return bad_request_reply("this server has no digest of that checkpoint: run bin/fs verify again")
+        why = self.comparison.why_not_compared(checkpoint, digest)
+        return OK if why is None else bad_request_reply(why)
 
     def status(self) -> Mapping[str, object]:
         """Return the values of the `status` reply."""

@@ -1,8 +1,8 @@
 """Compares what this server has with what the others have, as ``bin/fs verify`` asks.
 
-A `CHECKPOINT` in the log tells all servers to hash their files as they are at that point. The program compares the
-digests, and tells the servers whose digest isn't that of the majority. Such a server stops, because its clients might
-get wrong contents.
+A `CHECKPOINT` in the log tells all servers to hash their files as they are at that point, and to put the digest into
+the log. The program compares the digests, and tells the servers whose digest isn't that of the majority. Such a server
+stops, because its clients might get wrong content. It believes only the log, not the program.
 """
 
 from __future__ import annotations
@@ -11,11 +11,17 @@ from collections.abc import Sequence
 from hashlib import blake2b
 from typing import Final
 
+from fileserver.cluster.status import why_unsupported
 from fileserver.store.checkpoint import Checkpoint
+from fileserver.store.commands import DIGEST
 from fileserver.store.contents import pieces_of
+from fileserver.store.formats.batches import encode_batch
 from fileserver.store.records import Record
 from fileserver.store.store import Store
+from fileserver.store.versions import DIGESTS_SINCE
+from raftnode.node.node import Node
 from raftnode.runtime import Runtime
+from raftnode.sessions.submissions import Submission
 
 LOOK_US: Final = 100_000
 SLICE_FILES: Final = 500
@@ -26,26 +32,34 @@ DIGEST_BYTES: Final = 16
 class Comparison:
     """Knows this server's digest at the last checkpoint."""
 
-    def __init__(self, store: Store, runtime: Runtime) -> None:
+    def __init__(self, store: Store, node: Node, runtime: Runtime) -> None:
         """Begin without a checkpoint."""
         self.checkpoint = b""
         """The name of the last checkpoint."""
         self.files = 0
         """How many files have been hashed."""
         self.digest: str | None = None
-        """The digest; None until all files are hashed."""
+        """The digest; None until all files are hashed, and the other servers can know it."""
         self.differs = runtime.signal()
         """Set when this server turns out to have something else than most servers."""
         self._store = store
+        self._node = node
         self._runtime = runtime
 
-    def compare(self, checkpoint: bytes, digest: bytes) -> bool:
-        """Compare this server's digest with that of most servers. Return False if it isn't that of the same moment."""
-        if checkpoint != self.checkpoint or self.digest is None:
-            return False
-        if digest != self.digest.encode():
-            self.differs.set()
-        return True
+    def why_not_compared(self, name: bytes, digest: bytes) -> str | None:
+        """Stop if most servers have this digest and this one hasn't. Return why that can't be decided, if so."""
+        checkpoint = self._store.checkpoint
+        if checkpoint is None or name != self.checkpoint or name != checkpoint.name or self.digest is None:
+            return "this server has no digest of that checkpoint: run bin/fs verify again"
+        if digest == self.digest.encode():
+            return None
+        if why := why_unsupported(self._node, DIGESTS_SINCE):
+            return why
+        witnesses = {server for server, reported in checkpoint.digests.items() if reported == digest}
+        if not self._node.raft.configuration.is_quorum(witnesses - {self._node.options.server_id}):
+            return "no majority of the servers has reported that digest: run bin/fs verify again"
+        self.differs.set()
+        return None
 
     def status(self) -> dict[str, object] | None:
         """Return what the status says of the last checkpoint, if there was one since the start."""
@@ -69,7 +83,18 @@ class Comparison:
             await self._runtime.run_blocking(_add, digest, files)
             self.files += len(files)
         if self._store.checkpoint is checkpoint:  # Otherwise a later one has ended the view.
-            self.digest = digest.hexdigest()
+            self._report(checkpoint, digest.hexdigest())
+
+    def _report(self, checkpoint: Checkpoint, digest: str) -> None:
+        def reported(_results: object = None) -> None:
+            if self._store.checkpoint is checkpoint:
+                self.digest = digest
+
+        if self._store.cluster_version < DIGESTS_SINCE:
+            reported()
+        else:
+            command = DIGEST, checkpoint.name, self._node.options.server_id, 0, digest.encode()
+            self._node.submit(Submission(encode_batch(command), reported))
 
 
 def _add(digest: blake2b, files: Sequence[tuple[bytes, Record]]) -> None:

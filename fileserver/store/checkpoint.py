@@ -19,3 +19,5 @@ class Checkpoint:
     summary: bytes
     """Whatever isn't in the view: versions, expiry, flags, users and quotas."""
     view: StoreView
+    digests: dict[int, bytes] = attrs.field(factory=dict)
+    """The digest that each server has reported so far, by its id."""

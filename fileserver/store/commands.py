@@ -67,7 +67,8 @@ Theory of operation
     number.
 
     `CHECKPOINT` changes nothing. All servers note what they have at this point, under this name, so that it can be
-    compared (:mod:`fileserver.store.checkpoint`).
+    compared (:mod:`fileserver.store.checkpoint`). Each server then reports its own result with a `DIGEST`, which has the
+    name of the checkpoint, the server's id as its argument, and the digest as its content. No client can send one.
 
     `TOGETHER` makes a transaction of the commands after it: `WRITE`, `CAS`, `DELETE`, `APPEND`, `TOUCH` and `CHECK`. If
     one of them would be refused, none is carried out. Its content is that of all these commands, one after the other;
@@ -75,8 +76,8 @@ Theory of operation
     ``(Refusal, version, place)``.
 
     Each command but `ONCE`, `BY` and `FLAGS` has one result. If it was carried out, that is the version of the file; or
-    0 for `DELETE`, `PART`, `DROP`, `IMPORT_END`, `SET_USER`, `REMOVE_USER`, `SET_QUOTA` and `CHECKPOINT`. If it was
-    refused, the result is ``(Refusal, version)``.
+    0 for `DELETE`, `PART`, `DROP`, `IMPORT_END`, `SET_USER`, `REMOVE_USER`, `SET_QUOTA`, `CHECKPOINT` and `DIGEST`. If
+    it was refused, the result is ``(Refusal, version)``.
 """
 
 from __future__ import annotations
@@ -117,7 +118,8 @@ SET_USER: Final = 37
 REMOVE_USER: Final = 38
 SET_QUOTA: Final = 39
 CHECKPOINT: Final = 40
-OPERATIONS: Final = bytes((*range(WRITE, FLAGS + 1), *range(EXTEND, CHECKPOINT + 1)))
+DIGEST: Final = 41
+OPERATIONS: Final = bytes((*range(WRITE, FLAGS + 1), *range(EXTEND, DIGEST + 1)))
 PLAIN_OPERATIONS: Final = OPERATIONS.translate(None, bytes((CHECK, TOGETHER)))
 """Those that don't belong to transactions."""
 

@@ -30,6 +30,7 @@ from fileserver.store.commands import (
     ANY_VERSION,
     CHECK,
     CHECKPOINT,
+    DIGEST,
     DROP,
     FLUSH,
     IMPORT,
@@ -93,7 +94,7 @@ class Rights(NamedTuple):
 
     def allow(self, operation: int, name: Name) -> bool:
         """Return whether a command may be carried out. Those that change users decide themselves."""
-        if operation in (PART, DROP, SET_USER, REMOVE_USER):
+        if operation in (PART, DROP, DIGEST, SET_USER, REMOVE_USER):
             return True
         if operation in (FLUSH, IMPORT, IMPORT_FILE, IMPORT_END, SET_QUOTA, CHECKPOINT):
             return self.has_all

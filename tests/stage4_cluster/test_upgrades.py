@@ -8,6 +8,7 @@ import sys
 from pathlib import Path
 
 import pytest
+import trio
 
 from fileserver.store.versions import SUPPORTED_VERSION
 from tests.stage4_cluster.conftest import MakeCluster
@@ -46,6 +47,15 @@ async def has_logged(cluster: Cluster, server_id: int, text: str) -> bool:
     return text in cluster.log(server_id)
 
 
+async def compare_wrongly(cluster: Cluster, server_id: int) -> bytes:
+    """Return the reply to a request that needs cluster version 2."""
+    async with connected(cluster.port(server_id)) as client:
+        assert await client.ask(b"checkpoint now\r\n") == b"OK\r\n"
+        while not ((await client.status())["checkpoint"] or {}).get("digest"):
+            await trio.sleep(0.02)
+        return await client.ask(b"compare now 0\r\n")
+
+
 async def test_clients_notice_no_upgrade(make_cluster: MakeCluster, previous: Path) -> None:
     """Nor do they notice that a server is taken back, which is possible until the last one is upgraded."""
     cluster = make_cluster(3, snapshot_log_bytes=5_000)
@@ -55,6 +65,7 @@ async def test_clients_notice_no_upgrade(make_cluster: MakeCluster, previous: Pa
         for server, checkout in ((1, ROOT), (2, ROOT), (2, previous), (2, ROOT), (3, ROOT)):
             if server == 3:
                 assert await versions(cluster, 1) == await versions(cluster, 2) == (1, SUPPORTED_VERSION)
+                assert b"start server 3 with release 0.3.0 or later" in await compare_wrongly(cluster, 1)
             cluster.checkout = checkout
             await cluster.stop(server)
             before = sum(counts)

@@ -5,6 +5,8 @@ from __future__ import annotations
 import shutil
 from pathlib import Path
 
+import trio
+
 from fileserver.server.directory.replay import replay
 from raftnode.storage.filesystem import OsFileSystem
 from raftnode.storage.storage import Storage, StorageIdentity
@@ -72,3 +74,12 @@ async def test_a_server_with_another_content_is_found_and_stops(make_cluster: Ma
     await cluster.start(other)
     await cluster.same_everywhere()
     assert verify(cluster, other)[0] == 0
+
+
+async def test_no_server_believes_a_digest_that_the_others_have_not_reported(five: Cluster) -> None:
+    async with connected(five.port(1)) as client:
+        assert await client.ask(b"checkpoint forged\r\n") == b"OK\r\n"
+        while not ((await client.status())["checkpoint"] or {}).get("digest"):
+            await trio.sleep(0.02)
+        assert (await client.ask(b"compare forged 0\r\n")).startswith(b"ERR_CMD_ERR no majority")
+        assert await client.write("still", b"serving")

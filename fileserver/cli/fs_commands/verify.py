@@ -7,16 +7,18 @@ import sys
 import time
 from collections import Counter
 from collections.abc import Iterable, Mapping
-from contextlib import ExitStack, suppress
+from contextlib import ExitStack
 from typing import Any, Final
 
 import click
 
 from fileserver.cli.common import fail
 from fileserver.cli.fs_commands.connection import administrator, auth_for, connected, tls_for
+from fileserver.cli.fs_commands.delegation import valid_everywhere
 from fileserver.cli.fs_commands.errors import EXIT_STATUS
 from fileserver.cli.fs_commands.members import Servers, servers_of
-from fileserver.client import Client, ClientError, NotAppliedError
+from fileserver.client import BadRequestError, Client, ClientError, DeniedError, NotAppliedError
+from fileserver.client.connections.servers import Auth
 from fileserver.config import Address
 
 POLL_SECONDS: Final = 0.1
@@ -37,7 +39,9 @@ def verify(context: click.Context) -> None:
     name = secrets.token_hex(8)
     with connected(context) as client, ExitStack() as stack:
         servers = servers_of(client.status())
-        clients = {server: stack.enter_context(_client_of(context, servers, server)) for server in servers}
+        clients = {
+            server: stack.enter_context(_client_of(context, servers, server, auth_for(context))) for server in servers
+        }
         client.checkpoint(name)
         digests, files = _digests(clients, name, context.obj["timeout"])
         silent = sorted(servers.keys() - digests.keys())
@@ -49,11 +53,12 @@ def verify(context: click.Context) -> None:
                 fail(f"the servers differ, and there is no majority: {groups}", EXIT_DIFFERENT)
             fail(f"only {_names(digests)} could be compared; start {_names(silent)}", EXIT_STATUS[NotAppliedError])
         different = [server for server, each in digests.items() if each != digest]
-        for server in different:
-            with suppress(ClientError):  # It may end before its reply arrives.
-                clients[server].compare(name, digest)
+        refusals = _stop(context, client, {server: servers[server] for server in different}, name, digest)
     print(f"{_list(digests, digest)} hold the same files ({files})")
     for server in different:
+        if server in refusals:
+            click.echo(f"server {server} differs, but still runs ({refusals[server]}): stop it yourself", err=True)
+            continue
         click.echo(
             f"server {server} differs and has stopped: move its directory away and start it, so that it gets "
             "everything from the others",
@@ -64,9 +69,25 @@ def verify(context: click.Context) -> None:
     sys.exit(EXIT_DIFFERENT if different else EXIT_STATUS[NotAppliedError] if silent else 0)
 
 
-def _client_of(context: click.Context, servers: Servers, server: int) -> Client:
+def _stop(context: click.Context, client: Client, servers: Servers, name: str, digest: str) -> dict[int, str]:
+    """Tell servers the digest of the majority. Return the reasons of those that refuse to stop."""
+    refusals: dict[int, str] = {}
+    if servers:
+        with valid_everywhere(context, client) as auth:
+            for server in servers:
+                try:
+                    with _client_of(context, servers, server, auth) as different:
+                        different.compare(name, digest)
+                except (BadRequestError, DeniedError) as error:
+                    refusals[server] = str(error)
+                except ClientError:
+                    pass  # It may end before its reply arrives.
+    return refusals
+
+
+def _client_of(context: click.Context, servers: Servers, server: int, auth: Auth | None) -> Client:
     address = Address.parse(servers[server]["client"])
-    return Client([address], timeout_seconds=ANSWER_SECONDS, tls=tls_for(context, [address]), auth=auth_for(context))
+    return Client([address], timeout_seconds=ANSWER_SECONDS, tls=tls_for(context, [address]), auth=auth)
 
 
 def _digests(clients: Mapping[int, Client], name: str, timeout_seconds: float) -> tuple[dict[int, str], int]:

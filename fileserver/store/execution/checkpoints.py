@@ -17,3 +17,10 @@ def checkpoint(state: State, session: int, name: Name, argument: int, exptime: i
     summary = f"{state.version} {state.clock_us} {table.digest:x} {state.users.digest:x} {quotas}"
     state.checkpoint = Checkpoint(name, summary.encode(), table.view((b"",), b""))
     return 0
+
+
+def digest(state: State, session: int, name: Name, argument: int, exptime: int, content: Content | int) -> Result:
+    """Note the digest of the server ``argument``, unless there is a later checkpoint."""
+    if state.checkpoint is not None and state.checkpoint.name == name and isinstance(content, bytes):
+        state.checkpoint.digests[argument] = content
+    return 0

@@ -11,6 +11,7 @@ from fileserver.store.commands import (
     CAS,
     CHECKPOINT,
     DELETE,
+    DIGEST,
     DROP,
     EXTEND,
     FETCH,
@@ -58,6 +59,7 @@ _OTHERS: Final[Mapping[int, Handler]] = {
     REMOVE_USER: users.remove_user,
     SET_QUOTA: quotas.set_quota,
     CHECKPOINT: checkpoints.checkpoint,
+    DIGEST: checkpoints.digest,
 }
 
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from fileserver.store.commands import CHECKPOINT, Command
+from fileserver.store.commands import CHECKPOINT, DIGEST, Command
 from fileserver.store.records import Record
 from fileserver.store.store import Store
 from tests.stage1_fileserver.store.store_commands import delete, run, write
@@ -34,3 +34,10 @@ def test_a_later_checkpoint_replaces_one_that_nobody_reads() -> None:
     assert first.view.closed
     assert not second.view.closed
     assert first.summary != second.summary, "the file has another version"
+
+
+def test_only_digests_of_the_last_checkpoint_are_kept() -> None:
+    store = Store()
+    early, late = (DIGEST, b"a", 1, 0, b"early"), (DIGEST, b"a", 2, 0, b"late")
+    run(store, early, (CHECKPOINT, b"a", 0, 0, b""), (CHECKPOINT, b"b", 0, 0, b""), late, (DIGEST, b"b", 3, 0, b"ok"))
+    assert store.checkpoint.digests == {3: b"ok"}

@@ -27,6 +27,7 @@ from fileserver.store.commands import (
     CHECK,
     CHECKPOINT,
     DELETE,
+    DIGEST,
     DROP,
     EXTEND,
     FETCH,
@@ -222,7 +223,14 @@ class FilesModel:
                 if each != CHECK and not self.users.may_write(self._client, credential, file):
                     return Refusal.DENIED, 0, place
             return None
-        if operation in (PART, DROP, SET_USER, REMOVE_USER, SET_QUOTA):  # Only the operator sends the last three.
+        if operation in (
+            PART,
+            DROP,
+            DIGEST,
+            SET_USER,
+            REMOVE_USER,
+            SET_QUOTA,
+        ):  # Only the operator sends the last three.
             return None
         if self.users.may_write(self._client, credential, name):
             return None
@@ -332,7 +340,7 @@ class FilesModel:
             return self.users.set(name, is_new=argument == 0, text=content), b""
         if operation == REMOVE_USER:
             return self.users.remove(name), b""
-        if operation == CHECKPOINT:
+        if operation in (CHECKPOINT, DIGEST):
             return 0, b""
         if operation == SET_QUOTA:
             self._quotas[name] = argument, exptime
