@@ -437,13 +437,7 @@ class FaultInjector:
         return f"server {server.server_id}"
 
     def _may_lose_disk(self, server: SimulatedServer) -> bool:
-        """Return whether Raft allows it: a minority at a time, and while no deposed leader is paused.
-
-        After a recovery, the configuration of the server that was left names nobody else. With an empty disk, it would
-        begin a cluster of its own.
-        """
-        if [member.server_id for member in self._environment.cluster.first_members] == [server.server_id]:
-            return False
+        """Return whether Raft allows it: a minority at a time, and while no deposed leader is paused."""
         others = self._others(server)
         unsure = {other.server_id for other in others if not other.up or self._is_unsure(other)}
         is_any_paused = any(other.ready_us > self._environment.loop.now_us for other in others)

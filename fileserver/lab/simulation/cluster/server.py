@@ -462,7 +462,8 @@ class SimulatedServer:
                     NodeOptions(
                         server_id=self.server_id,
                         configuration=configuration_of(self.cluster.first_members),
-                        raft=self.options.raft,
+                        # After a recovery, cluster.json has "new_cluster": false.
+                        raft=attrs.evolve(self.options.raft, may_found=not self.cluster.earlier_log),
                         snapshot_log_bytes=self.options.snapshot_log_bytes,
                         round_bytes_enough=self.options.round_bytes_enough,
                         in_place_bytes_max=self.options.in_place_bytes_max,
