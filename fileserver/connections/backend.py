@@ -357,7 +357,7 @@ class Backend(Protocol):
         """Begin to let another server lead; return the reply."""
 
     def compare(self, checkpoint: bytes, digest: bytes) -> bytes:
-        """Stop serving if most servers have reported this digest for a checkpoint, and this one hasn't; return the reply."""
+        """Stop serving if most servers have this digest at a checkpoint, and this one hasn't; return the reply."""
 
     def status(self) -> Mapping[str, object]:
         """Return the values of the `status` reply, ready for JSON."""

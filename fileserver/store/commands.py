@@ -67,7 +67,7 @@ Theory of operation
     number.
 
     `CHECKPOINT` changes nothing. All servers note what they have at this point, under this name, so that it can be
-    compared (:mod:`fileserver.store.checkpoint`). Each server then reports its own result with a `DIGEST`, which has the
+    compared (:mod:`fileserver.store.checkpoint`). Each server then reports its result with a `DIGEST`, which has the
     name of the checkpoint, the server's id as its argument, and the digest as its content. No client can send one.
 
     `TOGETHER` makes a transaction of the commands after it: `WRITE`, `CAS`, `DELETE`, `APPEND`, `TOUCH` and `CHECK`. If

@@ -53,7 +53,7 @@ class ClusterSettings:
 
 
 def why_not_storable(text: bytes) -> str | None:
-    """Return why these settings must not enter the log: the store would accept them, but no snapshot could hold them."""
+    """Return why settings must not enter the log, if so: the store accepts some that no snapshot can hold."""
     try:
         settings = ClusterSettings.parse(text)
     except ValueError:

@@ -8,9 +8,9 @@ import sys
 from pathlib import Path
 
 import pytest
-import trio
 
 from fileserver.store.versions import SUPPORTED_VERSION
+from tests.stage4_cluster.checkpoints import make_checkpoint
 from tests.stage4_cluster.conftest import MakeCluster
 from tests.stage4_cluster.harness import QUICK_ELECTIONS, ROOT, Cluster, eventually, run_program
 from tests.stage4_cluster.line_client import connected
@@ -50,9 +50,7 @@ async def has_logged(cluster: Cluster, server_id: int, text: str) -> bool:
 async def compare_wrongly(cluster: Cluster, server_id: int) -> bytes:
     """Return the reply to a request that needs cluster version 2."""
     async with connected(cluster.port(server_id)) as client:
-        assert await client.ask(b"checkpoint now\r\n") == b"OK\r\n"
-        while not ((await client.status())["checkpoint"] or {}).get("digest"):
-            await trio.sleep(0.02)
+        await make_checkpoint(client, "now")
         return await client.ask(b"compare now 0\r\n")
 
 

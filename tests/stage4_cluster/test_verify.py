@@ -5,11 +5,10 @@ from __future__ import annotations
 import shutil
 from pathlib import Path
 
-import trio
-
 from fileserver.server.directory.replay import replay
 from raftnode.storage.filesystem import OsFileSystem
 from raftnode.storage.storage import Storage, StorageIdentity
+from tests.stage4_cluster.checkpoints import make_checkpoint
 from tests.stage4_cluster.conftest import MakeCluster
 from tests.stage4_cluster.harness import Cluster, run_program
 from tests.stage4_cluster.line_client import connected
@@ -78,8 +77,6 @@ async def test_a_server_with_another_content_is_found_and_stops(make_cluster: Ma
 
 async def test_no_server_believes_a_digest_that_the_others_have_not_reported(five: Cluster) -> None:
     async with connected(five.port(1)) as client:
-        assert await client.ask(b"checkpoint forged\r\n") == b"OK\r\n"
-        while not ((await client.status())["checkpoint"] or {}).get("digest"):
-            await trio.sleep(0.02)
+        await make_checkpoint(client, "forged")
         assert (await client.ask(b"compare forged 0\r\n")).startswith(b"ERR_CMD_ERR no majority")
         assert await client.write("still", b"serving")

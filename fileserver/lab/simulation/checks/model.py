@@ -230,7 +230,7 @@ class FilesModel:
             SET_USER,
             REMOVE_USER,
             SET_QUOTA,
-        ):  # Only the operator sends the last three.
+        ):  # The last three are the operator's.
             return None
         if self.users.may_write(self._client, credential, name):
             return None
