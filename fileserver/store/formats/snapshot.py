@@ -170,6 +170,11 @@ def _file_chunk(files: list[tuple[bytes, Record]]) -> bytes:
     return encode_files(names, versions, deadlines, contents)
 
 
+def _is_empty(history: History) -> bool:
+    """Return whether a history should have no changes. Release 0.2.0 left old ones once history_bytes was set to 0."""
+    return history.first_version == history.next_version
+
+
 @attrs.define(eq=False)
 class StoreRestore:
     """Restores a store. Pass all chunks of a snapshot to :meth:`feed`, in order, then call :meth:`finish`."""
@@ -314,29 +319,22 @@ class StoreRestore:
 
     def _read_run(self, fields: list[Any]) -> None:
         history = self._begun_history()
-        if self._skips_stale(history):
-            self._runs_left -= 1
-            return
         *numbers, name = fields if len(fields) > RUN_FIELDS else (*fields, None)
         content = self._take_content() if name is None else self._content_of_file(name)
         number, run = decode_run(numbers, content)
-        if size_of(content) != run.end:
+        is_stale = _is_empty(history)
+        if size_of(content) != run.end and not (is_stale and name is not None):
             raise BadSnapshot("the content of an append has another size")
-        history.load_run(number, run, name)
+        if not is_stale:
+            history.load_run(number, run, name)
         self._runs_left -= 1
 
     def _read_changes(self, fields: list[Any]) -> None:
         history = self._begun_history()
-        if not self._skips_stale(history):
-            for row in fields:
-                history.load_row(decode_row(row, self._content_of_file, self._take_content))
-
-    def _skips_stale(self, history: History) -> bool:
-        """Drop a chunk of an empty history. Release 0.2.0 kept old changes there once history_bytes was set to 0."""
-        is_empty = history.first_version == history.next_version
-        if is_empty:
-            self._take_pieces()
-        return is_empty
+        rows = [decode_row(row, self._content_of_file, self._take_content) for row in fields]
+        if not _is_empty(history):
+            for row in rows:
+                history.load_row(row)
 
     def _content_of_file(self, name: bytes) -> Content:
         return self._table.records[name][3]
