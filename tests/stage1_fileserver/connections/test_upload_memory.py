@@ -63,9 +63,10 @@ def test_a_paused_sender_may_leave() -> None:
     assert not memory.admit(gone, 100)
     assert not memory.admit(last, 40)
     memory.leave(gone)
+    assert gone.is_resumed, "nothing else would end its pause, and it may have more requests"
+    assert not last.is_resumed
     memory.leave(first)
     assert last.is_resumed
-    assert not gone.is_resumed
 
 
 def test_complete_files_take_memory_until_they_are_released() -> None:
