@@ -14,6 +14,7 @@ import signal
 import sys
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 from typing import Final
 
@@ -196,8 +197,9 @@ def run_member(
             if why := ports.unreachable_from(server, config.servers):
                 log.warning("other machines can't reach this server: see /etc/hosts", extra={"why": why})
             configured = config.server(server_id).client
-            remember_server(LocalServer(directory, configured, server.client, client_files(config, server_id)))
-            end_with(trio.run(until_stopped, stopped, serve, config, server_id, directory, server, clock=WakingClock()))
+            local = LocalServer(directory, configured, server.client, client_files(config, server_id))
+            run = partial(serve, config, server_id, directory, server, opened=partial(remember_server, local))
+            end_with(trio.run(until_stopped, stopped, run, clock=WakingClock()))
     except pidfile.AlreadyRunning as error:
         fail(f"server {server_id} is already running: {error}")
     except OSError as error:

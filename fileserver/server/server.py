@@ -72,6 +72,7 @@ async def serve(
     directory: Path,
     listening: ServerConfig,
     *,
+    opened: Callable[[], None] = lambda: None,
     task_status: trio.TaskStatus[Callable[[], bool]] = trio.TASK_STATUS_IGNORED,
 ) -> None:
     """Run a server of a cluster until cancelled. Cancelling it stops it cleanly.
@@ -81,6 +82,7 @@ async def serve(
         server_id: which of its servers to run.
         directory: where to keep the server's files.
         listening: the server with the addresses to listen on.
+        opened: called in a thread once the directory has turned out to be this server's.
         task_status: reports that the server serves, with a function that tells whether a client has stopped it.
 
     Raises:
@@ -88,7 +90,7 @@ async def serve(
         StorageError: the directory can't be used, its data is damaged, or the disk failed.
         OSError: an address can't be listened on.
     """
-    await stop_in_order(partial(_serve, config, server_id, directory, listening, task_status))
+    await stop_in_order(partial(_serve, config, server_id, directory, listening, opened, task_status))
 
 
 async def _serve(
@@ -96,6 +98,7 @@ async def _serve(
     server_id: int,
     directory: Path,
     listening: ServerConfig,
+    opened: Callable[[], None],
     task_status: trio.TaskStatus[Callable[[], bool]],
     stop_requested: trio.Event,
 ) -> None:
@@ -124,6 +127,7 @@ async def _serve(
         )
         store, storage, node = await recover(config, server_id, directory, make_node)
         with closing(storage), audit_log(directory) if config.audit_log else nullcontext() as record:
+            await trio.to_thread.run_sync(opened)
             access = AccessControl(await trio.to_thread.run_sync(write_operator_token, directory), record)
             backend = ClusterBackend(config, node, store, runtime)
             listeners = await trio.to_thread.run_sync(listen, listening.client.host, listening.client.port)
