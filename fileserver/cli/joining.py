@@ -18,7 +18,7 @@ ANSWER_SECONDS: Final = 5.0
 
 
 def with_server(config: ClusterConfig, server_id: int, directory: Path) -> ClusterConfig:
-    """Return the configuration, with this server as well.
+    """Return the configuration, with this server as well. One that has joined later never founds a cluster.
 
     If neither the configuration nor the server's directory has its addresses, ask the cluster and record the answer.
 
@@ -34,7 +34,7 @@ def with_server(config: ClusterConfig, server_id: int, directory: Path) -> Clust
         directory.mkdir(mode=0o700, parents=True, exist_ok=True)
         members_file.write(directory, members)
     servers = [*config.servers, members.servers[server_id]]
-    return attrs.evolve(config, servers=tuple(sorted(servers, key=lambda server: server.server_id)))
+    return attrs.evolve(config, servers=tuple(sorted(servers, key=lambda each: each.server_id)), new_cluster=False)
 
 
 def _ask(config: ClusterConfig, server_id: int) -> Members:

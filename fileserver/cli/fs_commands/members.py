@@ -234,3 +234,5 @@ def _wait(client: Client, members_wanted: set[int], timeout_seconds: float) -> N
     for server_id in silent:
         command = as_typed(f"bin/fileserver --config cluster.json --id {server_id} --dir {SERVICE_DIRECTORY}")
         click.echo(f"now start server {server_id} at {servers[server_id]['client']}: {command}", err=True)
+    if silent:
+        click.echo('cluster.json should have "new_cluster": false on all machines, in case a disk is lost', err=True)
