@@ -2,17 +2,20 @@
 
 from __future__ import annotations
 
+import subprocess
 from collections.abc import AsyncIterator, Callable, Iterator
 from pathlib import Path
 from typing import Any
 
 import pytest
 
-from tests.stage4_cluster.harness import Cluster
+from tests.stage4_cluster.harness import ROOT, Cluster
 
 MakeCluster = Callable[..., Cluster]
 Figure = Callable[[str], None]
 _FIGURE = "figure"
+PREVIOUS = "1932826"
+"""Release 0.2.0, which knows no cluster version and skips batches that it can't read."""
 
 
 @pytest.fixture
@@ -72,3 +75,17 @@ async def five(lasting_cluster: Cluster) -> AsyncIterator[Cluster]:
     yield lasting_cluster
     lasting_cluster.check_alive()
     lasting_cluster.check_logs()
+
+
+@pytest.fixture(scope="session")
+def previous(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """Return a folder with the code of the previous version."""
+    packages = ("fileserver", "raftnode", "statemachine")
+    archive = subprocess.run(
+        ["git", "-C", ROOT, "archive", PREVIOUS, *packages], capture_output=True, check=False, timeout=60
+    )
+    if archive.returncode != 0:
+        pytest.skip(f"this checkout doesn't have the commit {PREVIOUS}: {archive.stderr.decode().strip()}")
+    folder = tmp_path_factory.mktemp("previous")
+    subprocess.run(["tar", "-x", "-C", folder], input=archive.stdout, check=True, timeout=60)
+    return folder

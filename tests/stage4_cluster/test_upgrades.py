@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import shutil
-import subprocess
 import sys
 from pathlib import Path
 
@@ -15,23 +14,6 @@ from tests.stage4_cluster.conftest import MakeCluster
 from tests.stage4_cluster.harness import QUICK_ELECTIONS, ROOT, Cluster, eventually, run_program
 from tests.stage4_cluster.line_client import connected
 from tests.stage4_cluster.steady_work import more_than, steady_work
-
-PREVIOUS = "1932826"
-"""Release 0.2.0, which knows no cluster version and skips batches that it can't read."""
-
-
-@pytest.fixture(scope="module")
-def previous(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """Return a folder with the code of the previous version."""
-    packages = ("fileserver", "raftnode", "statemachine")
-    archive = subprocess.run(
-        ["git", "-C", ROOT, "archive", PREVIOUS, *packages], capture_output=True, check=False, timeout=60
-    )
-    if archive.returncode != 0:
-        pytest.skip(f"this checkout doesn't have the commit {PREVIOUS}: {archive.stderr.decode().strip()}")
-    folder = tmp_path_factory.mktemp("previous")
-    subprocess.run(["tar", "-x", "-C", folder], input=archive.stdout, check=True, timeout=60)
-    return folder
 
 
 async def versions(cluster: Cluster, server_id: int) -> tuple[int, int]:

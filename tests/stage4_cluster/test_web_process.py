@@ -83,6 +83,11 @@ async def test_a_server_survives_that_it_can_start_no_process(make_cluster: Make
     """Because its clients use all the files that it may open."""
     cluster = make_cluster(1)
     await cluster.start()
+
+    async def has_made_its_files() -> bool:  # Clients can't use up the descriptors that are reserved for these.
+        return len(cluster.segments(1)) == 2 and (cluster.place(1) / "birth-mark").exists()
+
+    await eventually("the server has switched its log to the new cluster version", has_made_its_files)
     web, server = web_of(cluster), cluster.pid(1)
     limits = resource.prlimit(server, resource.RLIMIT_NOFILE)
     resource.prlimit(server, resource.RLIMIT_NOFILE, (max(map(int, os.listdir(f"/proc/{server}/fd"))), limits[1]))

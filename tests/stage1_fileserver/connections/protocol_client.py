@@ -10,7 +10,16 @@ from typing import Final
 
 import trio
 
-_SIZE_FIELDS: Final = {b"CONTENTS": 2, b"LIST": 1, b"STATUS": 1, b"HELP": 1, b"EVENT": 3}
+_SIZE_FIELDS: Final = {
+    b"ENTRY": 3,
+    b"USERS": 1,
+    b"QUOTAS": 1,
+    b"CONTENTS": 2,
+    b"LIST": 1,
+    b"STATUS": 1,
+    b"HELP": 1,
+    b"EVENT": 3,
+}
 """Where the size stands in the replies that have a content."""
 
 
