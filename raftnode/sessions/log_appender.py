@@ -3,7 +3,7 @@
 Changes go into the log in rounds, so that one message to each server and one flush serve many clients. A round begins
 when the last one is committed, and after that waits a moment for the clients that were just answered: most of them send
 their next request at once. A lone client never waits, and neither does a large batch.
-:meth:`LogAppender.is_round_due_with` is the only place that delays a change.
+:meth:`LogAppender.is_round_due_with` decides when a round begins.
 
 Every entry is stamped with the cluster clock, and stamps never go back. When something is due, such as the expiry of a
 file, and no batch is on its way to carry the time, the leader appends a tick. An idle cluster writes nothing.
