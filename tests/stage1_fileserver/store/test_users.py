@@ -293,3 +293,15 @@ def test_the_prefixes_that_can_be_read() -> None:
     assert rights.readable(b"a") == (b"a/", b"ab")
     assert rights.readable(b"a/b") == (b"a/b",)
     assert rights.readable(b"b") == NO_RIGHTS.readable(b"") == ()
+
+
+@pytest.mark.parametrize(("cluster_version", "results", "clients"), [(1, [0], 1), (2, DENIED, 0)])
+def test_empty_transactions_need_some_permission_from_cluster_version_2_on(
+    cluster_version: int, results: list[Result], clients: int
+) -> None:
+    """Servers of release 0.2.0 accept them, and all servers have to agree."""
+    store = Store()
+    store.upgrade(cluster_version)
+    run(store, add(b"root", b"admin"), (BY, b"operator", BY_SERVER, 0, b""), (REMOVE_USER, b"anyone", 0, 0, b""))
+    assert run(store, once(b"anybody", 1), *together()) == results
+    assert len(store.clients) == clients

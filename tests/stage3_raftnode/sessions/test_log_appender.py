@@ -9,6 +9,7 @@ from hypothesis import strategies as st
 
 from raftnode.network.encoding.proposals import Propose
 from raftnode.sessions import entries
+from raftnode.versions import ClusterVersion
 from tests.stage3_raftnode.sessions.proposing import Server
 
 
@@ -89,3 +90,10 @@ def test_what_a_leader_appends_has_no_gaps_and_nothing_twice(sequences, applied)
     log = leader.batches(*sequences)
     assert all(later == earlier + 1 for earlier, later in pairwise(log))
     assert all(sequence > applied for sequence in log)
+
+
+def test_the_cluster_version_is_raised_once_in_a_term():
+    leader, version = Leader(), ClusterVersion(2, "0.3.0")
+    for _ in range(3):
+        leader.appender.append_upgrade(version, leader.raft.now_us)
+    assert [*map(entries.version_of, leader.raft.take())] == [version]
