@@ -9,6 +9,7 @@ from typing import TypeAlias
 
 from fileserver.client.errors import BadRequestError
 from fileserver.config import Address
+from fileserver.protocol.names import is_forbidden
 
 ServerList: TypeAlias = str | Address | Iterable[str | Address]
 """Text can list several addresses, separated by commas or spaces."""
@@ -66,8 +67,7 @@ def encode_name(name: bytes | str) -> bytes:
 def encode_client(name: bytes | str) -> bytes:
     """Encode the name of a client. It is checked here, because it is sent together with the first change."""
     encoded = encode_name(name)
-    text = encoded.decode("utf-8", "replace")
-    if len(encoded) > CLIENT_BYTES_MAX or not text.isprintable() or "\ufffd" in text:
+    if len(encoded) > CLIENT_BYTES_MAX or any(map(is_forbidden, encoded.decode("utf-8", "surrogateescape"))):
         raise BadRequestError(f"a client's name must have 1 to {CLIENT_BYTES_MAX} bytes of printable UTF-8: {name!r}")
     return encoded
 

@@ -14,6 +14,8 @@ from pathlib import Path
 from typing import Final
 
 from fileserver.config import ClusterConfig, ServerConfig
+from fileserver.protocol.names import is_forbidden
+from fileserver.store.users import USER_BYTES_MAX
 from raftnode.network.tls.files import TlsFiles
 from raftnode.network.tls.names import certified_name
 
@@ -31,7 +33,7 @@ keyUsage = critical,keyCertSign,cRLSign
 subjectKeyIdentifier = hash
 """
 """For ``openssl req``, which otherwise depends on the system's configuration."""
-_is_client_name: Final = re.compile(r"(?!server-[0-9]+$|ca$)[A-Za-z0-9_@][A-Za-z0-9._@-]{0,63}").fullmatch
+_is_file_stem: Final = re.compile(r"(?!server-[0-9]+$|ca$|[.-])[^/]+").fullmatch
 
 
 LOCAL_TLS: Final = {
@@ -57,8 +59,11 @@ def make_certificates(
         CertificatesError: a name is invalid, ``openssl`` is missing or fails, or the directory can't be written.
     """
     for name in clients:
-        if not _is_client_name(name):
-            why = "use up to 64 letters, digits and . _ @ -, and not the name of a server or the authority"
+        if any(map(is_forbidden, name)) or len(name.encode()) > USER_BYTES_MAX or not _is_file_stem(name):
+            why = (
+                f"use up to {USER_BYTES_MAX} bytes without white space or /, don't begin with . or -, "
+                "and don't use the name of a server or the authority"
+            )
             raise CertificatesError(f"{name!r} can't be the name of a client: {why}")
     try:
         directory.mkdir(mode=0o700, parents=True, exist_ok=True)
@@ -137,7 +142,8 @@ class _Workshop:
 
     def make(self, name: str, extensions: str) -> Path:
         """Make a certificate."""
-        self._run(*_REQUEST, "-subj", f"/CN={name}", "-keyout", f"{name}.key", "-out", "request")
+        subject = "/CN=" + re.sub(r"[\\+]", r"\\\g<0>", name)
+        self._run(*_REQUEST, "-utf8", "-subj", subject, "-keyout", f"{name}.key", "-out", "request")
         usual = "basicConstraints=critical,CA:FALSE\nkeyUsage=critical,digitalSignature\nauthorityKeyIdentifier=keyid"
         (self._temporary / "extensions").write_text(f"{usual}\n{extensions}\n", encoding="ascii")
         authority = [f"{self._directory.absolute() / 'ca'}{suffix}" for suffix in (".pem", ".key")]

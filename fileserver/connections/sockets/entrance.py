@@ -20,6 +20,7 @@ from typing import Any, Final
 import attrs
 import trio
 
+from fileserver.protocol.names import is_forbidden
 from fileserver.protocol.replies import bad_request_reply
 from fileserver.store.users import USER_BYTES_MAX
 from raftnode.network.tls.certificates import explain
@@ -55,7 +56,7 @@ LetIn = Callable[[socket.socket | TlsSocket, int, bytes], object]
 def user_of(certificate: Mapping[str, Any]) -> bytes:
     """Return the common name in a client's certificate; nothing if it has none that could be a user's name."""
     name = common_name(certificate)
-    is_valid = name.isprintable() and " " not in name and len(name.encode()) <= USER_BYTES_MAX
+    is_valid = not any(map(is_forbidden, name)) and len(name.encode()) <= USER_BYTES_MAX
     return name.encode() if is_valid else b""
 
 

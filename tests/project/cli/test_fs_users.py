@@ -125,3 +125,10 @@ def test_the_client_library(alone: Address, root: str) -> None:
 def test_a_star_does_not_remove_all_users(fs_as: Run, root: str) -> None:
     assert fs_as("root", root, "users", "remove", "*").returncode == 2
     assert b"root admin" in fs_as("root", root, "users").stdout
+
+
+@pytest.mark.parametrize("name", ["a\u200cb", "\U0001f469\u200d\U0001f4bb", "\ue000", "\ufffd"])
+def test_the_client_accepts_every_name_that_servers_do(fs_as: Run, root: str, name: str) -> None:
+    token = fs_as("root", root, "users", "add", name, "--read", "").stdout.decode().strip()
+    assert fs_as(name, token, "list").returncode == 0
+    assert fs_as("root", root, "users", "remove", name).returncode == 0

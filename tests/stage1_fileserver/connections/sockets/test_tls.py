@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shutil
 import socket
 import ssl
 import time
@@ -16,6 +17,7 @@ from fileserver.connections.limits import Limits
 from fileserver.connections.sockets import entrance
 from fileserver.connections.sockets.client_loop import ClientLoop
 from fileserver.connections.sockets.entrance import NEEDS_TLS, TlsPort
+from fileserver.local_cluster.certificates import make_certificates
 from fileserver.protocol.replies import STOPPING
 from fileserver.server.alone import AloneBackend
 from fileserver.server.network.ports import listen
@@ -192,6 +194,19 @@ async def test_a_port_can_accept_both_kinds(
     encrypted = await connect_with_tls(server.port, trusting)
     assert await plain.ask(b"write x 1\r\na\r\n") == b"OK 1\r\n"
     assert await encrypted.ask(b"read x\r\n") == b"CONTENTS 1 1 0\r\na\r\n"
+
+
+@pytest.mark.parametrize("name", ["josé+1", "corp\\anna", "a\u200cb"])
+async def test_a_certificate_can_have_any_users_name(
+    certificates: Path, tmp_path: Path, nursery: trio.Nursery, name: str
+) -> None:
+    own = shutil.copytree(certificates, tmp_path / "certificates")
+    make_certificates(own, None, [name])
+    server = await start(nursery, own, client_cert=ssl.CERT_REQUIRED)
+    client = await connect_with_tls(server.port, client_context(files(own, name)))
+    assert await client.ask(b"write x 1\r\na\r\n") == b"OK 1\r\n"
+    await client.ask(b"log\r\n")
+    assert await client.reply() == f"1 write x 1 0 {name}\n".encode()
 
 
 async def test_certificates_of_clients(certificates: Path, trusting: ssl.SSLContext, nursery: trio.Nursery) -> None:
