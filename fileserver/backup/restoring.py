@@ -91,7 +91,8 @@ def restore(
     dump = Dump(cast("BinaryIO", io.BufferedReader(ArchiveReader(file), _BUFFER_BYTES)))
     progress.start(dump.files)
     _require_ok(send_all(client, _imports(dump), progress))
-    end = Change(_WHAT, [b"import-end %b %d\r\n" % (name, len(dump.settings)), dump.settings, b"\r\n"])
+    settings = backup.settings.encode()  # In today's form, whichever release has made the backup.
+    end = Change(_WHAT, [b"import-end %b %d\r\n" % (name, len(settings)), settings, b"\r\n"])
     try:
         _require_ok(client.change([end]))
     except DeniedError:

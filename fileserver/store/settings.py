@@ -1,18 +1,22 @@
 """Users and quotas as text, as backups have them.
 
-Each line is ``user <name> <setting>``, where the setting is one that :class:`~fileserver.store.users.Settings` reads
-or nothing, or ``quota <bytes> <files> <prefix>``.
+Each line is ``user <name> <setting>``, where the setting is one that :class:`~fileserver.store.users.Settings` reads,
+or ``quota <bytes> <files> <prefix>``.
 """
 
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping
+from typing import Final
 
 import attrs
 
 from fileserver.store.commands import MAX_EXPTIME_SECONDS, STORED_NAME_BYTES_MAX, Name
 from fileserver.store.quotas import Quota
-from fileserver.store.users import SETTINGS_BYTES_MAX, USER_BYTES_MAX, UserTable
+from fileserver.store.users import REQUESTS, SETTINGS_BYTES_MAX, USER_BYTES_MAX, UserTable
+
+_NO_SETTING: Final = REQUESTS + b" 0"
+"""Stands for a user without token and permissions. Release 0.2.0 wrote nothing there, which an import refuses."""
 
 
 @attrs.frozen
@@ -46,7 +50,9 @@ class ClusterSettings:
     def encode(self) -> bytes:
         """Return a line for each setting."""
         lines = [
-            b"user %b %b\n" % (name, line) for name, text in self.users.items() for line in text.splitlines() or [b""]
+            b"user %b %b\n" % (name, line or _NO_SETTING)
+            for name, text in self.users.items()
+            for line in text.splitlines() or [b""]
         ]
         lines += [b"quota %d %d %b\n" % (each.bytes_max, each.files_max, each.prefix) for each in self.quotas]
         return b"".join(lines)

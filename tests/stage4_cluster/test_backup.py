@@ -84,3 +84,16 @@ async def test_a_backup_of_a_busy_cluster_is_restored_while_servers_fail(
         first, second = (int(file.content) for file in counts if file is not None)
         assert first in (second, second + 1), "all files are from the same moment"
         assert await client.write("new", b"") > last_version + 10**9
+
+
+async def test_a_user_without_token_and_permissions_is_restored(make_cluster: MakeCluster, tmp_path: Path) -> None:
+    old, new = make_cluster(1), make_cluster(1)
+    await old.start()
+    token = tmp_path / "token"
+    token.write_bytes(await fs(old, "users", "add", "root", "--admin", ""))
+    root = ("--user", "root", "--token-file", str(token))
+    await fs(old, *root, "users", "add", "anna", "--certificate")
+    await fs(old, *root, "backup", tmp_path / "backup")
+    await new.start()
+    await fs(new, "restore", tmp_path / "backup")
+    await fs(new, *root, "users", "remove", "anna")
