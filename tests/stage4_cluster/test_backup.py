@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shutil
 from functools import partial
 from pathlib import Path
 
@@ -97,3 +98,27 @@ async def test_a_user_without_token_and_permissions_is_restored(make_cluster: Ma
     await new.start()
     await fs(new, "restore", tmp_path / "backup")
     await fs(new, *root, "users", "remove", "anna")
+
+
+async def test_a_survivor_of_the_lost_cluster_does_not_stop_the_restored_one(
+    make_cluster: MakeCluster, tmp_path: Path
+) -> None:
+    cluster = make_cluster(3, **QUICK_ELECTIONS)
+    await cluster.start()
+    await fs(cluster, "write", "file", "saved")
+    await fs(cluster, "backup", tmp_path / "backup")
+    await cluster.stop(1, 2, 3)
+    for server_id in (1, 2):
+        shutil.rmtree(cluster.place(server_id))
+    await cluster.start(1, 2)
+    await fs(cluster, "restore", tmp_path / "backup")
+    await cluster.stop(1, 2)
+    cluster.launch(3, 1)  # Without a majority, server 1 can't apply its log.
+
+    async def is_refused() -> bool:
+        return "refused a connection from" in cluster.log(1)
+
+    await eventually("server 3 has dialled server 1", is_refused)
+    cluster.launch(2)
+    assert await fs(cluster, "--servers", f"127.0.0.1:{cluster.port(1)}", "read", "file") == b"saved"
+    cluster.check_alive()
