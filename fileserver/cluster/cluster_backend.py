@@ -38,6 +38,7 @@ from fileserver.connections.backend import (
     Failure,
     FailureKind,
     ReadBatch,
+    SignInBatch,
     StatusBatch,
     Upload,
 )
@@ -198,7 +199,8 @@ class ClusterBackend:
 
     def read(self, batch: ReadBatch) -> None:
         """Answer reads as soon as the store is recent enough."""
-        failure = redirect(self._config, self._node.raft) or self._unable
+        elsewhere = None if isinstance(batch, SignInBatch) else redirect(self._config, self._node.raft)
+        failure = elsewhere or self._unable
         if failure is not None:
             batch.failed(failure)
         else:

@@ -284,6 +284,12 @@ class StatusBatch(ReadBatch):
         self.ready()
 
 
+class SignInBatch(ReadBatch):
+    """Sign-ins. They are never redirected: an admin has to reach a follower itself to stop it or compare it."""
+
+    __slots__ = ()
+
+
 class AdminBatch(ReadBatch):
     """Requests about the server or the cluster, which wait until the users are known to be up to date."""
 

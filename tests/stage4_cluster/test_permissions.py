@@ -92,3 +92,15 @@ async def test_without_users_the_last_servers_can_be_stopped_without_a_majority(
         async with connected(cluster.port(server_id)) as client:
             assert await client.ask(b"stop\r\n") == OK
         assert await cluster.exit_status(server_id) == 0
+
+
+async def test_an_admin_can_reach_a_follower_that_does_not_forward(make_cluster: MakeCluster) -> None:
+    """If its sign-in were redirected, `bin/fs verify` would compare the leader with itself."""
+    cluster = make_cluster(3, allow_stop=True, forward=False)
+    leader = await cluster.start()
+    await require_sign_in(cluster, leader)
+    follower = await cluster.follower()
+    async with signed_in(cluster, "root", follower) as root:
+        assert (await root.ask(b"read x\r\n")).startswith(b"ERR_REDIRECT")
+        assert await root.ask(b"stop\r\n") == OK
+    assert await cluster.exit_status(follower) == 0

@@ -181,6 +181,8 @@ class Connection(Conversation[Request | BadRequest]):
             if kind is _CHANGE:
                 self._asked = group
                 batches.add_changes(self, group)
+            elif request.operation == AUTH:  # It ends its group.
+                batches.add_sign_in(self, request)
             else:
                 batches.add_reads(self, group)
         else:

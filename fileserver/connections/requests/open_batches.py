@@ -15,6 +15,7 @@ from fileserver.connections.backend import (
     Flush,
     ReadBatch,
     Requester,
+    SignInBatch,
     StatusBatch,
     Upload,
 )
@@ -54,6 +55,7 @@ class OpenBatches:
         "_groups",
         "_large",
         "_reads",
+        "_sign_ins",
         "_statuses",
         "_uploads",
         "failures",
@@ -85,6 +87,7 @@ class OpenBatches:
         self._large = 0  # What `small_requests` must not count.
         self._changes = ChangeBatch(flush)
         self._reads = ReadBatch(flush)
+        self._sign_ins = SignInBatch(flush)
         self._statuses = self._no_statuses()
         self._admins = AdminBatch(flush)
         self._uploads: list[Upload] = []
@@ -137,6 +140,10 @@ class OpenBatches:
         """Add requests that look at files."""
         self._reads.add(requester, reads)
 
+    def add_sign_in(self, requester: Requester, request: Request) -> None:
+        """Add a request to sign in."""
+        self._sign_ins.add(requester, (request,))
+
     def add_status(self, requester: Requester, request: Request) -> None:
         """Add a request for the status."""
         self._statuses.add(requester, (request,))
@@ -166,6 +173,9 @@ class OpenBatches:
         if self._reads:
             reads, self._reads = self._reads, ReadBatch(self._flush)
             self._backend.read(reads)
+        if self._sign_ins:
+            sign_ins, self._sign_ins = self._sign_ins, SignInBatch(self._flush)
+            self._backend.read(sign_ins)
         if self._statuses:
             statuses, self._statuses = self._statuses, self._no_statuses()
             self._backend.look(statuses)
