@@ -260,7 +260,7 @@ def test_a_deleted_folder_is_restored_at_once_without_overwriting_newer_files(cl
         http(cluster, "DELETE", f"/files/trip/{name}", Client_Name="carla")
     write(cluster, "trip/plan", "newer")
     page.goto(page.url.partition("#")[0] + "#/files/trip/")
-    page.get_by_role("button", name="Restore deleted files").click()
+    page.get_by_title("Restore deleted files").click()  # An empty folder shows another such button for a moment.
     options = page.get_by_label("Which").get_by_role("option")
     expect(options).to_have_text([re.compile("2 files, deleted .* by carla"), re.compile("1 file, deleted .* by ben")])
     expect(page.get_by_role("dialog")).to_contain_text("trip/photos/b, trip/photos/a")
