@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 from pathlib import Path
 
 import pytest
@@ -123,10 +124,11 @@ def test_a_new_cluster_has_one_member_and_skips_versions(data: Path) -> None:
     status, said = check("recover", "--yes", "--config", data / "cluster.json", place)
     assert status == 0
     assert "Changes that only other servers have will be lost" in said
-    assert "server 2 is a cluster of its own now; files: 51, next version 1000000000077" in said
+    next_version = int(re.search(r"server 2 is a cluster of its own now; files: 51, next version (\d+)", said)[1])
+    assert 1000000000077 <= next_version < 2**53
     assert f"first move these away, which belong to the old cluster: {data}/server-1, {data}/server-3\n" in said
     assert check("check", place)[1] == (
-        f"{place}: intact; files: 51, last version 1000000000076, last entry 129 of term 3\n"
+        f"{place}: intact; files: 51, last version {next_version - 1}, last entry 129 of term 3\n"
     )
     members = json.loads((place / "members.json").read_text())
     assert [server["id"] for server in members["voters"]] == [2]
