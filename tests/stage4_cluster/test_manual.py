@@ -113,6 +113,7 @@ def site(tmp_path: Path) -> Iterator[Site]:
         yield Site(tmp_path, reserved.first, stack)
 
 
+@pytest.mark.timeout(280)  # It runs thirty programs, one after the other.
 def test_users_backups_and_members(site: Site) -> None:
     for machine in (1, 2, 3):
         site.configure(machine, (1, 2, 3), allow_stop=True)
@@ -189,6 +190,7 @@ def test_a_service_is_found_in_its_usual_directories(tmp_path: Path) -> None:
     assert b"2 users" in done.stdout
 
 
+@pytest.mark.timeout(280)
 def test_versions_rise_across_restores_and_recoveries(site: Site) -> None:
     site.configure(1, (1,))
     state = site.home(1) / "state"
