@@ -33,6 +33,11 @@ def _version(context: click.Context, _option: click.Parameter, is_given: bool) -
         context.exit()
 
 
+_VERSION_OPTION: Final = click.option(
+    "--version", is_flag=True, is_eager=True, expose_value=False, callback=_version, help="Show the version and exit."
+)
+
+
 class Program(click.Command):
     """A command with ``--version`` that reports an error of the operating system, such as a full disk, in one line."""
 
@@ -40,10 +45,7 @@ class Program(click.Command):
 
     def __init__(self, *arguments: Any, **options: Any) -> None:
         super().__init__(*arguments, **options)
-        explanation = "Show the release and the build, and exit."
-        click.option("--version", is_flag=True, is_eager=True, expose_value=False, callback=_version, help=explanation)(
-            self
-        )
+        _VERSION_OPTION(self)
 
     def main(self, *arguments: Any, **options: Any) -> Any:
         """Run the program; see click."""
