@@ -71,7 +71,8 @@ def why_no_leader(statuses: Statuses) -> str | None:
         if not status:
             return f"server {server_id} doesn't answer"
         if status.get("leader") is None:
-            return f"server {server_id} knows no leader"
+            why = str(status.get("failure") or "").removeprefix("no leader is known")
+            return f"server {server_id} knows no leader{why if why.startswith(':') else ''}"
     if len({(status["leader"], status.get("term")) for status in statuses.values()}) > 1:
         return "the servers don't agree on a leader"
     return None
