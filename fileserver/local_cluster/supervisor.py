@@ -108,6 +108,8 @@ class _Cluster:
         self._report = report
         self._processes: dict[int, trio.Process] = {}
         self._was_ready = False
+        self._unreported: set[int] = set()
+        """The servers whose end hasn't been reported yet. Several can end at the same moment."""
         self._has_failed = False
 
     async def start(self, nursery: trio.Nursery) -> None:
@@ -190,7 +192,9 @@ class _Cluster:
 
     async def _watch(self, server: ServerConfig, process: trio.Process, scope: trio.CancelScope) -> None:
         """Report when a server ends, also after it has been started again."""
+        self._unreported.add(server.server_id)
         status = await process.wait()
+        self._unreported.discard(server.server_id)
         pid_file = self._pid_file(server)
         last_seen = pidfile.version(pid_file)
         how = how_it_ended(status)
@@ -222,7 +226,7 @@ class _Cluster:
             self._report(f"server {server.server_id} was stopped by a client")
         else:
             self._report(f"server {server.server_id} {how}; to start it again: {shlex.join(command)}")
-        if self._running():
+        if self._unreported or self._running():
             return
         if was_stopped:
             self._report("all servers have stopped")

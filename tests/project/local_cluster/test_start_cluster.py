@@ -181,11 +181,9 @@ def test_clients_can_stop_the_whole_cluster(cluster: Cluster) -> None:
     assert (done.returncode, done.stdout, done.stderr) == (0, b"", b"")
     assert cluster.process.wait(timeout=60) == 0
     assert cluster.process.stdout is not None
-    assert {*cluster.process.stdout.read().splitlines()} == {
-        "server 1 was stopped by a client",
-        "server 3 was stopped by a client",
-        "all servers have stopped",
-    }
+    *each, last = cluster.process.stdout.read().splitlines()
+    assert sorted(each) == ["server 1 was stopped by a client", "server 3 was stopped by a client"]
+    assert last == "all servers have stopped"
     for server_id in (1, 3):
         log = (cluster.directory / f"server-{server_id}" / "server.log").read_text()
         assert log.splitlines()[-1].endswith('event="stopped by a client"')
