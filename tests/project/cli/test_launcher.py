@@ -91,7 +91,7 @@ def test_help_names_programs_as_they_are_installed(called: str, expected: str, o
     """Run it in a process of its own, because it changes the help."""
     run = f"import sys; sys.argv = [{called!r}]\n{HELP_OF_EVERYTHING}"
     text = subprocess.check_output([sys.executable, "-c", run], text=True, timeout=60).replace(called, "")
-    assert f"as with {expected}start" in " ".join(text.split())
+    assert f"add others with {expected}" in " ".join(text.split())
     assert others not in text
 
 
