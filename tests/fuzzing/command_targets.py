@@ -42,6 +42,7 @@ from fileserver.store.store import Store
 from raftnode.sessions import entries, replica
 from raftnode.sessions.entries import BadEntry
 from raftnode.sessions.replica import Replica
+from raftnode.versions import ReleaseTooOld
 from tests.fuzzing.cbor_changes import with_one_change
 from tests.fuzzing.containers import join_parts, split_parts
 from tests.fuzzing.peer_targets import CBOR_TOKENS
@@ -235,7 +236,7 @@ ENTRIES = Target(
     "entries",
     (entries, replica, machine, *_STORE),
     run_entries,
-    (BadEntry,),
+    (BadEntry, ReleaseTooOld),
     entries_examples,
     tokens=(entries.encode_tick(1)[:1], entries.encode_tick(2**40), *(encode_batch(batch) for batch in BATCHES)),
     repair=repair_sequences,

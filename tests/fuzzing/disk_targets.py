@@ -55,6 +55,7 @@ from raftnode.storage.snapshot_format import CHUNK_HEAD, FOOTER_BYTES, FOOTER_MA
 from raftnode.storage.snapshots import FoundSnapshots, SnapshotStore
 from raftnode.storage.storage import LogCorrupt, Recovered, SnapshotCorrupt, Storage, StorageIdentity, WrongDirectory
 from raftnode.testing.simulated_disk import SimulatedDisk
+from raftnode.versions import ReleaseTooOld
 from statemachine.interface.events import EntriesRun, HardState
 from tests.fuzzing.cbor_changes import with_one_change
 from tests.fuzzing.containers import join_files, split_files
@@ -366,7 +367,7 @@ def run_snapshot(data: bytes) -> Hashable:
         for chunk in chunks:
             restore.feed(chunk)
         restore.finish()
-    except ValueError as error:
+    except (ValueError, ReleaseTooOld) as error:
         assert (store.state_hash(), target.applied_index, len(target.sessions)) == (before, 1, 1)
         return "refused", place_of(error)
     _use(target, store)
