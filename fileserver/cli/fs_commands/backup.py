@@ -27,7 +27,7 @@ from fileserver.cli.common import AddressList, PathOption, discard_output, ended
 from fileserver.cli.fs_commands.connection import administrator, bulk_client, connected
 from fileserver.cli.fs_commands.errors import EXIT_UNWRITABLE, explained_errors
 from fileserver.cli.terminal import is_terminal, one_line
-from fileserver.client import BadRequestError, DeniedError, NotAppliedError, OutcomeUnknownError, UnreachableError
+from fileserver.client import BadRequestError, NotAppliedError, OutcomeUnknownError, UnreachableError
 from fileserver.config import Address
 from fileserver.store.settings import ClusterSettings
 from raftnode.network.tls.files import TlsFiles
@@ -202,7 +202,7 @@ def told_how_far(bar: Bar, targets: tuple[Address, ...] = ()) -> Iterator[None]:
     try:
         yield
     except BadRequestError as error:
-        if not bar.expected or isinstance(error, DeniedError):
+        if not bar.expected or "larger than" not in str(error):
             raise
         raise BadRequestError(f"{error} (see max_file_bytes in the configuration of the other cluster)") from error
     except NotAppliedError as error:

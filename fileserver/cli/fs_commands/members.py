@@ -235,4 +235,4 @@ def _wait(client: Client, members_wanted: set[int], timeout_seconds: float) -> N
         command = as_typed(f"bin/fileserver --config cluster.json --id {server_id} --dir {SERVICE_DIRECTORY}")
         click.echo(f"now start server {server_id} at {servers[server_id]['client']}: {command}", err=True)
     if silent:
-        click.echo('cluster.json should have "new_cluster": false on all machines, in case a disk is lost', err=True)
+        click.echo('once all servers run 0.3.0 or later, set "new_cluster": false in every cluster.json', err=True)
