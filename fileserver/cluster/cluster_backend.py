@@ -97,6 +97,7 @@ class ClusterBackend:
         self._node = node
         self._runtime = runtime
         self._last_index_at_start = node.raft.log.last_index
+        self._applied_index_at_start = node.replica.applied_index
         self._own_now_us = runtime.now_us
         self._timeout_us = config.request_timeout_us
         self._suspension = Suspension(
@@ -216,11 +217,12 @@ class ClusterBackend:
     def confirm_users(self, batch: AdminBatch) -> None:
         """Wait for a barrier, but not for long if there are no users: the last servers to be stopped have no majority.
 
-        That needs all that this server has ever known to be applied. After a start it knows no users at first.
+        That needs a server that has caught up with a leader since its start, and has applied all it knows of.
         """
         raft, applied_index = self._node.raft, self._node.replica.applied_index
         known_index = max(raft.known_commit_index, min(self._last_index_at_start, raft.log.last_index))
-        is_complete = applied_index >= known_index and not raft.may_have_forgotten
+        has_caught_up = applied_index > self._applied_index_at_start and not raft.may_have_forgotten
+        is_complete = has_caught_up and applied_index >= known_index
         batch.is_barrier_optional = is_complete and not self.store.users.by_name
         if batch.is_barrier_optional and raft.leader_id is None:
             batch.ready()

@@ -8,13 +8,18 @@ from fileserver.lab.simulation.cluster.server import AS_OPERATOR, SimulatedServe
 
 _WRITE = b"write %bcareless 1\r\nx\r\n" % CACHED
 _LONG_NAME = b"x" * 256
+_BARRIER_US = 500_000
+"""A server that takes longer to reply has waited for the majority."""
 
 
 class CarelessClient(ScriptedClient):
     """Prefers servers that are behind, whose decisions may rest on old state."""
 
     def _choose(self, up: list[SimulatedServer]) -> SimulatedServer:
-        return min(self._rng.sample(up, len(up)), key=lambda server: server.node.replica.applied_index)
+        self._chosen = min(self._rng.sample(up, len(up)), key=lambda server: server.node.replica.applied_index)
+        self._knew_users = bool(self._chosen.store.users.by_name)
+        self._knew_leader = self._chosen.node.raft.leader_id is not None
+        return self._chosen
 
     def _script(self) -> Script[None]:
         self._disconnect()
@@ -37,11 +42,16 @@ class CarelessClient(ScriptedClient):
             raise Violation(f"a transaction with {refused!r} is committed: {reply.line!r}")
 
     def _stop(self) -> Script[None]:
-        cluster = self._environment.cluster
+        """Check that a server obeys only if it has lost the majority while running, before there were users."""
+        cluster, loop = self._environment.cluster, self._environment.loop
         if self._environment.consistency.model.users.credentials:
+            asked_us = loop.now_us
             reply = yield from self._ask(b"stop\r\n")
             if reply is not None and reply.word == b"OK" and cluster is self._environment.cluster:
-                raise Violation("a client that hasn't signed in can stop a server")
+                has_leader = self._knew_leader and self._chosen.node.raft.leader_id is not None
+                is_cut_off = not has_leader or loop.now_us - asked_us > _BARRIER_US
+                if self._knew_users or not (is_cut_off and self._chosen.has_known_leader):
+                    raise Violation("a client that hasn't signed in can stop a server")
 
     def _set_quota(self) -> Script[None]:
         reply = yield from self._ask(b"%bset-quota 1 1 %b\r\n" % (AS_OPERATOR, _LONG_NAME), 2)

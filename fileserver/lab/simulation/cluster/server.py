@@ -158,6 +158,8 @@ class SimulatedServer:
     machine: Machine
     backend: ClusterBackend
     runtime: SimulatedRuntime
+    has_known_leader: bool
+    """Whether it has known a leader since its last start."""
     _turns: Turns
 
     def __init__(
@@ -382,6 +384,7 @@ class SimulatedServer:
         """Start from what is on disk, unless that is damaged or the disk is full."""
         assert not self.up, "it runs already"
         self.boots += 1
+        self.has_known_leader = False
         self.ready_us = self._disk_done_us = self.environment.loop.now_us
         self.work_us = 0
         self._backlog.clear()
@@ -639,6 +642,7 @@ class SimulatedServer:
         environment = self.environment
         if event == "leader":
             raft = self.node.raft
+            self.has_known_leader |= raft.leader_id is not None
             environment.events["elected"] += raft.is_leader
             environment.watcher.follows(
                 environment.loop.now_us, self.server_id, raft.role, raft.current_term, raft.leader_id
