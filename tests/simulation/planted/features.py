@@ -18,8 +18,11 @@ from fileserver.connections.backend import Requester
 from fileserver.connections.requests.transactions import Transaction
 from fileserver.lab.simulation.cluster import lock_client
 from fileserver.lab.simulation.cluster.server import AnyConnection
+from fileserver.protocol import request_line
 from fileserver.protocol.replies import bad_request_reply
+from fileserver.store.commands import CHECKPOINT, Result
 from fileserver.store.contents import PART_BYTES, pieces_of
+from fileserver.store.formats.batches import Payload, decode_batch
 from fileserver.store.formats.snapshot_chunks import CLIENTS
 from fileserver.store.history import History
 from fileserver.store.store import Store
@@ -120,6 +123,36 @@ class HalfATransaction(BuggyServer):
     def patched(self) -> AbstractContextManager[object]:
         """Forget the refusal."""
         return patch.object(Transaction, "_refuse", lambda _, why: bad_request_reply(why))
+
+
+class LongPrefixReachesTheLog(BuggyServer):
+    """One request for a quota ends a server."""
+
+    conditions = _CARELESS
+    crashes_with = ("ValueError",)
+
+    def patched(self) -> AbstractContextManager[object]:
+        """Don't check the prefix."""
+        return patch.object(request_line, "quota_prefix", bytes)
+
+
+class UnknownBatchSkipped(ApplicationBug):
+    """A server that doesn't know a command goes on without its batch, and with other files than the rest."""
+
+    conditions = _VERIFY
+
+    class Application(BuggyMachine):
+        """Lets the first server lack `CHECKPOINT`."""
+
+        def apply(self, clock_us: int, session: int, payload: Payload) -> Sequence[Result]:
+            """Skip the batch."""
+            start = payload.tell()
+            is_withdrawn = start == len(payload.getvalue())
+            if self._server.server_id == 1 and not is_withdrawn and CHECKPOINT in decode_batch(payload)[0]:
+                self.advance(clock_us)
+                return []
+            payload.seek(start)
+            return super().apply(clock_us, session, payload)
 
 
 class StopBeforeLogIsApplied(BuggyServer):

@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from unittest.mock import patch
 
+import attrs
+
 from fileserver.lab.simulation.cluster.server import SimulatedServer
 from fileserver.server.directory import new_cluster
 from fileserver.server.directory.new_cluster import NewCluster
@@ -57,3 +59,17 @@ class EndOfLogLostInRecovery(BuggyServer):
 
         with patch.object(new_cluster, "replay", without_end):
             return super().make_new_cluster()
+
+
+class EmptySurvivorFoundsCluster(BuggyServer):
+    """The server that a cluster was recovered from loses its disk, and acknowledges changes in a cluster of its own."""
+
+    conditions = "faults=recovery,lost-disk,partition fault-pause-us=1000000 servers=3 clients=2"
+    seconds = 60
+    first_seed = 10
+
+    def start(self) -> None:
+        """Ignore "new_cluster": false."""
+        super().start()
+        if self.up:
+            self.node.raft.options = attrs.evolve(self.node.raft.options, may_found=True)
