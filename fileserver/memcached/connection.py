@@ -239,7 +239,7 @@ class MemcachedConnection(Conversation[Call]):
 
 
 def _go_together(call: Call, following: Call) -> bool:
-    """Return whether to carry out two calls together: both look up few files, or change one in one step."""
+    """Return whether to execute two calls together: both look up few files, or change one in one step."""
     if isinstance(call, Change):
         if not isinstance(following, Change) or call.has_steps or following.has_steps:
             return False

@@ -61,7 +61,7 @@ class ClientTable:
     def record_next(
         self, clients: Sequence[bytes], numbers: Sequence[int], results: Sequence[int], clock_us: int
     ) -> bool:
-        """Do the same as `record` for several changes, if `known_result` lets all of them pass.
+        """Record several changes at once, if `known_result` lets all of them pass.
 
         Return False, and record nothing, otherwise. This takes a third of the time.
         """

@@ -83,7 +83,7 @@ def try_certificate(contents: TlsContents, host: str | None) -> Trial:
         pinning.check_hostname = host is not None
         _handshake(pinning, server, host)
     except ssl.SSLError:
-        why = f"{cert} isn't valid for this server's host, {host}: have a certificate issued that names it"
+        why = f"{cert} isn't valid for this server's host, {host}: get a certificate that names it"
         failures[Check.HOST] = CertificateError("cert", why)
     try:
         trusting.check_hostname = False

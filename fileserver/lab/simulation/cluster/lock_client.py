@@ -24,7 +24,7 @@ ATTEMPTS: Final = 3
 
 
 class LockClient(ScriptedClient):
-    """See the module's docstring."""
+    """Acquires, renews and releases the lock, and checks that nobody else holds it."""
 
     def __init__(
         self,

@@ -13,7 +13,7 @@ KEYS = 2
 
 
 class MemcachedClient(ScriptedClient):
-    """See the module's docstring."""
+    """Sends memcached commands, and compares each reply with the model."""
 
     def _open(self, server: SimulatedServer, take: Callable[[bytes], None]) -> AnyConnection:
         return server.connect(take, memcached=True)

@@ -14,7 +14,7 @@ HASHING_US = 1_000_000
 
 
 class VerifyingClient(ScriptedClient):
-    """See the module's docstring."""
+    """Makes checkpoints, and checks the digests of all servers."""
 
     def _script(self) -> Script[None]:
         environment, rng, servers = self._environment, self._rng, list(self._servers.values())
