@@ -24,7 +24,7 @@ FOLDERS = {
         "memcached",
         "cluster",
         "server",
-        "web",
+        "gateway",
         "local_cluster",
         "cli",
         "lab",
@@ -42,7 +42,7 @@ FOLDERS = {
     "fileserver.client": ("errors", "connections", "client"),
     "fileserver.connections": ("upload_memory", "limits", "backend", "access", "long_replies", "requests", "sockets"),
     "fileserver.server": ("process", "logs", "network", "directory", "monitoring", "http", "server"),
-    "fileserver.web": ("connections", "upstream", "responses", "requests", "routes", "app", "serving"),
+    "fileserver.gateway": ("http_connection", "line_client", "problems", "authentication", "routes", "app", "serving"),
     "fileserver.cli": ("terminal", "common", "fs_commands", "server_commands", "fs", "fileserver"),
     "raftnode": (
         "buffers",

@@ -8,5 +8,5 @@ runs a server without a cluster. The folders, of which each may import those bef
 * ``network``: listening, the TLS settings of each port, and warnings about open ports
 * ``directory``: the server's files, apart from log and snapshots
 * ``monitoring``: probes and metrics
-* ``http``: the HTTP port, which a process of its own serves (:mod:`fileserver.web`)
+* ``http``: the HTTP port, which a process of its own serves (:mod:`fileserver.gateway`)
 """

@@ -11,7 +11,7 @@ import pytest
 from fileserver.client import Client, TlsFiles
 from fileserver.server.directory.operator_token import read_operator_token
 from raftnode.network.tls.certificates import client_context
-from tests.stage1_fileserver.web.web_server import Web
+from tests.stage1_fileserver.gateway.web_server import Web
 from tests.stage4_cluster.conftest import MakeCluster
 
 

@@ -8,7 +8,7 @@ from typing import Final
 import pytest
 import trio
 
-from tests.stage1_fileserver.web.web_server import Web
+from tests.stage1_fileserver.gateway.web_server import Web
 from tests.stage4_cluster.conftest import MakeCluster
 from tests.stage4_cluster.harness import QUICK_ELECTIONS, Cluster, eventually
 from tests.stage4_cluster.line_client import change, connected

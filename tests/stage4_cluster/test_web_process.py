@@ -18,7 +18,7 @@ from fileserver.client import TlsFiles
 from fileserver.local_cluster.restarted_server import is_running
 from raftnode.network.tls.certificates import client_context
 from tests.project.running import children
-from tests.stage1_fileserver.web.web_server import Answer, Web
+from tests.stage1_fileserver.gateway.web_server import Answer, Web
 from tests.stage4_cluster.conftest import MakeCluster
 from tests.stage4_cluster.harness import ROOT, Cluster, eventually
 

@@ -1,7 +1,7 @@
 """The web process, which serves the HTTP port: start it, watch over it, and stand in for it.
 
 The server listens on the HTTP port but doesn't accept. The first connection makes it start the web process
-(:mod:`fileserver.web`), so a port that nobody uses costs no memory. The connection meanwhile waits in the backlog.
+(:mod:`fileserver.gateway`), so a port that nobody uses costs no memory. The connection meanwhile waits in the backlog.
 
 The two processes talk over a pair of Unix sockets:
 
@@ -190,7 +190,7 @@ class WebProcess:
 
         Trio would start it from a thread, and the kernel takes the end of that thread for the end of the server.
         """
-        command = [*module_command("fileserver.web"), str(self._server_id)]
+        command = [*module_command("fileserver.gateway"), str(self._server_id)]
         ours, theirs = socket.socketpair()
         try:
             with theirs, self._log_file.open("ab") as log:

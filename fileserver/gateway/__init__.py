@@ -1,0 +1,12 @@
+"""The HTTP API and the web page: a process of its own next to each server, built with Starlette.
+
+Start reading at :func:`~fileserver.gateway.app.make_app`, which lists the routes.
+
+* ``serving``, ``http_connection``, ``https_connection``, ``metrics``: accept connections and count their requests
+* ``line_client``, ``private_connections``, ``server_status``: talk to the server, in the line protocol
+* ``request_guard``, ``authentication``: decide whether a request is allowed, and who sends it
+* ``arguments``, ``preconditions``, ``uploads``: read requests
+* ``content_responses``, ``content_types``, ``problems``: build responses
+* ``routes``: a module for each group of paths
+* ``page``: the web page, in JavaScript
+"""

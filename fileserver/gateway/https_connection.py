@@ -1,0 +1,149 @@
+"""HTTPS: decides for each connection whether it uses TLS."""
+
+from __future__ import annotations
+
+import asyncio
+import socket
+import threading
+import time
+from collections.abc import Callable, Coroutine
+from contextlib import ExitStack, suppress
+from functools import partial
+from http import HTTPStatus
+from typing import Any, Final
+
+import uvicorn
+
+from fileserver.config import ClusterConfig
+from fileserver.connections.sockets.entrance import REFUSALS_MAX, TlsPort, user_of
+from fileserver.connections.sockets.listeners import other_machine
+from fileserver.gateway.http_connection import CERTIFIED_USER, LINGER_SECONDS, HttpConnection
+from fileserver.server.http.limits import REQUEST_SECONDS, ConnectionLimits
+from fileserver.server.monitoring.probes import NEEDS_HTTPS
+from fileserver.server.network.encryption import CHECK_SECONDS, Encryption, InUse
+from raftnode.network.tls.tls_socket import FIRST_RECORD
+
+_PAUSE_SECONDS: Final = 0.1
+"""How long to accept nobody after the system ran out of files."""
+
+
+def follow_certificates(config: ClusterConfig, server_id: int, in_use: InUse) -> Encryption:
+    """Begin with the certificates that the server uses, and renew them in a thread for as long as the process runs."""
+    encryption = Encryption(config, server_id, in_use)
+
+    def follow() -> None:
+        while True:
+            time.sleep(CHECK_SECONDS)
+            encryption.renew()
+
+    threading.Thread(target=follow, daemon=True).start()
+    return encryption
+
+
+class HttpsServer(uvicorn.Server):
+    """An HTTP server that looks at the first byte of each connection.
+
+    Uvicorn can only have ports with TLS or without. But clients without it need an explanation, or are welcome during a
+    transition.
+    """
+
+    def __init__(self, config: uvicorn.Config, port: TlsPort, limits: ConnectionLimits) -> None:
+        super().__init__(config)
+        self._port: Final = port
+        self._limits: Final = limits
+        self._over_limit: Final[set[socket.socket]] = set()  # They get a brief handshake, to learn the reason.
+        self._tasks: Final[set[asyncio.Task[None]]] = set()
+
+    async def startup(self, sockets: list[socket.socket] | None = None) -> None:
+        """Start to accept connections on the sockets."""
+        await super().startup([])
+        for each in sockets or ():
+            self._begin(self._accept_from(each))
+
+    async def shutdown(self, sockets: list[socket.socket] | None = None) -> None:
+        """Accept no more connections, and end those that there are."""
+        for task in self._tasks:
+            task.cancel()
+        await super().shutdown(sockets)
+
+    def _begin(self, work: Coroutine[Any, Any, None]) -> None:
+        task = asyncio.create_task(work)
+        self._tasks.add(task)
+        task.add_done_callback(self._tasks.discard)
+
+    async def _accept_from(self, listener: socket.socket) -> None:
+        loop = asyncio.get_running_loop()
+        listener.setblocking(False)
+        while True:
+            try:
+                accepted, _ = await loop.sock_accept(listener)
+            except OSError:
+                await asyncio.sleep(_PAUSE_SECONDS)
+            else:
+                self._begin(self._serve_client(accepted))
+
+    async def _serve_client(self, client: socket.socket) -> None:
+        limits, address = self._limits, other_machine(client)
+        is_over_limit = limits.is_full(address)
+        if is_over_limit and len(self._over_limit) >= REFUSALS_MAX:
+            client.close()
+            return
+        loop = asyncio.get_running_loop()
+        with suppress(OSError), ExitStack() as handshake:
+            if is_over_limit:
+                self._over_limit.add(client)
+                handshake.callback(self._over_limit.remove, client)
+            else:
+                limits.add(address)
+                handshake.callback(limits.remove, address)
+            seconds = LINGER_SECONDS if is_over_limit else REQUEST_SECONDS
+            make_connection = partial(
+                _HttpsConnection,
+                handshake.close,
+                limits,
+                config=self.config,
+                server_state=self.server_state,
+                app_state=self.lifespan.state,
+            )
+            try:
+                async with asyncio.timeout(min(seconds, limits.idle_seconds)):
+                    beginning = await _first_byte(client)
+                uses_tls = beginning == bytes([FIRST_RECORD])
+                _, connection = await loop.connect_accepted_socket(
+                    make_connection,
+                    client,
+                    ssl=self._port.context if uses_tls else None,
+                    ssl_handshake_timeout=seconds if uses_tls else None,
+                )
+                if not (uses_tls or self._port.allow_plain):
+                    connection.refuse(HTTPStatus.BAD_REQUEST, NEEDS_HTTPS)
+            except BaseException:
+                client.close()
+                raise
+
+
+class _HttpsConnection(HttpConnection):
+    """A connection whose requests have the user whom the client's certificate names."""
+
+    def __init__(self, end_handshake: Callable[[], None], limits: ConnectionLimits, **arguments: Any) -> None:
+        """``end_handshake`` stops counting the handshake, since the connection counts itself."""
+        super().__init__(limits, **arguments)
+        self._end_handshake: Final = end_handshake
+
+    def connection_made(self, transport: asyncio.Transport) -> None:  # type: ignore[override]
+        """See asyncio.Protocol."""
+        self._end_handshake()
+        self.app_state = {**self.app_state, CERTIFIED_USER: user_of(transport.get_extra_info("peercert") or {})}
+        super().connection_made(transport)
+
+
+async def _first_byte(client: socket.socket) -> bytes:
+    """Wait for the first byte, and leave it in the socket. Return nothing at the end of the connection."""
+    loop = asyncio.get_running_loop()
+    readable = asyncio.Event()
+    loop.add_reader(client, readable.set)
+    try:
+        await readable.wait()
+    finally:
+        loop.remove_reader(client)
+    return client.recv(1, socket.MSG_PEEK)

@@ -1,0 +1,29 @@
+"""Connections to the server that need neither its port nor a certificate.
+
+Each is a pair of sockets, of which the server process gets one over the channel between the two processes.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import socket
+
+from fileserver.gateway.line_client import CHUNK_BYTES, Requester
+from fileserver.server.http.introductions import send_introduction
+
+
+async def connect_privately(
+    channel: socket.socket, writer: asyncio.StreamWriter, requester: Requester
+) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
+    """Return a new connection for the line protocol. ``writer`` is that of the channel. Raises OSError."""
+    if writer.transport.get_write_buffer_size():  # The message would end up in the middle of another.
+        raise BlockingIOError("the server process doesn't respond")
+    ours, theirs = socket.socketpair()
+    try:
+        with theirs:
+            send_introduction(ours, requester.address, requester.certified_user)
+            socket.send_fds(channel, [b"\n"], [theirs.fileno()])
+        return await asyncio.open_connection(sock=ours, limit=CHUNK_BYTES)
+    except BaseException:
+        ours.close()
+        raise

@@ -1,0 +1,91 @@
+"""What the web process does: serve the application on the sockets that the server process has sent."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import logging
+import os
+import socket
+from collections.abc import Callable
+from functools import partial
+from pathlib import Path
+from typing import Final
+
+import attrs
+import uvicorn
+from starlette.types import ASGIApp
+
+from fileserver.config import parse_config
+from fileserver.gateway.app import make_app
+from fileserver.gateway.http_connection import HttpConnection, PathOnly, WholeBody
+from fileserver.gateway.metrics import HttpMetrics
+from fileserver.gateway.private_connections import connect_privately
+from fileserver.gateway.routes.probes import Probes
+from fileserver.server.http.limits import REQUEST_SECONDS, ConnectionLimits
+
+HEARTBEAT_SECONDS: Final = 0.5
+LAST_RESPONSES_SECONDS: Final = 3
+"""How long requests can go on after SIGTERM."""
+_ANSWER_BYTES_MAX: Final = 64 * 1024 * 1024
+_LISTENERS_MAX: Final = 64
+
+
+async def serve(server_id: int, channel: socket.socket) -> None:
+    """Tell the server process that this one is ready, get the listening sockets from it, and serve."""
+    channel.sendall(b"\n")
+    received, descriptors, *_ = socket.recv_fds(channel, 1, _LISTENERS_MAX)
+    if not received:
+        return  # The server process has ended.
+    reader, writer = await asyncio.open_unix_connection(sock=channel, limit=_ANSWER_BYTES_MAX)
+    text, directory, certificates = json.loads(await reader.readline())
+    config = attrs.evolve(parse_config(text), directory=Path(directory))
+    metrics = HttpMetrics()
+    probes = Probes(reader, writer, metrics.text)
+    make: Callable[[uvicorn.Config], uvicorn.Server] = uvicorn.Server
+    limits = ConnectionLimits.of(config)
+    to_other_servers = None
+    if certificates:
+        from fileserver.gateway.https_connection import HttpsServer, follow_certificates  # noqa: PLC0415 - it takes memory
+
+        encryption = follow_certificates(config, server_id, certificates)
+        to_other_servers = encryption.dialling("client")
+        if "http" in encryption.ports:
+            make = partial(HttpsServer, port=encryption.ports["http"], limits=limits)
+    app = make_app(config, server_id, probes, partial(connect_privately, channel, writer), to_other_servers)
+    server = make_server(metrics.counting(app), limits, make)
+
+    async def follow_server() -> None:
+        await probes.receive()
+        os._exit(0)  # The server process has ended.
+
+    async def send_heartbeats() -> None:
+        while True:
+            writer.write(b"\n")
+            await asyncio.sleep(HEARTBEAT_SECONDS)
+
+    tasks = [asyncio.create_task(each()) for each in (follow_server, send_heartbeats)]
+    await server.serve([socket.socket(fileno=each) for each in descriptors])
+    for task in tasks:
+        task.cancel()
+
+
+def make_server(
+    app: ASGIApp, limits: ConnectionLimits, make: Callable[[uvicorn.Config], uvicorn.Server] = uvicorn.Server
+) -> uvicorn.Server:
+    """Make an HTTP server for the application, with our settings."""
+    return make(
+        uvicorn.Config(
+            PathOnly(WholeBody(app)),
+            http=partial(HttpConnection, limits),  # type: ignore[arg-type]  # Uvicorn only calls it.
+            ws="none",
+            loop="asyncio",
+            log_config=None,
+            log_level=logging.ERROR,
+            access_log=False,
+            server_header=False,
+            proxy_headers=False,
+            timeout_keep_alive=round(REQUEST_SECONDS),
+            timeout_graceful_shutdown=LAST_RESPONSES_SECONDS,
+        )
+    )

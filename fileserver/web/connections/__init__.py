@@ -1,1 +1,0 @@
-"""Connections of browsers and programs: time limits, HTTPS, and the metrics of the HTTP port."""

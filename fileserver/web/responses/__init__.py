@@ -1,1 +1,0 @@
-"""What is sent back: contents with safe types, and errors."""

@@ -1,0 +1,246 @@
+"""What clients get if the server behind the HTTP port refuses, is slow, or has gone."""
+
+from __future__ import annotations
+
+import socket
+import socketserver
+import tempfile
+import threading
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
+
+import pytest
+
+from tests.stage1_fileserver.gateway.web_server import Web, web_next_to
+
+NOT_FOUND = b"ERR_FILE_NOT_FOUND\r\n"
+LARGE_BYTES = 1 << 30
+BUFFERS_BYTES_MAX = 64 << 20
+"""More than the system's socket buffers may hold, all together."""
+
+
+@contextmanager
+def scripted(converse: Callable[[socket.socket], None], **settings: object) -> Iterator[Web]:
+    """Serve HTTP next to a server that does this with each connection, and then closes it."""
+
+    class Handler(socketserver.BaseRequestHandler):
+        def handle(self) -> None:
+            self.request.settimeout(20)
+            converse(self.request)
+
+    with socketserver.ThreadingTCPServer(("127.0.0.1", 0), Handler) as server:
+        thread = threading.Thread(target=server.serve_forever, args=(0.02,))
+        thread.start()
+        try:
+            with web_next_to(server.server_address[1], **settings) as web:
+                yield web
+        finally:
+            server.shutdown()
+            thread.join()
+
+
+def replying(*replies: bytes) -> Callable[[socket.socket], None]:
+    """Reply to each request that arrives."""
+
+    def converse(connection: socket.socket) -> None:
+        for reply in replies:
+            connection.recv(100_000)
+            connection.sendall(reply)
+        connection.shutdown(socket.SHUT_WR)  # Closing it with unread input would reset it.
+        ignore(connection)
+
+    return converse
+
+
+def ignore(connection: socket.socket) -> None:
+    """Receive everything, and never reply."""
+    while connection.recv(100_000):
+        pass
+
+
+@pytest.mark.parametrize(
+    ("reply", "status", "retry_after", "detail"),
+    [
+        (b"ERR_BUSY 7 too many changes", 503, "7", "nothing was changed: too many changes"),
+        (b"ERR_INTERNAL not applied: no leader", 503, "1", "not applied: no leader"),
+        (b"ERR_INTERNAL outcome unknown: no reply", 504, None, "outcome unknown: no reply"),
+        (b"ERR_CMD_ERR strange", 400, None, "strange"),
+        (b"ERR_CMD_ERR the file would become larger than the limit", 413, None, "larger"),
+        (b"ERR_VERSION 5", 412, None, "version 5"),
+    ],
+)
+def test_errors(reply: bytes, status: int, retry_after: str | None, detail: str) -> None:
+    with scripted(replying(b"OK\r\n" + NOT_FOUND, reply + b"\r\n")) as web:
+        answer = web("PUT", "/files/x", b"y", If_None_Match="*")
+    assert (answer.status, answer.headers.get("retry-after")) == (status, retry_after)
+    assert answer.headers["content-type"] == "application/problem+json"
+    assert detail in answer.json["detail"]
+
+
+def test_a_lost_connection() -> None:
+    with scripted(replying()) as web:
+        assert web("GET", "/files/x").status == 503
+    with scripted(replying(b"OK\r\n" + NOT_FOUND, b"")) as web:
+        answer = web("PUT", "/files/x", b"y")
+        assert (answer.status, "outcome unknown" in answer.json["detail"]) == (504, True)
+    with socket.socket() as reserved:
+        reserved.bind(("127.0.0.1", 0))  # It doesn't listen.
+        with web_next_to(reserved.getsockname()[1]) as web:
+            answer = web("PUT", "/files/x", b"y")
+    assert (answer.status, "not applied" in answer.json["detail"]) == (503, True)
+
+
+def test_a_server_that_does_not_reply(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("fileserver.gateway.line_client._EXTRA_SECONDS", 0.1)
+    with scripted(ignore, request_timeout_us=1000) as web:
+        answer = web("GET", "/files/x")
+    assert (answer.status, "hasn't replied" in answer.json["detail"]) == (503, True)
+
+
+def test_a_server_that_refuses_content_halfway() -> None:
+    """Its reply counts, not the broken connection."""
+
+    def converse(connection: socket.socket) -> None:
+        connection.recv(1000)
+        connection.sendall(b"OK\r\n" + NOT_FOUND)
+        for _ in range(5):
+            connection.recv(10_000)
+        connection.sendall(b"ERR_BUSY 5 the content arrived too slowly\r\n")
+        connection.shutdown(socket.SHUT_WR)
+        ignore(connection)
+
+    with scripted(converse) as web:
+        answer = web("PUT", "/files/x", bytes(2_000_000))
+    assert (answer.status, answer.headers["retry-after"]) == (503, "5")
+
+
+def test_no_room_for_a_temporary_file(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(tempfile, "tempdir", "/nonexistent")
+    with scripted(replying(b"OK\r\n" + NOT_FOUND)) as web:
+        answer = web("PUT", "/files/x", iter([bytes(2_000_000)]))
+    assert (answer.status, "TMPDIR" in answer.json["detail"]) == (507, True)
+
+
+@pytest.mark.parametrize("size", [10, 1_000_000])
+def test_a_client_that_stops_halfway(size: int) -> None:
+    def converse(connection: socket.socket) -> None:
+        connection.recv(1000)
+        connection.sendall(b"OK\r\n" + NOT_FOUND)
+        ignore(connection)
+
+    with scripted(converse, request_progress_timeout_us=100_000) as web, web.connect() as client:
+        client.sendall(f"PUT /files/x HTTP/1.1\r\nHost: localhost\r\nContent-Length: {size}\r\n\r\nxyz".encode())
+        assert client.recv(1000).startswith(b"HTTP/1.1 408 ")
+
+
+def test_an_incomplete_content_is_not_taken_for_a_whole_one(caplog: pytest.LogCaptureFixture) -> None:
+    with scripted(replying(b"CONTENTS 1 1000000 0\r\n" + b"x" * 1000)) as web, web.connect() as client:
+        client.sendall(b"GET /files/x HTTP/1.1\r\nHost: localhost\r\n\r\n")
+        received = b""
+        while data := client.recv(100_000):
+            received += data
+    assert b"content-length: 1000000" in received
+    assert len(received) < 3000
+    assert [record.exc_info for record in caplog.records if record.exc_info] == []
+
+
+def test_followers_that_do_not_forward_name_the_leader() -> None:
+    """Its HTTP address, not that of its client port, which the line protocol names. It may have joined later."""
+    status = b'{"servers": [{"client": "10.0.0.6:8080", "http": "10.0.0.6:8180"}]}'
+
+    def converse(connection: socket.socket) -> None:
+        is_status = connection.recv(100, socket.MSG_PEEK).startswith(b"status")
+        reply = b"STATUS %d\r\n%b\r\n" % (len(status), status) if is_status else b"ERR_REDIRECT 10.0.0.6:8080\r\n"
+        replying(reply)(connection)
+
+    with scripted(converse) as web:
+        answer = web("GET", "/files/x%20y?version=5")
+        assert (answer.status, answer.headers["location"]) == (307, "http://10.0.0.6:8180/files/x%20y?version=5")
+    with scripted(replying(b"ERR_REDIRECT 127.0.0.1:1\r\n")) as web:
+        assert web("GET", "/files/x").status == 503
+
+
+def test_a_file_that_changes_between_the_steps_of_a_request() -> None:
+    """A server without a history can't return the version whose conditions were checked."""
+    first, gone, second = b"CONTENTS 1 3 0 3\r\none\r\n", b"ERR_GONE 6\r\n", b"CONTENTS 5 3 0 3\r\ntwo\r\n"
+    with scripted(replying(first, gone, second, second)) as web:
+        answer = web("GET", "/files/x", If_None_Match='"0"')
+        assert (answer.status, answer.etag, answer.body) == (200, '"5"', b"two")
+    with scripted(replying(b"OK\r\nSTAT 5 3 0\r\n", NOT_FOUND)) as web:
+        answer = web("PUT", "/files/x", b"three", If_Match='"5"')
+        assert (answer.status, answer.etag) == (412, None)
+
+
+@pytest.mark.parametrize("reply", [b"", b"ERR_BUSY 1 5\r\n"])
+def test_a_watch_ends_if_its_server_cannot_go_on(monkeypatch: pytest.MonkeyPatch, reply: bytes) -> None:
+    """Browsers then continue after the last id, if necessary with another server."""
+    monkeypatch.setattr("fileserver.gateway.routes.history.KEEP_ALIVE_SECONDS", 0.05)
+
+    def converse(connection: socket.socket) -> None:
+        replying(b"WATCH 5\r\n" + reply)(connection)
+
+    with scripted(converse) as web:
+        assert web("GET", "/watch").body == b"retry: 1000\nid: 5\n\n"
+
+
+@pytest.mark.parametrize("reply", [b"", b"ERR_BUSY 1 slow down\r\n", b"ERR_INTERNAL not applied: no leader\r\n"])
+def test_an_event_source_is_told_to_retry_instead_of_getting_503(reply: bytes) -> None:
+    with scripted(replying(reply)) as web:
+        assert web("GET", "/watch").status == 503
+        answer = web("GET", "/watch", Accept="text/event-stream")
+    assert (answer.status, answer.headers["content-type"]) == (200, "text/event-stream; charset=utf-8")
+    assert answer.body.endswith(b"\nretry: 1000\n")
+
+
+def test_a_change_may_overtake_the_reply_to_a_keep_alive(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("fileserver.gateway.routes.history.KEEP_ALIVE_SECONDS", 0.5)
+    replies = b"WATCH 5\r\n", b"CHANGE 6 write a 1 0 - 0\r\nPROGRESS 6\r\n", b"OK\r\n"
+    with scripted(replying(*replies)) as web:
+        body = web("GET", "/watch?pause=1").body
+    assert b"id: 6\nevent: write\n" in body
+    assert body.endswith(b": paused\n"), "proxies close connections that are silent during a long pause"
+
+
+def push(connection: socket.socket) -> int:
+    """Send until nothing moves for a moment, and return how much was sent."""
+    connection.settimeout(0.5)
+    sent = 0
+    try:
+        while sent < LARGE_BYTES:
+            sent += connection.send(bytes(1 << 20))
+    except TimeoutError:
+        pass
+    return sent
+
+
+def test_a_client_that_does_not_read_fills_no_memory_and_is_disconnected() -> None:
+    sent: list[int] = []
+
+    def converse(connection: socket.socket) -> None:
+        connection.recv(1000)
+        connection.sendall(f"CONTENTS 1 {LARGE_BYTES} 0\r\n".encode())
+        sent.append(push(connection))
+        connection.settimeout(20)
+        with suppress(ConnectionResetError):
+            assert connection.recv(1) == b""
+        done.set()
+
+    done = threading.Event()
+    with scripted(converse, request_progress_timeout_us=1_000_000) as web, web.connect() as client:
+        client.sendall(b"GET /files/x HTTP/1.1\r\nHost: localhost\r\n\r\n")
+        assert done.wait(20)
+    assert sent[0] < BUFFERS_BYTES_MAX
+
+
+def test_a_server_that_does_not_read_stops_the_client() -> None:
+    done = threading.Event()
+
+    def converse(connection: socket.socket) -> None:
+        connection.recv(1000)
+        connection.sendall(b"OK\r\n" + NOT_FOUND)
+        done.wait(20)
+
+    with scripted(converse, max_file_bytes=LARGE_BYTES) as web, web.connect() as client:
+        client.sendall(f"PUT /files/x HTTP/1.1\r\nHost: localhost\r\nContent-Length: {LARGE_BYTES}\r\n\r\n".encode())
+        assert push(client) < BUFFERS_BYTES_MAX
+        done.set()

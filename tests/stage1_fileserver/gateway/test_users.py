@@ -1,0 +1,159 @@
+"""Signing in over HTTP."""
+
+from __future__ import annotations
+
+import socket
+from base64 import b64encode
+from collections.abc import Iterator
+
+import pytest
+
+from fileserver.store.users import hash_token
+from tests.stage1_fileserver.gateway.web_server import Web, alone, web_next_to
+
+
+def basic(user: str, token: str) -> str:
+    return f"Basic {b64encode(f'{user}:{token}'.encode()).decode()}"
+
+
+@pytest.fixture(scope="module")
+def web() -> Iterator[Web]:
+    """A server with the admin root, and anna, who may read what begins with ``conf/`` and write ``conf/anna``."""
+    with alone() as client_port, web_next_to(client_port) as web:
+        commands = []
+        for user, permissions in ((b"root", b"admin"), (b"anna", b"read conf/\nwrite conf/anna")):
+            settings = b"%b\ntoken salt %b" % (permissions, hash_token(b"salt", b"secret"))
+            commands.append(b"add-user %b %d\r\n%b\r\nauth root secret\r\n" % (user, len(settings), settings))
+        with socket.create_connection(("127.0.0.1", client_port)) as admin:
+            admin.sendall(
+                b"".join(commands) + b"write conf/a 1\r\nx\r\nwrite other 1\r\nx\r\nremove-user anyone\r\nquit\r\n"
+            )
+            while received := admin.recv(1000):
+                assert b"ERR" not in received
+        yield web
+
+
+def test_without_credentials_nothing_is_allowed(web: Web) -> None:
+    for method, path in (
+        ("GET", "/files/conf/a"),
+        ("HEAD", "/files/conf/a"),
+        ("PUT", "/files/conf/a"),
+        ("POST", "/files/conf/a?append"),
+        ("DELETE", "/files/conf/a"),
+        ("GET", "/files"),
+        ("GET", "/log"),
+        ("GET", "/log/1"),
+        ("GET", "/watch"),
+        ("GET", "/get?key=conf/a"),
+        ("GET", "/set?key=conf/a&val=1"),
+        ("GET", "/delete?key=conf/a"),
+    ):
+        answer = web(method, path, b"" if method in ("PUT", "POST") else None)
+        assert answer.status == 401, path
+        assert answer.headers["www-authenticate"].startswith("Bearer ")
+
+
+@pytest.mark.parametrize(
+    ("headers", "is_asked_for_basic"),
+    [
+        ({"User_Agent": "Mozilla/5.0", "Sec_Fetch_Mode": "navigate", "Sec_Fetch_Site": "none"}, True),
+        ({"User_Agent": "Mozilla/5.0", "Accept": "text/html,*/*;q=0.8"}, True),  # A link, over plain HTTP.
+        ({"User_Agent": "Mozilla/5.0", "Accept": "*/*"}, False),  # The page, which has its own form.
+        ({"User_Agent": "Mozilla/5.0", "Sec_Fetch_Mode": "cors"}, False),
+        ({"User_Agent": "Wget/1.21"}, True),
+    ],
+)
+def test_who_is_prompted_for_a_token(web: Web, headers: dict[str, str], is_asked_for_basic: bool) -> None:
+    assert ("Basic " in web("GET", "/files/conf/a", **headers).headers["www-authenticate"]) is is_asked_for_basic
+
+
+@pytest.mark.parametrize("authorization", [basic("anna", "secret"), "Bearer anna.secret", "bearer  anna.secret "])
+def test_permissions_of_a_user(web: Web, authorization: str) -> None:
+    def status(method: str, path: str, body: bytes | None = None) -> int:
+        return web(method, path, body, Authorization=authorization).status
+
+    assert status("GET", "/files/conf/a") == 200
+    assert status("GET", "/files/other") == status("PUT", "/files/conf/a", b"y") == 403
+    assert status("PUT", "/files/conf/anna", b"y") in (200, 201)
+    assert status("PUT", "/files/conf", b"y") == status("DELETE", "/files/conf/a") == 403
+    names = [file["name"] for file in web("GET", "/files", Authorization=authorization).json["files"]]
+    assert names == ["conf/a", "conf/anna"]
+    changes = web("GET", "/log", Authorization=authorization).json["changes"]
+    assert {change["name"] for change in changes} == {"conf/a", "conf/anna"}
+    assert changes[-1]["client"] == "anna"
+
+
+def test_one_users_connection_is_never_used_for_another(web: Web) -> None:
+    for _ in range(3):
+        assert web("GET", "/files/other", Authorization="Bearer root.secret").status == 200
+        assert web("GET", "/files/other", Authorization="Bearer anna.secret").status == 403
+        assert web("GET", "/files/other").status == 401
+
+
+@pytest.mark.parametrize(
+    "authorization",
+    [
+        basic("anna", "wrong"),
+        "Bearer root.anna.secret",
+        "Bearer secret",
+        "Bearer",
+        "Basic !",
+        "Digest x",
+        basic("a b", "c"),
+    ],
+)
+def test_wrong_credentials(web: Web, authorization: str) -> None:
+    assert web("GET", "/files/conf/a", Authorization=authorization).status == 401
+
+
+def test_signing_in_with_a_cookie(web: Web) -> None:
+    assert web("POST", "/session", b'{"user": "anna", "token": "wrong"}').status == 401
+    assert web("POST", "/session", b'{"user": "anna"}').status == web("POST", "/session", b"[" * 4000).status == 400
+    assert web("POST", "/session", bytes(5000)).status == web("POST", "/session", iter([b"{}"])).status == 413
+    answer = web("POST", "/session", b'{"user": "anna", "token": " secret"}')
+    assert answer.status == 204
+    cookie, *attributes = answer.headers["set-cookie"].split("; ")
+    assert attributes == ["HttpOnly", "SameSite=strict"]
+    assert web("GET", "/session", Cookie=cookie).json == {"user": "anna", "can_sign_out": True}
+    assert web("GET", "/session").json["user"] is None
+    assert web("GET", "/files/conf/a", Cookie=cookie).status == 200
+    assert web("GET", "/files/other", Cookie=cookie).status == 403
+    for headers in ({"Sec_Fetch_Site": "cross-site"}, {"Origin": "http://evil.example"}):
+        assert web("GET", "/files/conf/a", Cookie=cookie, **headers).status == 403
+        assert web("POST", "/session", b'{"user": "anna", "token": "secret"}', **headers).status == 403
+    assert 'quintet-user=""' in web("DELETE", "/session", Cookie=cookie).headers["set-cookie"]
+
+
+@pytest.mark.parametrize(
+    "headers",
+    [{"X_Forwarded_Proto": "https"}, {"Forwarded": "for=10.0.0.7;proto=https"}, {"Origin": "https://localhost"}],
+)
+def test_the_cookie_is_secure_if_a_proxy_ends_tls(web: Web, headers: dict[str, str]) -> None:
+    answer = web("POST", "/session", b'{"user": "anna", "token": "secret"}', Host="localhost", **headers)
+    assert answer.headers["set-cookie"].endswith("; Secure")
+
+
+def test_a_cookie_with_a_wrong_token_is_removed(web: Web) -> None:
+    """Otherwise it would take precedence over the token that the browser then prompts for."""
+    answer = web("GET", "/files/conf/a", Cookie='other=1; quintet-user="YW5uYTpvbGQ="')  # anna:old
+    assert answer.status == 401
+    assert "Max-Age=0" in answer.headers["set-cookie"]
+
+
+def test_the_size_of_a_sign_in_is_limited_whatever_content_length_says(web: Web) -> None:
+    with web.connect() as client:
+        head = b"POST /session HTTP/1.1\r\nHost: localhost\r\nContent-Length: 10\r\nTransfer-Encoding: chunked\r\n\r\n"
+        client.sendall(head + b"2000\r\n" + bytes(0x2000) + b"\r\n0\r\n\r\n")
+        assert client.recv(12) == b"HTTP/1.1 413"
+
+
+def test_a_sign_in_that_stops_halfway_is_disconnected(web: Web) -> None:
+    with web_next_to(web.client_port, request_progress_timeout_us=200_000) as strict, strict.connect() as client:
+        client.sendall(b"POST /session HTTP/1.1\r\nHost: localhost\r\nContent-Length: 10\r\n\r\n")
+        assert client.makefile("rb").read().startswith(b"HTTP/1.1 408 ")
+
+
+def test_a_large_body_ends_the_connection_of_a_client_that_has_to_sign_in(web: Web) -> None:
+    answer = web("PUT", "/files/conf/a", bytes(2_000_000))
+    assert (answer.status, answer.headers.get("connection")) == (401, "close")
+    assert "connection" not in web("PUT", "/files/conf/a", bytes(1000)).headers
