@@ -32,13 +32,11 @@ from fileserver.config.addresses import is_host
 from fileserver.local_cluster.certificates import client_files
 from fileserver.local_cluster.local_server import LocalServer
 from fileserver.local_cluster.registry import remember_server
+from fileserver.server import ports, server_log, shutdown
 from fileserver.server.alone import serve_alone
 from fileserver.server.directory import pidfile
-from fileserver.server.logs import server_log
-from fileserver.server.network import ports
-from fileserver.server.network.exposure import SILENCE
-from fileserver.server.process import shutdown
-from fileserver.server.process.malloc_arenas import use_one_arena
+from fileserver.server.exposure import SILENCE
+from fileserver.server.malloc_arenas import use_one_arena
 from fileserver.server.server import serve
 from raftnode.node.trio_runtime import WakingClock
 from raftnode.sessions.entries import BadEntry
@@ -218,7 +216,7 @@ async def until_stopped(stopped: Callable[[], None], serve_it: Serve, *arguments
     """Serve until a signal or a client asks to stop, and stop cleanly. A later signal ends the process at once.
 
     Args:
-        stopped: called when the server has stopped (:func:`fileserver.server.process.shutdown.handled_signals`).
+        stopped: called when the server has stopped (:func:`fileserver.server.shutdown.handled_signals`).
         serve_it: the task to run, which reports when it serves.
         arguments: its arguments.
 

@@ -11,7 +11,7 @@ from fileserver.client import Client, ClientError
 from fileserver.config import ClusterConfig, ConfigError
 from fileserver.server.directory import members_file
 from fileserver.server.directory.members_file import Members, members_of_status
-from fileserver.server.process.programs import as_typed
+from fileserver.server.programs import as_typed
 from raftnode.network.tls.files import CertificateError
 
 ANSWER_SECONDS: Final = 5.0

@@ -14,9 +14,9 @@ from fileserver.cli.common import CONTEXT_SETTINGS, PathOption, Program, fail
 from fileserver.config import ClusterConfig, ConfigError, local_cluster
 from fileserver.local_cluster.directory import Request, Unusable, prepare, prepare_resizing
 from fileserver.local_cluster.supervisor import supervise
-from fileserver.server.logs.line_writer import LineWriter
-from fileserver.server.network.exposure import SILENCE
-from fileserver.server.process import shutdown
+from fileserver.server import shutdown
+from fileserver.server.exposure import SILENCE
+from fileserver.server.line_writer import LineWriter
 
 DEFAULT_NODES: Final = 5
 DEFAULT_HOST: Final = "127.0.0.1"

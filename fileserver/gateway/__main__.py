@@ -13,7 +13,7 @@ import sys
 from typing import Final
 
 from fileserver.config import ConfigError
-from fileserver.server.logs import server_log
+from fileserver.server import server_log
 
 _PR_SET_PDEATHSIG: Final = 1
 

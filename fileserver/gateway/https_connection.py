@@ -20,7 +20,7 @@ from fileserver.connections.sockets.listeners import other_machine
 from fileserver.gateway.http_connection import CERTIFIED_USER, LINGER_SECONDS, HttpConnection
 from fileserver.server.http.limits import REQUEST_SECONDS, ConnectionLimits
 from fileserver.server.monitoring.probes import NEEDS_HTTPS
-from fileserver.server.network.encryption import CHECK_SECONDS, Encryption, InUse
+from fileserver.server.tls import CHECK_SECONDS, Encryption, InUse
 from raftnode.network.tls.tls_socket import FIRST_RECORD
 
 _PAUSE_SECONDS: Final = 0.1

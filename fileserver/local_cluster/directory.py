@@ -17,13 +17,13 @@ import attrs
 from fileserver.config import ClusterConfig, ServerConfig, load_config
 from fileserver.local_cluster.certificates import LOCAL_TLS, CertificatesError, refresh_certificates
 from fileserver.local_cluster.resizing import resized
+from fileserver.server import ports
 from fileserver.server.directory import identity, members_file, pidfile
 from fileserver.server.directory.durable_file import write_durably
 from fileserver.server.directory.members_file import first_members
-from fileserver.server.logs.server_log import LEFT_CLUSTER, LOG_NAME
-from fileserver.server.network import ports
-from fileserver.server.network.encryption import Encryption
-from fileserver.server.process.programs import as_typed, module_command
+from fileserver.server.programs import as_typed, module_command
+from fileserver.server.server_log import LEFT_CLUSTER, LOG_NAME
+from fileserver.server.tls import Encryption
 
 CONFIG_NAME: Final = "cluster.json"
 PID_NAME: Final = "pid"

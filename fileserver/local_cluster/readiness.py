@@ -20,7 +20,7 @@ import trio
 
 from fileserver.config import Address, ClusterConfig, ServerConfig
 from fileserver.local_cluster.certificates import client_files
-from fileserver.server.network.exposure import SILENCE, why_exposed
+from fileserver.server.exposure import SILENCE, why_exposed
 from raftnode.network.sockets.tcp import is_self_connection
 from raftnode.network.tls.certificates import client_context
 

@@ -32,8 +32,8 @@ from fileserver.connections.backend import (
 from fileserver.connections.limits import Limits, raise_open_files_limit
 from fileserver.connections.sockets.client_loop import ClientLoop
 from fileserver.protocol.replies import bad_request_reply
-from fileserver.server.network.ports import listen
-from fileserver.server.process.shutdown import ANSWER_SECONDS, stop_in_order
+from fileserver.server.ports import listen
+from fileserver.server.shutdown import ANSWER_SECONDS, stop_in_order
 from fileserver.store.commands import PART, Field, Result
 from fileserver.store.formats.batches import encode_batch
 from fileserver.store.store import Store

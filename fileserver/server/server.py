@@ -27,20 +27,20 @@ from fileserver.connections.limits import Limits, raise_open_files_limit
 from fileserver.connections.sockets.client_loop import ClientLoop
 from fileserver.memcached.connection import MemcachedClient
 from fileserver.protocol.replies import STOPPING
+from fileserver.server.audit_log import audit_log
 from fileserver.server.directory import identity, members_file
 from fileserver.server.directory.member_watch import watch_members
 from fileserver.server.directory.members_file import Members, first_members
 from fileserver.server.directory.operator_token import write_operator_token
 from fileserver.server.directory.quarantine import stop_if_different, stop_if_superseded
 from fileserver.server.directory.recovery import recover
+from fileserver.server.exposure import SILENCE, why_exposed
 from fileserver.server.http.web_process import WebProcess
-from fileserver.server.logs.audit_log import audit_log
-from fileserver.server.logs.server_log import LOG_NAME
 from fileserver.server.monitoring.metrics import Metrics
-from fileserver.server.network.encryption import Encryption
-from fileserver.server.network.exposure import SILENCE, why_exposed
-from fileserver.server.network.ports import listen
-from fileserver.server.process.shutdown import ANSWER_SECONDS, stop_in_order
+from fileserver.server.ports import listen
+from fileserver.server.server_log import LOG_NAME
+from fileserver.server.shutdown import ANSWER_SECONDS, stop_in_order
+from fileserver.server.tls import Encryption
 from fileserver.store.store import Store
 from raftnode.eventloop.loop import EventLoop
 from raftnode.network import links

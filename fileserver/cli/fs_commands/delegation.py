@@ -18,7 +18,7 @@ from fileserver.client import Client, ClientError, DeniedError
 from fileserver.client.connections.servers import Auth
 from fileserver.config import Address
 from fileserver.local_cluster.registry import operator_token_of
-from fileserver.server.process.programs import as_typed
+from fileserver.server.programs import as_typed
 
 
 @contextmanager

@@ -17,7 +17,7 @@ from fileserver.cli.fs_commands.errors import EXIT_STATUS
 from fileserver.client import BadRequestError, Client, DeniedError, NotAppliedError, OutcomeUnknownError, VersionError
 from fileserver.config import Address, ConfigError, ServerConfig, parse_servers, server_at
 from fileserver.local_cluster.registry import SERVICE_DIRECTORY
-from fileserver.server.process.programs import as_typed
+from fileserver.server.programs import as_typed
 
 POLL_SECONDS: Final = 0.1
 

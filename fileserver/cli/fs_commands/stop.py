@@ -22,7 +22,7 @@ from fileserver.client.connections.messages import Request
 from fileserver.client.connections.servers import Auth, Servers
 from fileserver.config import Address
 from fileserver.local_cluster.registry import operator_token_of, running_servers
-from fileserver.server.process.programs import as_typed
+from fileserver.server.programs import as_typed
 from raftnode.network.tls.files import TlsFiles
 
 _REPLY_SECONDS: Final = 5.0

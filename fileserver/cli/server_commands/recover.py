@@ -19,7 +19,7 @@ from fileserver.server.directory import members_file, new_cluster
 from fileserver.server.directory.check import Contents
 from fileserver.server.directory.check import check as check_directory
 from fileserver.server.directory.members_file import Members, first_members
-from fileserver.server.process.programs import as_typed
+from fileserver.server.programs import as_typed
 from raftnode.storage.errors import DirectoryInUse, StorageError, WrongDirectory
 from raftnode.storage.filesystem import OsFileSystem
 

@@ -24,7 +24,7 @@ from fileserver.client import Client, ClientError
 from fileserver.config import Address, ClusterConfig, ConfigError, local_cluster
 from fileserver.local_cluster import directory as cluster_directory
 from fileserver.local_cluster.readiness import PROBE_SECONDS, why_no_leader
-from fileserver.server.network import ports
+from fileserver.server import ports
 
 READY_SECONDS = 60.0
 STOP_SECONDS = 30.0

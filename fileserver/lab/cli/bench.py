@@ -38,7 +38,7 @@ from fileserver.lab.cli.bench_profile import profile
 from fileserver.lab.cli.bench_redis import redis
 from fileserver.lab.cli.bench_steps import steps
 from fileserver.lab.cli.bench_suite import suite
-from fileserver.server.process.programs import as_typed
+from fileserver.server.programs import as_typed
 
 PROGRAM = "bin/bench"
 EXIT_BAD = 1

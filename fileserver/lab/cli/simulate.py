@@ -29,7 +29,7 @@ from fileserver.lab.simulation.runs.settings import BadSetting, Value
 from fileserver.lab.simulation.runs.shrink import Search
 from fileserver.lab.simulation.views.diagram import Recording, draw
 from fileserver.lab.simulation.views.trace import Topic, Trace
-from fileserver.server.process.programs import as_typed
+from fileserver.server.programs import as_typed
 
 EXIT_BAD = 1
 EXIT_INTERRUPTED = 130

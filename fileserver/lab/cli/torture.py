@@ -31,7 +31,7 @@ from fileserver.lab.torture.network import namespaces
 from fileserver.lab.torture.report import Report
 from fileserver.lab.torture.run import Options, keep, torture
 from fileserver.lab.torture.servers import TimedOut
-from fileserver.server.process.programs import as_typed, module_command
+from fileserver.server.programs import as_typed, module_command
 
 EXIT_BAD = 1
 EXIT_INTERRUPTED = 130

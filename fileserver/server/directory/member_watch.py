@@ -13,7 +13,7 @@ from fileserver.cluster.members import members_of
 from fileserver.config import ClusterConfig
 from fileserver.server.directory import identity, members_file
 from fileserver.server.directory.members_file import Members
-from fileserver.server.logs.server_log import LEFT_CLUSTER
+from fileserver.server.server_log import LEFT_CLUSTER
 from raftnode.network.transport import Transport
 from raftnode.node.node import Node
 from statemachine.interface.configuration import Configuration

@@ -42,8 +42,8 @@ from fileserver.server.http.introductions import receive_introduction
 from fileserver.server.http.limits import ConnectionLimits
 from fileserver.server.http.origins import Origins
 from fileserver.server.monitoring.probes import RETRY_SECONDS, Metrics, Response, Status, problem, respond
-from fileserver.server.network.encryption import Encryption
-from fileserver.server.process.programs import how_it_ended, module_command
+from fileserver.server.programs import how_it_ended, module_command
+from fileserver.server.tls import Encryption
 
 SILENCE_SECONDS: Final = 2.0
 """The server stands in after this long without a heartbeat."""

@@ -29,7 +29,7 @@ from fileserver.connections.backend import FailureKind
 from fileserver.connections.sockets.client_loop import ClientLoop
 from fileserver.server.monitoring.exposition import add_histogram, text_of
 from fileserver.server.monitoring.probes import why_unhealthy
-from fileserver.server.network.encryption import Encryption
+from fileserver.server.tls import Encryption
 from raftnode.network.transport import Transport
 from raftnode.node.node import Node
 from raftnode.storage.storage import Storage

@@ -14,7 +14,7 @@ from fileserver.connections.backend import Failure
 from fileserver.connections.limits import Limits
 from fileserver.protocol.replies import STOPPING, TOO_LARGE
 from fileserver.server.alone import AloneBackend, serve_alone
-from fileserver.server.network.ports import listen
+from fileserver.server.ports import listen
 from tests.stage1_fileserver.connections.protocol_client import ProtocolClient, close_clients, connect
 
 LIMITS = Limits(max_file_bytes=1000, max_connections=50)

@@ -12,7 +12,7 @@ from fileserver.lab.bench.cases import CASES, Case, CaseResult, Measured
 from fileserver.lab.bench.load import generator
 from fileserver.lab.bench.load.clients import connect_all
 from fileserver.lab.bench.local import NotReady, free_cluster, wait_until
-from fileserver.server.process.programs import module_command
+from fileserver.server.programs import module_command
 
 START_SECONDS: Final = 20.0
 

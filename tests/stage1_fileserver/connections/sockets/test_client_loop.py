@@ -22,7 +22,7 @@ from fileserver.connections.sockets import listeners as listeners_module
 from fileserver.connections.sockets.client_loop import ClientLoop
 from fileserver.protocol.replies import STOPPING, UPLOAD_TOO_SLOW
 from fileserver.server.alone import AloneBackend
-from fileserver.server.network.ports import listen
+from fileserver.server.ports import listen
 from fileserver.store.commands import WRITE
 from fileserver.store.contents import PART_BYTES
 from raftnode.eventloop import loop

@@ -13,7 +13,7 @@ from fileserver.connections.limits import Limits
 from fileserver.connections.sockets.client_loop import SLOW_UPLOAD_SECONDS, ClientLoop
 from fileserver.protocol.replies import UPLOAD_TOO_SLOW
 from fileserver.server.alone import AloneBackend
-from fileserver.server.network.ports import listen
+from fileserver.server.ports import listen
 from fileserver.store.contents import PART_BYTES
 from fileserver.store.users import hash_token
 from raftnode.eventloop.loop import EventLoop

@@ -20,7 +20,7 @@ from fileserver.connections.sockets.entrance import NEEDS_TLS, TlsPort
 from fileserver.local_cluster.certificates import make_certificates
 from fileserver.protocol.replies import STOPPING
 from fileserver.server.alone import AloneBackend
-from fileserver.server.network.ports import listen
+from fileserver.server.ports import listen
 from raftnode.eventloop.loop import EventLoop
 from raftnode.network.tls.certificates import client_context, server_context
 from raftnode.network.tls.files import TlsFiles

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from fileserver.server.logs import server_log
+from fileserver.server import server_log
 
 
 def test_a_line_has_time_level_context_and_fields(tmp_path: Path) -> None:
@@ -85,7 +85,7 @@ def test_uncaught_exceptions_are_logged(tmp_path: Path) -> None:
     script = """
 import sys, threading
 from pathlib import Path
-from fileserver.server.logs import server_log
+from fileserver.server import server_log
 
 class Broken:
     def __del__(self):

@@ -5,9 +5,9 @@ from pathlib import Path
 
 import pytest
 
-from fileserver.server.process.programs import program
+from fileserver.server.programs import program
 
-ROOT = Path(__file__).resolve().parents[4]
+ROOT = Path(__file__).resolve().parents[3]
 
 
 def test_a_checkout_has_its_programs_in_bin() -> None:

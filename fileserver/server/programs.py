@@ -8,7 +8,7 @@ import signal
 import sys
 from pathlib import Path
 
-_SCRIPTS = Path(__file__).resolve().parents[3] / "bin"
+_SCRIPTS = Path(__file__).resolve().parents[2] / "bin"
 """The scripts of this checkout; missing if the package was installed by pip."""
 
 

@@ -6,7 +6,7 @@ import attrs
 import pytest
 
 from fileserver.config import ClusterConfig, parse_config
-from fileserver.server.network.exposure import why_exposed
+from fileserver.server.exposure import why_exposed
 
 USERS, TLS = "add users with bin/fs users add", "encrypt connections with bin/start_cluster --tls"
 

@@ -15,8 +15,8 @@ from pathlib import Path
 from typing import Final
 
 from fileserver.connections.access import Record
-from fileserver.server.logs.line_writer import LineWriter
-from fileserver.server.logs.server_log import RateLimit
+from fileserver.server.line_writer import LineWriter
+from fileserver.server.server_log import RateLimit
 
 AUDIT_LOG_NAME: Final = "audit.log"
 

@@ -7,7 +7,7 @@ import pytest
 
 from fileserver.config import Address, ServerConfig
 from fileserver.lab.bench.local import free_cluster
-from fileserver.server.network.ports import PROBE_AFTER_SECONDS, check_free, listen, unreachable_from
+from fileserver.server.ports import PROBE_AFTER_SECONDS, check_free, listen, unreachable_from
 
 
 def test_checking_a_port_accepts_no_connection() -> None:

@@ -3,7 +3,7 @@
 Modules log through ``logging``, with what is special about an event in ``extra``. The programs call :func:`configure`
 once to say where the lines go.
 
-Logging must never stop a server, so threads write the lines (:mod:`fileserver.server.logs.line_writer`). Nor may the
+Logging must never stop a server, so threads write the lines (:mod:`fileserver.server.line_writer`). Nor may the
 log fill the disk, since any client can cause lines: each event is logged at most `LINES_PER_MINUTE` times a minute,
 errors excepted. Lines may contain the names and sizes of files, never their content.
 
@@ -23,7 +23,7 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import Final
 
-from fileserver.server.logs.line_writer import LineWriter
+from fileserver.server.line_writer import LineWriter
 
 LOG_NAME = "server.log"
 """The name of the log among a server's files."""

@@ -1,1 +1,0 @@
-"""The server's ports: listening, their TLS settings, and a warning about ports that anyone can use."""
