@@ -57,7 +57,16 @@ FOLDERS = {
         "server",
     ),
     "fileserver.gateway": ("http_connection", "line_client", "problems", "authentication", "routes", "app", "serving"),
-    "fileserver.cli": ("terminal", "common", "fs_commands", "server_commands", "fs", "fileserver"),
+    "fileserver.cli": (
+        "terminal",
+        "common",
+        "fs_commands",
+        "server_directories",
+        "fileserver_check",
+        "fileserver_recover",
+        "fs",
+        "fileserver",
+    ),
     "raftnode": (
         "buffers",
         "histogram",

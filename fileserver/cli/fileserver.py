@@ -24,9 +24,9 @@ import trio
 
 from fileserver import __version__
 from fileserver.cli.common import CONTEXT_SETTINGS, EXIT_UNUSABLE, PathOption, ProgramGroup, fail
+from fileserver.cli.fileserver_check import check
+from fileserver.cli.fileserver_recover import recover
 from fileserver.cli.joining import with_server
-from fileserver.cli.server_commands.check import check
-from fileserver.cli.server_commands.recover import recover
 from fileserver.config import Address, ClusterConfig, ConfigError, load_config
 from fileserver.config.addresses import is_host
 from fileserver.local_cluster.certificates import client_files

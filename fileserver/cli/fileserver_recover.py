@@ -10,8 +10,8 @@ from typing import Final
 import click
 
 from fileserver.cli.common import PathOption, explain, fail
-from fileserver.cli.server_commands.check import EXIT_DAMAGED
-from fileserver.cli.server_commands.directories import DIRECTORY, DIRECTORY_OPTION, directories_of, servers_in
+from fileserver.cli.fileserver_check import EXIT_DAMAGED
+from fileserver.cli.server_directories import DIRECTORY, DIRECTORY_OPTION, directories_of, servers_in
 from fileserver.client import Client, ClientError
 from fileserver.config import ConfigError, load_config
 from fileserver.local_cluster.registry import tls_of

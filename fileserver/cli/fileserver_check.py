@@ -9,7 +9,7 @@ from typing import Final
 import click
 
 from fileserver.cli.common import explain, fail
-from fileserver.cli.server_commands.directories import DIRECTORY, DIRECTORY_OPTION, directories_of
+from fileserver.cli.server_directories import DIRECTORY, DIRECTORY_OPTION, directories_of
 from fileserver.server.directory.check import Contents
 from fileserver.server.directory.check import check as check_directory
 from fileserver.server.programs import as_typed

@@ -1,1 +1,0 @@
-"""The commands of ``bin/fileserver``, which work on the files of a server that doesn't run."""
