@@ -25,7 +25,7 @@ import attrs
 import cbor2
 
 from raftnode.cluster_id import is_older
-from raftnode.network.encoding.frames import BadFrame, FrameDecoder, frame
+from raftnode.network.frames import BadFrame, FrameDecoder, frame
 from raftnode.network.links import Link
 
 LOWEST_VERSION = 11

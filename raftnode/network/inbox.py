@@ -7,7 +7,7 @@ from collections.abc import Callable, Sequence
 from typing import TypeAlias
 
 from raftnode.buffers import Chunk
-from raftnode.network.encoding import codec
+from raftnode.network import codec
 
 
 class LinkChange(enum.Enum):

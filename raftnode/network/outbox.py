@@ -13,7 +13,7 @@ from __future__ import annotations
 from collections import deque
 
 from raftnode.buffers import Chunk, join_small
-from raftnode.network.encoding.frames import FRAME_BYTES_MAX, HEAD_BYTES, Channel, frame, frame_head
+from raftnode.network.frames import FRAME_BYTES_MAX, HEAD_BYTES, Channel, frame, frame_head
 
 CHUNK_BYTES = FRAME_BYTES_MAX + HEAD_BYTES
 """About how many bytes to hand to the network at once."""

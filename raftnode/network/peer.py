@@ -7,7 +7,7 @@ from typing import Final
 import attrs
 import trio
 
-from raftnode.network.encoding.frames import (
+from raftnode.network.frames import (
     BULK,
     FRAME_BYTES_MAX,
     MESSAGE_BYTES_MAX,

@@ -3,7 +3,7 @@
 Each server dials every other one. It sends on the connections that it dialled, and receives on those that it accepted.
 So servers don't have to agree on who dials whom, and each connection has one writer and one reader. A connection begins
 with a handshake (:mod:`raftnode.network.handshake`); after that, messages go one way, in frames
-(:mod:`raftnode.network.encoding.frames`).
+(:mod:`raftnode.network.frames`).
 
 * One task per peer keeps the outgoing connection: it dials, and sends what ``send`` couldn't. When the connection is
   lost it dials again, after a pause that doubles from 50 ms to 1 s. The pause ends early if the peer dials this server.
@@ -32,7 +32,7 @@ import attrs
 import trio
 
 from raftnode.buffers import Chunk
-from raftnode.network.encoding.frames import (
+from raftnode.network.frames import (
     BadFrame,
     FrameDecoder,
 )

@@ -29,9 +29,9 @@ from raftnode.disk_tasks.kept_clock import keep_clock, latest_time_us
 from raftnode.disk_tasks.saver import Saver
 from raftnode.disk_tasks.snapshot_keeper import SnapshotKeeper, load_at_start
 from raftnode.histogram import Histogram
-from raftnode.network.encoding import codec
-from raftnode.network.encoding.proposals import OPENS_SESSION, Proposals
+from raftnode.network import codec
 from raftnode.network.inbox import Inbox, LinkChange
+from raftnode.network.proposals import OPENS_SESSION, Proposals
 from raftnode.node.catching_up import CatchingUp
 from raftnode.node.options import NodeOptions
 from raftnode.node.peer_status import PeerStatus

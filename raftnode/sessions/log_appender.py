@@ -18,7 +18,7 @@ from collections.abc import Callable, Iterable
 from typing import Final
 
 from raftnode.cluster_clock import ClusterClock
-from raftnode.network.encoding.proposals import OPENS_SESSION, Propose
+from raftnode.network.proposals import OPENS_SESSION, Propose
 from raftnode.sessions import entries
 from raftnode.sessions.replica import Replica
 from raftnode.versions import ClusterVersion

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from typing import Final
 
-from raftnode.network.encoding.proposals import OPENS_SESSION, Proposals, Propose
+from raftnode.network.proposals import OPENS_SESSION, Proposals, Propose
 from raftnode.sessions.log_appender import LogAppender
 from raftnode.sessions.replica import BatchApplied, BatchOutOfSequence, Outcome, Replica, SessionOpened, SessionsEnded
 from raftnode.sessions.submissions import Submissions

@@ -21,7 +21,7 @@ from typing import Final
 
 import attrs
 
-from raftnode.network.encoding.proposals import Propose
+from raftnode.network.proposals import Propose
 from raftnode.sessions.replica import Results, Session
 
 

@@ -26,9 +26,9 @@ from random import Random
 import attrs
 
 from raftnode.storage.log_recovery import find_log
+from raftnode.storage.simulated_disk import SimulatedDisk
 from raftnode.storage.snapshots import snapshot_path
 from raftnode.storage.storage import LogCorrupt, SnapshotCorrupt, Storage
-from raftnode.testing.simulated_disk import SimulatedDisk
 from statemachine.interface.events import HardState
 from tests.crash_images.judge import Wrong
 from tests.crash_images.recorder import Image, disk_of, image_of

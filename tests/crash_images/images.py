@@ -33,7 +33,7 @@ from typing import TypeAlias
 
 import attrs
 
-from raftnode.testing.simulated_disk import apply_write
+from raftnode.storage.simulated_disk import apply_write
 from tests.crash_images.recorder import Image, Kind, Operation
 
 Write: TypeAlias = tuple[int, bytes | None]

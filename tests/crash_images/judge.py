@@ -17,8 +17,8 @@ from random import Random
 
 import attrs
 
+from raftnode.storage.simulated_disk import SimulatedDisk, Survival
 from raftnode.storage.storage import Recovered, Storage, StorageError
-from raftnode.testing.simulated_disk import SimulatedDisk, Survival
 from statemachine.interface.events import HardState
 from tests.crash_images.images import Disk, digest
 from tests.crash_images.recorder import Image, Operation, Promise, Recorder, disk_of

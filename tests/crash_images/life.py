@@ -10,8 +10,8 @@ from random import Random
 import pytest
 
 from raftnode.storage import segments, snapshots
+from raftnode.storage.simulated_disk import SimulatedCrash, SimulatedDisk, Survival
 from raftnode.storage.storage import DiskFull
-from raftnode.testing.simulated_disk import SimulatedCrash, SimulatedDisk, Survival
 from tests.crash_images.recorder import Promise, Recorder
 from tests.stage3_raftnode.storage.storage_tools import Change, Workload, small_segments
 

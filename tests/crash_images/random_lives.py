@@ -6,8 +6,8 @@ import contextlib
 from collections.abc import Callable
 from random import Random
 
+from raftnode.storage.simulated_disk import Survival
 from raftnode.storage.storage import DiskFull
-from raftnode.testing.simulated_disk import Survival
 from statemachine.interface.events import HardState
 from tests.crash_images.life import SEGMENT_BYTES, Life
 from tests.crash_images.recorder import Kind

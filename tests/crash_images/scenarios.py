@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from random import Random
 
-from raftnode.testing.simulated_disk import Survival
+from raftnode.storage.simulated_disk import Survival
 from statemachine.interface.events import HardState
 from tests.crash_images.life import SEGMENT_BYTES, Life
 from tests.crash_images.recorder import Kind

@@ -51,10 +51,10 @@ from raftnode.storage.log_format import (
     is_valid,
     seal,
 )
+from raftnode.storage.simulated_disk import SimulatedDisk
 from raftnode.storage.snapshot_format import CHUNK_HEAD, FOOTER_BYTES, FOOTER_MARK, Footer
 from raftnode.storage.snapshots import FoundSnapshots, SnapshotStore
 from raftnode.storage.storage import LogCorrupt, Recovered, SnapshotCorrupt, Storage, StorageIdentity, WrongDirectory
-from raftnode.testing.simulated_disk import SimulatedDisk
 from raftnode.versions import ReleaseTooOld
 from statemachine.interface.events import EntriesRun, HardState
 from tests.fuzzing.cbor_changes import with_one_change

@@ -10,10 +10,9 @@ from typing import Final
 import cbor2
 import pytest
 
-from raftnode.network import handshake
-from raftnode.network.encoding import codec, frames
-from raftnode.network.encoding.codec import BadMessage
-from raftnode.network.encoding.frames import HEAD_BYTES, BadFrame, Channel, FrameDecoder, frame, frame_head
+from raftnode.network import codec, frames, handshake
+from raftnode.network.codec import BadMessage
+from raftnode.network.frames import HEAD_BYTES, BadFrame, Channel, FrameDecoder, frame, frame_head
 from raftnode.network.handshake import BadHello, Hello, decode_hello, encode_hello, refusal_reason
 from tests.fuzzing.cbor_changes import with_one_change
 from tests.fuzzing.containers import chunks

@@ -7,7 +7,7 @@ import pytest
 
 from fileserver.lab.simulation.cluster.runtime import SimulatedRuntime
 from fileserver.lab.simulation.cluster.simulated_time import Action, Loop, SkewedClock
-from raftnode.testing.simulated_disk import SimulatedCrash
+from raftnode.storage.simulated_disk import SimulatedCrash
 
 
 @attrs.define

@@ -12,9 +12,9 @@ from fileserver.lab.simulation.views.diagram import Condition, End, Recording, d
 from fileserver.lab.simulation.views.trace import Topic, Trace, describe, describe_request
 from fileserver.protocol.requests import ENTRY, LOG, READ, STAT
 from fileserver.store.commands import ANY_VERSION, APPEND, CAS, DELETE, KEEP_EXPTIME, TOGETHER, TOUCH, WRITE
-from raftnode.network.encoding import codec
-from raftnode.network.encoding.codec import PeerMessage
-from raftnode.network.encoding.proposals import Proposals, Propose
+from raftnode.network import codec
+from raftnode.network.codec import PeerMessage
+from raftnode.network.proposals import Proposals, Propose
 from statemachine.interface.messages import (
     AppendEntries,
     AppendEntriesResult,

@@ -28,7 +28,7 @@ from fileserver.server.alone import serve_alone
 from fileserver.store.commands import WRITE
 from raftnode.eventloop import loop as event_loop
 from raftnode.eventloop.polling import make_poller
-from raftnode.testing.simulated_disk import Survival
+from raftnode.storage.simulated_disk import Survival
 from statemachine.interface.options import Options
 
 SERVERS = 5

@@ -17,7 +17,7 @@ from fileserver.lab.simulation.cluster.network import LinkQuality
 from fileserver.protocol.requests import MAX_FILE_BYTES_DEFAULT, READ, STAT
 from fileserver.store.commands import APPEND, CAS, DELETE, TOUCH, WRITE
 from fileserver.store.history import CHANGES_MIN, HISTORY_BYTES_DEFAULT
-from raftnode.testing.simulated_disk import Survival
+from raftnode.storage.simulated_disk import Survival
 from statemachine.interface.options import Options
 
 CHUNK_BYTES_MIN_FOR_LARGE_SNAPSHOTS = 10_000

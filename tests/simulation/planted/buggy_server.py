@@ -14,8 +14,8 @@ from fileserver.lab.simulation.cluster.server import SimulatedServer
 from fileserver.lab.simulation.runs import settings
 from fileserver.lab.simulation.runs.run import Failure, Trial, run
 from fileserver.lab.simulation.runs.settings import Values
-from raftnode.network.encoding import codec
-from raftnode.network.encoding.codec import PeerMessage
+from raftnode.network import codec
+from raftnode.network.codec import PeerMessage
 from statemachine.interface.events import Event
 from statemachine.interface.ready import Ready
 from statemachine.raft import Raft

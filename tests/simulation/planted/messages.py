@@ -6,8 +6,8 @@ from collections.abc import Iterable
 
 from attrs import evolve
 
-from raftnode.network.encoding.codec import PeerMessage
-from raftnode.network.encoding.proposals import Proposals
+from raftnode.network.codec import PeerMessage
+from raftnode.network.proposals import Proposals
 from statemachine.interface.messages import (
     AppendEntries,
     AppendEntriesResult,

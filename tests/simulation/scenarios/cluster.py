@@ -33,10 +33,10 @@ from fileserver.store.commands import WRITE
 from fileserver.store.formats.batches import encode_batch
 from fileserver.store.history import HISTORY_BYTES_DEFAULT
 from fileserver.store.store import Store
-from raftnode.network.encoding import codec
+from raftnode.network import codec
 from raftnode.sessions.replica import Results
 from raftnode.sessions.submissions import Submission
-from raftnode.testing.simulated_disk import Survival
+from raftnode.storage.simulated_disk import Survival
 from statemachine.interface.messages import RequestVote
 from statemachine.interface.options import Options
 from statemachine.raft import Raft

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from raftnode.network.encoding.proposals import Proposals, Propose
+from raftnode.network.proposals import Proposals, Propose
 from raftnode.sessions.proposer import OPENS_SESSION
 from tests.simulation.scenarios.cluster import MILLISECOND_US, SECOND_US, Cluster, Settings
 from tests.simulation.scenarios.requests import Ask, append, read, write

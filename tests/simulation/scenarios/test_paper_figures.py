@@ -7,7 +7,7 @@ an empty entry, and its session's, which stand where the figures have a client's
 
 from __future__ import annotations
 
-from raftnode.network.encoding.codec import PeerMessage
+from raftnode.network.codec import PeerMessage
 from statemachine.interface.messages import AppendEntries, RequestVote, RequestVoteResult
 from tests.simulation.scenarios.cluster import SECOND_US, Cluster, Settings, only_candidate
 from tests.simulation.scenarios.disks import lay_log

@@ -10,8 +10,8 @@ import trio
 
 from raftnode.disk_tasks.saver import SAVE_BYTES_MAX, SAVE_RUNS_MAX, Saver
 from raftnode.node.trio_runtime import TrioRuntime
+from raftnode.storage.simulated_disk import SimulatedDisk
 from raftnode.storage.storage import Storage
-from raftnode.testing.simulated_disk import SimulatedDisk
 from statemachine.interface.events import HardState
 from statemachine.interface.messages import InstallSnapshot
 from statemachine.interface.ready import ChunkReceived, Ready

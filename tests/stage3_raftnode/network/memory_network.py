@@ -9,7 +9,7 @@ Faults apply to one direction between two hosts, and to existing and new links:
 * cut: nothing arrives until ``heal``, but as with TCP, nothing is lost either. Dialling fails.
 * delay: data takes a random time to arrive, but stays in order.
 * loss: single messages disappear. TCP doesn't do that; it stands for everything that can happen to a message in the
-  layers above. Pipes recognise messages by their frames (:mod:`raftnode.network.encoding.frames`), and never lose the
+  layers above. Pipes recognise messages by their frames (:mod:`raftnode.network.frames`), and never lose the
   hello.
 * ``reset`` breaks existing links: both sides get ConnectionResetError.
 """
@@ -26,7 +26,7 @@ import attrs
 import trio
 
 from raftnode.buffers import Chunk
-from raftnode.network.encoding.frames import FRAME_BYTES_MAX, HEAD_BYTES, parse_head
+from raftnode.network.frames import FRAME_BYTES_MAX, HEAD_BYTES, parse_head
 from raftnode.network.links import Address, Link
 
 PIPE_BYTES_MAX = 4 * 1024 * 1024

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from raftnode.network.encoding.codec import PeerMessage
-from raftnode.network.encoding.proposals import Proposals, Propose
+from raftnode.network.codec import PeerMessage
+from raftnode.network.proposals import Proposals, Propose
 from statemachine.interface.messages import (
     AppendEntries,
     AppendEntriesResult,

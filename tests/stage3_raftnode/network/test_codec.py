@@ -9,8 +9,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from raftnode.network.encoding.codec import PROPOSALS_COUNT_MAX, BadMessage, Envelope, PeerMessage, decode, encode
-from raftnode.network.encoding.proposals import Proposals, Propose
+from raftnode.network.codec import PROPOSALS_COUNT_MAX, BadMessage, Envelope, PeerMessage, decode, encode
+from raftnode.network.proposals import Proposals, Propose
 from statemachine.interface.messages import (
     AppendEntries,
     InstallSnapshot,

@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from raftnode.network.encoding.frames import (
+from raftnode.network.frames import (
     FRAME_BYTES_MAX,
     HEAD_BYTES,
     ROOM_BYTES_MIN,

@@ -6,7 +6,7 @@ import pytest
 import trio
 from trio.testing import MockClock
 
-from raftnode.network.encoding.frames import FRAME_BYTES_MAX, Channel, frame_head
+from raftnode.network.frames import FRAME_BYTES_MAX, Channel, frame_head
 from raftnode.network.links import Address
 from tests.stage3_raftnode.network.memory_network import PIPE_BYTES_MAX
 from tests.stage3_raftnode.network.transports import Member, memory_members, receive, start

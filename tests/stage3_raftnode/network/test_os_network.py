@@ -13,7 +13,7 @@ import trio
 from raftnode.eventloop import polling
 from raftnode.eventloop.loop import EventLoop
 from raftnode.eventloop.polling import SelectorPoller, make_poller
-from raftnode.network.encoding.frames import MESSAGE_BYTES_MAX, frame
+from raftnode.network.frames import MESSAGE_BYTES_MAX, frame
 from raftnode.network.handshake import Hello, encode_hello, receive_hello
 from raftnode.network.links import Address
 from raftnode.network.sockets import listening, os_network

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from raftnode.network.encoding.frames import FRAME_BYTES_MAX, HEAD_BYTES, Channel, FrameDecoder, frame, parse_head
+from raftnode.network.frames import FRAME_BYTES_MAX, HEAD_BYTES, Channel, FrameDecoder, frame, parse_head
 from raftnode.network.outbox import CHUNK_BYTES, URGENT_BYTES_MAX, Outbox
 
 

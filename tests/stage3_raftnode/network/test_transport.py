@@ -10,7 +10,7 @@ import pytest
 import trio
 from trio.testing import MockClock
 
-from raftnode.network.encoding.frames import FRAME_BYTES_MAX, HEAD_BYTES, FrameDecoder, frame
+from raftnode.network.frames import FRAME_BYTES_MAX, HEAD_BYTES, FrameDecoder, frame
 from raftnode.network.handshake import HIGHEST_VERSION, Hello, decode_hello, encode_hello
 from raftnode.network.links import Address, Link
 from raftnode.network.peer import TransportLimits

@@ -10,7 +10,7 @@ from trio.testing import MockClock
 from raftnode.disk_tasks.snapshot_keeper import MEMORY_FRACTION
 from raftnode.storage import log_index
 from raftnode.storage.errors import DiskFailed, LogCorrupt
-from raftnode.testing.simulated_disk import Call
+from raftnode.storage.simulated_disk import Call
 from statemachine.interface.options import Options
 from tests.stage3_raftnode.node.clusters import Cluster, Server, numbered, open_cluster
 from tests.stage3_raftnode.storage.storage_tools import log_names, small_segments

@@ -13,7 +13,7 @@ from trio.testing import MockClock
 from raftnode.buffers import Chunk
 from raftnode.node.trio_runtime import monotonic_us
 from raftnode.storage.errors import DiskFailed
-from raftnode.testing.simulated_disk import Call, SimulatedDisk
+from raftnode.storage.simulated_disk import Call, SimulatedDisk
 from tests.stage3_raftnode.node.clusters import Cluster, Server, T, numbered, open_cluster
 from tests.stage3_raftnode.storage.storage_tools import small_segments
 

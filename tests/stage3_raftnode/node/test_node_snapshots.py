@@ -12,8 +12,8 @@ from trio.testing import MockClock
 
 from raftnode.disk_tasks.snapshot_keeper import LOG_GROWTH_MAX, NO_ROOM_PAUSE_US
 from raftnode.sessions.replica import Replica
+from raftnode.storage.simulated_disk import Call
 from raftnode.storage.storage import Storage
-from raftnode.testing.simulated_disk import Call
 from statemachine.interface.options import Options
 from tests.stage3_raftnode.node.clusters import Cluster, Server, T, numbered, open_cluster
 from tests.stage3_raftnode.node.machines import ListMachine

@@ -7,7 +7,7 @@ from typing import cast
 import attrs
 
 from raftnode.cluster_clock import ClusterClock
-from raftnode.network.encoding.proposals import Proposals, Propose
+from raftnode.network.proposals import Proposals, Propose
 from raftnode.sessions.log_appender import LogAppender
 from raftnode.sessions.proposer import Proposer
 from raftnode.sessions.replica import Replica

@@ -7,7 +7,7 @@ from itertools import pairwise
 from hypothesis import given
 from hypothesis import strategies as st
 
-from raftnode.network.encoding.proposals import Propose
+from raftnode.network.proposals import Propose
 from raftnode.sessions import entries
 from raftnode.versions import ClusterVersion
 from tests.stage3_raftnode.sessions.proposing import Server

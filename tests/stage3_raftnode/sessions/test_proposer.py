@@ -6,7 +6,7 @@ from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
 
-from raftnode.network.encoding.proposals import OPENS_SESSION, Proposals, Propose
+from raftnode.network.proposals import OPENS_SESSION, Proposals, Propose
 from raftnode.sessions import entries
 from raftnode.sessions.entries import EntryKind
 from raftnode.sessions.log_appender import ROUND_BYTES_ENOUGH

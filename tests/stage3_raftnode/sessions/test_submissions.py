@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from raftnode.network.encoding.proposals import Propose
+from raftnode.network.proposals import Propose
 from raftnode.sessions.replica import Session
 from raftnode.sessions.submissions import WINDOW_BYTES, Lane, Submission, Submissions
 

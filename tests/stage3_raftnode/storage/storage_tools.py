@@ -13,8 +13,8 @@ import pytest
 
 from raftnode.storage import reserve, segments
 from raftnode.storage.filesystem import FileSystem
+from raftnode.storage.simulated_disk import SimulatedDisk
 from raftnode.storage.storage import DiskFull, Recovered, SnapshotMeta, Storage, StorageIdentity
-from raftnode.testing.simulated_disk import SimulatedDisk
 from statemachine.interface.events import EntriesRun, HardState
 
 IDENTITY = StorageIdentity(cluster="demo", server_id=3)

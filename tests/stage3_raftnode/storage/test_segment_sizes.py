@@ -3,8 +3,8 @@
 import pytest
 
 from raftnode.storage.segments import SIZE_BYTES_MIN
+from raftnode.storage.simulated_disk import SimulatedDisk
 from raftnode.storage.storage import Storage
-from raftnode.testing.simulated_disk import SimulatedDisk
 from statemachine.interface.events import HardState
 from tests.stage3_raftnode.storage.storage_tools import DIRECTORY, IDENTITY, log_names, opened, recover, run, state_of
 

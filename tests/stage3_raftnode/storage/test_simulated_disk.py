@@ -9,7 +9,7 @@ from random import Random
 import pytest
 
 from raftnode.storage.filesystem import BUFFERS_MAX, OpenMode
-from raftnode.testing.simulated_disk import Call, SimulatedCrash, SimulatedDisk, Survival
+from raftnode.storage.simulated_disk import Call, SimulatedCrash, SimulatedDisk, Survival
 
 DIRECTORY = Path("/d")
 FILE = DIRECTORY / "file"

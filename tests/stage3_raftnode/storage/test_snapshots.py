@@ -11,6 +11,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from raftnode.storage.filesystem import OsFileSystem
+from raftnode.storage.simulated_disk import Call, SimulatedDisk, Survival
 from raftnode.storage.snapshot_format import (
     CHUNK_BYTES_MAX,
     FOOTER_BYTES,
@@ -31,7 +32,6 @@ from raftnode.storage.storage import (
     Storage,
     StorageIdentity,
 )
-from raftnode.testing.simulated_disk import Call, SimulatedDisk, Survival
 from tests.stage3_raftnode.storage.storage_tools import (
     DIRECTORY,
     IDENTITY,

@@ -12,8 +12,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from raftnode.storage.filesystem import OpenMode, OsFileSystem
+from raftnode.storage.simulated_disk import Call, SimulatedCrash, SimulatedDisk, Survival
 from raftnode.storage.storage import DirectoryInUse, Storage, StorageIdentity, WrongDirectory
-from raftnode.testing.simulated_disk import Call, SimulatedCrash, SimulatedDisk, Survival
 from statemachine.interface.events import EntriesRun, HardState
 from tests.stage3_raftnode.storage.storage_tools import (
     DIRECTORY,

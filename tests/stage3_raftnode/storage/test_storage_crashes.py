@@ -7,7 +7,7 @@ from random import Random
 import pytest
 
 from raftnode.storage import segmented_log
-from raftnode.testing.simulated_disk import SimulatedCrash, SimulatedDisk, Survival
+from raftnode.storage.simulated_disk import SimulatedCrash, SimulatedDisk, Survival
 from statemachine.interface.events import HardState
 from tests.stage3_raftnode.storage.storage_tools import (
     DIRECTORY,

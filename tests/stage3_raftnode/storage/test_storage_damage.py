@@ -21,8 +21,8 @@ from raftnode.storage.log_format import (
     seal,
 )
 from raftnode.storage.log_recovery import find_log
+from raftnode.storage.simulated_disk import Call, SimulatedDisk
 from raftnode.storage.storage import DiskFailed, LogCorrupt, Recovered, SnapshotCorrupt, WrongDirectory
-from raftnode.testing.simulated_disk import Call, SimulatedDisk
 from statemachine.interface.events import HardState
 from tests.stage3_raftnode.storage.storage_tools import (
     DIRECTORY,

@@ -11,8 +11,8 @@ import pytest
 
 from raftnode.storage.errors import DiskHealth
 from raftnode.storage.filesystem import OsFileSystem
+from raftnode.storage.simulated_disk import Call, SimulatedDisk, Survival
 from raftnode.storage.storage import DiskFailed, DiskFull, Storage, StorageIdentity
-from raftnode.testing.simulated_disk import Call, SimulatedDisk, Survival
 from statemachine.interface.events import HardState
 from tests.stage3_raftnode.storage.storage_tools import (
     DIRECTORY,

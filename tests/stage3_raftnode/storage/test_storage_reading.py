@@ -14,8 +14,8 @@ from hypothesis import strategies as st
 from raftnode.storage import log_index, log_recovery
 from raftnode.storage.errors import EntriesGone
 from raftnode.storage.filesystem import OpenMode, OsFileSystem
+from raftnode.storage.simulated_disk import Call, SimulatedDisk
 from raftnode.storage.storage import DiskFailed, LogCorrupt, Storage
-from raftnode.testing.simulated_disk import Call, SimulatedDisk
 from statemachine.interface.events import EntriesRun, HardState
 from tests.stage3_raftnode.storage.storage_tools import (
     DIRECTORY,

@@ -24,7 +24,7 @@ from fileserver.protocol.requests import Request
 from fileserver.store.commands import FIELDS_PER_COMMAND
 from fileserver.store.formats.batches import encode_batch
 from fileserver.store.store import Store
-from raftnode.network.encoding import codec
+from raftnode.network import codec
 from raftnode.sessions import entries
 from raftnode.storage.segments import SIZE_BYTES_MAX
 from statemachine.interface.configuration import Configuration

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from random import Random
 
 from raftnode.buffers import Chunk
-from raftnode.testing.simulated_disk import SimulatedDisk
+from raftnode.storage.simulated_disk import SimulatedDisk
 
 
 class TimedDisk(SimulatedDisk):

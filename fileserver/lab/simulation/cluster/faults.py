@@ -19,7 +19,7 @@ from fileserver.lab.simulation.cluster.server import SimulatedServer
 from fileserver.lab.simulation.environment import Environment
 from fileserver.lab.simulation.options import FaultKind, RunOptions
 from fileserver.lab.torture.network.shapes import Links, Shape, stages
-from raftnode.testing.simulated_disk import Call
+from raftnode.storage.simulated_disk import Call
 
 SECOND_US = 1_000_000
 LONGEST_OUTAGE_US = 8 * SECOND_US

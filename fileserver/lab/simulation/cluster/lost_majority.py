@@ -13,7 +13,7 @@ from fileserver.lab.simulation.checks.lost_majority import continue_from
 from fileserver.lab.simulation.cluster.server import SimulatedServer
 from fileserver.lab.simulation.environment import Cluster, Environment
 from fileserver.server.directory.new_cluster import NewCluster
-from raftnode.testing.simulated_disk import SimulatedCrash
+from raftnode.storage.simulated_disk import SimulatedCrash
 
 CALLS = 60
 """About how many calls to the disk a recovery makes."""

@@ -14,7 +14,7 @@ from typing import Any, Protocol, TypeVar
 from fileserver.lab.simulation.cluster.simulated_time import Action, SkewedClock
 from raftnode.runtime import RunBlocking, Signal
 from raftnode.storage.errors import StorageError
-from raftnode.testing.simulated_disk import SimulatedCrash
+from raftnode.storage.simulated_disk import SimulatedCrash
 
 T = TypeVar("T")
 

@@ -37,13 +37,14 @@ from fileserver.store.commands import Result
 from fileserver.store.formats.batches import Payload
 from fileserver.store.history import History
 from fileserver.store.store import Store
-from raftnode.network.encoding import codec
-from raftnode.network.encoding.proposals import Proposals
+from raftnode.network import codec
 from raftnode.network.inbox import Inbox
+from raftnode.network.proposals import Proposals
 from raftnode.node.node import Node
 from raftnode.node.options import NodeOptions
 from raftnode.node.turns import Turns
 from raftnode.sessions.replica import Machine
+from raftnode.storage.simulated_disk import SimulatedCrash
 from raftnode.storage.storage import (
     Corrupt,
     DiskFailed,
@@ -55,7 +56,6 @@ from raftnode.storage.storage import (
     StorageError,
     StorageIdentity,
 )
-from raftnode.testing.simulated_disk import SimulatedCrash
 from raftnode.versions import FIRST_VERSION, ClusterVersion
 
 DIRECTORY = Path("/data")

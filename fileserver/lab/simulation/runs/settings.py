@@ -21,7 +21,7 @@ from typing import Any, Final, Protocol, TypeAlias
 import attrs
 
 from fileserver.lab.simulation.options import FaultKind, Load, RunOptions
-from raftnode.testing.simulated_disk import Survival
+from raftnode.storage.simulated_disk import Survival
 
 Value: TypeAlias = int | float | bool | tuple[int, ...] | tuple[enum.Enum, ...] | None
 

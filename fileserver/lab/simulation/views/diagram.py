@@ -17,9 +17,9 @@ from fileserver.lab.simulation.checks.requests import Request
 from fileserver.lab.simulation.views.trace import describe_message, describe_request
 from fileserver.lab.simulation.views.watcher import Watcher
 from fileserver.lab.torture.network.shapes import Links
-from raftnode.network.encoding import codec
-from raftnode.network.encoding.codec import BadMessage
-from raftnode.network.encoding.proposals import Proposals
+from raftnode.network import codec
+from raftnode.network.codec import BadMessage
+from raftnode.network.proposals import Proposals
 from statemachine.interface.messages import (
     AppendEntries,
     AppendEntriesResult,

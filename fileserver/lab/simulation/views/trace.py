@@ -15,9 +15,9 @@ from fileserver.lab.simulation.views.watcher import Watcher
 from fileserver.lab.torture.network.shapes import Links
 from fileserver.protocol.requests import ENTRY, LOG
 from fileserver.store.commands import ANY_VERSION, APPEND, CAS, DELETE, KEEP_EXPTIME, TOUCH, WRITE
-from raftnode.network.encoding import codec
-from raftnode.network.encoding.codec import BadMessage
-from raftnode.network.encoding.proposals import Proposals
+from raftnode.network import codec
+from raftnode.network.codec import BadMessage
+from raftnode.network.proposals import Proposals
 from statemachine.interface.messages import (
     AppendEntries,
     AppendEntriesResult,

@@ -31,7 +31,7 @@ from typing import Any, Final, TypeAlias
 import attrs
 
 from raftnode.buffers import Chunk
-from raftnode.network.encoding.proposals import Proposals, Propose
+from raftnode.network.proposals import Proposals, Propose
 from statemachine.interface import messages
 from statemachine.interface.messages import (
     AppendEntries,

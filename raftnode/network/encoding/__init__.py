@@ -1,1 +1,0 @@
-"""Messages between servers, to and from bytes, without I/O."""

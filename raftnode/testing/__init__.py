@@ -1,1 +1,0 @@
-"""A simulated disk for tests and the simulator. Servers never import it."""
