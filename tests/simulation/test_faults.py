@@ -10,7 +10,7 @@ from fileserver.lab.simulation.runs import settings
 from fileserver.lab.simulation.runs.run import Trial
 from fileserver.lab.simulation.runs.run import run as run_trial
 from fileserver.lab.simulation.simulation import Simulation
-from fileserver.lab.simulation.views.watcher import Watcher
+from fileserver.lab.simulation.watcher import Watcher
 from fileserver.lab.torture.network.shapes import Links, Shape
 from fileserver.store.imports import SKIPPED_VERSIONS
 

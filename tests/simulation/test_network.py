@@ -7,7 +7,7 @@ import pytest
 
 from fileserver.lab.simulation.cluster.network import LinkQuality, SimulatedNetwork
 from fileserver.lab.simulation.cluster.simulated_time import Loop
-from fileserver.lab.simulation.views.watcher import Watcher
+from fileserver.lab.simulation.watcher import Watcher
 
 LINK = (1, 2)
 

@@ -15,7 +15,7 @@ from fileserver.lab.simulation.runs import settings
 from fileserver.lab.simulation.runs.campaign import Totals, campaign, compared, is_repeated, run_bounded
 from fileserver.lab.simulation.runs.run import Failure, Outcome, TooLong, Trial, run
 from fileserver.lab.simulation.runs.settings import BadSetting
-from fileserver.lab.simulation.views.trace import Trace
+from fileserver.lab.simulation.trace import Trace
 from statemachine.invariants import InvariantViolation
 
 SECOND_US = 1_000_000

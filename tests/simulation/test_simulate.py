@@ -15,7 +15,7 @@ from fileserver.lab.simulation.cluster.server import SimulatedServer
 from fileserver.lab.simulation.options import FaultKind, Load, RunOptions
 from fileserver.lab.simulation.runs import campaign, run, settings
 from fileserver.lab.simulation.simulation import Simulation
-from fileserver.lab.simulation.views.watcher import Watcher
+from fileserver.lab.simulation.watcher import Watcher
 
 SUMMARY = re.compile(
     r"(\d+) seeds \(\d+ of them twice\), [\d.,]+ simulated hours, [\d,]+ faults, [\d,]+ crashes, [\d,]+ elections, "

@@ -6,10 +6,10 @@ import xml.etree.ElementTree as ElementTree
 import pytest
 
 from fileserver.lab.simulation.checks.requests import Request
+from fileserver.lab.simulation.diagram import Condition, End, Recording, draw
 from fileserver.lab.simulation.runs import settings
 from fileserver.lab.simulation.runs.run import Trial, run
-from fileserver.lab.simulation.views.diagram import Condition, End, Recording, draw
-from fileserver.lab.simulation.views.trace import Topic, Trace, describe, describe_request
+from fileserver.lab.simulation.trace import Topic, Trace, describe, describe_request
 from fileserver.protocol.requests import ENTRY, LOG, READ, STAT
 from fileserver.store.commands import ANY_VERSION, APPEND, CAS, DELETE, KEEP_EXPTIME, TOGETHER, TOUCH, WRITE
 from raftnode.network import codec

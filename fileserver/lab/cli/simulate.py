@@ -21,14 +21,14 @@ from fileserver.cli.common import (
     ended_as_by_interrupt,
     fail,
 )
+from fileserver.lab.simulation.diagram import Recording, draw
 from fileserver.lab.simulation.options import FaultKind
 from fileserver.lab.simulation.runs import settings
 from fileserver.lab.simulation.runs.campaign import Totals, campaign, run_bounded
 from fileserver.lab.simulation.runs.run import Failure, Outcome, Trial, run
 from fileserver.lab.simulation.runs.settings import BadSetting, Value
 from fileserver.lab.simulation.runs.shrink import Search
-from fileserver.lab.simulation.views.diagram import Recording, draw
-from fileserver.lab.simulation.views.trace import Topic, Trace
+from fileserver.lab.simulation.trace import Topic, Trace
 from fileserver.server.programs import as_typed
 
 EXIT_BAD = 1

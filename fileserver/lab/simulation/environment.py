@@ -22,7 +22,7 @@ from fileserver.lab.simulation.checks.requests import Request
 from fileserver.lab.simulation.cluster.network import Deliver, SimulatedNetwork
 from fileserver.lab.simulation.cluster.simulated_time import Clocks, Loop
 from fileserver.lab.simulation.options import Load, RunOptions
-from fileserver.lab.simulation.views.watcher import Watcher
+from fileserver.lab.simulation.watcher import Watcher
 from statemachine.invariants import InvariantChecker
 
 

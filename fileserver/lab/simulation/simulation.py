@@ -23,7 +23,7 @@ from fileserver.lab.simulation.environment import Cluster, Environment
 from fileserver.lab.simulation.options import Load, RunOptions
 from fileserver.lab.simulation.recovery import AnyClient, check_recovery
 from fileserver.lab.simulation.runs import settings
-from fileserver.lab.simulation.views.watcher import Watcher
+from fileserver.lab.simulation.watcher import Watcher
 
 
 class Simulation:

@@ -27,7 +27,7 @@ from fileserver.lab.simulation.cluster.network import LinkQuality, SimulatedNetw
 from fileserver.lab.simulation.cluster.server import SimulatedServer
 from fileserver.lab.simulation.options import Load, RunOptions
 from fileserver.lab.simulation.simulation import Simulation
-from fileserver.lab.simulation.views.watcher import Watcher
+from fileserver.lab.simulation.watcher import Watcher
 from fileserver.lab.torture.network.shapes import Link
 from fileserver.store.commands import WRITE
 from fileserver.store.formats.batches import encode_batch

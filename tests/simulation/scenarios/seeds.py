@@ -20,7 +20,7 @@ from typing import TypeAlias
 
 import pytest
 
-from fileserver.lab.simulation.views.trace import Trace
+from fileserver.lab.simulation.trace import Trace
 from tests.simulation.scenarios.cluster import Cluster, Settings
 
 SEEDS = 100

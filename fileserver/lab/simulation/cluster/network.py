@@ -12,7 +12,7 @@ from random import Random
 import attrs
 
 from fileserver.lab.simulation.cluster.simulated_time import Loop
-from fileserver.lab.simulation.views.watcher import Watcher
+from fileserver.lab.simulation.watcher import Watcher
 from fileserver.lab.torture.network.shapes import Links
 
 Deliver = Callable[[int, int, bytes], bool]

@@ -23,7 +23,7 @@ from fileserver.lab.simulation.cluster.simulated_time import Loop
 from fileserver.lab.simulation.runs import settings
 from fileserver.lab.simulation.runs.settings import Scenario, Values
 from fileserver.lab.simulation.simulation import Simulation
-from fileserver.lab.simulation.views.watcher import Watcher
+from fileserver.lab.simulation.watcher import Watcher
 
 _HELPERS = ("_demand",)
 """Functions that raise for their callers, whose place counts."""

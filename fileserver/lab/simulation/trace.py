@@ -11,7 +11,7 @@ from functools import singledispatch
 
 from fileserver.lab.simulation.checks.requests import Request
 from fileserver.lab.simulation.cluster.line_protocol import WORDS, encode
-from fileserver.lab.simulation.views.watcher import Watcher
+from fileserver.lab.simulation.watcher import Watcher
 from fileserver.lab.torture.network.shapes import Links
 from fileserver.protocol.requests import ENTRY, LOG
 from fileserver.store.commands import ANY_VERSION, APPEND, CAS, DELETE, KEEP_EXPTIME, TOUCH, WRITE

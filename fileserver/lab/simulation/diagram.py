@@ -14,8 +14,8 @@ from html import escape
 import attrs
 
 from fileserver.lab.simulation.checks.requests import Request
-from fileserver.lab.simulation.views.trace import describe_message, describe_request
-from fileserver.lab.simulation.views.watcher import Watcher
+from fileserver.lab.simulation.trace import describe_message, describe_request
+from fileserver.lab.simulation.watcher import Watcher
 from fileserver.lab.torture.network.shapes import Links
 from raftnode.network import codec
 from raftnode.network.codec import BadMessage

@@ -1,1 +1,0 @@
-"""Showing people what happened in a run."""
