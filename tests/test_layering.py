@@ -39,7 +39,7 @@ FOLDERS = {
         "list_format",
         "loading",
     ),
-    "fileserver.client": ("errors", "connections", "client"),
+    "fileserver.client": ("errors", "transport", "client"),
     "fileserver.connections": ("upload_memory", "limits", "backend", "access", "long_replies", "requests", "sockets"),
     "fileserver.server": (
         "shutdown",

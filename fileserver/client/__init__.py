@@ -1,6 +1,6 @@
 """A blocking client for Python programs: ``from fileserver.client import Client``.
 
-:mod:`~fileserver.client.client` has the methods, and :mod:`fileserver.client.connections` sends their requests.
+:mod:`~fileserver.client.client` has the methods, and :mod:`fileserver.client.transport` sends their requests.
 ``watch`` has a connection of its own, on which changes arrive, and ``lock`` waits with it. ``bulk`` is a client for
 whole clusters.
 """

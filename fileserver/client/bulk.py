@@ -12,16 +12,16 @@ from itertools import chain
 from typing import TYPE_CHECKING, Any, BinaryIO, Final, NamedTuple, TypeVar, cast
 
 from fileserver.client.arguments import ServerList, check_timeout, encode_name, parse_servers
-from fileserver.client.connections.failures import AttemptError
-from fileserver.client.connections.messages import Request, content_size, error_of
-from fileserver.client.connections.retries import Patience, Retries
-from fileserver.client.connections.servers import Auth, Servers
 from fileserver.client.dumps import Dump
 from fileserver.client.errors import BadRequestError, NotAppliedError
+from fileserver.client.transport.failures import AttemptError
+from fileserver.client.transport.messages import Request, content_size, error_of
+from fileserver.client.transport.retries import Patience, Retries
+from fileserver.client.transport.servers import Auth, Servers
 from fileserver.config import Address
 
 if TYPE_CHECKING:
-    from fileserver.client.connections.encryption import Tls
+    from fileserver.client.transport.encryption import Tls
 
 _REPLICATED_BYTES_PER_SECOND: Final = 2 << 20
 """How fast a slow cluster replicates large content."""

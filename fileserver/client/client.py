@@ -5,7 +5,7 @@
         print(client.read("greeting").content)
 
 A request that gets no reply is sent to another server, changes included: the cluster recognises them
-(:mod:`~fileserver.client.connections.identities`).
+(:mod:`~fileserver.client.transport.identities`).
 
 While a request is in progress, its connection belongs to it alone. If the request is interrupted, for example by ^C,
 the connection is closed, so the next request can't receive its reply. Threads that share a client have a connection
@@ -36,19 +36,19 @@ from fileserver.client.arguments import (
     parse_servers,
 )
 from fileserver.client.changes import LoggedChange, parse_log
-from fileserver.client.connections.connection import Connection
-from fileserver.client.connections.failures import AttemptError, NoConnectionError, NoReplyError
-from fileserver.client.connections.messages import Reply, Request
-from fileserver.client.connections.retries import Patience, Retries
-from fileserver.client.connections.servers import Auth, Servers
 from fileserver.client.errors import ClientError, NoSuchFileError, ProtocolError, VersionError
 from fileserver.client.lock import Lock, LockClient
 from fileserver.client.transactions import Commit, Transaction
+from fileserver.client.transport.connection import Connection
+from fileserver.client.transport.failures import AttemptError, NoConnectionError, NoReplyError
+from fileserver.client.transport.messages import Reply, Request
+from fileserver.client.transport.retries import Patience, Retries
+from fileserver.client.transport.servers import Auth, Servers
 from fileserver.client.watch import Watch
 from fileserver.config import Address
 
 if TYPE_CHECKING:
-    from fileserver.client.connections.encryption import Tls
+    from fileserver.client.transport.encryption import Tls
     from fileserver.client.users import Users
 
 DEFAULT_TIMEOUT_SECONDS = 20.0

@@ -11,8 +11,8 @@ from __future__ import annotations
 import math
 from typing import Final
 
-from fileserver.client.connections.messages import Reply, Request
 from fileserver.client.transactions import Commit
+from fileserver.client.transport.messages import Reply, Request
 
 RENEWALS: Final = 5
 """How often a lease is renewed in the time that it lasts."""

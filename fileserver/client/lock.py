@@ -12,7 +12,6 @@ from contextlib import ExitStack, suppress
 from types import TracebackType
 from typing import Final, NamedTuple, TypeAlias
 
-from fileserver.client.connections.messages import Reply, Request
 from fileserver.client.errors import (
     BadRequestError,
     ClientError,
@@ -24,6 +23,7 @@ from fileserver.client.errors import (
     VersionError,
 )
 from fileserver.client.lease import Lease
+from fileserver.client.transport.messages import Reply, Request
 from fileserver.client.watch import Watch
 
 _ATTEMPTS: Final = 3

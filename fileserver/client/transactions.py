@@ -8,7 +8,7 @@ from types import TracebackType
 import attrs
 
 from fileserver.client.arguments import Content, encode_content, encode_name, encode_seconds, encode_version
-from fileserver.client.connections.messages import Reply, Request
+from fileserver.client.transport.messages import Reply, Request
 
 
 @attrs.define(slots=True)

@@ -12,8 +12,8 @@ from collections.abc import Callable, Iterable, Sequence
 import attrs
 
 from fileserver.client.arguments import encode_client, encode_name
-from fileserver.client.connections.messages import Reply, Request
 from fileserver.client.errors import BadRequestError, ProtocolError
+from fileserver.client.transport.messages import Reply, Request
 from fileserver.store.users import LEVELS, REQUESTS, TOKEN, hash_token
 
 Prefixes = Iterable[bytes | str]

@@ -20,17 +20,17 @@ from typing import TYPE_CHECKING
 
 from fileserver.client.bulk import BulkClient
 from fileserver.client.changes import Change, client_name
-from fileserver.client.connections.connection import Connection
-from fileserver.client.connections.failures import AttemptError, LateReplyError, NoReplyError
-from fileserver.client.connections.messages import Request, error_of
-from fileserver.client.connections.retries import Patience, Retries
-from fileserver.client.connections.servers import Auth, Servers
-from fileserver.client.connections.stream import Stream
 from fileserver.client.errors import GoneError, NotAppliedError, ProtocolError
+from fileserver.client.transport.connection import Connection
+from fileserver.client.transport.failures import AttemptError, LateReplyError, NoReplyError
+from fileserver.client.transport.messages import Request, error_of
+from fileserver.client.transport.retries import Patience, Retries
+from fileserver.client.transport.servers import Auth, Servers
+from fileserver.client.transport.stream import Stream
 from fileserver.config import Address
 
 if TYPE_CHECKING:
-    from fileserver.client.connections.encryption import Tls
+    from fileserver.client.transport.encryption import Tls
 
 SILENCE_SECONDS = 3.0
 """After this time without a change, find out whether the server still works."""

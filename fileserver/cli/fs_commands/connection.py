@@ -20,7 +20,7 @@ from fileserver.cli.terminal import is_terminal
 from fileserver.client import Client, ClientError, DeniedError
 from fileserver.client.arguments import CLIENT_BYTES_MAX
 from fileserver.client.bulk import BulkClient
-from fileserver.client.connections.servers import Auth
+from fileserver.client.transport.servers import Auth
 from fileserver.config import Address
 from fileserver.config.loading import read_text
 from fileserver.local_cluster.registry import DIRECTORY_VARIABLE, default_servers, operator_token_of, tls_of

@@ -18,8 +18,8 @@ from rich.text import Text
 from fileserver import client as library
 from fileserver.cli.terminal import visible
 from fileserver.client import Client
-from fileserver.client.connections.failures import NoConnectionError
-from fileserver.client.connections.lookups import Lookups
+from fileserver.client.transport.failures import NoConnectionError
+from fileserver.client.transport.lookups import Lookups
 from fileserver.config import Address
 from raftnode.network.tls.files import TlsFiles
 

@@ -17,9 +17,9 @@ from fileserver.cli.fs_commands.connection import administrator, auth_for, tls_f
 from fileserver.cli.fs_commands.errors import explained_errors
 from fileserver.cli.fs_commands.status_table import Row
 from fileserver.client import ClientError, DeniedError, NotAppliedError, UnreachableError
-from fileserver.client.connections.failures import AttemptError
-from fileserver.client.connections.messages import Request
-from fileserver.client.connections.servers import Auth, Servers
+from fileserver.client.transport.failures import AttemptError
+from fileserver.client.transport.messages import Request
+from fileserver.client.transport.servers import Auth, Servers
 from fileserver.config import Address
 from fileserver.local_cluster.registry import operator_token_of, running_servers
 from fileserver.server.programs import as_typed

@@ -9,8 +9,8 @@ from unittest.mock import patch
 
 import cbor2
 
-from fileserver.client.connections.messages import Reply, Request
 from fileserver.client.lease import Lease
+from fileserver.client.transport.messages import Reply, Request
 from fileserver.cluster import comparison
 from fileserver.cluster.machine import SUPPORTED
 from fileserver.connections.access import AccessControl

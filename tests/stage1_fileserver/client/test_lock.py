@@ -21,8 +21,8 @@ from fileserver.client import (
     NoSuchFileError,
     NotAppliedError,
 )
-from fileserver.client.connections.messages import Reply
 from fileserver.client.lease import Lease
+from fileserver.client.transport.messages import Reply
 from fileserver.config import Address
 from fileserver.server.alone import serve_alone
 from tests.stage1_fileserver.client.scripted_server import Script, in_thread, scripted

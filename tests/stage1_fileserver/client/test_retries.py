@@ -10,7 +10,7 @@ import pytest
 
 from fileserver import client as library
 from fileserver.client import Client, File
-from fileserver.client.connections import connection, identities, retries
+from fileserver.client.transport import connection, identities, retries
 from fileserver.config import Address
 from tests.stage1_fileserver.client.scripted_server import HEALTHY, HastyServer, Script, SlowServer, in_thread, scripted
 

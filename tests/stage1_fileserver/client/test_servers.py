@@ -10,7 +10,7 @@ import pytest
 
 from fileserver import client as library
 from fileserver.client import Address, Client, File
-from fileserver.client.connections import lookups, retries
+from fileserver.client.transport import lookups, retries
 from tests.stage1_fileserver.client.scripted_server import Script, in_thread, scripted
 
 FOUND = b"STAT 3 2 0\r\n"

@@ -12,7 +12,7 @@ import pytest
 
 from fileserver import client as library
 from fileserver.client import Address, Client, File
-from fileserver.client.connections import retries
+from fileserver.client.transport import retries
 from tests.stage1_fileserver.client.scripted_server import HEALTHY
 
 TIMEOUT_SECONDS = 0.6

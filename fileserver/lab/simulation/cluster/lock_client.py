@@ -9,8 +9,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Final
 
-from fileserver.client.connections.messages import Reply, Request
 from fileserver.client.lease import Lease
+from fileserver.client.transport.messages import Reply, Request
 from fileserver.lab.simulation.checks.requests import LOCK, Violation
 from fileserver.lab.simulation.cluster.scripted_client import Script, ScriptedClient
 from fileserver.lab.simulation.cluster.server import SimulatedServer

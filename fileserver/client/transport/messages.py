@@ -6,7 +6,6 @@ from collections.abc import Sequence
 
 import attrs
 
-from fileserver.client.connections.failures import AttemptError
 from fileserver.client.errors import (
     BadRequestError,
     DeniedError,
@@ -15,6 +14,7 @@ from fileserver.client.errors import (
     ProtocolError,
     VersionError,
 )
+from fileserver.client.transport.failures import AttemptError
 from fileserver.config import Address
 
 _LONG_BYTES = 1 << 20

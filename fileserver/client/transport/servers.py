@@ -10,13 +10,13 @@ import time
 from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, TypeAlias
 
-from fileserver.client.connections.connection import Connection
-from fileserver.client.connections.failures import NoConnectionError, NotAServerError
-from fileserver.client.connections.lookups import Lookups
+from fileserver.client.transport.connection import Connection
+from fileserver.client.transport.failures import NoConnectionError, NotAServerError
+from fileserver.client.transport.lookups import Lookups
 from fileserver.config import Address
 
 if TYPE_CHECKING:
-    from fileserver.client.connections.encryption import Encryption, Tls
+    from fileserver.client.transport.encryption import Encryption, Tls
 
 Auth: TypeAlias = tuple[str, str] | Callable[[Address], tuple[str, str] | None]
 """A user and a token; or a function that returns these for a server, or None not to sign in there."""
@@ -86,6 +86,6 @@ class Servers:
 
 
 def _encryption(tls: Tls) -> Encryption:
-    from fileserver.client.connections.encryption import Encryption  # noqa: PLC0415 - it takes time, and few need it
+    from fileserver.client.transport.encryption import Encryption  # noqa: PLC0415 - it takes time, and few need it
 
     return Encryption(tls)

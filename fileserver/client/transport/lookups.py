@@ -11,7 +11,7 @@ import socket
 import threading
 import time
 
-from fileserver.client.connections.failures import NoConnectionError, SlowLookupError
+from fileserver.client.transport.failures import NoConnectionError, SlowLookupError
 
 FRESH_SECONDS = 30.0
 """How long to use a result without asking again."""

@@ -14,9 +14,9 @@ import random
 import time
 from collections.abc import Sequence
 
-from fileserver.client.connections.failures import AttemptError, LateReplyError, NoConnectionError
-from fileserver.client.connections.messages import Request
 from fileserver.client.errors import ClientError, NotAppliedError, OutcomeUnknownError, UnreachableError
+from fileserver.client.transport.failures import AttemptError, LateReplyError, NoConnectionError
+from fileserver.client.transport.messages import Request
 from fileserver.config import Address
 
 PATIENCE_SECONDS = 0.8

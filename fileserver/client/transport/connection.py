@@ -9,7 +9,8 @@ import socket
 import time
 from typing import TYPE_CHECKING
 
-from fileserver.client.connections.failures import (
+from fileserver.client.errors import BadRequestError, ClientError, DeniedError, ProtocolError
+from fileserver.client.transport.failures import (
     AttemptError,
     LateReplyError,
     NoConnectionError,
@@ -17,15 +18,14 @@ from fileserver.client.connections.failures import (
     NotAServerError,
     OutOfSpaceError,
 )
-from fileserver.client.connections.identities import Identities
-from fileserver.client.connections.messages import Reply, Request, content_size, error_of
-from fileserver.client.connections.stream import Stream, socket_timeout
-from fileserver.client.errors import BadRequestError, ClientError, DeniedError, ProtocolError
+from fileserver.client.transport.identities import Identities
+from fileserver.client.transport.messages import Reply, Request, content_size, error_of
+from fileserver.client.transport.stream import Stream, socket_timeout
 from fileserver.config import Address
 from raftnode.network.sockets.tcp import refuse_self_connection
 
 if TYPE_CHECKING:
-    from fileserver.client.connections.encryption import Encryption
+    from fileserver.client.transport.encryption import Encryption
 
 RECENT_SECONDS = 1.0
 """A server that has replied this recently is taken to be working."""

@@ -7,7 +7,7 @@ import ssl
 from contextlib import suppress
 from typing import Final, TypeAlias
 
-from fileserver.client.connections.failures import CertificateRefusedError, NoConnectionError, NotAServerError
+from fileserver.client.transport.failures import CertificateRefusedError, NoConnectionError, NotAServerError
 from fileserver.config import Address
 from raftnode.network.tls.certificates import RenewedContext, client_context, explain, is_refusal
 from raftnode.network.tls.files import CertificateError, TlsFiles
