@@ -5,8 +5,9 @@ import os
 import subprocess
 import sys
 from array import array
+from collections.abc import Callable
 from functools import partial
-from itertools import islice
+from itertools import count, islice
 from pathlib import Path
 from typing import Any
 from zlib import compress
@@ -149,6 +150,59 @@ def test_a_large_sample_is_read_only_in_part(tmp_path: Path) -> None:
 # ------------------------------------------------------------------------------------------ the generator
 
 
+MS_NS = 1_000_000
+
+
+class Clock:
+    """The generator's clock. It only moves when the test moves it, so a slow machine can't change any figure."""
+
+    def __init__(self) -> None:
+        self.now_ms = 0
+
+    def monotonic_ns(self) -> int:
+        return self.now_ms * MS_NS
+
+
+@pytest.fixture
+def clock(monkeypatch: pytest.MonkeyPatch) -> Clock:
+    clock = Clock()
+    monkeypatch.setattr(generator, "time", clock)
+    return clock
+
+
+async def timed_server(
+    nursery: trio.Nursery, clock: Clock, takes_ms: Callable[[int], int], replies: float = float("inf")
+) -> tuple[Address, list[int]]:
+    """Start a server that advances the clock by ``takes_ms(number)`` for each write, and answers the first ``replies``.
+
+    Returns:
+        Its address, and a list of the times at which the writes arrived.
+    """
+    arrivals_ms: list[int] = []
+
+    async def serve(stream: trio.SocketStream) -> None:
+        async for data in stream:
+            for _ in range(data.count(b"write ")):
+                number = len(arrivals_ms)
+                arrivals_ms.append(clock.now_ms)
+                clock.now_ms += takes_ms(number)
+                if number < replies:
+                    await stream.send_all(b"OK 1\r\n")
+
+    (listener,) = await nursery.start(partial(trio.serve_tcp, serve, 0, host="127.0.0.1"))
+    return Address("127.0.0.1", listener.socket.getsockname()[1]), arrivals_ms
+
+
+async def run_until(load: Load, clock: Clock, is_done: Callable[[Outcome], bool]) -> Outcome:
+    """Run a load whose time passes in small steps until the condition holds, and then jumps to the end."""
+    end_ms = round(load.seconds * 1000)
+
+    def advance(outcome: Outcome, _seconds: float) -> None:
+        clock.now_ms = end_ms if is_done(outcome) else min(clock.now_ms + 100, end_ms)
+
+    return await trio.to_thread.run_sync(generator.run, load, advance)
+
+
 async def load_alone(nursery: trio.Nursery, **settings: Any) -> tuple[Load, Outcome]:
     """Write the files to a server without a cluster, then put the load on it."""
     port = await nursery.start(serve_alone, "127.0.0.1", 0)
@@ -202,68 +256,57 @@ async def test_files_that_cannot_be_deleted_are_counted(nursery: trio.Nursery, m
     assert await trio.to_thread.run_sync(delete_files, load) == 10
 
 
-async def test_the_warm_up_is_not_counted(nursery: trio.Nursery) -> None:
+async def test_the_warm_up_is_not_counted(nursery: trio.Nursery, clock: Clock) -> None:
     seen: list[tuple[float, int]] = []
-    port = await nursery.start(serve_alone, "127.0.0.1", 0)
-    load = Load(servers=(Address("127.0.0.1", port),), clients=2, warm_seconds=0.25, seconds=0.25)
+    address, arrivals_ms = await timed_server(nursery, clock, lambda _: 1)
+    load = Load(servers=(address,), clients=1, size_bytes=1, warm_seconds=0.25, seconds=0.5)
     outcome = await trio.to_thread.run_sync(
         partial(generator.run, load, lambda outcome, seconds: seen.append((seconds, outcome.operations)), [os.getpid()])
     )
     assert all(operations == 0 for seconds, operations in seen if seconds < 0)
     assert seen[0][0] < 0 < seen[-1][0]
     assert seen == sorted(seen)
-    assert 0.25 <= outcome.seconds < 5
+    # At either end, a request may be in flight whose time has passed already.
+    assert 750 <= len(arrivals_ms) <= 752
+    assert 500 <= outcome.operations <= 502
+    assert 0.5 <= outcome.seconds <= 0.501
     assert outcome.server_us_per_operation() == pytest.approx(outcome.generator_us_per_operation(), rel=0.5), (
         "server and generator are one process here"
     )
 
 
-async def test_a_rate_is_kept(nursery: trio.Nursery) -> None:
-    load, outcome = await load_alone(nursery, rate=200.0, clients=4, seconds=0.5)
-    assert load.rate == 200.0
-    assert outcome.unsent == 0
-    assert outcome.operations == pytest.approx(100, abs=1)
+async def test_a_rate_is_kept(nursery: trio.Nursery, clock: Clock) -> None:
+    address, arrivals_ms = await timed_server(nursery, clock, lambda _: 5)
+    load = Load(servers=(address,), rate=200.0, clients=4, size_bytes=1, seconds=0.5)
+    outcome = await trio.to_thread.run_sync(generator.run, load)
+    assert arrivals_ms == [*range(0, 500, 5)]
+    assert (outcome.operations, outcome.unsent) == (100, 0)
 
 
-async def test_a_stall_delays_every_request_that_was_due(nursery: trio.Nursery) -> None:
+async def test_no_request_is_due_after_the_end(nursery: trio.Nursery, clock: Clock) -> None:
+    """The generator only notices the end long after it has passed, as on a busy machine."""
+    address, _ = await timed_server(nursery, clock, lambda number: 300 if number == 99 else 5)
+    load = Load(servers=(address,), rate=200.0, clients=4, size_bytes=1, seconds=0.5)
+    outcome = await trio.to_thread.run_sync(generator.run, load)
+    assert (outcome.operations, outcome.unsent) == (100, 0)
+
+
+async def test_a_stall_delays_every_request_that_was_due(nursery: trio.Nursery, clock: Clock) -> None:
     """A closed loop with one client would have one slow request instead (coordinated omission)."""
-    stall_seconds = 0.3
-    stalled = 0
-
-    async def serve(stream: trio.SocketStream) -> None:
-        nonlocal stalled
-        async for data in stream:
-            if not stalled:
-                stalled = 1
-                await trio.sleep(stall_seconds)
-            await stream.send_all(b"OK 1\r\n" * data.count(b"write "))
-
-    (listener,) = await nursery.start(partial(trio.serve_tcp, serve, 0, host="127.0.0.1"))
-    address = Address("127.0.0.1", listener.socket.getsockname()[1])
+    takes_ms = [300, *[0] * 29, *[10] * 30]
+    address, _ = await timed_server(nursery, clock, takes_ms.__getitem__)
     load = Load(servers=(address,), rate=100.0, clients=1, size_bytes=1, seconds=0.6)
     outcome = await trio.to_thread.run_sync(generator.run, load)
-    slow = [latency for latency in outcome.latencies_us() if latency > 50_000]
-    assert len(slow) >= 20, "of the 30 that were due"
-    assert max(slow) >= stall_seconds * 1e6
-    assert outcome.longest_gap_us >= stall_seconds * 0.9e6
+    assert [*outcome.latencies_us()] == [*range(300_000, 0, -10_000), *[10_000] * 30]
+    assert outcome.longest_gap_us == 300_000
 
 
-async def test_a_rate_that_cannot_be_reached(nursery: trio.Nursery, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(generator, "DRAIN_SECONDS", 0.05)
-
-    async def answer_once(stream: trio.SocketStream) -> None:
-        await stream.receive_some()
-        await stream.send_all(b"OK 1\r\n")
-        await trio.sleep_forever()
-
-    (listener,) = await nursery.start(partial(trio.serve_tcp, answer_once, 0, host="127.0.0.1"))
-    address = Address("127.0.0.1", listener.socket.getsockname()[1])
-    load = Load(servers=(address,), rate=1000.0, clients=1, seconds=0.1)
+async def test_a_rate_that_cannot_be_reached(nursery: trio.Nursery, clock: Clock) -> None:
+    address, _ = await timed_server(nursery, clock, lambda number: 60_000 if number else 1, replies=1)
+    load = Load(servers=(address,), rate=1000.0, clients=1, size_bytes=1, seconds=0.1)
     outcome = await trio.to_thread.run_sync(generator.run, load)
-    assert outcome.operations == 1
-    assert outcome.unsent == pytest.approx(98, abs=1)
-    assert outcome.errors == {"connection lost: no reply within 0 s": 1}
-    nursery.cancel_scope.cancel()
+    assert (outcome.operations, outcome.unsent) == (1, 98)
+    assert outcome.errors == {"connection lost: no reply within 20 s": 1}
 
 
 async def test_errors_are_counted(nursery: trio.Nursery) -> None:
@@ -300,40 +343,41 @@ async def test_servers_with_another_protocol(nursery: trio.Nursery, says: bytes,
     assert filled.errors.total() == load.to_fill().clients, "filling ends when all connections are lost"
 
 
+async def end_at_the_first_request(listener: trio.SocketListener) -> None:
+    """Stop listening before closing the connection, so that the client can't connect again in between."""
+    async with listener:
+        stream = await listener.accept()
+    async with stream:
+        await stream.receive_some()
+
+
 @pytest.mark.parametrize("rate", [None, 200.0])
 async def test_clients_connect_to_another_server_when_theirs_has_gone(
-    nursery: trio.Nursery, rate: float | None
+    nursery: trio.Nursery, clock: Clock, rate: float | None
 ) -> None:
     """One of two servers ends at its first request."""
     port = await nursery.start(serve_alone, "127.0.0.1", 0)
     listener = (await trio.open_tcp_listeners(0, host="127.0.0.1"))[0]
     ending = Address("127.0.0.1", listener.socket.getsockname()[1])
-
-    async def end_at_the_first_request() -> None:
-        async with listener, await listener.accept() as stream:
-            await stream.receive_some()
-
-    nursery.start_soon(end_at_the_first_request)
-    load = Load(servers=(ending, Address("127.0.0.1", port)), clients=1, rate=rate, seconds=1.5)
-    outcome = await trio.to_thread.run_sync(generator.run, load)
+    nursery.start_soon(end_at_the_first_request, listener)
+    load = Load(servers=(ending, Address("127.0.0.1", port)), clients=1, rate=rate, seconds=600)
+    outcome = await run_until(load, clock, lambda outcome: outcome.operations > 100)
     assert outcome.errors.total() == 1
     assert outcome.operations > 100
     assert outcome.absent == 0
-    assert outcome.seconds >= 1.5
+    assert outcome.seconds == 600
 
 
 @pytest.mark.parametrize("rate", [None, 200.0])
-async def test_a_run_lasts_its_full_time_without_any_server(nursery: trio.Nursery, rate: float | None) -> None:
+async def test_a_run_lasts_its_full_time_without_any_server(
+    nursery: trio.Nursery, clock: Clock, rate: float | None
+) -> None:
     listener = (await trio.open_tcp_listeners(0, host="127.0.0.1"))[0]
-
-    async def end_at_the_first_request() -> None:
-        async with listener, await listener.accept() as stream:
-            await stream.receive_some()
-
-    nursery.start_soon(end_at_the_first_request)
-    load = Load(servers=(Address("127.0.0.1", listener.socket.getsockname()[1]),), clients=1, rate=rate, seconds=0.5)
-    outcome = await trio.to_thread.run_sync(generator.run, load)
-    assert outcome.seconds >= 0.5
+    nursery.start_soon(end_at_the_first_request, listener)
+    load = Load(servers=(Address("127.0.0.1", listener.socket.getsockname()[1]),), clients=1, rate=rate, seconds=600)
+    ticks_alone = count()
+    outcome = await run_until(load, clock, lambda outcome: outcome.absent == 1 and next(ticks_alone) == 10)
+    assert outcome.seconds == 600
     assert outcome.absent == 1
     assert remarks(load, outcome)[0] == "NO server could be reached at the end"
 

@@ -211,7 +211,8 @@ class _Generator:
 
     def _send_due(self, now_ns: int) -> None:
         """Send the requests that are due, as far as clients are free."""
-        while self._free and not self._is_over and (due_ns := self._due_ns()) <= now_ns:
+        until_ns = min(now_ns, self._ends_ns - 1)  # After a stall, the end may have passed unnoticed.
+        while self._free and not self._is_over and (due_ns := self._due_ns()) <= until_ns:
             client = self._free.popleft()
             if self._clients.get(client.fd) is client:
                 self._sent_count += 1
