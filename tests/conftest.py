@@ -1,6 +1,7 @@
 """Settings that hold for every test."""
 
 import signal
+import time
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -9,6 +10,7 @@ from hypothesis import settings
 
 from fileserver.config import local_cluster
 from fileserver.local_cluster.certificates import make_certificates
+from tests.running_clock import RunningClock
 
 # The same examples in every run, so that a failure is a finding of the change under test and not of the dice. No
 # deadline: the suite shares its cores with five-server clusters.
@@ -46,3 +48,12 @@ def certificates(tmp_path_factory: pytest.TempPathFactory) -> Path:
     make_certificates(directory / "expired", local_cluster(nodes=1, host="127.0.0.1", port=8080), ["anna"], days=-1)
     make_certificates(directory / "other", local_cluster(nodes=1, host="127.0.0.1", port=8080), ["anna"])
     return directory
+
+
+@pytest.fixture
+def running_clock() -> Iterator[None]:
+    """Hide stalls of this process from ``time.monotonic`` and ``time.sleep``, and so from the client and asyncio."""
+    with RunningClock() as clock, pytest.MonkeyPatch.context() as patch:
+        patch.setattr(time, "monotonic", clock.monotonic)
+        patch.setattr(time, "sleep", clock.sleep)
+        yield

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import time
 from collections.abc import AsyncIterator, Callable, Iterator, Sequence
 from contextlib import asynccontextmanager, suppress
 from functools import partial
@@ -69,7 +70,8 @@ class SlowServer(Script):
             async for chunk in stream:
                 reply = self._reply_to(bytes(chunk))
                 assert reply is not None
-                await trio.sleep(0 if reply == HEALTHY else self._delay_seconds)
+                if reply != HEALTHY:  # Wait by the client's clock, not by Trio's.
+                    await trio.to_thread.run_sync(time.sleep, self._delay_seconds, abandon_on_cancel=True)
                 with suppress(trio.BrokenResourceError):
                     await stream.send_all(reply)
 

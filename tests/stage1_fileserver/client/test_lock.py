@@ -140,7 +140,9 @@ def test_the_limit_on_waiting_holds_if_no_server_replies() -> None:
             pass
 
 
-async def test_a_lock_is_lost_when_it_cannot_be_renewed() -> None:
+async def test_a_lock_is_lost_when_it_cannot_be_renewed(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(time, "clock_gettime", lambda _: time.monotonic())  # Leases use the running clock too.
+
     def work() -> None:
         with Client(addresses) as client, client.lock("x", lease_seconds=1) as held:
             wait_until_lost(held)

@@ -66,6 +66,7 @@ def test_a_path_may_be_written_in_other_ways(web: Web, target: bytes) -> None:
     assert said.startswith(b"HTTP/1.1 200 ")
 
 
+@pytest.mark.usefixtures("running_clock")
 def test_connections_without_requests_are_closed(web: Web) -> None:
     """So they can't keep others out by using up the open files."""
     with web_next_to(web.client_port, idle_timeout_us=500_000, request_progress_timeout_us=200_000) as strict:
@@ -76,6 +77,7 @@ def test_connections_without_requests_are_closed(web: Web) -> None:
     assert b"HTTP/1.1 408 " in twice
 
 
+@pytest.mark.usefixtures("running_clock")
 def test_the_rest_of_a_refused_body_does_not_keep_a_connection_open(web: Web) -> None:
     with web_next_to(web.client_port, idle_timeout_us=500_000) as strict, strict.connect() as client:
         client.sendall(b"PUT /nothing HTTP/1.1\r\nHost: localhost\r\nContent-Length: 9\r\nExpect: 100-continue\r\n\r\n")

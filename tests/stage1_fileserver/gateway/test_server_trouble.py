@@ -122,6 +122,7 @@ def test_no_room_for_a_temporary_file(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.mark.parametrize("size", [10, 1_000_000])
+@pytest.mark.usefixtures("running_clock")
 def test_a_client_that_stops_halfway(size: int) -> None:
     def converse(connection: socket.socket) -> None:
         connection.recv(1000)
@@ -172,6 +173,7 @@ def test_a_file_that_changes_between_the_steps_of_a_request() -> None:
 
 
 @pytest.mark.parametrize("reply", [b"", b"ERR_BUSY 1 5\r\n"])
+@pytest.mark.usefixtures("running_clock")
 def test_a_watch_ends_if_its_server_cannot_go_on(monkeypatch: pytest.MonkeyPatch, reply: bytes) -> None:
     """Browsers then continue after the last id, if necessary with another server."""
     monkeypatch.setattr("fileserver.gateway.routes.history.KEEP_ALIVE_SECONDS", 0.05)
@@ -192,6 +194,7 @@ def test_an_event_source_is_told_to_retry_instead_of_getting_503(reply: bytes) -
     assert answer.body.endswith(b"\nretry: 1000\n")
 
 
+@pytest.mark.usefixtures("running_clock")
 def test_a_change_may_overtake_the_reply_to_a_keep_alive(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("fileserver.gateway.routes.history.KEEP_ALIVE_SECONDS", 0.5)
     replies = b"WATCH 5\r\n", b"CHANGE 6 write a 1 0 - 0\r\nPROGRESS 6\r\n", b"OK\r\n"
@@ -213,6 +216,7 @@ def push(connection: socket.socket) -> int:
     return sent
 
 
+@pytest.mark.usefixtures("running_clock")
 def test_a_client_that_does_not_read_fills_no_memory_and_is_disconnected() -> None:
     sent: list[int] = []
 

@@ -2,10 +2,14 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
+import threading
 from collections.abc import Iterator
 from contextlib import contextmanager
 from http.client import HTTPConnection
+from itertools import cycle
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -43,6 +47,35 @@ def watching(web: Web, query: str, **headers: str) -> Iterator[Iterator[Event]]:
         connection.close()
 
 
+class Pauses:
+    """The pauses of watches. Each lasts until the test ends it."""
+
+    def __init__(self) -> None:
+        self.seconds: list[float] = []
+        """How long each was meant to last."""
+        self._ends = threading.Semaphore(0)
+
+    async def sleep(self, seconds: float) -> None:
+        self.seconds.append(seconds)
+        while not self._ends.acquire(blocking=False):  # noqa: ASYNC110 - the test runs in another thread
+            await asyncio.sleep(0.005)
+
+    def end_one(self) -> None:
+        self._ends.release()
+
+
+def replace_in_asyncio(monkeypatch: pytest.MonkeyPatch, **functions: object) -> None:
+    """Replace functions of asyncio for watches only."""
+    monkeypatch.setattr(history, "asyncio", SimpleNamespace(**vars(asyncio) | functions))
+
+
+@pytest.fixture
+def pauses(monkeypatch: pytest.MonkeyPatch) -> Pauses:
+    pauses = Pauses()
+    replace_in_asyncio(monkeypatch, sleep=pauses.sleep)
+    return pauses
+
+
 def version_of(etag: str | None) -> int:
     assert etag is not None
     return int(etag.strip('"'))
@@ -74,7 +107,8 @@ def test_a_watch_goes_on_where_it_was(web: Web) -> None:
 
 def test_a_quiet_watch_moves_on(web: Web, monkeypatch: pytest.MonkeyPatch) -> None:
     """Otherwise the history could forget the last change that it has seen, and it couldn't be resumed."""
-    monkeypatch.setattr(history, "KEEP_ALIVE_SECONDS", 0.05)
+    limits = cycle((0.01, None))  # Ask for the server's progress soon, and wait for the reply however long it takes.
+    replace_in_asyncio(monkeypatch, timeout=lambda _: asyncio.timeout(next(limits)))
     with watching(web, "prefix=quiet/") as events:
         next(events)
         latest = version_of(web("PUT", "/files/other", b"").etag)
@@ -82,20 +116,21 @@ def test_a_quiet_watch_moves_on(web: Web, monkeypatch: pytest.MonkeyPatch) -> No
             assert event[""] if "" in event else event == {": nothing new": "", "id": event["id"]}
 
 
-def test_a_watch_can_skip_all_but_the_latest_changes(web: Web) -> None:
+def test_a_watch_can_skip_all_but_the_latest_changes(web: Web, pauses: Pauses) -> None:
     with watching(web, "prefix=flood/&pause=1&latest=2") as events:
         next(events)
         first = version_of(web("PUT", "/files/flood/0", b"").etag)
         assert next(events)["id"] == str(first)
         for number in range(1, 6):
             web("PUT", f"/files/flood/{number}", b"")
+        pauses.end_one()
         skipped, *shown = (next(events) for _ in range(3))
     assert (skipped["event"], skipped["id"]) == ("skipped", str(first + 3))
     assert json.loads(skipped["data"])["count"] == 3
     assert [json.loads(each["data"])["name"] for each in shown] == ["flood/4", "flood/5"]
 
 
-def test_with_a_pause_a_watch_sends_the_last_change_of_each_file(web: Web) -> None:
+def test_with_a_pause_a_watch_sends_the_last_change_of_each_file(web: Web, pauses: Pauses) -> None:
     with watching(web, "prefix=busy/&pause=1") as events:
         next(events)
         web("PUT", "/files/busy/first", b"")
@@ -104,9 +139,12 @@ def test_with_a_pause_a_watch_sends_the_last_change_of_each_file(web: Web) -> No
             web("PUT", f"/files/busy/{name}", content)
         web("POST", "/files/busy/log?append", b"45")
         web("DELETE", "/files/busy/gone")
+        pauses.end_one()
         changes = [json.loads(next(events)["data"]) for _ in range(3)]
         last = version_of(web("PUT", "/files/busy/page", b"").etag)
+        pauses.end_one()
         assert next(events)["id"] == str(last), "nothing is missing after a pause"
+    assert pauses.seconds[:2] == [1, 1]
     assert [(each["what"], each["name"], each["size"]) for each in changes] == [
         ("write", "busy/page", 5),
         ("write", "busy/log", 5),
