@@ -20,6 +20,7 @@ from tests.stage4_cluster.conftest import Figure, MakeCluster
 from tests.stage4_cluster.harness import (
     QUICK_ELECTIONS,
     RARE_ELECTIONS,
+    READY_SECONDS,
     Cluster,
     configuration,
     eventually,
@@ -29,6 +30,7 @@ from tests.stage4_cluster.harness import (
 from tests.stage4_cluster.line_client import LineClient, change, connected, version_in
 
 MIB = 1 << 20
+HOUR_US = 3_600_000_000
 
 
 def end_of_data(segment: Path) -> int:
@@ -423,7 +425,7 @@ async def test_a_leader_whose_disk_hangs_is_replaced(
     library = build_library(tmp_path)
     if library is None:
         pytest.skip("needs a C compiler, to delay flushes")
-    cluster = make_cluster(3)
+    cluster = make_cluster(3, request_timeout=READY_SECONDS, **RARE_ELECTIONS)
     disks = {server: Controls(library, tmp_path / f"disk-{server}") for server in cluster.ids}
     for server, disk in disks.items():
         cluster.prefix = "env", *(f"{name}={value}" for name, value in disk.environment().items())
@@ -440,7 +442,7 @@ async def test_a_leader_whose_disk_hangs_is_replaced(
                 return status is not None and status["save_us"] > 10_000
 
             await eventually("the leader knows that its disk is slow", is_known_to_be_slow)
-        disks[leader].set_flush_delay(5_000_000)
+        disks[leader].set_flush_delay(HOUR_US)
         begun = trio.current_time()
 
         async def has_another_leader() -> bool:
@@ -448,8 +450,10 @@ async def test_a_leader_whose_disk_hangs_is_replaced(
             status = await cluster.status(other)
             return status is not None and status["leader"] not in (None, leader)
 
-        await eventually("another server leads", has_another_leader, seconds=4)
+        await eventually("another server leads", has_another_leader)
         figure(f"another server led {trio.current_time() - begun:.1f} s after the leader's disk began to hang")
+        if not was_slow:  # The others may have been quick, and a shorter flush isn't reported.
+            await trio.sleep(RARE_ELECTIONS["election_timeout_ms"][1] / 1000)
         disks[leader].set_flush_delay(0)
         await client.write("file", b"mended")
     await cluster.same_everywhere()

@@ -22,6 +22,7 @@
 #define RWF_DSYNC 0x2
 #endif
 #define MICROSECONDS 1000000
+#define STEP_US 100000
 
 struct page {
     _Atomic uint64_t flush_delay_us;
@@ -45,12 +46,16 @@ __attribute__((constructor)) static void map_page(void) {
 /* ---- flushes */
 
 static void take_time(void) {
-    uint64_t delay_us = page ? page->flush_delay_us : 0;
-    if (!delay_us)
+    if (!page || !page->flush_delay_us)
         return;
-    struct timespec left = {delay_us / MICROSECONDS, (delay_us % MICROSECONDS) * 1000};
-    while (nanosleep(&left, &left))
-        ;
+    /* Sleep in steps, so that a flush that hangs ends when the delay is taken back. */
+    for (uint64_t slept_us = 0, delay_us; slept_us < (delay_us = page->flush_delay_us);) {
+        uint64_t step_us = delay_us - slept_us < STEP_US ? delay_us - slept_us : STEP_US;
+        struct timespec left = {0, step_us * 1000};
+        while (nanosleep(&left, &left))
+            ;
+        slept_us += step_us;
+    }
     page->slowed++;
 }
 

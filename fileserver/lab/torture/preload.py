@@ -60,7 +60,7 @@ class Controls:
         return {"LD_PRELOAD": str(self._library), "QUINTET_TORTURE_PAGE": str(self._file)}
 
     def set_flush_delay(self, delay_us: int) -> None:
-        """Delay each flush by this much."""
+        """Delay each flush by this much, including those that are being delayed now."""
         struct.pack_into("=Q", self._page, _DELAY_AT, delay_us)
 
     def slowed_count(self) -> int:
