@@ -22,7 +22,7 @@ class Lease:
     """One attempt to acquire a lock, and the time for which it is then held. Times are seconds on any steady clock."""
 
     def __init__(self, name: bytes, seconds: int, holder: bytes) -> None:
-        """Prepare a lease of this many seconds. ``holder`` tells waiting clients who has the lock."""
+        """Prepare a lease of this many seconds. ``holder`` names the owner to waiting clients."""
         self.name: Final = name
         self.seconds: Final = seconds
         self.version = 0

@@ -44,7 +44,7 @@ _HOW: Final = (
 
 
 def _cookie_credentials(request: Request) -> bytes:
-    """Return the user and the token in the cookie; empty if there are none.
+    """Return the user and the token in the cookie; empty if they are missing.
 
     Starlette would unquote all cookies, which takes quadratic time before Python 3.11.10.
     """
@@ -57,7 +57,7 @@ def _cookie_credentials(request: Request) -> bytes:
 
 
 def _header_credentials(request: Request) -> bytes:
-    """Return the user and the token in ``Authorization``; empty if there are none. Only names have colons or dots."""
+    """Return the user and the token in ``Authorization``; empty if it is missing. Only names have colons or dots."""
     kind, _, value = request.headers.get("authorization", "").encode("latin-1").partition(b" ")
     with suppress(ValueError):
         if kind.lower() == b"basic":

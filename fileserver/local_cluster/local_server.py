@@ -38,7 +38,7 @@ class LocalServer:
 
     @classmethod
     def read(cls, directory: Path) -> LocalServer | None:
-        """Return the server in a directory; None if there is none, or the caller may not read its files."""
+        """Return the server in a directory; None if it has no server, or the caller may not read its files."""
         with suppress(OSError, ValueError, KeyError, TypeError, AttributeError):
             contact = json.loads((directory / CONTACT_NAME).read_bytes())
             tls = contact["tls"] and TlsFiles(*contact["tls"])

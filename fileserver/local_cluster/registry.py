@@ -71,7 +71,7 @@ def default_servers() -> tuple[Address, ...]:
 
 
 def running_servers() -> tuple[Address, ...]:
-    """Return the servers of a cluster that runs on this machine, at least in part; none if there is none.
+    """Return the servers of a cluster that runs on this machine, at least in part; empty if no cluster does.
 
     ``QUINTET_DIR`` comes first, then ``bin/start_cluster``, ``bin/fileserver`` and a service. Among several of one
     kind, the cluster with the usual addresses is preferred, and then the latest.

@@ -64,7 +64,7 @@ class Machine(Protocol):
     """
 
     def apply(self, clock_us: int, session: int, payload: Payload) -> Results:
-        """Carry out a batch at this cluster time. An empty payload is a batch that was withdrawn.
+        """Execute a batch at this cluster time. An empty payload is a batch that was withdrawn.
 
         Raises:
             BadEntry: the batch can't be read.

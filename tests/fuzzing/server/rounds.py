@@ -55,7 +55,7 @@ class Round:
         self._first_memory_bytes: dict[int, int] = {}
 
     async def run(self, seed: str, count_max: int | None = None) -> None:
-        """Send the cases of this seed, or only so many of them."""
+        """Send the cases of this seed, or a limited number of them."""
         random, subject = Random(seed), self._subject
         grammars = (line_grammar.grammar(subject.entry), memcached_grammar.GRAMMAR, http_grammar.GRAMMAR)
         chosen = cases(grammars, random)[:count_max]
