@@ -158,50 +158,57 @@ class TcpListener:
 class TcpPoller:
     """Watches many TCP links with one epoll or kqueue, as a :class:`raftnode.network.links.Poller`.
 
-    Its own file descriptor is readable while any link is, so Trio or the event loop only has to wait for that one.
+    Its own file descriptor is readable while any link is, so Trio only has to wait for that one. An event loop
+    watches the links directly instead, which saves a system call for each message.
     """
 
-    __slots__ = ("_event_loop", "_poller", "_tokens")
+    __slots__ = ("_event_loop", "_poller", "_serve", "_tokens")
 
     def __init__(self, poller: polling.Poller, event_loop: EventLoop | None = None) -> None:
         self._poller = poller
         self._event_loop = event_loop
         self._tokens: dict[int, Any] = {}
         """By file descriptor."""
+        self._serve: Callable[[list[Any]], None] | None = None
+        """The argument of `run`, while the event loop watches the links."""
 
     def add(self, link: Link, token: Any) -> None:
         """See :class:`raftnode.network.links.Poller`."""
         assert isinstance(link, TcpLink)
         self._tokens[link.fileno()] = token
         self._poller.register(link.fileno(), polling.READABLE)
+        if self._event_loop is not None and self._serve is not None:
+            self._event_loop.add(link.fileno(), partial(self._serve, [token]))
 
     def remove(self, link: Link) -> None:
         """See :class:`raftnode.network.links.Poller`."""
         assert isinstance(link, TcpLink)
         self._poller.unregister(link.fileno())
         del self._tokens[link.fileno()]
+        if self._event_loop is not None and self._serve is not None:
+            self._event_loop.remove(link.fileno())
 
     async def wait(self) -> list[Any]:
         """See :class:`raftnode.network.links.Poller`."""
         while True:
             await trio.lowlevel.wait_readable(self._poller.fileno())
-            if ready := self._ready():
-                return ready
+            if ready := self._poller.poll(0, _READY_MAX):
+                return [self._tokens[descriptor] for descriptor, _ in ready]
 
     async def run(self, serve: Callable[[list[Any]], None]) -> None:
         """See :class:`raftnode.network.links.Poller`."""
         if self._event_loop is None:
             while True:
                 serve(await self.wait())
-        descriptor = self._poller.fileno()
-        self._event_loop.add(descriptor, lambda: serve(self._ready()))
+        self._serve = serve
+        for descriptor, token in self._tokens.items():
+            self._event_loop.add(descriptor, partial(serve, [token]))
         try:
             await trio.sleep_forever()
         finally:
-            self._event_loop.remove(descriptor)
-
-    def _ready(self) -> list[Any]:
-        return [self._tokens[descriptor] for descriptor, _ in self._poller.poll(0, _READY_MAX)]
+            self._serve = None
+            for descriptor in self._tokens:
+                self._event_loop.remove(descriptor)
 
     def close(self) -> None:
         """See :class:`raftnode.network.links.Poller`."""
