@@ -38,7 +38,7 @@ from fileserver.server.directory import pidfile
 from fileserver.server.exposure import SILENCE
 from fileserver.server.malloc_arenas import use_one_arena
 from fileserver.server.server import serve
-from raftnode.node.trio_runtime import WakingClock
+from raftnode.eventloop.clock import WakingClock
 from raftnode.sessions.entries import BadEntry
 from raftnode.storage.errors import DirectoryInUse, StorageError, WrongDirectory
 from raftnode.versions import ReleaseTooOld

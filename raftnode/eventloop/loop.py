@@ -4,7 +4,9 @@ A Trio task per socket would be woken once per message, and each message would g
 loop instead takes everything that is ready, hands it to whoever registered the socket, and then lets the node take
 one turn for all of it. So work gathers into batches by itself as load grows.
 
-Trio's other tasks run while the loop waits, and at least every `SHARE_US` while it is busy.
+Trio's other tasks run when the loop has nothing to do, and at least every `SHARE_US` while it is busy. In a server, the
+loop blocks in its own poller until they need to run (:mod:`raftnode.eventloop.other_tasks`). Under any other clock than
+a server's it waits through Trio, because mock clocks and tests have to see that all tasks are blocked.
 """
 
 from __future__ import annotations
@@ -15,12 +17,12 @@ from typing import Final, TypeAlias
 
 import trio
 
+from raftnode.eventloop.clock import WakingClock
+from raftnode.eventloop.other_tasks import OtherTasks, trio_descriptor
 from raftnode.eventloop.polling import READABLE, Poller, make_poller
 
 SHARE_US: Final = 1_000
-"""How long the loop works, or waits by itself, before it lets Trio's other tasks run."""
-SHORT_WAITS: Final = 10
-"""After this many waits without an event, the loop waits by Trio."""
+"""How long the loop works before it lets Trio's other tasks run."""
 _READY_MAX: Final = 128
 """How many sockets are served before the node's next turn."""
 
@@ -55,8 +57,6 @@ class EventLoop:
         self._serve_clients: ServeClients | None = None
         self._is_woken = False
         self._sleep: trio.CancelScope | None = None
-        self._shared_us = 0
-        self._short_waits = 0
 
     def add(self, fd: int, serve: Serve) -> None:
         """Call ``serve`` whenever the descriptor is readable."""
@@ -87,36 +87,60 @@ class EventLoop:
 
     async def run(self, turn: Callable[[], None] = _no_turn, deadline_us: Callable[[], int] = _never) -> None:
         """Serve sockets until cancelled, and take a turn whenever woken or when ``deadline_us`` has come."""
+        descriptor = trio_descriptor() if isinstance(trio.lowlevel.current_clock(), WakingClock) else None
+        if descriptor is None:
+            await self._run_in_trio(turn, deadline_us)
+            return
+        others = OtherTasks(self.now_us)
+        trio.lowlevel.add_instrument(others)
+        self.add(descriptor, others.io_is_ready)
+        try:
+            await trio.lowlevel.checkpoint()  # For tasks that were scheduled before the instrument was added.
+            await self._run_blocking(turn, deadline_us, others)
+        finally:
+            self.remove(descriptor)
+            trio.lowlevel.remove_instrument(others)
+
+    async def _run_blocking(self, turn: Callable[[], None], deadline_us: Callable[[], int], others: OtherTasks) -> None:
+        """Wait in the loop's own poller, and let other tasks run only when they have something to do."""
+        shared_us = 0
         while True:
             due_us = deadline_us()
-            ready = await self._wait(due_us)
+            # The last turn may have woken clients and servers on this machine. What they send now shares the next turn.
+            _give_way()
+            wait_us = 0 if self._is_woken else max(min(due_us, others.due_us) - self.now_us(), 0)
+            ready = self.poller.poll(wait_us / 1e6, _READY_MAX)
             self._serve(ready)
-            if self._is_woken or self.now_us() >= due_us:
-                self._is_woken = False
-                turn()
+            is_busy = self._turn_if_due(turn, due_us) or len(ready) > others.has_io
+            now_us = self.now_us()
+            if now_us >= others.due_us and (not is_busy or now_us >= shared_us + SHARE_US):
+                await others.run()
+                shared_us = self.now_us()
 
-    async def _wait(self, due_us: int) -> list[tuple[int, int]]:
-        """Return the sockets that are ready; wait for one unless a turn is due."""
-        now_us = self.now_us()
-        if now_us >= self._shared_us + SHARE_US:
-            await trio.lowlevel.checkpoint()
-            self._shared_us = now_us = self.now_us()
-        rest_us = 0 if self._is_woken else max(due_us - now_us, 0)
-        # The last turn may have woken clients and servers on this machine. What they send now shares the next turn.
-        _give_way()
-        # To wait by Trio takes as long as many a request does. So a busy loop waits by itself, briefly.
-        ready = self.poller.poll(min(rest_us, SHARE_US) / 1e6 if self._short_waits else 0, _READY_MAX)
-        if ready:
-            self._short_waits = SHORT_WAITS
-        elif self._short_waits:
-            self._short_waits -= 1
-        elif rest_us:
-            with trio.move_on_at(due_us / 1e6) as self._sleep:
-                await trio.lowlevel.wait_readable(self.poller.fileno())
-            self._sleep = None
-            self._shared_us = self.now_us()
-            return self.poller.poll(0, _READY_MAX)
-        return ready
+    async def _run_in_trio(self, turn: Callable[[], None], deadline_us: Callable[[], int]) -> None:
+        """Wait through Trio's scheduler."""
+        shared_us = 0
+        while True:
+            if self.now_us() >= shared_us + SHARE_US:
+                await trio.lowlevel.checkpoint()
+                shared_us = self.now_us()
+            due_us = deadline_us()
+            ready = self.poller.poll(0, _READY_MAX)
+            if not ready and not self._is_woken and self.now_us() < due_us:
+                with trio.move_on_at(due_us / 1e6) as self._sleep:
+                    await trio.lowlevel.wait_readable(self.poller.fileno())
+                self._sleep = None
+                shared_us = self.now_us()
+                ready = self.poller.poll(0, _READY_MAX)
+            self._serve(ready)
+            self._turn_if_due(turn, due_us)
+
+    def _turn_if_due(self, turn: Callable[[], None], due_us: int) -> bool:
+        if not self._is_woken and self.now_us() < due_us:
+            return False
+        self._is_woken = False
+        turn()
+        return True
 
     def _serve(self, ready: list[tuple[int, int]]) -> None:
         clients = []

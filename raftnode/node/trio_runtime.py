@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Callable
-from typing import Any, Final, Protocol
+from typing import Any, Protocol
 
 import trio
 
+from raftnode.eventloop.clock import WakingClock
 from raftnode.node.node import Node, Sender
 from raftnode.runtime import RunBlocking, Signal
 
@@ -17,27 +17,6 @@ class RunnableTransport(Sender, Protocol):
 
     async def run(self, *, task_status: trio.TaskStatus[object] = trio.TASK_STATUS_IGNORED) -> None:
         """Carry messages until cancelled; started when it listens."""
-
-
-_CLOCK: Final = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)
-
-
-class WakingClock(trio.abc.Clock):
-    """A monotonic clock that also counts the time for which the machine is suspended. Trio's own clock stops then.
-
-    A server that wakes up would otherwise take requests for new that have been in its sockets for hours.
-    """
-
-    def start_clock(self) -> None:
-        """See trio.abc.Clock."""
-
-    def current_time(self) -> float:
-        """See trio.abc.Clock."""
-        return time.clock_gettime(_CLOCK)
-
-    def deadline_to_sleep_time(self, deadline: float) -> float:
-        """See trio.abc.Clock."""
-        return deadline - self.current_time()
 
 
 def monotonic_us() -> int:
@@ -51,7 +30,7 @@ def monotonic_us() -> int:
 def _reading_of(clock: trio.abc.Clock) -> Callable[[], int]:
     """Return a function that reads the clock in microseconds. A server's own clock is read directly, for speed."""
     if isinstance(clock, WakingClock):
-        return lambda: (time.clock_gettime_ns(_CLOCK) + 500) // 1_000
+        return clock.now_us
     read = clock.current_time
     return lambda: round(read() * 1_000_000)
 

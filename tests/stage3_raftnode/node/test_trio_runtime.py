@@ -7,7 +7,8 @@ import time
 import pytest
 import trio
 
-from raftnode.node.trio_runtime import TrioRuntime, WakingClock, monotonic_us
+from raftnode.eventloop.clock import WakingClock
+from raftnode.node.trio_runtime import TrioRuntime, monotonic_us
 
 
 def test_the_clock_advances_while_the_machine_is_suspended(monkeypatch: pytest.MonkeyPatch) -> None:
