@@ -14,8 +14,9 @@ was a first run of ``bin/fs``, that also waits for a cluster, which may have bee
 If something fails, one line says what, and the next run repairs it. pip's own output is only shown if the cause isn't a
 known one. SIGINT, SIGTERM and SIGHUP also stop the processes that were started here.
 
-A new environment uses the Python that runs this file if that is CPython with venv and pip, else the first suitable one
-in `NAMES`. To find out, each of these runs this file with the argument ``describe``.
+A new environment needs CPython with venv and pip. It uses the Python that runs this file, unless that is unsuitable, or
+was built without optimisation and one in `NAMES` was built with it. To find out, each of these runs this file with the
+argument ``describe``.
 """
 
 from __future__ import annotations
@@ -34,6 +35,7 @@ import re
 import shutil
 import subprocess
 import sys
+import sysconfig
 import tempfile
 import time
 from collections.abc import Iterable, Iterator
@@ -307,6 +309,8 @@ class Python:
     has_venv: bool
     has_ensurepip: bool
     has_pip: bool
+    is_optimised: bool
+    """Whether it was built with profile-guided optimisation. pyenv builds without it, and servers are much slower."""
 
     def lack(self) -> str | None:
         """Return why this Python can't make an environment, or None if it can.
@@ -325,8 +329,13 @@ class Python:
 
 
 def choose(first: Python, others: Iterable[Python]) -> Python:
-    """Return the first suitable Python, or ``first``, whose `lack` says what is missing, if there is none."""
-    return next(filter(Python.is_suitable, chain([first], others)), first)
+    """Return the first suitable Python, preferring optimised ones. Without any, return ``first``; see its `lack`."""
+    fallback = None
+    for python in filter(Python.is_suitable, chain([first], others)):
+        if python.is_optimised:
+            return python
+        fallback = fallback or python
+    return fallback or first
 
 
 def others() -> Iterator[Python]:
@@ -339,7 +348,10 @@ def this_python() -> Python:
     """Describe the Python that runs this file."""
     has = {name: importlib.util.find_spec(name) is not None for name in ("venv", "ensurepip", "pip")}
     version = list(sys.version_info[:2])
-    return Python(sys.executable, version, sys.implementation.name, has["venv"], has["ensurepip"], has["pip"])
+    # Distributions optimise their own Python, but Debian does so without the option.
+    is_optimised = sys.base_prefix == "/usr" or "--enable-optimizations" in str(sysconfig.get_config_var("CONFIG_ARGS"))
+    name = sys.implementation.name
+    return Python(sys.executable, version, name, has["venv"], has["ensurepip"], has["pip"], is_optimised)
 
 
 def described(name: str) -> Python | None:

@@ -273,13 +273,16 @@ def test_a_stopped_first_run_leaves_no_process_and_the_next_one_starts_afresh(tm
 
 # ------------------------------------------------------------------------------------- which Python it is made with
 
-FIRST = Python("/somewhere/first", [3, 11], "cpython", has_venv=True, has_ensurepip=True, has_pip=True)
+FIRST = Python(
+    "/somewhere/first", [3, 11], "cpython", has_venv=True, has_ensurepip=True, has_pip=True, is_optimised=True
+)
 OTHER = dataclasses.replace(FIRST, executable="/somewhere/other")
 THIRD = dataclasses.replace(FIRST, executable="/somewhere/third", version=[3, 13])
 BARE = dataclasses.replace(FIRST, executable="/somewhere/bare", has_venv=False)
 WITHOUT_PIP = dataclasses.replace(FIRST, executable="/somewhere/pipless", has_ensurepip=False, has_pip=False)
 PIP_OUTSIDE = dataclasses.replace(FIRST, executable="/somewhere/outside", has_ensurepip=False)
 OLD = dataclasses.replace(FIRST, executable="/somewhere/old", version=[3, 10])
+SLOW = dataclasses.replace(FIRST, executable="/somewhere/slow", is_optimised=False)
 PYPY = dataclasses.replace(FIRST, executable="/somewhere/pypy", implementation="pypy")
 
 
@@ -291,9 +294,11 @@ PYPY = dataclasses.replace(FIRST, executable="/somewhere/pypy", implementation="
         ([PYPY, PIP_OUTSIDE, FIRST], PIP_OUTSIDE),
         ([WITHOUT_PIP, BARE], WITHOUT_PIP),
         ([PYPY], PYPY),
+        ([SLOW, OLD, OTHER, FIRST], OTHER),
+        ([BARE, SLOW, OLD, dataclasses.replace(OTHER, is_optimised=False)], SLOW),
     ],
 )
-def test_the_first_suitable_python_is_chosen(pythons: list[Python], chosen: Python) -> None:
+def test_the_first_suitable_python_is_chosen_preferably_an_optimised_one(pythons: list[Python], chosen: Python) -> None:
     assert _make_environment.choose(pythons[0], iter(pythons[1:])) == chosen
 
 
