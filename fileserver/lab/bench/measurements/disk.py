@@ -80,7 +80,7 @@ def _save(log: tuple[OsFileSystem, int], data: bytes, until: float) -> array[int
     latencies_us = array("L")
     offset = 0
     begun = time.monotonic()
-    while begun < until:
+    while begun < until or not latencies_us:  # Even a thread that begins late yields a figure.
         filesystem.append(handle, [data], offset)
         offset = (offset + len(data)) % SIZE_BYTES_MAX
         done = time.monotonic()
