@@ -7,7 +7,7 @@ from urllib.request import urlopen
 import trio
 from prometheus_client.parser import text_string_to_metric_families
 
-from tests.stage4_cluster.harness import Cluster
+from tests.stage4_cluster.harness import Cluster, eventually
 
 
 class Samples(dict[str, dict[frozenset[tuple[str, str]], float]]):
@@ -42,3 +42,15 @@ async def scrape(cluster: Cluster, server_id: int) -> Samples:
         for sample in family.samples:
             samples.setdefault(sample.name, {})[frozenset(sample.labels.items())] = sample.value
     return samples
+
+
+async def scrape_leader(cluster: Cluster) -> Samples:
+    """Return what the leader exports. If there was an election in the meantime, ask the new one."""
+
+    async def look() -> Samples | None:
+        leader = await cluster.leader()
+        await metrics_text(cluster, leader)  # The first response over HTTP is counted afterwards.
+        samples = await scrape(cluster, leader)
+        return samples if any(("role", "leader") in labels for labels in samples["quintet_info"]) else None
+
+    return await eventually("a server exports its metrics while it leads", look)

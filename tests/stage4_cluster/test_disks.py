@@ -223,7 +223,7 @@ async def test_a_server_refuses_to_start_with_a_damaged_log(make_cluster: MakeCl
 
 async def test_a_leader_that_finds_its_log_damaged_is_replaced(make_cluster: MakeCluster) -> None:
     """It notices when it reads old entries for a follower that was down."""
-    cluster = make_cluster(3, snapshot_log_bytes=4 * MIB, **QUICK_ELECTIONS)
+    cluster = make_cluster(3, snapshot_log_bytes=4 * MIB, **RARE_ELECTIONS)
     leader = await cluster.start()
     follower = await cluster.follower()
     cluster.kill(follower)

@@ -8,7 +8,7 @@ from pathlib import Path
 import trio
 
 from tests.stage4_cluster.conftest import MakeCluster
-from tests.stage4_cluster.harness import QUICK_ELECTIONS, Cluster, eventually
+from tests.stage4_cluster.harness import QUICK_ELECTIONS, RARE_ELECTIONS, Cluster, eventually
 from tests.stage4_cluster.line_client import connected
 
 
@@ -24,7 +24,7 @@ async def get(cluster: Cluster, server_id: int, path: str) -> tuple[int, bytes]:
 
 
 async def test_health_status_and_metrics(make_cluster: MakeCluster) -> None:
-    cluster = make_cluster(3, **QUICK_ELECTIONS)
+    cluster = make_cluster(3, **RARE_ELECTIONS)
     leader = await cluster.start()
     async with connected(cluster.port(1)) as client:
         await client.write("a", b"x")

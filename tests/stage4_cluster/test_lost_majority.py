@@ -6,13 +6,13 @@ import json
 import shutil
 
 from tests.stage4_cluster.conftest import MakeCluster
-from tests.stage4_cluster.harness import eventually, run_program
+from tests.stage4_cluster.harness import RARE_ELECTIONS, eventually, run_program
 from tests.stage4_cluster.line_client import connected
 from tests.stage4_cluster.test_members import change, pairs, voters_are
 
 
 async def test_one_server_goes_on_alone_and_others_join_it(make_cluster: MakeCluster) -> None:
-    cluster = make_cluster(3)
+    cluster = make_cluster(3, **RARE_ELECTIONS)
     leader = await cluster.start()
     survivor, other = (server for server in cluster.ids if server != leader)
     async with connected(cluster.port(leader)) as client:

@@ -10,9 +10,9 @@ import trio
 
 from tests.stage1_fileserver.gateway.web_server import Web
 from tests.stage4_cluster.conftest import MakeCluster
-from tests.stage4_cluster.harness import QUICK_ELECTIONS, Cluster, eventually
+from tests.stage4_cluster.harness import RARE_ELECTIONS, Cluster, eventually
 from tests.stage4_cluster.line_client import change, connected
-from tests.stage4_cluster.scraping import metrics_text, scrape
+from tests.stage4_cluster.scraping import metrics_text, scrape, scrape_leader
 
 FIRST_METRICS: Final = """
     quintet_info{cluster,id,role} quintet_healthy quintet_id quintet_leader quintet_term quintet_commit_index
@@ -25,7 +25,7 @@ FIRST_METRICS: Final = """
 
 
 async def test_the_first_names_and_labels_stay(five: Cluster) -> None:
-    samples = await scrape(five, await five.leader())
+    samples = await scrape_leader(five)
     for metric in FIRST_METRICS.split():
         name, _, labels = metric.rstrip("}").partition("{")
         assert samples.labels(name) == {*labels.split(",")} - {""}, metric
@@ -67,7 +67,7 @@ async def test_responses_over_http_are_counted(five: Cluster) -> None:
 
 
 async def test_metrics_follow_what_happens(make_cluster: MakeCluster) -> None:
-    cluster = make_cluster(3, request_timeout=1, **QUICK_ELECTIONS)
+    cluster = make_cluster(3, request_timeout=1, **RARE_ELECTIONS)
     leader = await cluster.start()
     first, second = (server_id for server_id in cluster.ids if server_id != leader)
     before = await scrape(cluster, leader)
@@ -99,7 +99,11 @@ async def test_metrics_follow_what_happens(make_cluster: MakeCluster) -> None:
         assert reply.startswith(b"ERR_INTERNAL outcome unknown")
         now = await scrape(cluster, leader)
         assert now.value("quintet_failed_requests_total", outcome="outcome_unknown") == 1
-        assert now.value("quintet_has_leader") == 0
+
+    async def has_stepped_down() -> bool:
+        return (await scrape(cluster, leader)).value("quintet_has_leader") == 0
+
+    await eventually("the server knows no leader", has_stepped_down)
 
     async def has_counted_an_election() -> bool:
         now = await scrape(cluster, leader)

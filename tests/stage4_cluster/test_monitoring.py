@@ -18,7 +18,7 @@ import pytest
 import trio
 
 from tests.stage4_cluster.harness import ROOT, Cluster, eventually
-from tests.stage4_cluster.scraping import metrics_text, scrape
+from tests.stage4_cluster.scraping import scrape_leader
 
 DASHBOARD: Final = ROOT / "deploy/grafana/quintet.json"
 RULES: Final = ROOT / "deploy/prometheus/quintet.rules.yml"
@@ -60,9 +60,7 @@ async def test_promtool_accepts_the_configuration_and_the_alerts(command: str, f
 
 
 async def test_dashboard_and_alerts_use_metrics_that_exist(five: Cluster) -> None:
-    leader = await five.leader()
-    await metrics_text(five, leader)  # The first response over HTTP is counted afterwards.
-    exported = await scrape(five, leader)
+    exported = await scrape_leader(five)
     for text in (RULES.read_text(), *(query.expression for query in queries())):
         for name, matchers in re.findall(r"\b((?:quintet|process)_\w+)(?:\{(.*?)\})?", text):
             assert name in exported, text

@@ -9,7 +9,7 @@ import trio
 
 from tests.stage4_cluster.accounts import OK, require_sign_in, set_user, signed_in
 from tests.stage4_cluster.conftest import MakeCluster
-from tests.stage4_cluster.harness import QUICK_ELECTIONS, Cluster
+from tests.stage4_cluster.harness import QUICK_ELECTIONS, RARE_ELECTIONS, Cluster
 from tests.stage4_cluster.line_client import change, connected
 
 
@@ -96,7 +96,7 @@ async def test_without_users_the_last_servers_can_be_stopped_without_a_majority(
 
 async def test_an_admin_can_reach_a_follower_that_does_not_forward(make_cluster: MakeCluster) -> None:
     """If its sign-in were redirected, `bin/fs verify` would compare the leader with itself."""
-    cluster = make_cluster(3, allow_stop=True, forward=False)
+    cluster = make_cluster(3, allow_stop=True, forward=False, **RARE_ELECTIONS)
     leader = await cluster.start()
     await require_sign_in(cluster, leader)
     follower = await cluster.follower()
