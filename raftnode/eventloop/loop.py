@@ -56,6 +56,8 @@ class EventLoop:
         self._links: dict[int, Serve] = {}
         self._serve_clients: ServeClients | None = None
         self._is_woken = False
+        self._is_crowded = False
+        """Whether several clients were ready together when clients were last served."""
         self._sleep: trio.CancelScope | None = None
 
     def add(self, fd: int, serve: Serve) -> None:
@@ -106,8 +108,10 @@ class EventLoop:
         shared_us = 0
         while True:
             due_us = deadline_us()
-            # The last turn may have woken clients and servers on this machine. What they send now shares the next turn.
-            _give_way()
+            if self._is_crowded:
+                # The last turn may have woken clients and servers on this machine, and what they send now shares the
+                # next turn. A lone client has nothing to share, and would only lose its place to other programs.
+                _give_way()
             wait_us = 0 if self._is_woken else max(min(due_us, others.due_us) - self.now_us(), 0)
             ready = self.poller.poll(wait_us / 1e6, _READY_MAX)
             self._serve(ready)
@@ -151,4 +155,5 @@ class EventLoop:
             else:
                 serve()
         if clients and self._serve_clients is not None:
+            self._is_crowded = len(clients) > 1
             self._serve_clients(clients)
