@@ -2,7 +2,8 @@
 
 Changes go into the log in rounds, so that one message to each server and one flush serve many clients. A round begins
 when the last one is committed, and after that waits a moment for the clients that were just answered: most of them send
-their next request at once. A lone client never waits, and neither does a large batch.
+their next request at once. Otherwise clients would split into two groups that take turns, and need twice the rounds. A
+lone client never waits, and neither does a large batch.
 :meth:`LogAppender.is_round_due_with` decides when a round begins.
 
 Every entry is stamped with the cluster clock, and stamps never go back. When something is due, such as the expiry of a
@@ -28,10 +29,11 @@ from statemachine.raft import Raft
 ROUND_BYTES_ENOUGH: Final = 64 << 10
 """Batches of this size together go into the log although the last round isn't committed."""
 RETURNING: Final = 0.95
-"""A round needs no further clients when it has this share of the last one's bytes."""
+"""The clients of the last round have returned when this share of its bytes has arrived since it was committed."""
 WAIT_FRACTION: Final = 3
 WAIT_US_MAX: Final = 2_000
-"""It waits for them at most for a third of the time that the last round took, and at most this long."""
+"""A round waits for them for a third of the time that the last one took, and at most this long. Both limits are per
+server in the last round, since batches take longer through other servers."""
 
 
 class LogAppender:
@@ -50,9 +52,15 @@ class LogAppender:
         self._round_index = 0
         """The last log index of the latest round."""
         self._round_bytes = 0
+        self._round_servers = 0
         self._round_begun_us: int | None = None
         """On the cluster clock; None once the round is known to be committed."""
+        self._gathered_bytes = 0
+        """The size of the next round so far, including changes that the application still holds."""
+        self._expected_bytes = 0.0
         self._wait_until_us = 0
+        self._is_contended = False
+        """Whether changes have arrived while a round was in flight, since the last wait that timed out."""
         self._appended: dict[int, int] = {}
         """The last sequence number that this leader has appended, by session."""
         self._last_stamp_us = replica.clock_us
@@ -64,7 +72,7 @@ class LogAppender:
         """Forget the last term: what its leader has appended isn't known here."""
         self.clear()
         self._appended.clear()
-        self._round_index = self._round_bytes = self._wait_until_us = 0
+        self._round_index = self._gathered_bytes = self._wait_until_us = 0
         self._round_begun_us = None
         self._last_stamp_us = self._replica.clock_us
 
@@ -87,15 +95,14 @@ class LogAppender:
         """Return when to call ``append`` although nothing happens before; None if there is no need."""
         if not self._raft.accepts_submissions or self._raft.commit_index < self._round_index:
             return None
-        clock_us = self._clock.now_us()
-        if clock_us < self._wait_until_us:
+        if self._is_contended and self._wait_until_us:
             due_us = self._wait_until_us
         else:
             tick_us = self._replica.machine.next_deadline_us()
             if tick_us is None or tick_us <= self._last_stamp_us:
                 return None
             due_us = tick_us
-        return now_us() + max(due_us - clock_us, 0)
+        return now_us() + max(due_us - self._clock.now_us(), 0)
 
     @property
     def has_more(self) -> bool:
@@ -108,17 +115,25 @@ class LogAppender:
 
     def is_round_due_with(self, more_bytes: int) -> bool:
         """Decide whether the next round begins now or slightly later, if this much is added to it."""
-        size_bytes = self._queued_bytes + more_bytes
-        if size_bytes >= self._round_bytes_enough:
+        earlier_bytes = self._gathered_bytes
+        self._gathered_bytes = max(earlier_bytes, self._queued_bytes + more_bytes)
+        if self._gathered_bytes >= self._round_bytes_enough:
             return True
         if self._raft.commit_index < self._round_index:
+            self._is_contended |= self._gathered_bytes > 0
             return False
+        if not self._is_contended:
+            return True
         clock_us = self._clock.now_us()
         if self._round_begun_us is not None:
-            took_us = clock_us - self._round_begun_us
-            self._wait_until_us = clock_us + min(took_us // WAIT_FRACTION, WAIT_US_MAX)
+            wait_us = min((clock_us - self._round_begun_us) // WAIT_FRACTION, WAIT_US_MAX)
+            self._wait_until_us = clock_us + self._round_servers * wait_us
+            self._expected_bytes = earlier_bytes + RETURNING * self._round_bytes
             self._round_begun_us = None
-        return size_bytes >= RETURNING * self._round_bytes or clock_us >= self._wait_until_us
+        if self._gathered_bytes >= self._expected_bytes:
+            return True
+        self._is_contended = clock_us < self._wait_until_us
+        return not self._is_contended
 
     def append(self, now_us: int) -> None:
         """Append what is queued, or a tick, if a round is due."""
@@ -126,8 +141,8 @@ class LogAppender:
             return
         clock_us = self._clock.now_us()
         stamp_us = max(clock_us, self._last_stamp_us)
-        queue, size_bytes = self._queue, self._queued_bytes
-        self._queue, self._queued_bytes = [], 0
+        queue, size_bytes = self._queue, self._gathered_bytes
+        self._queue, self._queued_bytes, self._gathered_bytes = [], 0, 0
         batch = []
         senders = set()
         for sender, proposal in queue:
@@ -141,7 +156,8 @@ class LogAppender:
             self._last_stamp_us = stamp_us
             self._stamped_term = self._raft.current_term
             self._round_index = self._raft.log.last_index + len(batch)
-            self._round_bytes, self._round_begun_us = size_bytes, clock_us
+            self._round_bytes, self._round_servers, self._round_begun_us = size_bytes, len(senders), clock_us
+            self._wait_until_us = 0
             self._raft.step(Submit(tuple(batch), frozenset(senders - {self._raft.server_id})), now_us)
 
     def append_upgrade(self, version: ClusterVersion, now_us: int) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import pytest
 from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
@@ -103,28 +104,58 @@ def test_a_leader_lets_small_proposals_gather_until_the_last_round_is_committed(
     assert len(server.raft.take()) == 2
 
 
-def test_a_round_waits_briefly_for_the_clients_of_the_last_one() -> None:
+def contended(round_us: int, *, forwarded: bool = False) -> Server:
+    """A leader that has just committed a round of 10 bytes, during which a batch of 5 bytes arrived."""
     server = leader()
-    for payload in (b"first", b"second"):
-        server.submit(payload)
-    server.propose()
-    server.raft.now_us += 900
-    server.apply(*server.raft.take())
-    assert server.proposer.is_batch_due(2 * len(b"second"))
-    assert not server.proposer.is_batch_due(0)
+    server.apply(entries.encode_open_session(0, 2, NONCE))
     server.submit(b"first")
+    if forwarded:
+        server.proposer.receive(2, Proposals((Propose(2, 1, 0, b"other"),)))
+    else:
+        server.submit(b"other")
+    server.propose()
+    server.submit(b"later")
+    server.propose()
+    server.raft.now_us += round_us
+    server.apply(*server.raft.take())
     server.propose()
     assert server.raft.take() == []
-    assert server.deadline_us() == 1200, "a third of the last round's time"
-    server.submit(b"second")
+    return server
+
+
+def test_a_round_waits_for_the_clients_of_the_last_one_to_join_those_that_came_meanwhile() -> None:
+    server = contended(900)
+    assert not server.proposer.is_batch_due(5)
+    assert server.proposer.is_batch_due(10)
+    server.submit(bytes(10))
     server.propose()
     assert len(server.raft.take()) == 2
-    server.raft.now_us += 900
-    server.submit(b"alone")
-    server.propose()
-    server.raft.now_us = server.deadline_us()
+
+
+@pytest.mark.parametrize(
+    ("round_us", "forwarded", "wait_us"),
+    [(900, False, 300), (900, True, 600), (90_000, False, 2_000), (90_000, True, 4_000)],
+)
+def test_a_round_waits_only_briefly(round_us: int, forwarded: bool, wait_us: int) -> None:
+    server = contended(round_us, forwarded=forwarded)
+    assert server.deadline_us() == round_us + wait_us
+    server.raft.now_us += wait_us
     server.propose()
     assert len(server.raft.take()) == 1
+
+
+def test_a_client_that_is_left_alone_never_waits_again_whatever_it_writes() -> None:
+    server = contended(900)
+    server.raft.now_us = server.deadline_us()
+    server.propose()
+    for size_bytes in (1, 1000, 2, 900, 3):
+        server.raft.now_us += 900
+        server.apply(*server.raft.take())
+        server.propose()
+        assert server.deadline_us() is None
+        server.submit(bytes(size_bytes))
+        server.propose()
+        assert len(server.raft.submitted) == 1
 
 
 def test_a_leader_does_not_hold_up_large_proposals() -> None:
