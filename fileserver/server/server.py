@@ -62,6 +62,8 @@ CATCH_UP_SECONDS: Final = 0.3
 """How long a stopping server waits for the changes that it doesn't have yet."""
 LAST_RESPONSES_SECONDS: Final = 1.0
 """How long the web process can go on sending what the server has told it."""
+WITHHELD_BYTES_MAX: Final = 256 << 10
+"""How much the leader lets accumulate for followers that no commit waits for, if its log keeps that much in memory."""
 
 _log = logging.getLogger(__name__)
 
@@ -246,6 +248,7 @@ def _node_options(config: ClusterConfig, server_id: int, members: Configuration)
             election_timeout_us_min=config.election_timeout_min_us,
             election_timeout_us_max=config.election_timeout_max_us,
             heartbeat_us=config.heartbeat_us,
+            withheld_bytes_max=min(WITHHELD_BYTES_MAX, config.snapshot_log_bytes // 16),
             may_found=config.new_cluster,
         ),
         snapshot_log_bytes=config.snapshot_log_bytes,

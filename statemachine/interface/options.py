@@ -23,6 +23,8 @@ class Options:
     """Chunks of a snapshot sent to one follower and not yet acknowledged."""
     majority_first: bool = True
     """Serve only the followers at once that a majority needs, and the others with the next heartbeat."""
+    withheld_bytes_max: int = 64 << 10
+    """With this many bytes of entries withheld, all followers are served. They have to be in memory still."""
     may_found: bool = True
     """Whether a server with an empty disk may help to start a new cluster. Otherwise it only joins an existing one."""
 

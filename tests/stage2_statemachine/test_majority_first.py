@@ -7,7 +7,6 @@ import pytest
 from statemachine.interface.events import PeerDisconnected, ReadBarrier, Submit, Timeout
 from statemachine.interface.messages import AppendEntries, ReadIndex
 from statemachine.interface.options import Options
-from statemachine.roles.leader.replication import WITHHELD_BYTES_MAX
 from tests.stage2_statemachine.states import FIVE, MS, accept, leader, receive, save_all, saved, sent, step
 
 
@@ -55,7 +54,7 @@ def test_followers_that_wait_for_an_outcome_or_a_read_get_entries_at_once(raft):
 
 
 def test_all_get_large_entries_at_once(raft):
-    ready = step(raft, Submit((bytes(WITHHELD_BYTES_MAX),)))
+    ready = step(raft, Submit((bytes(raft.options.withheld_bytes_max),)))
     assert served(ready) == {2, 3, 4, 5}
 
 

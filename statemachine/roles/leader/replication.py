@@ -8,8 +8,8 @@ How a follower is served depends on its :class:`~statemachine.roles.leader.progr
 * Then entries are pipelined within a window. Entries that are only on disk are read back first.
 * If the log no longer reaches back far enough, a snapshot is sent, in chunks that are pipelined as well.
 
-While a majority commits changes in time, the other followers get entries only with the next heartbeat, or 64 KiB at
-once, unless they wait for something. A leader with four followers so sends and receives half as many messages.
+While a majority commits changes in time, the other followers get entries only with the next heartbeat, or in
+bulk, unless they wait for something. A leader with four followers so sends and receives half as many messages.
 
 Heartbeats are sent on time whatever else is sent, because entries may take long to arrive. They claim only what the
 follower has acknowledged, so they may overtake entries without being refused. For the same reason a missing answer is
@@ -33,9 +33,6 @@ from statemachine.roles.leader.progress import PROBE, REPLICATE, SNAPSHOT, Progr
 from statemachine.state.core import Core
 from statemachine.state.disk import SnapshotMeta
 from statemachine.state.log import fitting
-
-WITHHELD_BYTES_MAX = 64 << 10
-"""With more entries than this withheld, all followers are served, so that none needs entries that are only on disk."""
 
 
 class Replication:
@@ -84,7 +81,7 @@ class Replication:
         committed = Committed(raft.current_term, raft.commit_index)
         contact, heartbeat = self._contact_due, self._heartbeat_due
         self.is_due = self._contact_due = self._heartbeat_due = False
-        serves_all = heartbeat or self._withheld_bytes >= WITHHELD_BYTES_MAX
+        serves_all = heartbeat or self._withheld_bytes >= raft.options.withheld_bytes_max
         if serves_all:
             self._withheld_bytes = 0
         for server, progress in self.progress.items():
