@@ -7,6 +7,7 @@ as requested (options, configuration, an address in use, another server's direct
 
 from __future__ import annotations
 
+import gc
 import logging
 import os
 import re
@@ -104,6 +105,7 @@ def main(
     if context.invoked_subcommand is not None:
         return
     use_one_arena()
+    gc.freeze()  # Searching the modules for garbage would pause the server for tens of milliseconds each time.
     if is_open:
         os.environ[SILENCE] = "1"
     if alone:
