@@ -78,7 +78,7 @@ class Raft(Core):
 
     ``server_id``, ``options``, ``now_us``; ``configuration``, ``configuration_index``, ``is_removed``;
     ``current_term``, ``voted_for``, ``may_have_forgotten``; ``log``, ``commit_index``, ``known_commit_index``,
-    ``snapshot``, ``incoming``.
+    ``snapshot``, ``incoming``; ``leader_id``, ``is_leader``.
     """
 
     def __init__(
@@ -106,6 +106,11 @@ class Raft(Core):
         """
         super().__init__(server_id, configuration, options, generator, restored, now_us)
         self._state: RoleState = Following(self, leader_id=None)
+        # These two repeat what the role says, because the caller reads them many times for each event.
+        self.leader_id: ServerId | None = None
+        """The current term's leader, or None while it is unknown."""
+        self.is_leader = False
+        """Whether this server leads the current term, as far as it knows."""
 
     # What the caller can read
 
@@ -113,16 +118,6 @@ class Raft(Core):
     def role(self) -> Role:
         """This server's part in the current term."""
         return self._state.role
-
-    @property
-    def is_leader(self) -> bool:
-        """Whether this server leads the current term, as far as it knows."""
-        return type(self._state) is Leadership
-
-    @property
-    def leader_id(self) -> ServerId | None:
-        """The current term's leader, or None while it is unknown."""
-        return self._state.leader_id
 
     @property
     def accepts_submissions(self) -> bool:
@@ -289,6 +284,7 @@ class Raft(Core):
         self._state.leave()
         had_removed = not self.progress.keys() <= self.configuration.members
         self._state = state
+        self.leader_id, self.is_leader = state.leader_id, isinstance(state, Leadership)
         if had_removed:
             self.choose_peers()
 

@@ -283,7 +283,8 @@ class Node:
         if self.clock.missed_us != missed_us:
             self.wake()  # Before anything is proposed, the application has to give up what is old by now.
             return
-        self._report_saved(now_us)
+        if self._saved:
+            self._report_saved(now_us)
         self._notice_leader()
         if self._may_change_version:
             self._follow_version(now_us)
@@ -293,7 +294,7 @@ class Node:
         while self._saved:
             self._report_saved(now_us)
             self._carry_out()
-        if self._apply() and (self._proposer.has_more or self.takes_batch(application.waiting_bytes)):
+        if self._apply() and (self.takes_batch(application.waiting_bytes) or self._proposer.has_more):
             self.wake()  # The next round can begin.
 
     def _step(self, event: Event) -> None:
@@ -342,8 +343,6 @@ class Node:
 
     def _report_saved(self, now_us: int) -> None:
         """Tell Raft what is on disk now, and send the messages that had to wait for it."""
-        if not self._saved:
-            return
         saved = self._saved[:]
         self._saved.clear()
         for ready in saved:

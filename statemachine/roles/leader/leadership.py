@@ -133,7 +133,8 @@ class Leadership(RoleState):
         if not message.success:
             self.replication.refused(progress, message)
         elif self.replication.accepted(progress, message.match_index):
-            self._advance_commit_index()
+            if message.match_index > self.raft.commit_index:
+                self._advance_commit_index()
             self._hand_over_if_caught_up()
         self._confirm_reads()
 
