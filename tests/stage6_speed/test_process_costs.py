@@ -1,0 +1,210 @@
+"""What requests cost real servers: function calls, turns, system calls and wake-ups.
+
+Five servers are driven through their ports, and count what they do (:mod:`tests.stage6_speed.counted_server`). A server
+is suspended while its clients send, so their requests form one batch however busy the machine is. Heartbeats
+can only add to the counts, so the cheapest of several measurements is compared with the limits.
+
+The limits for calls are about a fifth above today's counts. Lower them after a gain. Raise them only for a feature that
+is worth slowing down every request.
+"""
+
+from __future__ import annotations
+
+import itertools
+import re
+import sys
+from collections import Counter
+from collections.abc import AsyncIterator, Callable, Iterator
+from contextlib import AsyncExitStack, asynccontextmanager
+from pathlib import Path
+
+import attrs
+import pytest
+import trio
+
+from tests.stage4_cluster.accounts import OK, set_user, signed_in
+from tests.stage4_cluster.harness import READY_SECONDS, Cluster, eventually, noise
+from tests.stage4_cluster.line_client import LineClient, change, connected
+from tests.stage6_speed.counted_server import counts_of
+
+ROUNDS = 5
+"""How many requests each client sends in one measurement."""
+_client_numbers = itertools.count()
+
+Clients = dict[str, LineClient]
+Request = Callable[[str, int], bytes]
+"""Makes a request from the name of its client and the number of the round."""
+
+
+def write(client: str, number: int) -> bytes:
+    return change("write", f"anna/{client}", noise(hash((client, number)), 256))
+
+
+def named_write(client: str, number: int) -> bytes:
+    return f"once {client} {number} ".encode() + write(client, number)
+
+
+def read(client: str, _number: int) -> bytes:
+    return f"read anna/{client}\r\n".encode()
+
+
+@attrs.frozen
+class Limits:
+    """The most that a server may do for one request of each client."""
+
+    calls: int
+    turns: int
+    polls: int
+    receives: int
+    sends: int
+    flushes: int
+
+
+@attrs.frozen
+class Case:
+    request: Request
+    clients: int
+    asked: Limits
+    """For the server that has the clients."""
+    others: Limits
+    """For each of the other servers."""
+    at_follower: bool = False
+    is_signed_in: bool = False
+
+
+CASES = {
+    # The limits are for calls, turns, polls, receives, sends and flushes.
+    "one write": Case(write, 1, Limits(1_000, 3, 3, 3, 3, 1), Limits(430, 1, 1, 1, 1, 1)),
+    "one read": Case(read, 1, Limits(680, 3, 3, 3, 3, 0), Limits(200, 1, 1, 1, 1, 0)),
+    "64 writes": Case(write, 64, Limits(5_700, 3, 3, 66, 66, 1), Limits(600, 1, 1, 1, 1, 1)),
+    "64 reads": Case(read, 64, Limits(5_400, 3, 3, 66, 66, 0), Limits(200, 1, 1, 1, 1, 0)),
+    "64 writes through a follower": Case(
+        write, 64, Limits(5_600, 3, 3, 66, 66, 1), Limits(1_150, 3, 3, 3, 3, 1), at_follower=True
+    ),
+    "64 reads through a follower": Case(
+        read, 64, Limits(5_400, 3, 3, 66, 66, 0), Limits(640, 3, 3, 3, 3, 0), at_follower=True
+    ),
+    "64 named writes": Case(named_write, 64, Limits(8_300, 3, 3, 66, 66, 1), Limits(3_100, 1, 1, 1, 1, 1)),
+    "64 named writes of a user": Case(
+        named_write, 64, Limits(10_000, 3, 3, 66, 66, 1), Limits(3_500, 1, 1, 1, 1, 1), is_signed_in=True
+    ),
+}
+
+
+@pytest.fixture(scope="module")
+def counted(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
+    """Five counting servers with rare heartbeats."""
+    directory = tmp_path_factory.mktemp("counted")
+    cluster = Cluster(directory, heartbeat_ms=1000, election_timeout_ms=[3000, 4000])
+    cluster.prefix = (sys.executable, "-P", "-m", "tests.stage6_speed.counted_server", str(directory))
+    cluster.launch(*cluster.ids)
+    yield cluster
+    try:
+        cluster.check_alive()
+        cluster.check_logs()
+    finally:
+        cluster.close()
+
+
+@asynccontextmanager
+async def clients_of(cluster: Cluster, server_id: int, case: Case) -> AsyncIterator[Clients]:
+    """Connect the clients, and create their files."""
+    async with AsyncExitStack() as stack:
+        clients = {}
+        for number in itertools.islice(_client_numbers, case.clients):
+            clients[f"client-{number}"] = await stack.enter_async_context(connected(cluster.port(server_id)))
+        greetings: list[Request] = [write]
+        if case.is_signed_in:
+            greetings.append(lambda *_: b"auth anna token-of-anna\r\n")
+        if case.request is named_write:
+            greetings.append(lambda client, _: f"client {client}\r\n".encode())
+        for greeting in (*greetings, case.request):
+            await ask_together(cluster, server_id, clients, greeting, 1)
+        yield clients
+
+
+async def ask_together(cluster: Cluster, server_id: int, clients: Clients, request: Request, number: int) -> None:
+    """Let the server find one request of each client when it next looks, and wait for the replies."""
+
+    async def is_suspended() -> bool:
+        return status_of(cluster.pid(server_id), "State") == "T"
+
+    cluster.pause(server_id)
+    try:
+        await eventually("the server is suspended", is_suspended, poll=0.001)
+        for name, client in clients.items():
+            await client.send(request(name, number))
+    finally:
+        cluster.resume(server_id)
+    for client in clients.values():
+        reply = await client.reply()
+        assert reply.startswith((b"OK", b"CONTENTS ")), reply
+
+
+def status_of(pid: int, field: str) -> str:
+    """Return what the kernel says about a process's main thread."""
+    (value,) = re.findall(rf"^{field}:\s+(\w+)", Path(f"/proc/{pid}/status").read_text(), re.MULTILINE)
+    return value
+
+
+async def measure(cluster: Cluster, case: Case) -> dict[str, Counter[str]]:
+    """Return the cost of a round for the server that is asked, and the highest costs among the others."""
+    server_id = await (cluster.follower() if case.at_follower else cluster.leader())
+
+    def counts() -> dict[int, Counter[str]]:
+        return {each: counts_of(cluster.directory, cluster.pid(each)) for each in cluster.ids}
+
+    async with clients_of(cluster, server_id, case) as clients:
+        before = counts()
+        for number in range(2, 2 + ROUNDS):
+            await ask_together(cluster, server_id, clients, case.request, number)
+        used = {each: after - before[each] for each, after in counts().items()}
+    asked, others = used.pop(server_id), Counter[str]()
+    for each in used.values():
+        others |= each
+    return {
+        role: Counter({name: total // ROUNDS for name, total in totals.items()})
+        for role, totals in (("asked", asked), ("others", others))
+    }
+
+
+@pytest.mark.parametrize("case", CASES.values(), ids=CASES.keys())
+async def test_requests_cost_no_more_than_they_did(counted: Cluster, case: Case) -> None:
+    await counted.leader()
+    if case.is_signed_in:
+        async with signed_in(counted, "operator") as operator:
+            assert await operator.ask(set_user("add-user", "root", "admin")) == OK
+            assert await operator.ask(set_user("add-user", "anna", "write anna/")) == OK
+    limits = {"asked": Counter(attrs.asdict(case.asked)), "others": Counter(attrs.asdict(case.others))}
+    deadline = trio.current_time() + READY_SECONDS
+    while True:
+        costs = await measure(counted, case)
+        excess = {role: dict(costs[role] - limits[role]) for role in limits if not costs[role] <= limits[role]}
+        if not excess:
+            return
+        assert trio.current_time() < deadline, f"over the limits by {excess}: {costs}"
+
+
+async def test_idle_servers_wake_only_for_heartbeats_and_a_few_timers(tmp_path: Path) -> None:
+    """A busy machine makes them wake less often per second, not more."""
+    heartbeats_per_second, timers_per_second = 10, 40
+    cluster = Cluster(tmp_path, nodes=3, heartbeat_ms=1000 // heartbeats_per_second, election_timeout_ms=[1500, 2000])
+
+    async def sleep_enough() -> bool:
+        leader = await cluster.leader()
+        begun = trio.current_time()
+        before = {each: int(status_of(cluster.pid(each), "voluntary_ctxt_switches")) for each in cluster.ids}
+        await trio.sleep(1)
+        for each, earlier in before.items():
+            wake_ups = int(status_of(cluster.pid(each), "voluntary_ctxt_switches")) - earlier
+            per_heartbeat = len(cluster.ids) if each == leader else 1  # The leader wakes to send, and for each answer.
+            if wake_ups > (per_heartbeat * heartbeats_per_second + timers_per_second) * (trio.current_time() - begun):
+                return False
+        return True
+
+    try:
+        async with connected(cluster.port(await cluster.start())) as client:
+            await client.write("file", b"content")
+        await eventually("idle servers wake rarely", sleep_enough)
+    finally:
+        cluster.close()
