@@ -32,8 +32,9 @@ RETURNING: Final = 0.95
 """The clients of the last round have returned when this share of its bytes has arrived since it was committed."""
 WAIT_FRACTION: Final = 3
 WAIT_US_MAX: Final = 2_000
-"""A round waits for them for a third of the time that the last one took, and at most this long. Both limits are per
-server in the last round, since batches take longer through other servers."""
+"""A round waits for them for a third of the time that the last one took, and at most this long."""
+FORWARDED_FACTOR: Final = 4
+"""Both limits are this much higher after a round with batches of other servers, whose clients are two hops further."""
 
 
 class LogAppender:
@@ -52,7 +53,7 @@ class LogAppender:
         self._round_index = 0
         """The last log index of the latest round."""
         self._round_bytes = 0
-        self._round_servers = 0
+        self._wait_factor = 1
         self._round_begun_us: int | None = None
         """On the cluster clock; None once the round is known to be committed."""
         self._gathered_bytes = 0
@@ -127,7 +128,7 @@ class LogAppender:
         clock_us = self._clock.now_us()
         if self._round_begun_us is not None:
             wait_us = min((clock_us - self._round_begun_us) // WAIT_FRACTION, WAIT_US_MAX)
-            self._wait_until_us = clock_us + self._round_servers * wait_us
+            self._wait_until_us = clock_us + self._wait_factor * wait_us
             self._expected_bytes = earlier_bytes + RETURNING * self._round_bytes
             self._round_begun_us = None
         if self._gathered_bytes >= self._expected_bytes:
@@ -156,9 +157,11 @@ class LogAppender:
             self._last_stamp_us = stamp_us
             self._stamped_term = self._raft.current_term
             self._round_index = self._raft.log.last_index + len(batch)
-            self._round_bytes, self._round_servers, self._round_begun_us = size_bytes, len(senders), clock_us
+            self._round_bytes, self._round_begun_us = size_bytes, clock_us
+            others = frozenset(senders - {self._raft.server_id})
+            self._wait_factor = FORWARDED_FACTOR if others else 1
             self._wait_until_us = 0
-            self._raft.step(Submit(tuple(batch), frozenset(senders - {self._raft.server_id})), now_us)
+            self._raft.step(Submit(tuple(batch), others), now_us)
 
     def append_upgrade(self, version: ClusterVersion, now_us: int) -> None:
         """Append an entry that raises the cluster version, once in a term."""

@@ -201,6 +201,13 @@ def test_writes_that_keep_coming_share_messages_and_flushes(cluster: CountingSim
         assert cost["messages"] <= 1_280, "fewer than there are writes"
 
 
+def test_clients_that_return_at_once_stay_in_one_round(cluster: CountingSimulation) -> None:
+    """If they split into two groups that take turns, there are 600 flushes."""
+    for server in (cluster.leader, cluster.follower):
+        cost = cluster.cost_of(cluster.write, server, clients=16, each=100, think_us=100)
+        assert cost["flushes"] <= 450, "a majority, and now and then the others, flush once for a write of each client"
+
+
 def test_a_lone_client_never_waits_for_others(cluster: CountingSimulation) -> None:
     """Even if the content is only a small part of what its change takes in the log."""
 

@@ -134,7 +134,7 @@ def test_a_round_waits_for_the_clients_of_the_last_one_to_join_those_that_came_m
 
 @pytest.mark.parametrize(
     ("round_us", "forwarded", "wait_us"),
-    [(900, False, 300), (900, True, 600), (90_000, False, 2_000), (90_000, True, 4_000)],
+    [(900, False, 300), (900, True, 1_200), (90_000, False, 2_000), (90_000, True, 8_000)],
 )
 def test_a_round_waits_only_briefly(round_us: int, forwarded: bool, wait_us: int) -> None:
     server = contended(round_us, forwarded=forwarded)
