@@ -28,7 +28,9 @@ from statemachine.interface.messages import InstallSnapshot
 from statemachine.interface.ready import Ready
 
 IN_PLACE_US_MAX = 3_000
-"""If saves take longer on average, they are made in a thread."""
+"""If even the quicker saves take longer, saves are made in a thread."""
+ERRATIC_FACTOR = 4
+"""Saves are also made in a thread if their average exceeds that limit by this factor."""
 FULL_DISK_RETRY_US = 250_000
 SAVE_RUNS_MAX = 4_096
 SAVE_BYTES_MAX = 64 << 20
@@ -46,21 +48,23 @@ class DiskSpeed:
     average_us: float = 0.0
     latest_us: int = 0
     durations: Histogram = attrs.field(factory=partial(Histogram, DURATION_BOUNDS_US))
-    _is_slow: bool = False
+    _floor_us: float = 0.0
+    """Rises like the average, but falls to a quicker save at once."""
 
     def took(self, microseconds: int) -> None:
         """Add a measurement."""
         self.latest_us = microseconds
         self.durations.add(1, microseconds)
         self.average_us += (microseconds - self.average_us) / 8
+        self._floor_us = min(self._floor_us + (microseconds - self._floor_us) / 8, microseconds)
 
     def is_slow(self) -> bool:
         """Return whether saves take too long to be made in place.
 
-        To avoid changing back and forth, a slow disk counts as fast again only at half the limit.
+        On a busy machine, many saves only seem slow because the server had to wait for a processor afterwards. A thread
+        would add to that load.
         """
-        self._is_slow = self.average_us > (IN_PLACE_US_MAX / 2 if self._is_slow else IN_PLACE_US_MAX)
-        return self._is_slow
+        return self._floor_us > IN_PLACE_US_MAX or self.average_us > ERRATIC_FACTOR * IN_PLACE_US_MAX
 
 
 class Saver:

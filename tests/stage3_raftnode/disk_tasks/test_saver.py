@@ -6,9 +6,10 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 
 import attrs
+import pytest
 import trio
 
-from raftnode.disk_tasks.saver import SAVE_BYTES_MAX, SAVE_RUNS_MAX, Saver
+from raftnode.disk_tasks.saver import SAVE_BYTES_MAX, SAVE_RUNS_MAX, DiskSpeed, Saver
 from raftnode.node.trio_runtime import TrioRuntime
 from raftnode.storage.simulated_disk import SimulatedDisk
 from raftnode.storage.storage import Storage
@@ -98,3 +99,18 @@ async def test_much_data_that_has_accumulated_is_saved_in_parts() -> None:
         assert saving.saved == readies
         disk = saving.disk
     assert recover(disk).last_index == count + 2
+
+
+@pytest.mark.parametrize(
+    ("durations_ms", "is_slow"),
+    [([1], False), ([5], True), ([1, 8, 5, 2, 9], False), ([1, 1, 500], True)],
+    ids=["fast", "slow", "fast on a busy machine", "erratic"],
+)
+def test_a_disk_is_judged_by_its_quicker_saves_unless_others_take_very_long(
+    durations_ms: list[int], is_slow: bool
+) -> None:
+    speed, verdicts = DiskSpeed(), []
+    for duration_ms in durations_ms * 40:
+        speed.took(duration_ms * 1000)
+        verdicts.append(speed.is_slow())
+    assert set(verdicts[20:]) == {is_slow}
