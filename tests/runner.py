@@ -38,12 +38,13 @@ QUICK = (
 )
 """A single server with all its protocols, Raft, and a cluster of real processes that are killed."""
 COVERED = (
-    "tests/stage1_fileserver/connections/long_replies/test_dumps.py",
-    "tests/stage1_fileserver/connections/long_replies/test_past_changes.py",
-    "tests/stage1_fileserver/connections/test_permissions.py",
-    "tests/stage1_fileserver/connections/requests/test_transactions.py",
-    "tests/stage1_fileserver/connections/long_replies/test_watches.py",
-    "tests/stage1_fileserver/memcached",
+    "tests/stage1_fileserver/service/test_dumps.py",
+    "tests/stage1_fileserver/service/test_past_changes.py",
+    "tests/stage1_fileserver/service/test_permissions.py",
+    "tests/stage1_fileserver/frontends/test_transactions.py",
+    "tests/stage1_fileserver/service/test_watches.py",
+    "tests/stage1_fileserver/frontends/memcached",
+    "tests/stage1_fileserver/model",
     "tests/stage1_fileserver/protocol",
     "tests/stage1_fileserver/store",
     "tests/stage2_statemachine",

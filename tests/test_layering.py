@@ -16,12 +16,13 @@ FOLDERS = {
     "fileserver": (
         "build",
         "config",
+        "model",
         "store",
         "protocol",
         "client",
         "backup",
-        "connections",
-        "memcached",
+        "service",
+        "frontends",
         "cluster",
         "server",
         "gateway",
@@ -40,7 +41,6 @@ FOLDERS = {
         "loading",
     ),
     "fileserver.client": ("errors", "transport", "client"),
-    "fileserver.connections": ("upload_memory", "limits", "backend", "access", "long_replies", "requests", "sockets"),
     "fileserver.server": (
         "shutdown",
         "malloc_arenas",

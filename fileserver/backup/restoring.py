@@ -24,9 +24,9 @@ from fileserver.backup.progress import Progress
 from fileserver.client.bulk import BulkClient, Change
 from fileserver.client.dumps import Dump
 from fileserver.client.errors import DeniedError, ProtocolError
+from fileserver.model.settings import ClusterSettings
+from fileserver.model.versions import RECENT_IMPORTS_SINCE
 from fileserver.store.imports import SKIPPED_VERSIONS, last_skipped_version
-from fileserver.store.settings import ClusterSettings
-from fileserver.store.versions import RECENT_IMPORTS_SINCE
 
 _BUFFER_BYTES: Final = 1024 * 1024
 _WHAT: Final = b"restore"

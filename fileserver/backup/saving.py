@@ -8,7 +8,8 @@ from fileserver.backup.archive import ArchiveWriter
 from fileserver.backup.progress import Progress
 from fileserver.client.bulk import BulkClient, Interrupted
 from fileserver.client.dumps import END, Dump
-from fileserver.protocol.replies import settings_part
+from fileserver.model.answers import DumpHead
+from fileserver.protocol.replies import encode_dump_head
 
 ATTEMPTS: Final = 3
 """How often to begin. If a server stops in the middle, the backup starts again with another one."""
@@ -38,9 +39,8 @@ def save(client: BulkClient, file: BinaryIO, progress: Progress, *, is_stream: b
 
 def _write(dump: Dump, archive: ArchiveWriter, progress: Progress) -> None:
     write = archive.write
-    for piece in settings_part(dump.settings):
+    for piece in encode_dump_head(DumpHead(dump.version, dump.files, dump.settings)):
         write(piece)
-    write(b"DUMP %d %d\r\n" % (dump.version, dump.files))
     for file in dump:
         write(b"FILE %d %d %d %b" % file[:4] + (b" %d\r\n" % file.flags if file.flags else b"\r\n"))
         for piece in dump.pieces(file):

@@ -9,7 +9,7 @@ from typing import TypeAlias
 
 from fileserver.client.errors import BadRequestError
 from fileserver.config import Address
-from fileserver.protocol.names import is_forbidden
+from fileserver.model.names import is_forbidden
 
 ServerList: TypeAlias = str | Address | Iterable[str | Address]
 """Text can list several addresses, separated by commas or spaces."""

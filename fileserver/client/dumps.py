@@ -50,7 +50,7 @@ class Dump:
         self._source: Final = source
         self._error_of = error_of
         self.settings = b""
-        """The users and quotas, if this is a backup that has some (:mod:`fileserver.store.settings`)."""
+        """The users and quotas, if this is a backup that has some (:mod:`fileserver.model.settings`)."""
         line = source.readline(_LINE_BYTES_MAX)
         words = line.split()
         if len(words) == 2 and words[0] == _SETTINGS and words[1].isdigit():

@@ -14,7 +14,7 @@ import attrs
 from fileserver.client.arguments import encode_client, encode_name
 from fileserver.client.errors import BadRequestError, ProtocolError
 from fileserver.client.transport.messages import Reply, Request
-from fileserver.store.users import LEVELS, REQUESTS, TOKEN, hash_token
+from fileserver.model.users import LEVELS, REQUESTS, TOKEN, hash_token
 
 Prefixes = Iterable[bytes | str]
 _TOKEN_BYTES = 24

@@ -1,5 +1,5 @@
-"""Carrying requests out through the cluster: batches of changes, reads that are never stale, and large files.
+"""Executing requests through the cluster: timeouts, read barriers, members, and the server's status.
 
-:class:`~fileserver.cluster.cluster_backend.ClusterBackend` is the entrance. It stands between the client connections
-(:mod:`fileserver.connections`) and the node (:mod:`raftnode.node.node`).
+Start with :class:`~fileserver.cluster.cluster_backend.ClusterBackend`. It stands between the service
+(:mod:`fileserver.service`) and the node (:mod:`raftnode.node.node`).
 """

@@ -5,7 +5,8 @@ from __future__ import annotations
 from heapq import heapify, heappop, heappush
 from itertools import count
 
-from fileserver.connections.backend import ClockCallback, Failure
+from fileserver.model.errors import Error
+from fileserver.service.backend import ClockCallback
 
 
 class ClockWaiters:
@@ -22,11 +23,6 @@ class ClockWaiters:
         """Count the callbacks."""
         return len(self._heap)
 
-    @property
-    def next_us(self) -> int | None:
-        """The earliest deadline."""
-        return self._heap[0][0] if self._heap else None
-
     def add(self, deadline_us: int, callback: ClockCallback, give_up_at_us: int = 0) -> None:
         """Call back when the clock has reached the deadline. ``give_up_at_us`` is on the server's own clock."""
         heappush(self._heap, (deadline_us, next(self._numbers), give_up_at_us, callback))
@@ -37,11 +33,11 @@ class ClockWaiters:
         while heap and heap[0][0] <= clock_us:
             heappop(heap)[3](None)
 
-    def give_up(self, now_us: int, failure: Failure) -> None:
-        """Pass the failure to callbacks that have waited too long."""
+    def give_up(self, now_us: int, error: Error) -> None:
+        """Pass the error to callbacks that have waited too long."""
         overdue = [waiter for waiter in self._heap if waiter[2] <= now_us]
         if overdue:
             self._heap = [waiter for waiter in self._heap if waiter[2] > now_us]
             heapify(self._heap)
             for _, _, _, callback in sorted(overdue):
-                callback(failure)
+                callback(error)

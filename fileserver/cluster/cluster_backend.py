@@ -1,87 +1,81 @@
-"""Carries out the requests of one server's clients through the cluster.
+"""Executes the requests of one server's clients through the cluster.
 
 All changes that arrived since the node's last turn form one batch. The node asks for it
 (:meth:`ClusterBackend.next_batch`) and has it replicated. When this server's own replica has applied it, the clients
-are answered.
-
-Reads wait for a read barrier and are then answered from the store. Large files travel in pieces
-(:mod:`fileserver.cluster.large_files`).
+are answered. Queries wait for a read barrier.
 
 No request waits longer than ``request_timeout``. A change that was never proposed by then is withdrawn, and the client
 is told that it was not applied. Otherwise the outcome is unknown, and the change isn't proposed again, because its
-client may write something newer in the meantime.
+client may write something newer in the meantime. For uploads, the time counts from the last piece that was applied.
 """
 
 from __future__ import annotations
 
 import json
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from functools import partial
-from typing import Final
+from typing import Final, assert_never
 
 import attrs
 
-from fileserver.cluster.answer_times import AnswerTimes
 from fileserver.cluster.clock_waiters import ClockWaiters
 from fileserver.cluster.comparison import Comparison
 from fileserver.cluster.disk_usage import DiskUsage
-from fileserver.cluster.large_files import LargeFiles
 from fileserver.cluster.members import parse_document
-from fileserver.cluster.memory_watch import MEMORY_FULL_ELSEWHERE, MemoryWatch
-from fileserver.cluster.status import redirect, redirect_to_leader, status_of, usage_of, why_in_vain, why_late
+from fileserver.cluster.memory_watch import MemoryWatch
+from fileserver.cluster.status import status_of, usage_of
 from fileserver.cluster.suspension import Suspension
+from fileserver.cluster.unavailability import redirect_to_leader, timeout_cause, unavailability, upgrade_needed
 from fileserver.config import ClusterConfig, ConfigError
-from fileserver.connections.backend import (
-    AdminBatch,
-    ChangeBatch,
-    ClockCallback,
-    Failure,
-    FailureKind,
-    ReadBatch,
-    SignInBatch,
-    StatusBatch,
-    Upload,
-)
-from fileserver.protocol.replies import OK, bad_request_reply
-from fileserver.store.commands import Result
-from fileserver.store.formats.batches import encode_batch
+from fileserver.model.commands import Result, name_in
+from fileserver.model.errors import Busy, Error, Invalid, NotApplied, OutcomeUnknown, Reason, WrongVersion, invalid
+from fileserver.model.queries import ChangeMembers, Compare, MoveLeader
+from fileserver.model.values import replace
+from fileserver.service.answer_times import AnswerTimes
+from fileserver.service.backend import ClockCallback
+from fileserver.service.batches import Barrier, ChangeBatch, QueryBatch
 from fileserver.store.formats.results import RestoredResults
 from fileserver.store.store import Store
 from raftnode.histogram import Histogram
 from raftnode.node.node import Node
 from raftnode.node.read_barriers import BarrierPassed
 from raftnode.runtime import Runtime
-from raftnode.sessions.submissions import Submission
+from raftnode.sessions.submissions import Lane, Submission
 
 PENDING_BYTES_MAX: Final = 256 << 20
 PENDING_BATCHES_MAX: Final = 50_000
-"""With more changes than this under way, further ones are refused as overload."""
+"""With more changes than this in flight, further ones are refused as overload."""
 CHECK_US: Final = 250_000
 """How often to look for requests that have waited too long."""
+STATUS_TIMEOUT_US: Final = 250_000
+"""How long the status waits for a recent state before it reports the current one."""
+OPTIONAL_BARRIER_TIMEOUT_US: Final = 1_000_000
 
 
-@attrs.frozen(eq=False)
+@attrs.define(eq=False)
 class _Changes:
-    """A batch of changes that is under way."""
+    """A batch of changes in flight."""
 
-    batch: ChangeBatch
+    submission: Submission
     since_us: int
     """When the first of them arrived."""
 
 
-@attrs.frozen(eq=False)
-class _Reads:
-    """A batch of reads that wait for their barrier."""
+@attrs.define(eq=False)
+class _Queries:
+    """A batch of queries that waits for its barrier."""
 
-    batch: ReadBatch
+    passed: BarrierPassed
     since_us: int
     give_up_at_us: int
+    is_optional: bool
+    """Whether they are answered even if the barrier doesn't pass."""
 
 
 class ClusterBackend:
-    """See the module's docstring. Fulfils `Backend` for the connections and `Application` for the node.
+    """The `Backend` of the service, and the `Application` of the node.
 
-    Whoever runs it calls ``turn``, at the latest at ``deadline_us``, and runs ``watch`` as a task.
+    Whoever runs it calls ``turn``, at the latest at the node's deadline, and runs ``watch`` as a task.
     """
 
     def __init__(self, config: ClusterConfig, node: Node, store: Store, runtime: Runtime) -> None:
@@ -108,14 +102,12 @@ class ClusterBackend:
         """When the first change of the next batch arrived."""
         self._overhead_bytes = 0
         """How much each change of the last batch took in the log in addition to its content."""
-        self._changes: dict[_Changes, Submission] = {}
-        self._reads: dict[_Reads, BarrierPassed] = {}
+        self._changes: dict[ChangeBatch, _Changes] = {}
+        self._bulk_progress_us = 0
+        """When a step of an upload was last applied."""
+        self._queries: dict[QueryBatch, _Queries] = {}
         self._clock_waiters = ClockWaiters()
-        self._large_files = LargeFiles(node, self._now_us, self._timeout_us, self._timed_out, self.answer_times)
-        self._told: list[Callable[[], None]] = []
-        """Whom to tell of changes."""
-        self._told_version = store.version
-        self._unable: Failure | None = None
+        self._unavailable: NotApplied | None = None
         """Why no request could be answered in time, if that is certain."""
 
     def _now_us(self) -> int:
@@ -129,27 +121,16 @@ class ClusterBackend:
         self._node.disk_space.is_memory_full = self.memory.refusal is not None
         if self._suspension.look(self._now_us()):
             self._give_up_late_requests()
-            self._large_files.withdraw_commands()
-        self._large_files.submit_pieces()
         self._node.turn(self)
         if self._clock_waiters:
             self._clock_waiters.tell(self.store.clock_us)
-        if self.store.version != self._told_version:
-            self._told_version = self.store.version
-            for callback in self._told:
-                callback()
-
-    def deadline_us(self) -> int:
-        """Return when the next turn is due if nothing happens before."""
-        large_files_us = self._large_files.deadline_us()
-        node_us = self._node.deadline_us()
-        return node_us if large_files_us is None else min(node_us, large_files_us - self._node.clock.missed_us)
 
     async def watch(self) -> None:
         """Answer requests that have waited too long, until cancelled."""
         while True:
             await self._runtime.sleep(CHECK_US)
-            self._give_up_late_requests()
+            if self._give_up_late_requests():
+                self._node.wake()
 
     # For the node
 
@@ -157,32 +138,42 @@ class ClusterBackend:
     def waiting_bytes(self) -> int | None:
         """About how much the changes that have arrived will take in the log; None if there are none."""
         batch = self._next_batch
-        return None if batch is None else batch.content_bytes + len(batch) * self._overhead_bytes
+        return None if batch is None else batch.content_bytes + len(batch.proposals) * self._overhead_bytes
 
     def next_batch(self) -> Submission:
         """Return these changes as one batch."""
         batch, self._next_batch = self._next_batch, None
         assert batch is not None, "there are changes"
-        changes = _Changes(batch, self._waiting_since_us)
-        payload = encode_batch(batch.fields)
-        self._overhead_bytes = max(len(payload) - batch.content_bytes, 0) // len(batch)
-        submission = Submission(payload, partial(self._applied, changes))
-        self._changes[changes] = submission
+        submission = self._submission(batch, Lane.SMALL, self._waiting_since_us)
+        self._overhead_bytes = max(len(submission.payload) - batch.content_bytes, 0) // (len(batch.proposals) or 1)
         return submission
 
-    def _applied(self, changes: _Changes, results: Sequence[Result]) -> None:
-        """Answer the clients of a batch that this server's replica has applied."""
-        del self._changes[changes]
-        batch = changes.batch
-        self.answer_times.changes.add(len(batch), self._now_us() - changes.since_us)
-        if isinstance(results, RestoredResults):
-            results = results.completed(self.store.find_version(batch.names))
-        if len(results) == len(batch):
-            batch.applied(results)
-        else:
-            batch.failed(Failure(FailureKind.NOT_APPLIED, "the batch could not be read"))
+    def _submission(self, batch: ChangeBatch, lane: Lane, since_us: int) -> Submission:
+        submission = Submission(batch.encode(self.store.cluster_version), partial(self._applied, batch), lane)
+        self._changes[batch] = _Changes(submission, since_us)
+        return submission
 
-    # For the connections; see `Backend`
+    def _applied(self, batch: ChangeBatch, results: Sequence[Result]) -> None:
+        """Answer the clients of a batch that this server's replica has applied."""
+        if self._finish(batch).lane is Lane.BULK:
+            self._bulk_progress_us = self._now_us()
+        if isinstance(results, RestoredResults):
+            names = (name_in(command) for proposal in batch.proposals for command in proposal.commands)
+            results = results.completed(self.store.find_version(names))
+        batch.applied(results)
+
+    def _finish(self, batch: ChangeBatch) -> Submission:
+        changes = self._changes.pop(batch)
+        if changes.submission.lane is Lane.SMALL:
+            self.answer_times.changes.add(len(batch.proposals), self._now_us() - changes.since_us)
+        return changes.submission
+
+    # For the service; see `Backend`
+
+    @property
+    def session(self) -> int:
+        """This server's session; 0 while it has none."""
+        return self._node.submissions.session
 
     def submit(self, batch: ChangeBatch) -> None:
         """Add changes to the next batch."""
@@ -193,55 +184,62 @@ class ClusterBackend:
         if self._node.takes_batch(self.waiting_bytes):
             self._node.wake()
 
-    def submit_upload(self, upload: Upload) -> None:
-        """Begin to replicate a large file."""
-        self._large_files.add(upload)
-        self._node.wake()
+    def submit_bulk(self, batch: ChangeBatch) -> None:
+        """Submit a step of an upload in the session's bulk lane."""
+        self._node.submit(self._submission(batch, Lane.BULK, self._now_us()))
 
-    def read(self, batch: ReadBatch) -> None:
-        """Answer reads as soon as the store is recent enough."""
-        elsewhere = None if isinstance(batch, SignInBatch) else redirect(self._config, self._node.raft)
-        failure = elsewhere or self._unable
-        if failure is not None:
-            batch.failed(failure)
-        else:
-            self._wait_for_barrier(batch, self._timeout_us)
+    def synchronize(self, batch: QueryBatch) -> None:
+        """Complete a batch of queries as soon as the store is recent enough."""
+        match batch.barrier:
+            case Barrier.READ | Barrier.SIGN_IN:
+                error = (self._redirect() if batch.barrier is Barrier.READ else None) or self._unavailable
+                if error is None:
+                    self._wait_for_barrier(batch, self._timeout_us, is_optional=False)
+                else:
+                    batch.failed(error)
+            case Barrier.STATUS:
+                self._wait_for_barrier(batch, STATUS_TIMEOUT_US, is_optional=True)
+            case Barrier.ADMIN:
+                # The last servers to be stopped have no majority. They obey if they know that there are no users.
+                is_optional = self._has_applied_everything and not self.store.users.by_name
+                timeout_us = OPTIONAL_BARRIER_TIMEOUT_US if is_optional else self._timeout_us
+                self._wait_for_barrier(batch, timeout_us, is_optional=is_optional)
+            case _:
+                assert_never(batch.barrier)
 
-    def look(self, batch: StatusBatch) -> None:
-        """Answer requests for the status, soon in any case: people ask for it to find out what is wrong."""
-        if self._node.raft.leader_id is None:
-            batch.ready()
-        else:
-            self._wait_for_barrier(batch, batch.patience_us)
-
-    def confirm_users(self, batch: AdminBatch) -> None:
-        """Wait for a barrier, but not for long if there are no users: the last servers to be stopped have no majority.
-
-        That needs a server that has caught up with a leader since its start, and has applied all it knows of.
-        """
+    @property
+    def _has_applied_everything(self) -> bool:
+        """Whether this server has caught up with a leader since its start, and has applied all that it knows of."""
         raft, applied_index = self._node.raft, self._node.replica.applied_index
         known_index = max(raft.known_commit_index, min(self._last_index_at_start, raft.log.last_index))
         has_caught_up = applied_index > self._applied_index_at_start and not raft.may_have_forgotten
-        is_complete = has_caught_up and applied_index >= known_index
-        batch.is_barrier_optional = is_complete and not self.store.users.by_name
-        if batch.is_barrier_optional and raft.leader_id is None:
-            batch.ready()
-        else:
-            self._wait_for_barrier(batch, batch.patience_us if batch.is_barrier_optional else self._timeout_us)
+        return has_caught_up and applied_index >= known_index
 
-    def _wait_for_barrier(self, batch: ReadBatch, patience_us: int) -> None:
+    def _wait_for_barrier(self, batch: QueryBatch, timeout_us: int, *, is_optional: bool) -> None:
+        if is_optional and self._node.raft.leader_id is None:
+            batch.ready()
+            return
         now_us = self._now_us()
-        reads = _Reads(batch, now_us, now_us + patience_us)
-        self._reads[reads] = passed = partial(self._answer_reads, reads)
+        passed = partial(self._barrier_passed, batch)
+        self._queries[batch] = _Queries(passed, now_us, now_us + timeout_us, is_optional)
         self._node.read_barrier(passed)
 
-    def _answer_reads(self, reads: _Reads) -> None:
-        del self._reads[reads]
-        took_us = self._now_us() - reads.since_us
-        self.answer_times.reads.add(len(reads.batch), took_us)
-        if isinstance(reads.batch, StatusBatch):
-            self._status_times.add(len(reads.batch), took_us)
-        reads.batch.ready()
+    def _barrier_passed(self, batch: QueryBatch) -> None:
+        self._finish_queries(batch)
+        batch.ready()
+
+    def _finish_queries(self, batch: QueryBatch) -> _Queries:
+        queries = self._queries.pop(batch)
+        took_us = self._now_us() - queries.since_us
+        self.answer_times.reads.add(batch.queries, took_us)
+        if batch.barrier is Barrier.STATUS:
+            self._status_times.add(batch.queries, took_us)
+        return queries
+
+    def is_busy(self) -> bool:
+        """Return whether any request is in flight, or the log has entries that aren't committed yet."""
+        raft = self._node.raft
+        return bool(self._next_batch or self._changes or self._queries) or raft.commit_index < raft.log.last_index
 
     def clock_us(self) -> int:
         """Return the cluster clock as this server extrapolates it."""
@@ -249,99 +247,92 @@ class ClusterBackend:
 
     def wait_for_clock(self, deadline_us: int, callback: ClockCallback) -> None:
         """Call back once the store has reached the deadline."""
-        if self.store.clock_us >= deadline_us:
-            callback(None)
-        else:
-            self._clock_waiters.add(deadline_us, callback, self._now_us() + self._timeout_us)
+        self._clock_waiters.add(deadline_us, callback, self._now_us() + self._timeout_us)
 
-    def tell_changes(self, callback: Callable[[], None]) -> None:
-        """Call back after every turn that has changed the store."""
-        self._told.append(callback)
-
-    def refusal(self) -> Failure | None:
+    def refusal(self) -> Error | None:
         """Return why no change can be accepted now, if so."""
         node = self._node
         if self._suspension.look(self._now_us()):
-            return Failure(
-                FailureKind.NOT_APPLIED, "this server was suspended, and the request may be old: send it again"
-            )
+            return NotApplied(Reason.SUSPENDED)
         if node.refuses_changes:
-            return Failure(FailureKind.NOT_APPLIED, "no room on the disk of the leader, or on a majority's")
+            return NotApplied(Reason.DISK_FULL)
         if node.submissions.pending_bytes > PENDING_BYTES_MAX or len(node.submissions) > PENDING_BATCHES_MAX:
-            return Failure(FailureKind.BUSY, "too many changes wait for the cluster already", retry_seconds=1)
-        memory_full = MEMORY_FULL_ELSEWHERE if node.disk_space.refuses_growth else None
-        return redirect(self._config, node.raft) or self._unable or self.memory.refusal or memory_full
+            return Busy(Reason.OVERLOADED)
+        memory_full = NotApplied(Reason.MEMORY_FULL_ELSEWHERE) if node.disk_space.refuses_growth else None
+        return self._redirect() or self._unavailable or self.memory.refusal or memory_full
 
-    def change_members(self, members_index: int, document: bytes) -> bytes:
-        """Begin to change the members, if this server leads; return the reply."""
+    def _redirect(self) -> Error | None:
+        """Send clients to the leader if the configuration says so and another server leads."""
         raft = self._node.raft
-        if not raft.is_leader:
-            return redirect_to_leader(raft).reply()
-        if members_index != raft.configuration_index:
-            return b"ERR_VERSION %d\r\n" % raft.configuration_index
+        return None if self._config.forward or raft.is_leader or raft.leader_id is None else redirect_to_leader(raft)
+
+    def upgrade_needed(self, cluster_version: int) -> Error:
+        """Return the error for a command that needs a higher cluster version than the one in use."""
+        return upgrade_needed(self._node, cluster_version)
+
+    def administer(self, query: ChangeMembers | MoveLeader | Compare) -> Error | None:
+        """Begin what an admin asks for, or return why that isn't possible."""
+        if isinstance(query, Compare):
+            return self.comparison.compare(query.name, query.digest)
+        if not self._node.raft.is_leader:
+            return redirect_to_leader(self._node.raft)
+        if isinstance(query, ChangeMembers):
+            return self._change_members(query)
+        why = self._node.transfer_leadership(query.server_id)
+        return None if why is None else invalid(why)
+
+    def _change_members(self, query: ChangeMembers) -> Error | None:
+        raft = self._node.raft
+        if query.members_index != raft.configuration_index:
+            return WrongVersion(raft.configuration_index)
         try:
-            target = parse_document(json.loads(document))
+            target = parse_document(json.loads(query.document))
         except (ConfigError, ValueError, RecursionError) as error:
-            return bad_request_reply(f"the members can't be read: {error}")
+            return Invalid(Reason.BAD_MEMBERS, (str(error),))
         why = self._node.change_members(target)
         if why is None:
-            return OK
+            return None
         is_temporary = raft.configuration_index > raft.commit_index or not raft.committed_in_term
-        return Failure(FailureKind.BUSY, why).reply() if is_temporary else bad_request_reply(why)
-
-    def move_leader(self, server_id: int) -> bytes:
-        """Begin to let another server lead, if this one leads now; return the reply."""
-        if not self._node.raft.is_leader:
-            return redirect_to_leader(self._node.raft).reply()
-        why = self._node.transfer_leadership(server_id)
-        return OK if why is None else bad_request_reply(why)
-
-    def compare(self, checkpoint: bytes, digest: bytes) -> bytes:
-        """Stop serving if this server hasn't what most servers have at a checkpoint; return the reply."""
-        why = self.comparison.why_not_compared(checkpoint, digest)
-        return OK if why is None else bad_request_reply(why)
+        return Busy(Reason.OTHER, (why,)) if is_temporary else invalid(why)
 
     def status(self) -> Mapping[str, object]:
-        """Return the values of the `status` reply."""
+        """Return the server's status."""
         usage = usage_of(self.answer_times, self._status_times, self.disk, self.memory)
         status = status_of(self._config, self._node, self.store, self.clock_us(), self.memory, usage)
         return {**status, "checkpoint": self.comparison.status()}
 
     # Timeouts
 
-    def _give_up_late_requests(self) -> None:
+    def _give_up_late_requests(self) -> bool:
+        """Fail the requests that have waited too long; return whether any request was waiting."""
         now_us = self._now_us()
-        why = why_in_vain(self._node, self._own_now_us(), self._timeout_us)
-        self._unable = None if why is None else Failure(FailureKind.NOT_APPLIED, why)
+        self._unavailable = unavailable = unavailability(self._node, self._own_now_us(), self._timeout_us)
+        if self._next_batch is None and not (self._changes or self._queries or self._clock_waiters):
+            return False
         oldest_us = now_us - self._timeout_us
-        if self._next_batch is not None and (self._waiting_since_us <= oldest_us or self._unable):
-            batch, self._next_batch = self._next_batch, None
-            batch.failed(self._timed_out(applied_maybe=False))
-            batch.flush()
-        for changes, submission in [*self._changes.items()]:
-            if changes.since_us <= oldest_us or (self._unable and not submission.proposed):
-                self._give_up_changes(changes)
-        self._give_up_reads([reads for reads in self._reads if reads.give_up_at_us <= now_us or self._unable])
-        self._clock_waiters.give_up(now_us, self._timed_out(applied_maybe=False))
-        self._large_files.give_up_late()
+        if self._next_batch is not None and (self._waiting_since_us <= oldest_us or unavailable):
+            waiting, self._next_batch = self._next_batch, None
+            waiting.failed(self._timed_out())
+        uploads_progress = self._bulk_progress_us > oldest_us and not self._suspension.look(now_us)
+        for batch, changes in [*self._changes.items()]:
+            is_late = changes.since_us <= oldest_us and not (uploads_progress and changes.submission.lane is Lane.BULK)
+            if batch.is_awaited and (is_late or (unavailable and not changes.submission.proposed)):
+                error = self._timed_out()
+                is_withdrawn = self._node.withdraw(self._finish(batch))
+                unknown = OutcomeUnknown(error.reason, error.details, error.waited_seconds)
+                batch.failed(error if is_withdrawn else unknown)
+        self._give_up_queries([each for each, it in self._queries.items() if it.give_up_at_us <= now_us or unavailable])
+        self._clock_waiters.give_up(now_us, self._timed_out())
+        return True
 
-    def _give_up_changes(self, changes: _Changes) -> None:
-        self.answer_times.changes.add(len(changes.batch), self._now_us() - changes.since_us)
-        withdrawn = self._node.withdraw(self._changes.pop(changes))
-        changes.batch.failed(self._timed_out(applied_maybe=not withdrawn))
-        changes.batch.flush()
-
-    def _give_up_reads(self, late: Sequence[_Reads]) -> None:
+    def _give_up_queries(self, late: Sequence[QueryBatch]) -> None:
         if late:
-            self._node.forget_barriers({self._reads[reads] for reads in late})
-        for reads in late:
-            del self._reads[reads]
-            self.answer_times.reads.add(len(reads.batch), self._now_us() - reads.since_us)
-            reads.batch.failed(self._timed_out(applied_maybe=False))
-            reads.batch.flush()
+            self._node.forget_barriers({self._queries[batch].passed for batch in late})
+        for batch in late:
+            if self._finish_queries(batch).is_optional:
+                batch.ready()
+            else:
+                batch.failed(self._timed_out())
 
-    def _timed_out(self, *, applied_maybe: bool) -> Failure:
-        if self._unable is not None:
-            return Failure(FailureKind.OUTCOME_UNKNOWN, self._unable.why) if applied_maybe else self._unable
-        kind = FailureKind.OUTCOME_UNKNOWN if applied_maybe else FailureKind.NOT_APPLIED
-        return Failure(kind, f"{why_late(self._node)} (waited {self._timeout_us / 1e6:g} s)", timed_out=True)
+    def _timed_out(self) -> NotApplied:
+        return self._unavailable or replace(timeout_cause(self._node), waited_seconds=self._timeout_us / 1e6)

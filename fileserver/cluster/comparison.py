@@ -1,6 +1,6 @@
 """Compares what this server has with what the others have, as ``bin/fs verify`` asks.
 
-A `CHECKPOINT` in the log tells all servers to hash their files as they are at that point, and to put the digest into
+A `Checkpoint` in the log tells all servers to hash their files as they are at that point, and to put the digest into
 the log. The program compares the digests, and tells the servers whose digest isn't that of the majority. Such a server
 stops, because its clients might get wrong content. It believes only the log, not the program.
 """
@@ -11,14 +11,14 @@ from collections.abc import Sequence
 from hashlib import blake2b
 from typing import Final
 
-from fileserver.cluster.status import why_unsupported
-from fileserver.store.checkpoint import Checkpoint
-from fileserver.store.commands import DIGEST
-from fileserver.store.contents import pieces_of
+from fileserver.cluster.unavailability import upgrade_needed
+from fileserver.model.commands import DECLARATIONS, Proposal, ReportDigest
+from fileserver.model.contents import pieces_of
+from fileserver.model.errors import Error, Invalid, Reason
+from fileserver.model.files import File
+from fileserver.store.checkpoint import CheckpointState
 from fileserver.store.formats.batches import encode_batch
-from fileserver.store.records import Record
 from fileserver.store.store import Store
-from fileserver.store.versions import DIGESTS_SINCE
 from raftnode.node.node import Node
 from raftnode.runtime import Runtime
 from raftnode.sessions.submissions import Submission
@@ -27,6 +27,7 @@ LOOK_US: Final = 100_000
 SLICE_FILES: Final = 500
 SLICE_BYTES: Final = 4 << 20
 DIGEST_BYTES: Final = 16
+DIGESTS_SINCE: Final = DECLARATIONS[ReportDigest].since
 
 
 class Comparison:
@@ -46,18 +47,18 @@ class Comparison:
         self._node = node
         self._runtime = runtime
 
-    def why_not_compared(self, name: bytes, digest: bytes) -> str | None:
+    def compare(self, name: bytes, digest: bytes) -> Error | None:
         """Stop if most servers have this digest and this one hasn't. Return why that can't be decided, if so."""
         checkpoint = self._store.checkpoint
         if checkpoint is None or name != self.checkpoint or name != checkpoint.name or self.digest is None:
-            return "this server has no digest of that checkpoint: run bin/fs verify again"
+            return Invalid(Reason.NO_CHECKPOINT)
         if digest == self.digest.encode():
             return None
-        if why := why_unsupported(self._node, DIGESTS_SINCE):
-            return why
+        if self._store.cluster_version < DIGESTS_SINCE:
+            return upgrade_needed(self._node, DIGESTS_SINCE)
         witnesses = {server for server, reported in checkpoint.digests.items() if reported == digest}
         if not self._node.raft.configuration.is_quorum(witnesses - {self._node.options.server_id}):
-            return "no majority of the servers has reported that digest: run bin/fs verify again"
+            return Invalid(Reason.DIGEST_UNCONFIRMED)
         self.differs.set()
         return None
 
@@ -69,14 +70,14 @@ class Comparison:
 
     async def run(self) -> None:
         """Hash the files at each checkpoint, until cancelled."""
-        last: Checkpoint | None = None
+        last: CheckpointState | None = None
         while True:
             if self._store.checkpoint is not last and self._store.checkpoint is not None:
                 last = self._store.checkpoint
                 await self._hash(last)
             await self._runtime.sleep(LOOK_US)
 
-    async def _hash(self, checkpoint: Checkpoint) -> None:
+    async def _hash(self, checkpoint: CheckpointState) -> None:
         self.checkpoint, self.digest, self.files = checkpoint.name, None, 0
         digest = blake2b(checkpoint.summary, digest_size=DIGEST_BYTES)
         while files := checkpoint.view.next_slice(SLICE_FILES, SLICE_BYTES):
@@ -85,7 +86,7 @@ class Comparison:
         if self._store.checkpoint is checkpoint:  # Otherwise a later one has ended the view.
             self._report(checkpoint, digest.hexdigest())
 
-    def _report(self, checkpoint: Checkpoint, digest: str) -> None:
+    def _report(self, checkpoint: CheckpointState, digest: str) -> None:
         def reported(_results: object = None) -> None:
             if self._store.checkpoint is checkpoint:
                 self.digest = digest
@@ -93,12 +94,12 @@ class Comparison:
         if self._store.cluster_version < DIGESTS_SINCE:
             reported()
         else:
-            command = DIGEST, checkpoint.name, self._node.options.server_id, 0, digest.encode()
-            self._node.submit(Submission(encode_batch(command), reported))
+            proposal = Proposal((ReportDigest(checkpoint.name, self._node.options.server_id, digest.encode()),))
+            self._node.submit(Submission(encode_batch([proposal], self._store.cluster_version), reported))
 
 
-def _add(digest: blake2b, files: Sequence[tuple[bytes, Record]]) -> None:
-    for name, record in files:
-        digest.update(b"%d %b %d %d " % (len(name), name, record.version, record.size))
-        for piece in pieces_of(record.content):
+def _add(digest: blake2b, files: Sequence[tuple[bytes, File]]) -> None:
+    for name, file in files:
+        digest.update(b"%d %b %d %d " % (len(name), name, file.version, file.size))
+        for piece in pieces_of(file.content):
             digest.update(piece)

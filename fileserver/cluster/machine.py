@@ -10,12 +10,12 @@ from typing import Any, Final
 
 import attrs
 
-from fileserver.store.commands import BadBatch, Result
-from fileserver.store.formats.batches import Payload
+from fileserver.model.commands import Result
+from fileserver.model.versions import FIRST_RELEASES, SUPPORTED_VERSION
+from fileserver.store.formats.batches import BadBatch, Payload
 from fileserver.store.formats.results import pack_results, unpack_results
 from fileserver.store.formats.snapshot import StoreRestore
 from fileserver.store.store import Store
-from fileserver.store.versions import FIRST_RELEASES, SUPPORTED_VERSION
 from raftnode.sessions.entries import BadEntry
 from raftnode.versions import ClusterVersion
 

@@ -18,8 +18,7 @@ import attrs
 import trio
 
 from fileserver.cluster.free_memory import FreeMemory, Memory
-from fileserver.connections.backend import Failure, FailureKind
-from fileserver.store.commands import DELETE, FETCH, FLUSH, TOUCH
+from fileserver.model.errors import NotApplied, Reason
 from fileserver.store.store import Store
 
 RESERVE_FRACTION: Final = 8
@@ -38,21 +37,12 @@ SECONDS_PER_RESERVE: Final = 0.05
 
 _log = logging.getLogger(__name__)
 
-MEMORY_FULL: Final = Failure(
-    FailureKind.NOT_APPLIED,
-    "this server's memory is nearly full: delete files, or give it more",
-    spared=frozenset((DELETE, TOUCH, FETCH, FLUSH)),
-)
-MEMORY_FULL_ELSEWHERE: Final = attrs.evolve(
-    MEMORY_FULL, why="the memory of another server is nearly full: delete files, or give it more (see status)"
-)
-
 
 @attrs.define
 class MemoryWatch:
     """Knows whether there is memory for more files, as long as `watch` runs."""
 
-    refusal: Failure | None = attrs.field(default=None, init=False)
+    refusal: NotApplied | None = attrs.field(default=None, init=False)
     """The answer to changes while there is too little memory, else None."""
     free_bytes: int | None = attrs.field(default=None, init=False)
     """How much memory was free at the last check; None if that isn't known."""
@@ -89,5 +79,5 @@ class MemoryWatch:
         is_full = memory.free_bytes < reserve_bytes and files_bytes > REUSABLE_FRACTION * self._most_bytes
         if is_full != (self.refusal is not None):
             _log.warning("memory is short" if is_full else "there is memory again", extra={"free": memory.free_bytes})
-            self.refusal = MEMORY_FULL if is_full else None
+            self.refusal = NotApplied(Reason.MEMORY_FULL) if is_full else None
         return memory.free_bytes / reserve_bytes

@@ -10,9 +10,9 @@ from urllib.parse import parse_qsl, unquote_to_bytes
 from starlette.requests import Request
 
 from fileserver.gateway.problems import Problem
-from fileserver.protocol.names import stored_name
-from fileserver.protocol.requests import CLIENT_BYTES_MAX, NAME_BYTES_MAX
-from fileserver.store.commands import MAX_EXPTIME_SECONDS
+from fileserver.model.files import MAX_EXPTIME_SECONDS, NAME_BYTES_MAX
+from fileserver.model.names import stored_name
+from fileserver.model.users import USER_BYTES_MAX
 
 _DIGITS_MAX: Final = 18
 
@@ -92,7 +92,7 @@ def author(request: Request) -> bytes:
     if header is None:
         return b"-" if request.client is None else stored_name(request.client.host.encode())
     name = stored_name(unquote_to_bytes(header.encode("latin-1")))
-    if not 1 <= len(name) <= CLIENT_BYTES_MAX:
-        why = f"Client-Name must have 1 to {CLIENT_BYTES_MAX} bytes; it has {len(name)}"
+    if not 1 <= len(name) <= USER_BYTES_MAX:
+        why = f"Client-Name must have 1 to {USER_BYTES_MAX} bytes; it has {len(name)}"
         raise Problem(HTTPStatus.BAD_REQUEST, why)
     return name

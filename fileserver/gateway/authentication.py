@@ -26,11 +26,11 @@ from fileserver.gateway.http_connection import CERTIFIED_USER
 from fileserver.gateway.line_client import LineClient, LineConnection, Refused, Requester
 from fileserver.gateway.problems import Problem
 from fileserver.gateway.uploads import Limits, arriving
-from fileserver.protocol.fields import client_name, file_name
-from fileserver.protocol.replies import WRONG_TOKEN
+from fileserver.model.errors import Denied, Reason
+from fileserver.protocol.fields import CLIENT, NAME
 
 COOKIE: Final = "quintet-user"
-_WRONG_TOKEN: Final = WRONG_TOKEN.decode().strip().removeprefix("ERR_DENIED ")
+_WRONG_TOKEN: Final = Reason.WRONG_TOKEN.value
 _SIGN_IN_BYTES_MAX: Final = 4096
 _SIGN_IN_SILENCE_SECONDS: Final = 10.0
 # Without a Path, the cookie is for the folder of /session. Other applications behind the same proxy don't get it.
@@ -75,7 +75,7 @@ def _joined(user: bytes, token: bytes) -> bytes:
         user.decode()
     except UnicodeDecodeError:  # Python's own clients, for example, send Latin-1.
         user = user.decode("latin-1").encode()
-    return b"%b %b" % (client_name(user), file_name(token))
+    return b"%b %b" % (CLIENT.parse(user), NAME.parse(token))
 
 
 def requester_of(request: Request) -> Requester:
@@ -106,8 +106,8 @@ def _unauthorized(request: Request, detail: str) -> Problem:
 async def _has_right_token(client: LineClient, requester: Requester) -> bool:
     try:
         await client.check_credentials(requester)
-    except Refused as error:
-        if error.word != "ERR_DENIED":
+    except Refused as refusal:
+        if not isinstance(refusal.error, Denied):
             raise
         return False
     return True
@@ -115,15 +115,15 @@ async def _has_right_token(client: LineClient, requester: Requester) -> bool:
 
 @asynccontextmanager
 async def signed_in(client: LineClient, request: Request) -> AsyncIterator[LineConnection]:
-    """Lend a connection with the permissions of a request's sender, and turn ``ERR_DENIED`` into 401 or 403."""
+    """Lend a connection with the permissions of a request's sender, and turn `Denied` into 401 or 403."""
     requester = requester_of(request)
     is_connected = False
     try:
         async with client.connection(requester) as server:
             is_connected = True
             yield server
-    except Refused as error:
-        if error.word != "ERR_DENIED":
+    except Refused as refusal:
+        if not isinstance(refusal.error, Denied):
             raise
         if not (requester.credentials or requester.certified_user):
             raise _unauthorized(request, f"this needs a permission; {_HOW}") from None

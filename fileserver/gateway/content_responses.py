@@ -1,4 +1,4 @@
-"""Responses that consist of a content."""
+"""Responses that consist of content."""
 
 from __future__ import annotations
 
@@ -8,32 +8,38 @@ from http import HTTPStatus
 from starlette.responses import Response, StreamingResponse
 
 from fileserver.gateway import content_types
-from fileserver.gateway.line_client import CHUNK_BYTES, LineConnection, Reply
+from fileserver.gateway.line_client import LineConnection
+from fileserver.model.contents import Content, pieces_of
 
 
-def headers_of(version: str, expires_in: str = "0") -> dict[str, str]:
+def headers_of(version: int, expires_in: int = 0) -> dict[str, str]:
     """Return the headers that describe a file."""
     headers = {"ETag": f'"{version}"', "Cache-Control": "no-cache", "Accept-Ranges": "bytes", **content_types.HEADERS}
-    return headers if expires_in == "0" else {**headers, "Expires-In": expires_in}
+    return {**headers, "Expires-In": str(expires_in)} if expires_in else headers
 
 
-async def whole_content(server: LineConnection, reply: Reply, headers: dict[str, str]) -> Response:
-    """Return the content that belongs to a reply."""
-    beginning = await server.read(content_types.BEGINNING_BYTES)
-    return await send_content(server, reply.size, HTTPStatus.OK, headers, content_types.type_of(beginning), beginning)
-
-
-async def send_content(
-    server: LineConnection, size: int, status: HTTPStatus, headers: dict[str, str], media_type: str, read: bytes = b""
+async def content_response(
+    server: LineConnection,
+    content: Content | None,
+    size: int,
+    headers: dict[str, str],
+    media_type: str | None = None,
+    status: HTTPStatus = HTTPStatus.OK,
 ) -> Response:
-    """Return a response with the content that the server is sending, of which ``read`` has been taken already."""
-    headers["Content-Type"] = media_type
-    if size <= CHUNK_BYTES:
-        return Response(read + await server.read(size), status, headers)
+    """Return a response with the content of the last answer, which the server is still sending if it is large.
+
+    Without ``media_type``, the beginning of the content decides.
+    """
+    beginning, chunks = b"".join(pieces_of(content or b"")), server.chunks()
+    while len(beginning) < min(size, content_types.BEGINNING_BYTES):
+        beginning += await anext(chunks)
+    headers["Content-Type"] = media_type or content_types.type_of(beginning[: content_types.BEGINNING_BYTES])
+    if len(beginning) == size:
+        return Response(beginning, status, headers)
 
     async def body() -> AsyncIterator[bytes]:
-        yield read
-        async for chunk in server.chunks():
+        yield beginning
+        async for chunk in chunks:
             yield chunk
 
     return StreamingResponse(body(), status, {**headers, "Content-Length": str(size)})

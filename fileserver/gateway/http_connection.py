@@ -14,7 +14,7 @@ import h11
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
 from uvicorn.protocols.http.h11_impl import H11Protocol
 
-from fileserver.connections.sockets.listeners import other_machine
+from fileserver.frontends.listeners import other_machine
 from fileserver.server.http.limits import REQUEST_SECONDS, UNAUTHENTICATED_BYTES_MAX, ConnectionLimits
 from fileserver.server.http.parser import new_parser
 from fileserver.server.monitoring.probes import NOT_HTTP, is_other_protocol

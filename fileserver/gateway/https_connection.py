@@ -15,8 +15,8 @@ from typing import Any, Final
 import uvicorn
 
 from fileserver.config import ClusterConfig
-from fileserver.connections.sockets.entrance import REFUSALS_MAX, TlsPort, user_of
-from fileserver.connections.sockets.listeners import other_machine
+from fileserver.frontends.listeners import other_machine
+from fileserver.frontends.tls_acceptor import REFUSALS_MAX, TlsPort, user_of
 from fileserver.gateway.http_connection import CERTIFIED_USER, LINGER_SECONDS, HttpConnection
 from fileserver.server.http.limits import REQUEST_SECONDS, ConnectionLimits
 from fileserver.server.monitoring.probes import NEEDS_HTTPS

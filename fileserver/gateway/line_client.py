@@ -1,6 +1,6 @@
 """An asyncio client for the line protocol, for many requests at a time to one server.
 
-Contents are streamed in both directions, at the pace of the slower side, so their size doesn't matter.
+Content is streamed in both directions, at the pace of the slower side, so its size doesn't matter.
 """
 
 from __future__ import annotations
@@ -9,27 +9,32 @@ import asyncio
 import time
 from collections.abc import AsyncIterable, AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
-from typing import Final, TypeAlias
+from typing import Final, TypeAlias, TypeVar
 
 import attrs
 
 from fileserver.config import ClusterConfig
+from fileserver.model.answers import Done, Watching
+from fileserver.model.commands import Check, Command, Proposal
+from fileserver.model.errors import Error, Gone, NotFound, WrongVersion
+from fileserver.model.queries import SignIn, StreamQuery
+from fileserver.protocol.encoder import encode_line, encode_request
+from fileserver.protocol.error_parser import AbortedAt
+from fileserver.protocol.replies import encode_error
+from fileserver.protocol.reply_buffer import MalformedReplyError
+from fileserver.protocol.reply_parser import End, Item, Queued, ReplyParser, Streamed
+from fileserver.protocol.requests import Commit, Introduce, Request
 
+T = TypeVar("T")
 CHUNK_BYTES: Final = 64 * 1024
 _FREE_MAX: Final = 64
 _EXTRA_SECONDS: Final = 5.0
 """How much longer than `request_timeout` a reply may take. Normally the server says itself that time is up."""
 _BYTES_PER_SECOND: Final = 1 << 20
 """Replicating a large content takes longer, by this at most."""
-_CHANGES: Final = frozenset({b"write", b"cas", b"append", b"delete", b"touch", b"commit"})
-_WITHOUT_CONTENT: Final = frozenset({b"OK", b"QUEUED", b"STAT", b"WATCH", b"CHANGE", b"PROGRESS"})
-_KEEPING_CONNECTION: Final = frozenset({"ERR_FILE_NOT_FOUND", "ERR_VERSION", "ERR_GONE"})
+_KEEPING_CONNECTION: Final = (NotFound, WrongVersion, Gone)
 """Errors after which the server never closes the connection."""
-_SIZE_AT: Final = {b"CONTENTS": 1, b"ENTRY": 2}
-"""Which field is the size of the content. In other replies it is the first."""
-
-
-Content: TypeAlias = bytes | AsyncIterable[bytes]
+_FAILURES: Final = (OSError, EOFError, MalformedReplyError)  # TimeoutError is an OSError.
 
 
 class NoReplyError(Exception):
@@ -43,23 +48,24 @@ class NoReplyError(Exception):
 class Refused(Exception):
     """The server replied with an error."""
 
-    def __init__(self, word: str, text: str) -> None:
-        super().__init__(f"{word} {text}")
-        self.word: Final = word
-        """Its first word, such as ``ERR_BUSY``."""
-        self.text: Final = text
-        """What follows."""
+    def __init__(self, error: Error) -> None:
+        super().__init__(error)
+        self.error: Final = error
+
+    def __str__(self) -> str:
+        """Return the text for people, as a client of the line protocol sees it."""
+        return encode_error(self.error).decode().strip().partition(" ")[2]
 
 
 @attrs.frozen(slots=True)
-class Reply:
-    """The line of a successful reply."""
+class Upload:
+    """Content that is being received."""
 
-    word: bytes
-    fields: tuple[bytes, ...]
-    """The words after the first."""
     size: int
-    """The size of the content that follows, if any."""
+    chunks: AsyncIterable[bytes] | None
+    """None if it is small, and has arrived."""
+    content: bytes = b""
+    """All of it if it is small, else empty."""
 
 
 @attrs.frozen(slots=True)
@@ -91,7 +97,8 @@ class LineConnection:
         self._reply_seconds: Final = reply_seconds
         self._author = b""  # The name to send before the next request, if any.
         self._early_replies = 0  # How many replies come before that to the next request.
-        self._unread_bytes = 0  # Of the content of the last reply, with its line end.
+        self._parser: Final = ReplyParser()
+        self._streamed_bytes = 0  # How much of the last answer's content `chunks` has yet to yield.
         self._is_busy = False  # A request has been begun, and its reply hasn't arrived.
         self.requester: Final = requester
         """For whom it is."""
@@ -99,7 +106,7 @@ class LineConnection:
     @property
     def is_usable(self) -> bool:
         """Whether another request can be sent."""
-        is_busy = self._is_busy or self._unread_bytes or self._early_replies
+        is_busy = self._is_busy or self._early_replies or not self._parser.is_idle
         return not (is_busy or self._reader.at_eof() or self._writer.is_closing())
 
     def close(self) -> None:
@@ -113,57 +120,67 @@ class LineConnection:
         """
         self._author = author
 
-    async def request(self, *fields: bytes, content: Content | None = None) -> Reply:
-        """Send a request, with the content that its fields announce, and return the line of the reply.
+    async def ask(self, request: Request, expected: type[T]) -> T:
+        """Send a request and return its answer. Large content isn't in it, but comes from `chunks`.
 
         Raises:
             Refused: the reply is an error.
             NoReplyError: there is none.
         """
+        return _checked(await self._exchange(request, None), expected, maybe_applied=_is_change(request))
+
+    async def change(self, command: Command, upload: Upload | None = None) -> int:
+        """Send a command, which has ``upload.content``, and return the version in the reply or 0. Raises like `ask`."""
+        result = await self._exchange(Proposal((command,)), upload)
+        return 0 if isinstance(result, Done | Queued) else _checked(result, int, maybe_applied=True)
+
+    async def pages(self, query: StreamQuery, expected: type[T]) -> AsyncIterator[T]:
+        """Send a query, wait until its answer begins, and return an iterator over the pages. Raises like `ask`."""
+
+        async def all_pages(item: Item) -> AsyncIterator[T]:
+            while not isinstance(item, End):
+                yield _checked(item, expected)
+                item = await self.receive()
+
+        return all_pages(await self._exchange(query, None))
+
+    async def _exchange(self, request: Request, upload: Upload | None) -> Item:
         self._is_busy = True
-        line = b" ".join(fields) + b"\r\n"
+        pieces: list[bytes] = []
         if self._author:
-            line = b"client %b\r\n%b" % (self._author, line)
-            self._author = b""
+            pieces, self._author = encode_request(Introduce(self._author)), b""
             self._early_replies += 1
         seconds = self._reply_seconds
         is_sent = False
         try:
-            if content is None:
-                self._writer.write(line)
-            elif isinstance(content, bytes):
-                self._writer.write(line + content + b"\r\n")
-            else:
-                self._writer.write(line)
-                seconds += await self._send(content) / _BYTES_PER_SECOND
+            if upload is not None and upload.chunks is not None and isinstance(request, Proposal):
+                self._writer.write(b"".join([*pieces, encode_line(request, upload.size)]))
+                await self._send(upload.chunks)
                 self._writer.write(b"\r\n")
+                seconds += upload.size / _BYTES_PER_SECOND
+            else:
+                self._writer.write(b"".join(pieces + encode_request(request)))
             is_sent = True
             async with asyncio.timeout(seconds):
-                line = await self._reply_line()
-        except (OSError, EOFError) as error:  # TimeoutError is an OSError.
-            maybe_applied = is_sent and fields[0] in _CHANGES
-            raise NoReplyError(_why(error, seconds), maybe_applied=maybe_applied) from error
-        word, *others = line.split()
-        size = 0
-        if word not in _WITHOUT_CONTENT:
-            size = int(others[_SIZE_AT.get(word, 0)])
-            self._unread_bytes = size + len(b"\r\n")
-        self._is_busy = word == b"WATCH"  # Lines may come at any time from now on.
-        return Reply(word, tuple(others), size)
+                item = await self._next_item()
+        except _FAILURES as error:
+            raise NoReplyError(_why(error, seconds), maybe_applied=is_sent and _is_change(request)) from error
+        self._is_busy = isinstance(item, Watching)  # Events may come at any time from now on.
+        if isinstance(item, Streamed):
+            self._streamed_bytes = item.size_bytes
+            return item.item
+        return item
 
-    async def _send(self, content: AsyncIterable[bytes]) -> int:
-        """Send content and return its size. If the server replies before the end, it refuses the request."""
-        size = 0
+    async def _send(self, content: AsyncIterable[bytes]) -> None:
+        """Send content. If the server replies before the end, it refuses the request."""
 
         async def send() -> None:
-            nonlocal size
             async for chunk in content:
                 self._writer.write(chunk)
-                size += len(chunk)
                 await self._writer.drain()
 
         sending = asyncio.ensure_future(send())
-        refusal = asyncio.ensure_future(self._reply_line())
+        refusal = asyncio.ensure_future(self._next_item())
         try:
             await asyncio.wait((sending, refusal), return_when=asyncio.FIRST_COMPLETED)
             if refusal.done() or isinstance(sending.exception(), OSError):
@@ -173,58 +190,51 @@ class LineConnection:
             sending.cancel()
             refusal.cancel()
             await asyncio.gather(sending, refusal, return_exceptions=True)
-        return size
 
-    async def _reply_line(self) -> bytes:
-        """Return the line of the reply. Raises Refused if it is an error."""
+    async def _next_item(self) -> Item:
+        """Return what the server sends next. Raises Refused if it is an error."""
         while True:
-            line = await self._reader.readuntil(b"\n")
-            if line.startswith(b"ERR_"):
-                word, _, text = line.decode("utf-8", "replace").strip().partition(" ")
-                self._is_busy = self._early_replies > 0 or word not in _KEEPING_CONNECTION
-                raise Refused(word, text)
+            while (item := self._parser.next_item()) is None:
+                if not (data := await self._reader.read(CHUNK_BYTES)):
+                    raise EOFError
+                self._parser.feed(data)
+            if isinstance(item, AbortedAt):
+                item = item.error
+            if isinstance(item, Error):
+                self._is_busy = self._early_replies > 0 or not isinstance(item, _KEEPING_CONNECTION)
+                raise Refused(item)
             if not self._early_replies:
-                return line
+                return item
             self._early_replies -= 1
 
-    async def next_line(self) -> list[bytes]:
-        """Return the words of a line that the server sends by itself, after a `follow`.
-
-        Raises:
-            Refused: it is the last one.
-            NoReplyError: the connection has ended.
-        """
+    async def receive(self) -> Item:
+        """Return the next event of a watch, or the reply to a `send`, however long it takes. Raises like `ask`."""
         try:
-            return (await self._reply_line()).split()
-        except (OSError, EOFError) as error:
+            return await self._next_item()
+        except _FAILURES as error:
             raise NoReplyError(_why(error, 0), maybe_applied=False) from error
 
-    def send_line(self, line: bytes) -> None:
-        """Send a line whose reply `next_line` will return."""
-        self._writer.write(line + b"\r\n")
-
-    async def read(self, size_max: int) -> bytes:
-        """Return the next bytes of the last reply's content: this many, unless it ends before."""
-        if not self._unread_bytes:
-            return b""
-        size = min(size_max, self._unread_bytes - len(b"\r\n"))
-        data = await self._read(size)
-        self._unread_bytes -= size
-        if self._unread_bytes == len(b"\r\n"):
-            await self._read(self._unread_bytes)
-            self._unread_bytes = 0
-        return data
+    def send(self, request: Request) -> None:
+        """Send a request whose reply `receive` will return."""
+        self._writer.writelines(encode_request(request))
 
     async def chunks(self) -> AsyncIterator[bytes]:
-        """Yield the rest of the last reply's content."""
-        while self._unread_bytes:
-            yield await self.read(CHUNK_BYTES)
+        """Yield the content of the last answer if that was too large to contain it."""
+        while self._streamed_bytes:
+            chunk = _checked(await self.receive(), bytes)
+            self._streamed_bytes -= len(chunk)
+            yield chunk
 
-    async def _read(self, size: int) -> bytes:
-        try:
-            return await self._reader.readexactly(size)
-        except (OSError, EOFError) as error:
-            raise NoReplyError(_why(error, 0), maybe_applied=False) from error
+
+def _checked(item: Item, expected: type[T], *, maybe_applied: bool = False) -> T:
+    if not isinstance(item, expected):
+        why = f"the server sent {type(item).__name__} instead of {expected.__name__}"
+        raise NoReplyError(why, maybe_applied=maybe_applied)
+    return item
+
+
+def _is_change(request: Request) -> bool:
+    return not isinstance(request.commands[0], Check) if isinstance(request, Proposal) else isinstance(request, Commit)
 
 
 def _why(error: Exception, seconds: float) -> str:
@@ -232,7 +242,7 @@ def _why(error: Exception, seconds: float) -> str:
         return f"the server hasn't replied for {seconds:.0f} s"
     if isinstance(error, OSError):
         return f"no connection to the server: {error.strerror or error}"
-    return "the server closed the connection"
+    return str(error) or "the server closed the connection"
 
 
 Connect: TypeAlias = Callable[[Requester], Awaitable[tuple[asyncio.StreamReader, asyncio.StreamWriter]]]
@@ -282,7 +292,7 @@ class LineClient:
         connection = LineConnection(reader, writer, self._reply_seconds, requester)
         if requester.credentials:
             try:  # Wait for the reply: a request that follows a wrong token would be executed as that of `anyone`.
-                await connection.request(b"auth", requester.credentials)
+                await connection.ask(SignIn(*requester.credentials.split(b" ")), Done)
             except BaseException:
                 connection.close()
                 raise

@@ -10,6 +10,7 @@ import attrs
 from starlette.datastructures import Headers
 
 from fileserver.gateway.problems import Problem
+from fileserver.model.commands import ANY_VERSION
 
 _ELEMENT: Final = r'(?:(?:W/)?"([^"]*)"|([0-9]+))'  # Without quotation marks it isn't an entity tag, but clear enough.
 # The quantifiers are possessive, so that long runs of spaces take linear time.
@@ -60,40 +61,40 @@ class Preconditions:
         """Parse the headers of a request. Raises Problem."""
         return cls(_Tags.parse(headers, "if-match"), _Tags.parse(headers, "if-none-match"))
 
-    def check(self, version: str | None) -> None:
+    def check(self, version: int | None) -> None:
         """Raise Problem unless a file with this version can be changed; None if it doesn't exist."""
         self.check_match(version)
         if self.is_known(version):
             raise _failed(version, "If-None-Match")
 
-    def check_match(self, version: str | None) -> None:
+    def check_match(self, version: int | None) -> None:
         """Raise Problem unless `If-Match` is met."""
         match = self.match
-        if match is not None and (version is None or not (match.are_any or version in match.versions)):
+        if match is not None and (version is None or not (match.are_any or str(version) in match.versions)):
             raise _failed(version, "If-Match")
 
-    def is_known(self, version: str | None) -> bool:
+    def is_known(self, version: int | None) -> bool:
         """Whether `If-None-Match` has this version: the client has the file already."""
         tags = self.none_match
-        return not (tags is None or version is None) and (tags.are_any or version in tags.versions)
+        return not (tags is None or version is None) and (tags.are_any or str(version) in tags.versions)
 
-    def required_version(self, version: str | None) -> bytes | None:
+    def required_version(self, version: int | None) -> int | None:
         """Return which version a change has to find, if the file had this one when they were checked.
 
-        That is as in the line protocol: ``0`` if the file must not exist, ``*`` for any version, None for no condition.
+        That is 0 if the file must not exist, `ANY_VERSION` if it must, and None if there is no condition.
         """
         if self.match is not None and version is not None:
-            return b"*" if self.match.are_any else version.encode()
-        return b"0" if self.none_match is not None and self.none_match.are_any else None
+            return ANY_VERSION if self.match.are_any else version
+        return 0 if self.none_match is not None and self.none_match.are_any else None
 
 
-def _failed(version: str | None, header: str) -> Problem:
+def _failed(version: int | None, header: str) -> Problem:
     state = "there is no such file" if version is None else f"the file has version {version}"
     headers = {} if version is None else {"ETag": f'"{version}"'}
     return Problem(HTTPStatus.PRECONDITION_FAILED, f"{state}, so {header} isn't met", headers)
 
 
-def requested_range(headers: Headers, version: str, size: int) -> tuple[int, int] | None:
+def requested_range(headers: Headers, version: int, size: int) -> tuple[int, int] | None:
     """Return the first byte and the length that `Range` asks for; None for the whole file.
 
     Several ranges are answered with the whole file, as RFC 9110 allows. Raises Problem.

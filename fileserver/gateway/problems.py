@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Mapping
 from http import HTTPStatus
-from typing import Any, Final
+from typing import Any, Final, assert_never
 
 from starlette.datastructures import Headers
 from starlette.exceptions import HTTPException
@@ -14,13 +14,15 @@ from starlette.types import Scope
 
 from fileserver.gateway.line_client import LineClient, NoReplyError, Refused
 from fileserver.gateway.server_status import ask_status
-from fileserver.protocol.replies import OVER_QUOTA, TOO_LARGE
+from fileserver.model import errors
 from fileserver.server.http import event_streams
 
 _RETRY: Final = {"Retry-After": "1"}
 _PASSING: Final = (HTTPStatus.SERVICE_UNAVAILABLE, HTTPStatus.GATEWAY_TIMEOUT)
-_TOO_LARGE: Final = TOO_LARGE.decode().strip()
-_OVER_QUOTA: Final = OVER_QUOTA.decode().strip()
+_STATUS_OF_LIMITS: Final = {
+    errors.Reason.TOO_LARGE: HTTPStatus.REQUEST_ENTITY_TOO_LARGE,
+    errors.Reason.OVER_QUOTA: HTTPStatus.INSUFFICIENT_STORAGE,
+}
 
 
 class Problem(Exception):
@@ -45,29 +47,32 @@ class Problem(Exception):
         return JSONResponse(body, self.status, headers, "application/problem+json")
 
 
-def _problem_of(refused: Refused) -> Problem:
-    """Return what an error reply of the line protocol means in HTTP."""
-    word, text = refused.word, refused.text
-    if word == "ERR_FILE_NOT_FOUND":
-        return Problem(HTTPStatus.NOT_FOUND, "there is no such file or version")
-    if word == "ERR_VERSION":
-        version = text.partition(" ")[0]
-        return Problem(HTTPStatus.PRECONDITION_FAILED, f"the file has version {version}", {"ETag": f'"{version}"'})
-    if word == "ERR_GONE":
-        return Problem(HTTPStatus.GONE, f"the history begins with version {text}")
-    if word == "ERR_BUSY":
-        seconds, _, why = text.partition(" ")
-        return Problem(HTTPStatus.SERVICE_UNAVAILABLE, f"nothing was changed: {why}", {"Retry-After": seconds})
-    if word == "ERR_INTERNAL":
-        if text.startswith("outcome unknown"):
-            return Problem(HTTPStatus.GATEWAY_TIMEOUT, text)
-        return Problem(HTTPStatus.SERVICE_UNAVAILABLE, text, _RETRY)
-    if word == "ERR_REDIRECT":
-        return Problem(HTTPStatus.SERVICE_UNAVAILABLE, f"only the leader answers, which is {text}", _RETRY)
-    if str(refused) == _OVER_QUOTA:
-        return Problem(HTTPStatus.INSUFFICIENT_STORAGE, text)
-    is_too_large = str(refused) == _TOO_LARGE
-    return Problem(HTTPStatus.REQUEST_ENTITY_TOO_LARGE if is_too_large else HTTPStatus.BAD_REQUEST, text)
+def _problem_of(error: errors.Error) -> Problem:
+    """Return what an error means in HTTP."""
+    match error:
+        case errors.NotFound():
+            return Problem(HTTPStatus.NOT_FOUND, "there is no such file or version")
+        case errors.WrongVersion(version):
+            return Problem(HTTPStatus.PRECONDITION_FAILED, f"the file has version {version}", {"ETag": f'"{version}"'})
+        case errors.Gone(oldest):
+            return Problem(HTTPStatus.GONE, f"the history begins with version {oldest}")
+        case errors.Invalid():
+            return Problem(_STATUS_OF_LIMITS.get(error.reason, HTTPStatus.BAD_REQUEST), error.message)
+        case errors.Denied():
+            return Problem(HTTPStatus.FORBIDDEN, error.message)
+        case errors.Busy():
+            retry = {"Retry-After": str(error.retry_seconds)}
+            return Problem(HTTPStatus.SERVICE_UNAVAILABLE, f"nothing was changed: {error.message}", retry)
+        case errors.NotApplied():
+            return Problem(HTTPStatus.SERVICE_UNAVAILABLE, f"not applied: {error.message}", _RETRY)
+        case errors.OutcomeUnknown():
+            return Problem(HTTPStatus.GATEWAY_TIMEOUT, f"outcome unknown: {error.message}")
+        case errors.Redirect(address):
+            return Problem(HTTPStatus.SERVICE_UNAVAILABLE, f"only the leader answers, which is {address}", _RETRY)
+        case errors.WatchTooSlow(version):
+            return Problem(HTTPStatus.SERVICE_UNAVAILABLE, f"the watch fell behind after version {version}", _RETRY)
+        case _:
+            assert_never(error)
 
 
 def handlers(client: LineClient) -> Mapping[Any, Callable[[Request, Any], Awaitable[Response]]]:
@@ -76,13 +81,14 @@ def handlers(client: LineClient) -> Mapping[Any, Callable[[Request, Any], Awaita
     async def problem(request: Request, error: Problem) -> Response:
         return error.response(request.scope)
 
-    async def refused(request: Request, error: Refused) -> Response:
-        if error.word == "ERR_REDIRECT":
+    async def refused(request: Request, refusal: Refused) -> Response:
+        error = refusal.error
+        if isinstance(error, errors.Redirect):
             status = (await ask_status(client))["status"] or {"servers": []}
             http_of = {server["client"]: server["http"] for server in status["servers"]}
-            if error.text in http_of:
+            if error.address in http_of:
                 path, query = request.scope["raw_path"].decode(), request.scope["query_string"].decode()
-                url = f"{request.scope['scheme']}://{http_of[error.text]}{path}{'?' * bool(query)}{query}"
+                url = f"{request.scope['scheme']}://{http_of[error.address]}{path}{'?' * bool(query)}{query}"
                 return Response(status_code=HTTPStatus.TEMPORARY_REDIRECT, headers={"Location": url})
         return _problem_of(error).response(request.scope)
 
@@ -99,8 +105,7 @@ def handlers(client: LineClient) -> Mapping[Any, Callable[[Request, Any], Awaita
         return Problem(HTTPStatus(error.status_code), detail, error.headers).response(request.scope)
 
     async def failed(request: Request, _error: Exception) -> Response:
-        why = "this is a bug in the server, which has logged it in server.log"
-        return Problem(HTTPStatus.INTERNAL_SERVER_ERROR, why).response(request.scope)
+        return Problem(HTTPStatus.INTERNAL_SERVER_ERROR, errors.Reason.BUG.value).response(request.scope)
 
     async def disconnected(_request: Request, _error: ClientDisconnect) -> Response:
         return Response()  # Nobody gets it.

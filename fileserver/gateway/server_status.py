@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import asyncio
-import json
 from typing import Any, Final
 
 from fileserver.gateway.line_client import LineClient, NoReplyError, Refused, Requester
+from fileserver.model.answers import Status
+from fileserver.model.queries import GetStatus
 
 _ANSWER_SECONDS: Final = 2.0
 
@@ -15,11 +16,10 @@ async def ask_status(client: LineClient) -> dict[str, Any]:
     """Return the server's ``status``, or None for it and ``why`` the server didn't send one."""
     try:
         async with asyncio.timeout(_ANSWER_SECONDS), client.connection(Requester()) as connection:
-            reply = await connection.request(b"status")
-            return {"status": json.loads(await connection.read(reply.size))}
+            return {"status": (await connection.ask(GetStatus(), Status)).values}
     except TimeoutError:
         return {"status": None, "why": f"no answer within {_ANSWER_SECONDS:g} s"}
     except NoReplyError:
         return {"status": None, "why": "it can't be reached"}
     except Refused as error:
-        return {"status": None, "why": error.text}
+        return {"status": None, "why": str(error)}

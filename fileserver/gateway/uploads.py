@@ -12,7 +12,7 @@ from typing import IO, Final
 import attrs
 from starlette.requests import Request
 
-from fileserver.gateway.line_client import CHUNK_BYTES, Content
+from fileserver.gateway.line_client import CHUNK_BYTES, Upload
 from fileserver.gateway.problems import Problem
 
 _IN_MEMORY_BYTES: Final = 1 << 20
@@ -25,14 +25,6 @@ class Limits:
     file_bytes: int
     silence_seconds: float
     """How long a client may stop in the middle of a content."""
-
-
-@attrs.frozen(slots=True)
-class Upload:
-    """A content that is on its way."""
-
-    size: int
-    data: Content
 
 
 @asynccontextmanager
@@ -57,7 +49,10 @@ async def received(request: Request, limits: Limits, present_bytes: int = 0) -> 
         size = int(request.headers.get("content-length", 0))
         if present_bytes + size > size_max:
             raise too_large
-        yield Upload(size, content if size > CHUNK_BYTES else b"".join([chunk async for chunk in content]))
+        if size > CHUNK_BYTES:
+            yield Upload(size, content)
+        else:
+            yield Upload(size, None, b"".join([chunk async for chunk in content]))
         return
     with SpooledTemporaryFile(_IN_MEMORY_BYTES) as file:
         async for chunk in content:

@@ -14,8 +14,8 @@ from pathlib import Path
 from typing import Final
 
 from fileserver.config import ClusterConfig, ServerConfig
-from fileserver.protocol.names import is_forbidden
-from fileserver.store.users import USER_BYTES_MAX
+from fileserver.model.names import is_forbidden
+from fileserver.model.users import USER_BYTES_MAX
 from raftnode.network.tls.files import TlsFiles
 from raftnode.network.tls.names import certified_name
 

@@ -1,4 +1,5 @@
-"""The line protocol: bytes to requests (``parser``, ``request_line``) and results to bytes (``replies``).
+"""The line protocol in both directions, between bytes and the types of :mod:`fileserver.model`. Nothing here does I/O.
 
-``request_line`` lists the commands, and ``fields`` what they may contain. Pure: nothing here does any I/O.
+A server reads with ``parser`` and writes with ``replies``. A client writes with ``encoder`` and reads with
+``reply_parser``. ``grammar`` declares each request once, for both of them.
 """

@@ -1,21 +1,22 @@
-"""The fields of request lines: what each may contain, and why a line is refused if it contains something else.
-
-All functions raise :class:`LineError`.
-"""
+"""The fields of request lines: what each may contain, and why a line is refused if it contains something else."""
 
 from __future__ import annotations
 
 import re
-from typing import Final
+from collections.abc import Callable
+from typing import Any, Final, NamedTuple
 
-from fileserver.protocol.requests import CLIENT_BYTES_MAX, NAME_BYTES_MAX, VERSION_MAX
-from fileserver.store.commands import ANY_VERSION, MAX_EXPTIME_SECONDS, STORED_NAME_BYTES_MAX
+from fileserver.model.commands import ANY_VERSION
+from fileserver.model.files import FLAGS_MAX, MAX_EXPTIME_SECONDS, NAME_BYTES_MAX, STORED_NAME_BYTES_MAX, VERSION_MAX
+from fileserver.model.names import is_forbidden
+from fileserver.model.users import USER_BYTES_MAX
 
+_ANY: Final = b"*"
 _is_ascii_name: Final = re.compile(rb"[!-~]{1,%d}" % NAME_BYTES_MAX).fullmatch
 
 
 class LineError(ValueError):
-    """A request line that can't be carried out. Its text tells the client why."""
+    """A request line that can't be executed. Its text tells the client why."""
 
     def __init__(self, why: str, *, is_end_unknown: bool = False) -> None:
         """``is_end_unknown``: content of unknown size may follow the line."""
@@ -23,22 +24,19 @@ class LineError(ValueError):
         self.is_end_unknown: Final = is_end_unknown
 
 
-def client_name(word: bytes) -> bytes:
-    """Check the name of a client or user."""
-    if len(word) > CLIENT_BYTES_MAX:
-        raise LineError(f"the client's name is longer than {CLIENT_BYTES_MAX} bytes")
-    return file_name(word)
+class Field(NamedTuple):
+    """Converts between a word of a request line and a value."""
+
+    parse: Callable[[bytes], Any]
+    """Raises LineError."""
+    encode: Callable[[Any], bytes] = b"%d".__mod__
 
 
-def change_number(word: bytes) -> int:
-    """Check the number behind ``once <client>``."""
-    if not word.isdigit() or not 1 <= int(word) <= VERSION_MAX:
-        raise LineError(f"the number of the change is not a whole number from 1 to {VERSION_MAX}")
-    return int(word)
+def _same(word: bytes) -> bytes:
+    return word
 
 
-def file_name(word: bytes) -> bytes:
-    """Check the name of a file."""
+def _file_name(word: bytes) -> bytes:
     if _is_ascii_name(word):
         return word
     if len(word) > NAME_BYTES_MAX:
@@ -47,14 +45,18 @@ def file_name(word: bytes) -> bytes:
         text = word.decode()
     except UnicodeDecodeError:
         raise LineError("the name is not valid UTF-8") from None
-    # Control characters are U+0000 to U+001F and U+007F to U+009F (category Cc).
-    if any(character <= "\x1f" or "\x7f" <= character <= "\x9f" or character.isspace() for character in text):
+    if any(map(is_forbidden, text)):
         raise LineError("the name contains white space or a control character, such as Backspace and arrow keys send")
     return word
 
 
-def quota_prefix(word: bytes) -> bytes:
-    """Check the prefix of a quota. It may end in the middle of a character."""
+def _client_name(word: bytes) -> bytes:
+    if len(word) > USER_BYTES_MAX:
+        raise LineError(f"the client's name is longer than {USER_BYTES_MAX} bytes")
+    return _file_name(word)
+
+
+def _quota_prefix(word: bytes) -> bytes:
     if len(word) > STORED_NAME_BYTES_MAX:
         raise LineError(f"the prefix is longer than {STORED_NAME_BYTES_MAX} bytes")
     if b"\r" in word:  # Backups have a line for each quota.
@@ -62,27 +64,56 @@ def quota_prefix(word: bytes) -> bytes:
     return word
 
 
-def version(word: bytes) -> int:
-    """Parse a version. Greater ones than there can be count as the greatest."""
-    if not word.isdigit():
-        raise LineError("the version is not a whole number")
-    return min(int(word), VERSION_MAX)
+def _quota_limit(word: bytes) -> int:
+    limit: int = COUNT.parse(word)
+    if limit > MAX_EXPTIME_SECONDS:
+        raise LineError(f"a quota is at most {MAX_EXPTIME_SECONDS}; 0 means any number")
+    return limit
 
 
-def version_or_any(word: bytes) -> int:
-    """Parse a version, or ``*`` for any."""
-    return ANY_VERSION if word == b"*" else version(word)
+def _number(subject: str) -> Field:
+    """Return a field for any whole number. Those above `VERSION_MAX` count as that."""
+
+    def parse(word: bytes) -> int:
+        if not word.isdigit():
+            raise LineError(f"{subject} is not a whole number")
+        return min(int(word), VERSION_MAX)
+
+    return Field(parse)
 
 
-def count(word: bytes) -> int:
-    """Parse a number of bytes, files and so on."""
-    if not word.isdigit():
-        raise LineError("the first byte or the count is not a whole number")
-    return int(word)
+def _number_between(least: int, most: int, complaint: str) -> Field:
+    def parse(word: bytes) -> int:
+        if not word.isdigit() or not least <= (number := int(word)) <= most:
+            raise LineError(f"{complaint} from {least} to {most}")
+        return number
+
+    return Field(parse)
 
 
-def exptime(word: bytes) -> int:
-    """Parse the seconds until a file expires."""
-    if not word.isdigit() or int(word) > MAX_EXPTIME_SECONDS:
-        raise LineError(f"the exptime is not a whole number of seconds from 0 to {MAX_EXPTIME_SECONDS}")
-    return int(word)
+def _or_star(field: Field, meaning: object) -> Field:
+    """Return a field that also accepts ``*``."""
+    return Field(
+        lambda word: meaning if word == _ANY else field.parse(word),
+        lambda value: _ANY if value == meaning else field.encode(value),
+    )
+
+
+WORD: Final = Field(_same, _same)
+"""Any bytes. A prefix, for example, may end in the middle of a character."""
+NAME: Final = Field(_file_name, _same)
+CLIENT: Final = Field(_client_name, _same)
+"""The name of a client or user."""
+USER_OR_ALL: Final = _or_star(CLIENT, b"")
+VERSION: Final = _number("the version")
+VERSION_OR_ANY: Final = _or_star(VERSION, ANY_VERSION)
+VERSION_OR_NOW: Final = _or_star(VERSION, None)
+COUNT: Final = _number("the first byte or the count")
+SERVER_ID: Final = _number("the id of the server")
+EXPTIME: Final = _number_between(0, MAX_EXPTIME_SECONDS, "the exptime is not a whole number of seconds")
+REQUEST_NUMBER: Final = _number_between(1, VERSION_MAX, "the number of the change is not a whole number")
+FLAGS: Final = _number_between(0, FLAGS_MAX, "the flags are not a whole number")
+QUOTA_LIMIT: Final = Field(_quota_limit)
+QUOTA_PREFIX: Final = Field(_quota_prefix, _same)
+NUMBYTES: Final = Field(lambda _: b"")
+"""Stands for the content, which the parser fills in when it has arrived."""

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from fileserver.store.contents import PART_BYTES, Content, content_of
+from fileserver.model.contents import PART_BYTES, Content, content_of
 
 _CRLF: Final = b"\r\n"
 
@@ -19,7 +19,7 @@ class InputBuffer:
         self._position = 0  # Everything in _data before it has been parsed.
         # Parsers set these two when a content begins.
         self._missing_bytes = 0  # How much of the content has not been parsed yet.
-        self._is_discarding = False  # Whether it belongs to a request that isn't carried out.
+        self._is_discarding = False  # Whether it belongs to a request that isn't executed.
         self._pieces: list[bytes] = []  # The rest of the content; each piece but the last has PART_BYTES.
         self._stopped = False
 

@@ -11,25 +11,18 @@ Telnet's options are skipped in request lines. Content is never changed.
 from __future__ import annotations
 
 import re
-from typing import Final
+from typing import Any, Final
 
+from fileserver.model.commands import Proposal, RequestId, Write
+from fileserver.model.contents import PART_BYTES
+from fileserver.model.files import MAX_FILE_BYTES_DEFAULT
+from fileserver.model.queries import Read
 from fileserver.protocol import byte_counts
-from fileserver.protocol.command import NO_TAIL, Command, RequestHead, RequestTail
 from fileserver.protocol.fields import LineError
+from fileserver.protocol.grammar import TLS_HANDSHAKE, Rule, find_rule
 from fileserver.protocol.input_buffer import InputBuffer
-from fileserver.protocol.request_line import COMMANDS, TLS_HANDSHAKE, find_command
-from fileserver.protocol.requests import (
-    LINE_BYTES_MAX,
-    MAX_FILE_BYTES_DEFAULT,
-    READ,
-    BadRequest,
-    Request,
-    make_request,
-)
+from fileserver.protocol.requests import LINE_BYTES_MAX, BadRequest, Introduce, Request
 from fileserver.protocol.telnet import ESCAPE, match_sequences
-from fileserver.store.commands import IMPORT_END, WRITE
-from fileserver.store.contents import PART_BYTES, pieces_of
-from fileserver.store.settings import why_not_storable
 
 _CR: Final = b"\r"
 _CRLF: Final = b"\r\n"
@@ -38,6 +31,8 @@ _match_plain: Final = re.compile(
     rb"""(?:
         read[ ]([!-~]{1,250})
         | (?:once[ ]([!-~]{1,64})[ ]([1-9][0-9]{0,17})[ ])?write[ ]([!-~]{1,250})[ ]([0-9]{1,9})
+          (?:[ ]([0-9]{1,9}))?
+        | client[ ]([!-~]{1,64})
     )\r?\n""",
     re.VERBOSE,
 ).match
@@ -49,12 +44,12 @@ class RequestParser(InputBuffer):
     __slots__ = (
         "_content_bytes",
         "_fault",
-        "_head",
         "_line",
         "_line_has_cr",
         "_max_file_bytes",
         "_plain_bytes_max",
-        "_tail",
+        "_rule",
+        "_values",
     )
 
     def __init__(self, max_file_bytes: int = MAX_FILE_BYTES_DEFAULT) -> None:
@@ -63,59 +58,59 @@ class RequestParser(InputBuffer):
         self._plain_bytes_max = min(PART_BYTES, max_file_bytes)
         self._line = b""  # The beginning of a request line, up to the last of telnet's options in it.
         self._line_has_cr = False  # The last request line ended in CRLF.
-        self._head: RequestHead | None = None  # Of the request whose content is being read.
-        self._tail: RequestTail = NO_TAIL  # Of the same request.
+        self._rule: Rule | None = None  # Of the request whose content is being read.
+        self._values: dict[str, Any] = {}  # What its line says.
         self._fault = ""  # What is wrong with that request.
         self._content_bytes = 0  # The size of its content.
 
     @property
     def in_request(self) -> bool:
         """True when a request has begun to arrive and is not complete."""
-        return self._head is not None or self._position < len(self._data) or bool(self._line)
+        return self._rule is not None or self._position < len(self._data) or bool(self._line)
 
     @property
     def why_incomplete(self) -> str:
         """What is wrong with the request that has begun to arrive if nothing follows."""
-        if self._head is None or self._fault or self._content_bytes > PART_BYTES:
+        if self._rule is None or self._fault or self._content_bytes > PART_BYTES:
             return "lines and contents must end in CRLF or LF"
         return byte_counts.why_incomplete(self._content_bytes, b"".join(self._pieces) + self._data[self._position :])
 
-    def next_requests(self, count_max: int) -> list[Request | BadRequest]:
+    def next_requests(self, count_max: int) -> list[Request]:
         """Return the next requests that have arrived completely, at most ``count_max``."""
-        requests: list[Request | BadRequest] = []
-        while self._position < len(self._data) and len(requests) < count_max:
-            request = self._next_plain_request() or self._next_request()
+        requests: list[Request] = []
+        data, position = self._data, 0
+        while position < len(data) and len(requests) < count_max:
+            # This shortcut for complete reads and writes saves a tenth of a server's processor time.
+            # It never decides that a request is malformed.
+            if self._rule is None and not self._line and (match := _match_plain(data, position)):
+                start = match.end()
+                if name := match[1]:
+                    requests.append(Read(name))
+                    position = start
+                    continue
+                _, client, number, name, numbytes, exptime, author = match.groups()
+                if author:  # Named clients send this in front of each change.
+                    requests.append(Introduce(author))
+                    position = start
+                    continue
+                end = start + int(numbytes)
+                if data[end : end + 2] == _CRLF and end - start <= self._plain_bytes_max:
+                    write = Write(name, data[start:end], int(exptime) if exptime else 0)
+                    requests.append(Proposal((write,), RequestId(client, int(number)) if client else None))
+                    position = end + 2
+                    continue
+            self._position = position
+            request = self._next_request()
+            data, position, self._position = self._data, self._position, 0
             if request is None:
                 break
             requests.append(request)
-        self._data = self._data[self._position :]
-        self._position = 0
+        self._data = data[position:]
         return requests
 
-    def _next_plain_request(self) -> Request | None:
-        """Return the next request if it is of the most frequent kinds and complete, in a quarter of the time.
-
-        Without this shortcut a server takes a tenth more processor time. It never decides that a request is malformed.
-        """
-        data = self._data
-        match = _match_plain(data, self._position)
-        if match is None or self._head is not None or self._line:
-            return None
-        start = match.end()
-        read_name, client, number, name, numbytes = match.groups()
-        if read_name is not None:
-            self._position = start
-            return make_request((READ, read_name, 0, 0, b"", None, (), None))
-        once = None if client is None else (client, int(number))
-        end = start + int(numbytes)
-        if data[end : end + 2] != _CRLF or end - start > self._plain_bytes_max:
-            return None
-        self._position = end + 2
-        return make_request((WRITE, name, 0, 0, data[start:end], once, (), None))
-
-    def _next_request(self) -> Request | BadRequest | None:
-        if self._head is not None:
-            return self._continue_content(self._head)
+    def _next_request(self) -> Request | None:
+        if self._rule is not None:
+            return self._continue_content(self._rule)
         data, start = self._data, self._position
         line_end = data.find(b"\n", start, start + _LINE_BYTES_SEARCHED)
         line = data[start:line_end] if line_end >= 0 else None
@@ -136,11 +131,10 @@ class RequestParser(InputBuffer):
             if not words:
                 return BadRequest("empty line; try help", False)
         try:
-            command = COMMANDS.get(words[0]) or find_command(words)
-            if command.numbytes_at:
-                return self._begin_content(command, words)
-            head, tail = command.parse(words, self._max_file_bytes)
-            return make_request((*head, b"", *tail))
+            prefix, rule = find_rule(words)
+            if rule.content_attribute:
+                return self._begin_content(prefix, rule, words)
+            return rule.build(rule.parse(prefix, words, self._max_file_bytes))
         except LineError as error:
             return self._stop(str(error)) if error.is_end_unknown else BadRequest(str(error), False)
 
@@ -173,19 +167,17 @@ class RequestParser(InputBuffer):
         self._line = b""
         return line
 
-    def _begin_content(self, command: Command, words: list[bytes]) -> Request | BadRequest | None:
-        size_bytes = command.content_bytes(words, self._max_file_bytes)
+    def _begin_content(self, prefix: tuple[str, ...], rule: Rule, words: list[bytes]) -> Request | None:
+        self._content_bytes = self._missing_bytes = rule.content_bytes(prefix, words, self._max_file_bytes)
         try:
-            head, self._tail = command.parse(words, self._max_file_bytes)
+            self._values = rule.parse(prefix, words, self._max_file_bytes)
         except LineError as error:
-            head = (0, b"", 0, 0)
             self._fault = str(error)
             self._is_discarding = True
-        self._head = head
-        self._content_bytes = self._missing_bytes = size_bytes
-        return self._continue_content(head)
+        self._rule = rule
+        return self._continue_content(rule)
 
-    def _continue_content(self, head: RequestHead) -> Request | BadRequest | None:
+    def _continue_content(self, rule: Rule) -> Request | None:
         line_end = self._line_end_after_content()
         if line_end is None:
             return None
@@ -193,10 +185,8 @@ class RequestParser(InputBuffer):
             return self._stop(self._why_no_line_end())
         content = self._take_content(line_end)
         fault, self._fault = self._fault, ""
-        self._head = None
-        if head[0] == IMPORT_END and (why := why_not_storable(b"".join(pieces_of(content)))):
-            fault = f"these aren't the users and quotas of a backup: {why}"
-        return BadRequest(fault, False) if fault else make_request((*head, content, *self._tail))
+        values, self._values, self._rule = self._values, {}, None
+        return BadRequest(fault, False) if fault else rule.build(values, content)
 
     def _has_counted_cr(self) -> bool:
         """Tell whether the content's last byte belongs to the line end: numbytes is one too high.
@@ -218,4 +208,4 @@ class RequestParser(InputBuffer):
         """Drop everything that has been fed, and ignore what follows."""
         super().close()
         self._line = b""
-        self._head = None
+        self._rule = None

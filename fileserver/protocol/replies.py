@@ -1,223 +1,226 @@
-"""The replies of the line protocol as bytes.
+"""Encodes results, answers and errors as replies of the line protocol.
 
 The first word of a reply is for programs and never changes; the text after it is for people. Long replies are sequences
-of pieces, so that a large content is never copied.
+of pieces, so that large content is never copied.
 """
 
 from __future__ import annotations
 
 import json
-from collections.abc import Iterable, Mapping, Sequence
-from typing import Final
+from collections.abc import Generator, Iterator, Sequence
+from typing import Final, assert_never
 
-from fileserver.protocol.requests import Part
-from fileserver.store.commands import Refusal, Result
-from fileserver.store.contents import part_of, pieces_of, size_of
-from fileserver.store.quotas import Quota
-from fileserver.store.records import FlaggedRecord, Record
-from fileserver.store.users import TOKEN, User
+from fileserver.model.answers import (
+    Answer,
+    Contents,
+    Done,
+    DumpHead,
+    Entry,
+    EventPage,
+    Excerpt,
+    FilePage,
+    Files,
+    Metadata,
+    Part,
+    Progress,
+    Quotas,
+    Status,
+    Users,
+    Watching,
+)
+from fileserver.model.commands import Aborted, Proposal, Result
+from fileserver.model.contents import Content, pieces_of, size_of
+from fileserver.model.errors import (
+    OVER_QUOTA,
+    Busy,
+    Denied,
+    Error,
+    Gone,
+    Invalid,
+    NotApplied,
+    NotFound,
+    OutcomeUnknown,
+    Redirect,
+    WatchTooSlow,
+    WrongVersion,
+)
+from fileserver.model.events import Event, EventKind
+from fileserver.model.files import MICROSECONDS, File, flags_of, remaining_seconds
+from fileserver.model.queries import Dump, ListFiles, StreamQuery
+from fileserver.model.users import TOKEN, User
+from fileserver.protocol.help import help_text
 
 OK: Final = b"OK\r\n"
-FILE_NOT_FOUND: Final = b"ERR_FILE_NOT_FOUND\r\n"
-TOO_LARGE: Final = b"ERR_CMD_ERR the file would become larger than the limit\r\n"
-DUMP_END: Final = b"END\r\n"
-UPLOAD_LOST: Final = b"ERR_INTERNAL not applied: part of the content was lost; send it again\r\n"
-STOPPING: Final = b"ERR_INTERNAL not applied: the server is stopping; try another one\r\n"
-UPLOAD_TOO_SLOW: Final = b"ERR_BUSY 5 the content arrived too slowly while other clients were waiting\r\n"
-CLIENT_UNKNOWN: Final = (
-    b"ERR_INTERNAL outcome unknown: the cluster doesn't remember this client; go on under a new name, from number 1\r\n"
-)
-IMPORTING: Final = b"ERR_BUSY 5 a backup is being restored; if that was interrupted, restore it again\r\n"
-OVER_QUOTA: Final = b"ERR_CMD_ERR the quota for such files is used up; delete some, or ask an admin for more\r\n"
-DENIED: Final = b"ERR_DENIED this needs a permission: sign in, or ask an admin for it\r\n"
-WRONG_TOKEN: Final = b"ERR_DENIED there is no such user, or the token is wrong\r\n"
-SIGN_IN_FIRST: Final = b"ERR_DENIED sign in first: auth <user> <token>\r\n"
-TOO_MANY_CONNECTIONS: Final = b"ERR_BUSY 5 too many connections\r\n"
-TOO_MANY_FROM_ADDRESS: Final = b"ERR_BUSY 5 too many connections from your address\r\n"
-
-_OTHER_REFUSALS: Final[Mapping[int, bytes]] = {
-    Refusal.NOT_FOUND: FILE_NOT_FOUND,
-    Refusal.TOO_LARGE: TOO_LARGE,
-    Refusal.UPLOAD_LOST: UPLOAD_LOST,
-    Refusal.CLIENT_UNKNOWN: CLIENT_UNKNOWN,
-    Refusal.IMPORTING: IMPORTING,
-    Refusal.DENIED: DENIED,
-    Refusal.OVER_QUOTA: OVER_QUOTA,
-    Refusal.CONTENT_GONE: b"ERR_INTERNAL outcome unknown: this server fell behind, and the file has changed since\r\n",
-    Refusal.BAD_USER: b"ERR_CMD_ERR these aren't the settings of a user, or the name is reserved\r\n",
-    Refusal.USER_EXISTS: b"ERR_CMD_ERR there is a user with this name\r\n",
-    Refusal.NO_USER: b"ERR_CMD_ERR there is no user with this name\r\n",
-    Refusal.NO_ADMIN: b"ERR_CMD_ERR nobody would have admin permission for all files; give it to a user first\r\n",
-}
-
+QUEUED: Final = b"QUEUED\r\n"
+EVENT_WORDS: Final = {kind: kind.name.lower().encode() for kind in EventKind}
+NOBODY: Final = b"-"
+"""Stands for the client of an event if that is unknown."""
+NO_SETTINGS: Final = b"none"
+"""Stands for the settings of a user who has none."""
 JOINED_BYTES_MAX: Final = 16 * 1024
-"""Contents up to this size are copied into the reply, which is cheaper than sending pieces."""
-
-_MICROSECONDS: Final = 1_000_000
-
-_HELP_TEXT: Final = b"""\
-read <name> [<version>]                      read a file, or a version of it
-range <name> <first> <count> [<version>]     read some bytes; the first is 0
-write <name> <numbytes> [<exptime>]          create or replace a file
-cas <name> <version> <numbytes> [<exptime>]  replace this version; 0: create
-append <name> <numbytes> [<exptime>]         add to a file, or create it
-delete <name> [<version>]                    delete a file, or this version
-touch <name> <exptime>                       change when a file expires
-stat <name>                                  show version, size and expiry
-list [<prefix>]                              list files, all or by prefix
-page <count> [<from> [<prefix>]]             list some files, from a name on
-dump [<prefix>]                              list files with their contents
-log [<from> [<to> [<prefix>]]]               list changes, all or by version
-entry <version>                              show what a change wrote
-watch [<after> [<prefix>]]                   show changes as they are made
-follow [<after> [<prefix>]]                  watch without the contents
-unwatch                                      stop watching
-progress                                     show how far a watch has come
-client <name>                                say who makes your changes
-auth <user> <token>                          sign in
-users                                        list users and permissions
-begin                                        make the next changes together
-check <name> <version>                       only if the file has this version
-commit                                       make them now, all or none
-abort                                        forget them
-status                                       show server and cluster as JSON
-once <client> <number> <change>              make a change once, see below
-help                                         show this text
-quit                                         close the connection
-stop                                         shut this server down
-
-After write, cas and append, the content follows on a line of its own.
-For example, type the first two lines, and the server answers with the third:
-  write greeting 5
-  hello
-  OK 1
-
-<numbytes>  size of the content in bytes, without the line end after it
-<exptime>   seconds until the file expires; 0 means never. Without it a file
-            never expires, but append leaves the expiry as it is.
-
-If a reply is lost, the change may have been made or not. To send it again
-safely, begin with a name of your own and a number, one higher each time:
-  once anna 1 delete greeting
-The same request again gets the same reply, and the change is made once.
-
-Replies:
-  OK [<version>]                           the change was made
-  CONTENTS <version> <numbytes> <exptime>  the content is on the next line
-  STAT <version> <numbytes> <exptime>
-  LIST <numbytes>                          a line for each file follows:
-                                           <name> <version> <size> <exptime>
-  LOG <numbytes>                           a line for each change follows:
-                     <version> <what> <name> <numbytes> <seconds ago> <client>
-  ERR_FILE_NOT_FOUND                       there is no such file
-  ERR_GONE <version>                       the history begins with this version
-  ERR_VERSION <version>                    the file has this version, not yours
-  ERR_CMD_ERR <why>                        the request is wrong
-  ERR_DENIED <why>                         you need a permission, or a token
-  ERR_INTERNAL <why>                       the request could not be carried out
-  ERR_BUSY <seconds> <why>                 overloaded: try again later
-  ERR_REDIRECT <host:port>                 ask this server instead
-"""
+"""Content up to this size is copied into the reply, which is cheaper than sending pieces."""
+_WATCH_RETRY_SECONDS: Final = 1
 
 
-def change_reply(result: Result) -> bytes:
-    """Return the reply to a change."""
+def encode_error(error: Error) -> bytes:
+    """Return the reply that reports an error."""
+    match error:
+        case NotFound():
+            return b"ERR_FILE_NOT_FOUND\r\n"
+        case WrongVersion():
+            text = f"ERR_VERSION {error.current}"
+        case Gone():
+            text = f"ERR_GONE {error.oldest}"
+        case Invalid():
+            return f"ERR_CMD_ERR {error.message}\r\n".encode()  # Only these may be more than ASCII.
+        case Denied():
+            text = f"ERR_DENIED {error.message}"
+        case Busy():
+            text = f"ERR_BUSY {error.retry_seconds} {error.message}"
+        case WatchTooSlow():
+            text = f"ERR_BUSY {_WATCH_RETRY_SECONDS} {error.last_sent}"
+        case Redirect():
+            text = f"ERR_REDIRECT {error.address}"
+        case NotApplied():
+            text = f"ERR_INTERNAL not applied: {error.message}"
+        case OutcomeUnknown():
+            text = f"ERR_INTERNAL outcome unknown: {error.message}"
+        case _:
+            assert_never(error)
+    return text.encode("ascii", "replace") + b"\r\n"
+
+
+def encode_results(results: Sequence[Result], proposals: Sequence[Proposal]) -> bytes:
+    """Return the replies to proposals, joined."""
+    if type(results) is range:
+        return b"OK %d\r\n" % results.start if len(results) == 1 else b"OK %d\r\n" * len(results) % tuple(results)
+    if len(results) == 1:
+        return _encode_result(results[0], proposals[0])
+    return b"".join(map(_encode_result, results, proposals))
+
+
+def _encode_result(result: Result, proposal: Proposal) -> bytes:
     if isinstance(result, int):
-        return b"OK %d\r\n" % result if result else OK
-    assert not isinstance(result, FlaggedRecord), "only memcached clients get these"
-    refusal, version, *_ = result
-    if refusal == Refusal.VERSION:
-        return b"ERR_VERSION %d\r\n" % version
-    if refusal == Refusal.NUMBER_PASSED:
-        return b"ERR_CMD_ERR this client has made its change number %d already; numbers must increase\r\n" % version
-    return _OTHER_REFUSALS[refusal]
+        return b"OK %d\r\n" % result if result or proposal.is_transaction else OK
+    if isinstance(result, File):  # The client has reused the number of a request that had such a result.
+        return b"OK %d\r\n" % result.version
+    if not isinstance(result, Aborted):
+        return encode_error(result)
+    reply = encode_error(result.error)
+    # All commands together exceed a quota, not one of them.
+    name = result.name_among(proposal.commands) if proposal.is_transaction and result.error != OVER_QUOTA else b""
+    return b"%b %b\r\n" % (reply[:-2], name) if name else reply
 
 
-def change_replies(results: Sequence[Result]) -> bytes:
-    """Return the replies to several changes, joined."""
-    if type(results) is range:  # The usual case: consecutive versions.
-        return b"OK %d\r\n" * len(results) % tuple(results)
-    return b"".join(map(change_reply, results))
-
-
-def commit_reply(result: Result, names: Sequence[bytes]) -> bytes:
-    """Return the reply to a transaction of changes to these files."""
-    if isinstance(result, int):
-        return b"OK %d\r\n" % result
-    reply = change_reply(result)
-    name = refused_name(result, names)
-    if not name or result[0] == Refusal.OVER_QUOTA:  # All changes together exceed a quota, not one of them.
-        return reply
-    return b"%b %b\r\n" % (reply[:-2], name)
-
-
-def refused_name(result: Sequence[object], names: Sequence[bytes]) -> bytes:
-    """Return the file at which a transaction was refused; empty if the result names none of these.
-
-    A client that reuses a ``once`` number gets the result of another request, which may have had more files.
-    """
-    place = result[2] if len(result) > 2 else None
-    return names[place] if isinstance(place, int) and place < len(names) else b""
-
-
-def bad_request_reply(why: str) -> bytes:
-    """Return the reply to a malformed request."""
-    return f"ERR_CMD_ERR {why}\r\n".encode()
-
-
-def remaining_seconds(deadline_us: int, clock_us: int) -> int:
-    """Return the whole seconds until a deadline, rounded up; 0 only for a file that never expires (deadline 0)."""
-    if not deadline_us:
-        return 0
-    return max(1, -((clock_us - deadline_us) // _MICROSECONDS))
-
-
-def contents_reply(record: Record, clock_us: int) -> bytes | Sequence[bytes]:
-    """Return the reply to a read, in pieces if the content is long."""
-    version, deadline_us, size, content = record
-    exptime = remaining_seconds(deadline_us, clock_us) if deadline_us else 0
+def encode_answer(answer: Answer) -> bytes | Sequence[bytes]:
+    """Return the reply to a query, in pieces if it may be long."""
+    if type(answer) is not Contents:  # A class pattern would slow down the most frequent answer.
+        return _encode_other_answer(answer)  # type: ignore[arg-type]
+    version, deadline_us, size, content, _ = answer.file
+    exptime = remaining_seconds(deadline_us, answer.clock_us) if deadline_us else 0
     if size <= JOINED_BYTES_MAX and type(content) is bytes:
         return b"CONTENTS %d %d %d\r\n%b\r\n" % (version, size, exptime, content)
-    return (b"CONTENTS %d %d %d\r\n" % (version, size, exptime), *pieces_of(content), b"\r\n")
+    return _with_content(b"CONTENTS %d %d %d\r\n" % (version, size, exptime), content)
 
 
-def part_reply(record: Record, clock_us: int, part: Part) -> Sequence[bytes]:
-    """Return the reply to a read of a part, which tells the size of the file as well."""
-    assert isinstance(part.start, int), "lists have names there"
-    content = part_of(record.content, part.start, part.start + part.length)
-    fields = record.version, size_of(content), remaining_seconds(record.deadline_us, clock_us), record.size
-    return (b"CONTENTS %d %d %d %d\r\n" % fields, *pieces_of(content), b"\r\n")
+def _encode_other_answer(
+    answer: Done | Excerpt | Metadata | Files | Entry | Users | Quotas | Status | Watching | Progress,
+) -> bytes | Sequence[bytes]:
+    match answer:
+        case Metadata(file, clock_us):
+            return b"STAT %d %d %d\r\n" % (file.version, file.size, file.exptime(clock_us))
+        case Excerpt(file, clock_us, content):
+            numbers = file.version, size_of(content), file.exptime(clock_us), file.size
+            return _with_content(b"CONTENTS %d %d %d %d\r\n" % numbers, content)
+        case Done():
+            return OK
+        case Entry(event):
+            line = b"ENTRY %d %b %d %b\r\n" % (event.version, EVENT_WORDS[event.kind], event.size, event.name)
+            return _with_content(line, event.content)
+        case Users(users):
+            return _sized(b"USERS", [*map(_user_lines, users)])
+        case Quotas(quotas):
+            rows = [(each.bytes_max, each.files_max, each.used_bytes, each.used_files, each.prefix) for each in quotas]
+            return _sized(b"QUOTAS", [b"%d %d %d %d %b\n" % row for row in rows])
+        case Status(values):
+            return b"".join(_sized(b"STATUS", [json.dumps(values).encode()]))
+        case Watching(after):
+            return b"WATCH %d\r\n" % after
+        case Progress(version):
+            return b"PROGRESS %d\r\n" % version
+        case Files():
+            raise ValueError("the line protocol reads one file at a time")
+        case _:
+            assert_never(answer)
 
 
-def stat_reply(record: Record, clock_us: int) -> bytes:
-    """Return the reply to a stat."""
-    return b"STAT %d %d %d\r\n" % (record.version, record.size, remaining_seconds(record.deadline_us, clock_us))
+def encode_events(page: EventPage, *, with_content: bool) -> Sequence[bytes]:
+    """Return what a watching client is sent for these events."""
+    pieces: list[bytes] = []
+    for event in page.events:
+        if with_content:
+            version, kind, name, size, deadline_us, clock_us, client, content = event
+            fields = version, EVENT_WORDS[kind], size, remaining_seconds(deadline_us, clock_us), client or NOBODY, name
+            pieces += _with_content(b"EVENT %d %b %d %d %b %b\r\n" % fields, content)
+        else:
+            exptime = remaining_seconds(event.deadline_us, page.clock_us)
+            pieces.append(b"CHANGE %b %d\r\n" % (_log_line(event, page.clock_us)[:-1], exptime))
+    return pieces
 
 
-def list_line(name: bytes, record: Record, clock_us: int) -> bytes:
-    """Return a file's line in the reply to a list."""
-    exptime = remaining_seconds(record.deadline_us, clock_us)
-    return b"%b %d %d %d\n" % (name, record.version, record.size, exptime)
+def encode_stream(
+    query: StreamQuery, parts: Iterator[Part | Error | None]
+) -> Generator[Sequence[bytes] | None, None, None]:
+    """Yield the bytes to send for each item of ``parts``, or None for None, and then the end of the reply.
+
+    A list or log begins with its size, so all of it comes at the end. An error ends the reply in place of that.
+    """
+    is_dump = isinstance(query, Dump)
+    collected: list[bytes] = []
+    for part in parts:
+        match part:
+            case None:
+                yield None
+            case DumpHead():
+                yield encode_dump_head(part)
+            case FilePage():
+                if is_dump:
+                    yield _dumped_files(part)
+                else:
+                    collected.append(_list_lines(part))
+                    yield ()
+            case EventPage(events, clock_us):
+                collected.append(b"".join([_log_line(event, clock_us) for event in events]))
+                yield ()
+            case _:
+                yield (encode_error(part),)
+                return
+    yield (b"END\r\n",) if is_dump else _sized(b"LIST" if isinstance(query, ListFiles) else b"LOG", collected)
 
 
-def dump_head(version: int, files: int) -> bytes:
-    """Return the first line of the reply to a dump. The files follow, and then `DUMP_END`."""
-    return b"DUMP %d %d\r\n" % (version, files)
+def encode_dump_head(head: DumpHead) -> Sequence[bytes]:
+    """Return what comes before the files of a dump."""
+    settings = _sized(b"SETTINGS", [head.settings]) if head.settings else []
+    return [*settings, b"DUMP %d %d\r\n" % (head.version, head.files)]
 
 
-def settings_part(settings: bytes) -> Sequence[bytes]:
-    """Return the part of a backup with the users and quotas, if any. It comes before the files."""
-    return sized_reply(b"SETTINGS", [settings]) if settings else ()
+def _list_lines(page: FilePage) -> bytes:
+    clock_us = page.clock_us
+    return b"".join(
+        [
+            b"%b %d %d %d\n" % (name, version, size, remaining_seconds(deadline_us, clock_us) if deadline_us else 0)
+            for name, (version, deadline_us, size, _, _) in page.files
+        ]
+    )
 
 
-def dumped_files(files: Sequence[tuple[bytes, Record]], clock_us: int, flags: Mapping[bytes, int]) -> list[bytes]:
-    """Return the part of a dump that holds these files, in pieces. Large contents aren't copied."""
+def _dumped_files(page: FilePage) -> list[bytes]:
     pieces: list[bytes] = []
     joined: list[bytes] = []
-    for name, (version, deadline_us, size, content) in files:
-        exptime = remaining_seconds(deadline_us, clock_us) if deadline_us else 0
-        if name in flags:
-            name = b"%b %d" % (name, flags[name])
+    for name, (version, deadline_us, size, content, attributes) in page.files:
+        exptime = remaining_seconds(deadline_us, page.clock_us) if deadline_us else 0
+        if attributes and (flags := flags_of(attributes)):
+            name = b"%b %d" % (name, flags)
         if size <= JOINED_BYTES_MAX and type(content) is bytes:
             joined.append(b"FILE %d %d %d %b\r\n%b\r\n" % (version, size, exptime, name, content))
         else:
@@ -228,33 +231,26 @@ def dumped_files(files: Sequence[tuple[bytes, Record]], clock_us: int, flags: Ma
     return pieces
 
 
-def sized_reply(word: bytes, pieces: Sequence[bytes]) -> list[bytes]:
-    """Return a reply that consists of a word, a size and a content: LIST, STATUS or HELP."""
+def _log_line(event: Event, now_us: int) -> bytes:
+    version, kind, name, size, _, clock_us, client, _ = event
+    age = max(now_us - clock_us, 0) // MICROSECONDS
+    return b"%d %b %b %d %d %b\n" % (version, EVENT_WORDS[kind], name, size, age, client or NOBODY)
+
+
+def _user_lines(user: User) -> bytes:
+    """Return a line for each setting of a user, without the hash of the token."""
+    lines = user.settings.splitlines() or [NO_SETTINGS]
+    return b"".join(b"%b %b\n" % (user.name, TOKEN if line.startswith(TOKEN) else line.rstrip()) for line in lines)
+
+
+def _with_content(line: bytes, content: Content | None) -> Sequence[bytes]:
+    assert content is not None, "events whose content is gone are only listed"
+    return (line, *pieces_of(content), b"\r\n")
+
+
+def _sized(word: bytes, pieces: Sequence[bytes]) -> list[bytes]:
+    """Return a reply that consists of a word, a size and content."""
     return [b"%b %d\r\n" % (word, sum(map(len, pieces))), *pieces, b"\r\n"]
 
 
-def users_reply(users: Iterable[User]) -> list[bytes]:
-    """Return the reply to a `users`: a line for each setting, but the hash of a token is left out."""
-    lines = []
-    for user in users:
-        for line in user.settings.splitlines() or [b"none"]:
-            shown = TOKEN if line.startswith(TOKEN) else line.rstrip()
-            lines.append(b"%b %b\n" % (user.name, shown))
-    return sized_reply(b"USERS", lines)
-
-
-def quotas_reply(quotas: Iterable[Quota]) -> list[bytes]:
-    """Return the reply to a `quotas`: a line for each, with the maximum and what is used."""
-    lines = [
-        b"%d %d %d %d %b\n" % (each.bytes_max, each.files_max, each.used_bytes, each.used_files, each.prefix)
-        for each in quotas
-    ]
-    return sized_reply(b"QUOTAS", lines)
-
-
-def status_reply(values: Mapping[str, object]) -> bytes:
-    """Return the reply to a status."""
-    return b"".join(sized_reply(b"STATUS", [json.dumps(values).encode()]))
-
-
-HELP_REPLY: Final = b"".join(sized_reply(b"HELP", [_HELP_TEXT.replace(b"\n", b"\r\n")]))
+HELP_REPLY: Final = b"".join(_sized(b"HELP", [help_text()]))

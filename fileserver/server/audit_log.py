@@ -14,15 +14,15 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import Final
 
-from fileserver.connections.access import Record
 from fileserver.server.line_writer import LineWriter
 from fileserver.server.server_log import RateLimit
+from fileserver.service.access import AuditLog
 
 AUDIT_LOG_NAME: Final = "audit.log"
 
 
 @contextmanager
-def audit_log(directory: Path) -> Iterator[Record]:
+def audit_log(directory: Path) -> Iterator[AuditLog]:
     """Append to the audit log in this directory during a ``with`` block. Raises OSError if it can't be opened."""
     descriptor = os.open(directory / AUDIT_LOG_NAME, os.O_WRONLY | os.O_APPEND | os.O_CREAT | os.O_CLOEXEC, 0o600)
     limit = RateLimit()

@@ -20,13 +20,12 @@ from fileserver.build import build_id
 from fileserver.cluster.cluster_backend import ClusterBackend
 from fileserver.cluster.machine import SUPPORTED
 from fileserver.cluster.members import addresses_of
-from fileserver.cluster.status import redirect_to_leader
+from fileserver.cluster.unavailability import redirect_to_leader
 from fileserver.config import Address, ClusterConfig, ServerConfig
-from fileserver.connections.access import AccessControl
-from fileserver.connections.limits import Limits, raise_open_files_limit
-from fileserver.connections.sockets.client_loop import ClientLoop
-from fileserver.memcached.connection import MemcachedClient
-from fileserver.protocol.replies import STOPPING
+from fileserver.frontends.client_loop import STOPPING, ClientLoop
+from fileserver.frontends.limits import Limits, raise_open_files_limit
+from fileserver.frontends.memcached.conversation import MemcachedConversation
+from fileserver.model.errors import Error
 from fileserver.server.audit_log import audit_log
 from fileserver.server.directory import identity, members_file
 from fileserver.server.directory.member_watch import watch_members
@@ -41,6 +40,8 @@ from fileserver.server.ports import listen
 from fileserver.server.server_log import LOG_NAME
 from fileserver.server.shutdown import ANSWER_SECONDS, stop_in_order
 from fileserver.server.tls import Encryption
+from fileserver.service.access import AccessControl
+from fileserver.service.service import Service
 from fileserver.store.store import Store
 from raftnode.eventloop.loop import EventLoop
 from raftnode.network import links
@@ -130,8 +131,9 @@ async def _serve(
         store, storage, node = await recover(config, server_id, directory, make_node)
         with closing(storage), audit_log(directory) if config.audit_log else nullcontext() as record:
             await trio.to_thread.run_sync(opened)
-            access = AccessControl(await trio.to_thread.run_sync(write_operator_token, directory), record)
+            access = AccessControl(store, await trio.to_thread.run_sync(write_operator_token, directory), record)
             backend = ClusterBackend(config, node, store, runtime)
+            service = Service(backend, runtime.now_us, loop.wake, access, may_stop=config.allow_stop)
             listeners = await trio.to_thread.run_sync(listen, listening.client.host, listening.client.port)
             http_listeners = await trio.to_thread.run_sync(listen, listening.http.host, listening.http.port)
 
@@ -139,13 +141,12 @@ async def _serve(
             memcached_listeners = await _memcached_listeners(listening)
             listeners_of = {"client": listeners, "memcached": memcached_listeners}
             clients = ClientLoop(
-                backend,
+                service,
                 listeners,
                 loop,
                 _limits(config),
-                partial(_stop_for_client, stopped_by_client, stop_requested) if config.allow_stop else None,
-                {partial(MemcachedClient, allow_flush=config.allow_flush): memcached_listeners},
-                access,
+                partial(_stop_for_client, stopped_by_client, stop_requested),
+                {partial(MemcachedConversation, allow_flush=config.allow_flush): memcached_listeners},
                 {
                     listener.fileno(): tls
                     for port, tls in encryption.ports.items()
@@ -164,13 +165,9 @@ async def _serve(
                 encryption,
             )
 
-            def turn() -> None:
-                backend.turn()
-                clients.flush()
-
             async with trio.open_nursery() as nursery:
                 await nursery.start(run_node, node, transport)
-                nursery.start_soon(loop.run, turn, backend.deadline_us)
+                nursery.start_soon(clients.run_loop, backend.turn, node.deadline_us)
                 nursery.start_soon(watch_members, directory, config, node, transport, stop_requested)
                 nursery.start_soon(stop_if_different, directory, backend.comparison)
                 nursery.start_soon(stop_if_superseded, directory, transport, store)
@@ -190,7 +187,7 @@ async def _serve(
                 web.stop()
                 await node.hand_over(HAND_OVER_SECONDS)
                 await _catch_up(node)
-                await clients.stop(ANSWER_SECONDS, _last_reply(node.raft))
+                await clients.stop(ANSWER_SECONDS, _last_error(node.raft))
                 with trio.move_on_after(LAST_RESPONSES_SECONDS):
                     await web.wait_ended()
                 nursery.cancel_scope.cancel()
@@ -203,9 +200,9 @@ def _stop_for_client(stopped_by_client: trio.Event, stop_requested: trio.Event) 
     stop_requested.set()
 
 
-def _last_reply(raft: Raft) -> bytes:
+def _last_error(raft: Raft) -> Error:
     """Return how the server ends conversations. If it has left the cluster, it sends clients to the leader."""
-    return redirect_to_leader(raft).reply() if raft.is_removed else STOPPING
+    return redirect_to_leader(raft) if raft.is_removed else STOPPING
 
 
 async def _memcached_listeners(server: ServerConfig) -> Sequence[socket.socket]:

@@ -20,7 +20,7 @@ from typing import Final, TypeAlias
 import trio
 
 from fileserver.config import ClusterConfig, ConfigError
-from fileserver.connections.sockets.entrance import TlsPort
+from fileserver.frontends.tls_acceptor import TlsPort
 from raftnode.network.sockets.tls_network import PeerTls
 from raftnode.network.tls.certificates import AlertingObject, ReplaceableContext, client_context, server_context
 from raftnode.network.tls.files import CertificateError, TlsContents, TlsFiles

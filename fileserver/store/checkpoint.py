@@ -1,6 +1,6 @@
 """What a store has at one point of the log, so that servers can compare it.
 
-Every server reaches a `CHECKPOINT` with the same state, unless a file was damaged in its memory or there is a bug. The
+Every server reaches a `Checkpoint` with the same state, unless a file was damaged in its memory or there is a bug. The
 files are read later, piece by piece, from a view that keeps them as they are now.
 """
 
@@ -12,12 +12,12 @@ from fileserver.store.views import StoreView
 
 
 @attrs.frozen(slots=True, eq=False)
-class Checkpoint:
+class CheckpointState:
     """The state at one point of the log."""
 
     name: bytes
     summary: bytes
-    """Whatever isn't in the view: versions, expiry, flags, users and quotas."""
+    """Whatever isn't in the view: the version, the clock, users and quotas."""
     view: StoreView
     digests: dict[int, bytes] = attrs.field(factory=dict)
     """The digest that each server has reported so far, by its id."""

@@ -20,7 +20,8 @@ from typing import Final, TypeAlias
 
 import attrs
 
-from fileserver.store.commands import Refusal, Result
+from fileserver.model.commands import Result
+from fileserver.model.errors import Invalid, OutcomeUnknown, Reason
 
 REMEMBERED_US: Final = 3600 * 1_000_000
 
@@ -46,10 +47,10 @@ class ClientTable:
         """Return the result of a change that must not be made: it was made already, or can't be. None if it can."""
         last_number, result, made_at_us = self._last.get(client, _UNKNOWN)
         if not last_number or made_at_us + REMEMBERED_US <= clock_us:
-            return None if number == 1 else (Refusal.CLIENT_UNKNOWN, 0)
+            return None if number == 1 else OutcomeUnknown(Reason.CLIENT_UNKNOWN)
         if number > last_number:
             return None
-        return result if number == last_number else (Refusal.NUMBER_PASSED, last_number)
+        return result if number == last_number else Invalid(Reason.NUMBER_PASSED, (last_number,))
 
     def record(self, client: bytes, number: int, result: Result, clock_us: int) -> None:
         """Remember the result of a change that `known_result` has let pass."""
@@ -58,28 +59,24 @@ class ClientTable:
             self._queue.append(client)
         self._last[client] = number, result, clock_us
 
-    def record_next(
-        self, clients: Sequence[bytes], numbers: Sequence[int], results: Sequence[int], clock_us: int
-    ) -> bool:
-        """Record several changes at once, if `known_result` lets all of them pass.
+    def record_all(self, clients: Sequence[bytes], numbers: Sequence[int], versions: range, clock_us: int) -> bool:
+        """Record several changes in a third of the time, except those with the number 0.
 
-        Return False, and record nothing, otherwise. This takes a third of the time.
+        If one of them has a `known_result`, or its client is forgotten, record nothing and return False.
         """
         oldest_us = clock_us - REMEMBERED_US
         last = self._last
-        replaced: list[LastChange] = []
+        changes: dict[bytes, LastChange] = {}
         new = []
-        for client, number, result in zip(clients, numbers, results, strict=True):
-            before = last.get(client, _UNKNOWN)
-            if before is _UNKNOWN and number == 1:
-                new.append(client)
-            elif before is _UNKNOWN or number <= before[0] or before[2] <= oldest_us:
-                last.update(reversed([*zip(clients, replaced, strict=False)]))  # A client can be there twice.
-                for added in new:
-                    del last[added]
-                return False
-            replaced.append(before)
-            last[client] = (number, result, clock_us)
+        for client, number, version in zip(clients, numbers, versions, strict=True):
+            if number:
+                before = changes.get(client) or last.get(client)
+                if before is None and number == 1:
+                    new.append(client)
+                elif before is None or number <= before[0] or before[2] <= oldest_us:
+                    return False
+                changes[client] = (number, version, clock_us)
+        last.update(changes)
         for client in new:
             self._remove_forgotten(clock_us)
             self._queue.append(client)
@@ -106,6 +103,8 @@ class ClientTable:
         return ((client, self._last[client]) for client in self._queue)
 
     def restore(self, clients: Sequence[bytes], last_changes: Iterable[LastChange]) -> None:
-        """Add clients from a snapshot."""
+        """Add clients from a snapshot. Raises ValueError if one is there already."""
         self._last.update(zip(clients, last_changes, strict=True))
         self._queue.extend(clients)
+        if len(self._queue) != len(self._last):
+            raise ValueError("a client is there twice")

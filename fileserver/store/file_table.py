@@ -2,32 +2,32 @@
 
 Theory of operation
     One dictionary holds the files. The sorted names, the deadlines and the totals are derived from it and updated with
-    every change. Open views (:mod:`fileserver.store.views`) get the old record before a file changes.
-
-    Few files have flags, so these are in a dictionary of their own. They belong to the content: whatever replaces that
-    has to call `set_flags`.
+    every change. Open views (:mod:`fileserver.store.views`) get the old file before it changes.
 
 Invariants
-    ``names`` holds all keys of ``records``, and ``deadlines`` one entry for each file that expires. ``content_bytes``
-    is the sum of all sizes and ``digest`` the sum of all fingerprints, those of flags included. ``flags`` has no zeros,
-    and only names of files.
+    ``names`` holds all keys of ``files``, and ``deadlines`` one entry for each file that expires. ``content_bytes``
+    is the sum of all sizes and ``digest`` the sum of all fingerprints, those of attributes included.
 """
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from itertools import count
-from operator import itemgetter
+from collections.abc import Iterator, Sequence
+from itertools import repeat
+from typing import Final
 from zlib import crc32
 
 import attrs
 from sortedcontainers import SortedList
 
-from fileserver.store.commands import STORED_NAME_BYTES_MAX
-from fileserver.store.contents import Content
-from fileserver.store.quotas import Quota
-from fileserver.store.records import NO_FILE, StoredRecord
+from fileserver.model.contents import Content
+from fileserver.model.files import FLAGS_ATTRIBUTE, FLAGS_MAX, STORED_NAME_BYTES_MAX, Attributes, File, Name
+from fileserver.model.quotas import Quota
+from fileserver.store.stored_file import NO_FILE, StoredFile, as_file, size_in
 from fileserver.store.views import StoreView
+
+DUE_FILES_SEARCHED: Final = 1000
+"""The most files that `FileTable.last_due_us` looks at."""
+_LAST_SUFFIX: Final = b"\xff" * STORED_NAME_BYTES_MAX
 
 
 def fingerprint(version: int, deadline_us: int) -> int:
@@ -38,45 +38,59 @@ def fingerprint(version: int, deadline_us: int) -> int:
     return version + (deadline_us << 64)
 
 
-def flags_fingerprint(name: bytes, flags: int) -> int:
-    """Return what a file's flags add to the digest of all files."""
-    return (crc32(name) + 1) * flags << 160
+def attributes_fingerprint(name: Name, attributes: Attributes) -> int:
+    """Return what a file's attributes add to the digest of all files. Flags count as in cluster version 1."""
+    total = sum(
+        int(text) if key == FLAGS_ATTRIBUTE else (crc32(f"{key}\0{text}".encode()) + 1) * (FLAGS_MAX + 1)
+        for key, text in attributes
+    )
+    return (crc32(name) + 1) * total << 160
 
 
 @attrs.define(eq=False, repr=False)
 class FileTable:
     """All files of one store. Its attributes are for reading only."""
 
-    records: dict[bytes, StoredRecord] = attrs.field(factory=dict, init=False)
+    files: dict[Name, StoredFile] = attrs.field(factory=dict, init=False)
     names: SortedList = attrs.field(factory=SortedList, init=False)
     deadlines: SortedList = attrs.field(factory=SortedList, init=False)
     """A tuple (deadline in microseconds, version, name) for each file that expires."""
-    flags: dict[bytes, int] = attrs.field(factory=dict, init=False)
-    """Those that memcached clients gave to files, unless they are 0."""
     views: list[StoreView] = attrs.field(factory=list, init=False)
     """The open views."""
-    quotas: dict[bytes, Quota] = attrs.field(factory=dict, init=False)
+    quotas: dict[Name, Quota] = attrs.field(factory=dict, init=False)
     """By prefix."""
     content_bytes: int = attrs.field(default=0, init=False)
     digest: int = attrs.field(default=0, init=False)
 
-    def view(self, prefixes: tuple[bytes, ...], start: bytes) -> StoreView:
+    def get(self, name: Name) -> File | None:
+        """Return a file, or None if it doesn't exist."""
+        stored = self.files.get(name)
+        return None if stored is None else as_file(stored)
+
+    def view(self, prefixes: tuple[Name, ...], start: Name) -> StoreView:
         """Open a view of the files whose names start with one of the prefixes, from the name ``start`` on."""
-        return StoreView(prefixes, start, self.records, self.names, self.views)
+        return StoreView(prefixes, start, self.files, self.names, self.views)
 
-    def count(self, prefix: bytes) -> int:
+    def names_with(self, prefix: Name) -> Iterator[Name]:
+        """Yield the names that start with ``prefix``, in order. The table must not change meanwhile."""
+        names: Iterator[Name] = self.names.irange(prefix, prefix + _LAST_SUFFIX)
+        return names
+
+    def count(self, prefix: Name) -> int:
         """Count the files whose names start with ``prefix``."""
-        after_all = prefix + b"\xff" * STORED_NAME_BYTES_MAX
-        return int(self.names.bisect_right(after_all) - self.names.bisect_left(prefix))
+        return int(self.names.bisect_right(prefix + _LAST_SUFFIX) - self.names.bisect_left(prefix))
 
-    def put(self, name: bytes, version: int, deadline_us: int, size: int, content: Content) -> None:
+    # Changes
+
+    def put(self, name: Name, file: StoredFile) -> None:
         """Create or replace a file."""
-        old = self.records.get(name, NO_FILE)
+        old = self.files.get(name, NO_FILE)
         for view in self.views:
             view.save(name, old)
         if old is NO_FILE:
             self.names.add(name)
-        old_version, old_deadline_us, old_size, _ = old
+        old_version, old_deadline_us, old_size, _, old_attributes = old
+        version, deadline_us, size, content, attributes = file
         if old_deadline_us:
             self.deadlines.remove((old_deadline_us, old_version, name))
         if deadline_us:
@@ -84,52 +98,64 @@ class FileTable:
         for quota in self.quotas.values():
             quota.add(name, size - old_size, bool(version) - bool(old_version))
         self.content_bytes += size - old_size
-        self.digest += fingerprint(version, deadline_us) - fingerprint(old_version, old_deadline_us)
-        self.records[name] = (version, deadline_us, size, content)
+        self.digest += fingerprint(version - old_version, deadline_us - old_deadline_us)
+        if attributes != old_attributes:
+            self.digest += attributes_fingerprint(name, attributes) - attributes_fingerprint(name, old_attributes)
+        self.files[name] = (version, deadline_us, size, content, attributes)
 
-    def set_flags(self, name: bytes, flags: int) -> None:
-        """Replace the flags of a file, which must exist unless they are 0."""
-        self.digest += flags_fingerprint(name, flags - self.flags.pop(name, 0))
-        if flags:
-            self.flags[name] = flags
-
-    def write_all(self, names: Sequence[bytes], contents: Sequence[bytes], first_version: int) -> None:
-        """Write files that never expire, with consecutive versions."""
-        if self.flags:
-            for name in self.flags.keys() & names:
-                self.set_flags(name, 0)
-        records, is_viewed = self.records, bool(self.views or self.quotas)
-        for version, name, content in zip(count(first_version), names, contents, strict=False):
-            old_version, old_deadline_us, old_size, _ = records.get(name, NO_FILE)
-            if is_viewed or old_deadline_us or not old_version:
-                self.put(name, version, 0, len(content), content)
-            else:  # The same, but twice as fast. Most changes of a busy server take this path.
-                size = len(content)
+    def put_all(
+        self, names: Sequence[Name], versions: range, deadlines: Sequence[int], contents: Sequence[bytes]
+    ) -> None:
+        """Create or replace files without attributes. ``deadlines`` may be empty if none of them expires."""
+        files, views = self.files, self.views
+        for name, version, deadline_us, content in zip(names, versions, deadlines or repeat(0), contents):  # noqa: B905
+            old_version, old_deadline_us, old_size, _, old_attributes = files.get(name, NO_FILE)
+            size = len(content)
+            if not old_version or deadline_us or old_deadline_us or old_attributes or views:
+                self.put(name, (version, deadline_us, size, content, ()))
+                continue
+            # What is left of `put`, which takes twice as long. Most changes of a busy server come here.
+            files[name] = (version, 0, size, content, ())
+            self.digest += version - old_version
+            if size != old_size:
                 self.content_bytes += size - old_size
-                self.digest += version - old_version
-                records[name] = (version, 0, size, content)
+                for quota in self.quotas.values():
+                    quota.add(name, size - old_size, 0)
 
-    def set_quota(self, prefix: bytes, bytes_max: int, files_max: int) -> None:
-        """Replace the limits for a prefix; without any, remove the quota."""
-        self.quotas.pop(prefix, None)
-        if bytes_max or files_max:
-            self.quotas[prefix] = quota = Quota(prefix, bytes_max, files_max)
-            if prefix:  # A million files take a tenth of a second.
-                names = self.names.irange(prefix, prefix + b"\xff" * STORED_NAME_BYTES_MAX)
-                quota.used_bytes = sum(map(itemgetter(2), map(self.records.__getitem__, names)))
-                quota.used_files = self.count(prefix)
-            else:
-                quota.used_bytes, quota.used_files = self.content_bytes, len(self.records)
-
-    def remove(self, name: bytes) -> None:
+    def remove(self, name: Name) -> None:
         """Remove a file, which must exist."""
-        if self.flags:
-            self.set_flags(name, 0)
-        self.put(name, *NO_FILE)
-        del self.records[name]
+        self.put(name, NO_FILE)
+        del self.files[name]
         self.names.remove(name)
         for view in self.views:
             view.name_removed(name)
+
+    # Quotas
+
+    def set_quota(self, prefix: Name, bytes_max: int, files_max: int) -> None:
+        """Replace the limits for a prefix; without any, remove the quota."""
+        self.quotas.pop(prefix, None)
+        if bytes_max or files_max:
+            used_bytes = self.content_bytes
+            if prefix:  # A million files take a tenth of a second.
+                used_bytes = sum(map(size_in, map(self.files.__getitem__, self.names_with(prefix))))
+            self.quotas[prefix] = Quota(prefix, bytes_max, files_max, used_bytes, self.count(prefix))
+
+    def limits(self) -> list[tuple[Name, int, int]]:
+        """Return the arguments of `set_quota` for each quota."""
+        return [(quota.prefix, quota.bytes_max, quota.files_max) for quota in self.quotas.values()]
+
+    def has_room(self, names: Sequence[Name], sizes: Sequence[int]) -> bool:
+        """Return whether the quotas would allow these files even if all of them were new."""
+        total = sum(sizes)
+        for quota in self.quotas.values():
+            is_near = 0 < quota.bytes_max < quota.used_bytes + total
+            is_near = is_near or 0 < quota.files_max < quota.used_files + len(names)
+            if is_near and not quota.allows(zip(names, sizes, repeat(1))):
+                return False
+        return True
+
+    # Expiry
 
     def next_deadline_us(self) -> int | None:
         """Return the earliest deadline; None if no file expires."""
@@ -142,29 +168,47 @@ class FileTable:
         due: int = self.deadlines.bisect_left((clock_us + 1,))
         return due
 
-    def expire(self, files: int) -> list[tuple[int, int, bytes]]:
+    def last_due_us(self, prefixes: tuple[Name, ...], clock_us: int) -> int:
+        """Return the latest deadline up to ``clock_us`` of a file with one of the prefixes; 0 if there is none.
+
+        If too many files are due to search them, return the latest deadline of any of them.
+        """
+        due = self.count_due(clock_us)
+        if due:
+            for deadline_us, _, name in self.deadlines.islice(0, due, reverse=True):
+                if due > DUE_FILES_SEARCHED or name.startswith(prefixes):
+                    return int(deadline_us)
+        return 0
+
+    def expire(self, files: int) -> list[tuple[int, int, Name]]:
         """Remove the files that expire first, and return their deadlines, versions and names in this order."""
-        due: list[tuple[int, int, bytes]] = self.deadlines[:files]
+        due: list[tuple[int, int, Name]] = self.deadlines[:files]
         for _, _, name in due:
             self.remove(name)
         return due
 
-    def load(self, names: Sequence[bytes], records: Sequence[StoredRecord]) -> None:
-        """Add files from a snapshot, which come in order of name. Call `finish_loading` after the last of them."""
-        versions, deadlines, sizes, _ = zip(*records, strict=True)
+    # Snapshots
+
+    def load(
+        self,
+        names: Sequence[Name],
+        versions: Sequence[int],
+        deadlines: Sequence[int],
+        sizes: Sequence[int],
+        contents: Sequence[Content],
+    ) -> None:
+        """Add files from a snapshot, without their attributes. Call `finish_loading` after the last of them."""
         self.content_bytes += sum(sizes)
         self.digest += fingerprint(sum(versions), sum(deadlines))
         if any(deadlines):
             expiring = zip(deadlines, versions, names, strict=True)
             self.deadlines.update([deadline for deadline in expiring if deadline[0]])
-        self.records.update(zip(names, records, strict=True))
+        self.files.update(zip(names, zip(versions, deadlines, sizes, contents, repeat(())), strict=True))
 
-    def load_flags(self, names: Sequence[bytes], flags: Sequence[int]) -> None:
-        """Add flags from a snapshot. Raises KeyError if there is no such file."""
-        for name, each in zip(names, flags, strict=True):
-            self.records[name]
-            self.set_flags(name, each)
+    def load_attributes(self, name: Name, attributes: Attributes) -> None:
+        """Add attributes from a snapshot. Raises KeyError if there is no such file."""
+        self.put(name, as_file(self.files[name])._replace(attributes=attributes))
 
     def finish_loading(self) -> None:
         """Index the names, which takes much longer if done chunk by chunk."""
-        self.names.update(self.records)
+        self.names.update(self.files)

@@ -8,8 +8,8 @@ Theory of operation
     log file that grows line by line is kept once, not once per line, and what it looked like after any of these appends
     is a beginning of it.
 
-    Most changes are plain writes that come in batches. They are kept by batch, as a :data:`Writes`, which costs hardly
-    more than not forgetting them. Every other change is a row of its own.
+    Most changes are plain writes that come in batches. They are kept by batch, as a :data:`WritesRow`, which costs
+    next to nothing. Every other change is a row of its own.
 
     Old contents go when all of them together take more than the limit, and old changes with them, except that the last
     `changes_min` are always known. The contents of a run that a file no longer has are counted as a whole, those
@@ -23,17 +23,15 @@ Invariants
 from __future__ import annotations
 
 from bisect import bisect_right
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from typing import Final, NamedTuple, TypeAlias
 
 import attrs
 
-from fileserver.store.commands import APPEND, DELETE, WRITE, Name
-from fileserver.store.contents import PART_BYTES, Content, part_of
-from fileserver.store.records import Record
+from fileserver.model.contents import PART_BYTES, Content, part_of
+from fileserver.model.events import Event, EventKind
+from fileserver.model.files import File, Name
 
-EXPIRE: Final = 0
-"""A change that no command makes: a file's time was up. The others are `WRITE`, `APPEND` and `DELETE`."""
 HISTORY_BYTES_DEFAULT: Final = 64 << 20
 CHANGES_MIN: Final = 1000
 CHANGE_BYTES: Final = 150
@@ -42,35 +40,21 @@ WRITES_MAX: Final = 256
 """The most changes in one row."""
 ROWS_DROPPED: Final = 256
 """Old rows are dropped together, because that moves all others."""
-WRITES_FIELDS: Final = 4
-"""The length of a `Writes`, which tells it from a `StoredChange`."""
+WRITES_FIELDS: Final = 6
+"""The length of a `WritesRow`, which tells it from a `ChangeRow`."""
+_KINDS: Final = {int(kind): kind for kind in EventKind}
 
-StoredChange: TypeAlias = tuple[int, Name, Content | int | None, int, int, int, int, bytes]
-"""What, name, content, start, end, deadline, clock, client.
+ChangeRow: TypeAlias = tuple[int, Name, Content | int | None, int, int, int, int, bytes]
+"""Kind, name, content, start, end, deadline, clock, client.
 
 The content of an append is the number of its run, and its own part is from start to end. It is None when it is gone.
-These are plain tuples for the same reason as :data:`fileserver.store.records.StoredRecord`.
+Rows are plain tuples for the same reason as :data:`fileserver.store.stored_file.StoredFile`.
 """
-Writes: TypeAlias = tuple[tuple[Name, ...], tuple[Content, ...] | None, tuple[int, ...], int]
-"""Names, contents, sizes and the clock of consecutive writes by unknown clients, to files that never expire."""
-Row: TypeAlias = StoredChange | Writes
-
-
-class Change(NamedTuple):
-    """One change of a file."""
-
-    version: int
-    what: int
-    """`WRITE`, `APPEND`, `DELETE` or `EXPIRE`."""
-    name: Name
-    size: int
-    """How many bytes were written or appended."""
-    deadline_us: int
-    """When the file was to expire; 0 if never."""
-    clock_us: int
-    """When the change was made."""
-    client: bytes
-    """Who made it; empty if that isn't known."""
+WritesRow: TypeAlias = tuple[
+    tuple[Name, ...], tuple[Content, ...] | None, tuple[int, ...], int, tuple[int, ...], tuple[bytes, ...]
+]
+"""Names, content, sizes, clock, deadlines and clients of consecutive writes. The last two may be empty if all are."""
+Row: TypeAlias = ChangeRow | WritesRow
 
 
 class Run(NamedTuple):
@@ -126,43 +110,47 @@ class History:
         self.first_version = self.first_with_content = self.next_version = version
 
     def add_writes(
-        self, names: Sequence[Name], contents: Sequence[Content], sizes: Sequence[int], clock_us: int
+        self,
+        names: tuple[Name, ...],
+        contents: tuple[bytes, ...],
+        sizes: tuple[int, ...],
+        clock_us: int,
+        deadlines: tuple[int, ...],
+        clients: tuple[bytes, ...],
     ) -> None:
-        """Add writes by unknown clients to files that never expire."""
+        """Add writes of at most `PART_BYTES` each; the arguments are the fields of a `WritesRow`."""
         size = sum(sizes)
-        if size > PART_BYTES or len(names) > WRITES_MAX:
-            for name, content, content_size in zip(names, contents, sizes, strict=True):
-                self.add_write(name, content, content_size, 0, clock_us, b"")
+        if size > PART_BYTES or len(names) > WRITES_MAX:  # A row has to fit into a chunk of a snapshot.
+            for half in (slice(len(names) // 2), slice(len(names) // 2, None)):
+                self.add_writes(names[half], contents[half], sizes[half], clock_us, deadlines[half], clients[half])
             return
         if self.run_of:
-            for name in names:
+            for name in self.run_of.keys() & names:
                 self._end_run(name)
-        self._add((tuple(names), tuple(contents), tuple(sizes), clock_us), len(names), size)
+        self._add((names, contents, sizes, clock_us, deadlines, clients), len(names), size)
 
-    def add_write(
-        self, name: Name, content: Content, size: int, deadline_us: int, clock_us: int, client: bytes
-    ) -> None:
-        """Add a change that gives a file new content."""
+    def add_write(self, name: Name, file: File, clock_us: int, client: bytes) -> None:
+        """Add a change that has given a file new content."""
         self._end_run(name)
-        self._add((WRITE, name, content, 0, size, deadline_us, clock_us, client), 1, size)
+        row = (int(EventKind.WRITE), name, file.content, 0, file.size, file.deadline_us, clock_us, client)
+        self._add(row, 1, file.size)
 
-    def add_append(
-        self, name: Name, content: Content, start: int, end: int, deadline_us: int, clock_us: int, client: bytes
-    ) -> None:
-        """Add an append, which led to this content; its own part goes from ``start`` to ``end``."""
+    def add_append(self, name: Name, file: File, start: int, clock_us: int, client: bytes) -> None:
+        """Add an append that has led to this file, whose size was ``start`` before."""
         if not self.limit_bytes:
             self.next_version += 1
             return
         number = self.run_of.setdefault(name, self.next_version)
         run = self.runs.get(number)
         run_start = start if run is None else run.start
-        self.runs[number] = Run(content, run_start, end, self.next_version, is_current=True)
-        self._add((APPEND, name, number, start, end, deadline_us, clock_us, client), 1, end - start)
+        self.runs[number] = Run(file.content, run_start, file.size, self.next_version, is_current=True)
+        row = (int(EventKind.APPEND), name, number, start, file.size, file.deadline_us, clock_us, client)
+        self._add(row, 1, file.size - start)
 
-    def add_removal(self, what: int, name: Name, clock_us: int, client: bytes = b"") -> None:
-        """Add a `DELETE` or an `EXPIRE`."""
+    def add_removal(self, kind: EventKind, name: Name, clock_us: int, client: bytes = b"") -> None:
+        """Add a deletion or an expiry."""
         self._end_run(name)
-        self._add((what, name, b"", 0, 0, 0, clock_us, client), 1, 0)
+        self._add((int(kind), name, b"", 0, 0, 0, clock_us, client), 1, 0)
 
     def _add(self, row: Row, changes: int, size: int) -> None:
         if self.limit_bytes:
@@ -201,9 +189,9 @@ class History:
     def _drop_content(self, place: int) -> None:
         row = self.rows[place]
         if len(row) == WRITES_FIELDS:
-            names, _, sizes, clock_us = row
+            names, _, sizes, clock_us, deadlines, clients = row
             self.kept_bytes -= sum(sizes) + CHANGE_BYTES * len(sizes)
-            self.rows[place] = names, None, sizes, clock_us
+            self.rows[place] = names, None, sizes, clock_us, deadlines, clients
             return
         what, name, content, start, end, *others = row
         self.kept_bytes -= CHANGE_BYTES
@@ -222,36 +210,41 @@ class History:
 
     # Reading
 
-    def changes(self, start: int, end: int) -> Iterator[tuple[Change, Content | None]]:
-        """Yield the changes from version ``start`` to before ``end``, with what they wrote or appended.
-
-        The content is None if it is gone. ``start`` must not be before `first_version`.
-        """
+    def changes(self, start: int, end: int) -> Iterator[Event]:
+        """Yield the changes from version ``start``, which must not be before `first_version`, to before ``end``."""
         for place in range(max(bisect_right(self._starts, start) - 1, 0), len(self.rows)):
             row, version = self.rows[place], self._starts[place]
             if version >= end:
                 return
             if len(row) == WRITES_FIELDS:
-                names, contents, sizes, clock_us = row
+                names, contents, sizes, clock_us, deadlines, clients = row
                 for offset in range(max(start - version, 0), min(end - version, len(names))):
-                    change = Change(version + offset, WRITE, names[offset], sizes[offset], 0, clock_us, b"")
-                    yield change, None if contents is None else contents[offset]
+                    yield Event(
+                        version + offset,
+                        EventKind.WRITE,
+                        names[offset],
+                        sizes[offset],
+                        deadlines[offset] if deadlines else 0,
+                        clock_us,
+                        clients[offset] if clients else b"",
+                        None if contents is None else contents[offset],
+                    )
             elif version >= start:
-                what, name, content, begin, until, deadline_us, clock_us, client = row
+                kind, name, content, begin, until, deadline_us, clock_us, client = row
                 if isinstance(content, int):
                     content = part_of(self.runs[content].content, begin, until)
-                yield Change(version, what, name, until - begin, deadline_us, clock_us, client), content
+                yield Event(version, _KINDS[kind], name, until - begin, deadline_us, clock_us, client, content)
 
-    def file(self, version: int) -> Record | None:
-        """Return the file as a change from `first_with_content` on has left it; None if it has removed it."""
+    def file(self, version: int) -> File | None:
+        """Return a file as a change from `first_with_content` on left it, without attributes; None if it removed it."""
         row = self.rows[bisect_right(self._starts, version) - 1]
         if len(row) != WRITES_FIELDS and isinstance(row[2], int):
-            return Record(version, row[5], row[4], part_of(self.runs[row[2]].content, 0, row[4]))
-        ((change, content),) = self.changes(version, version + 1)
-        if change.what in (DELETE, EXPIRE):
+            return File(version, row[5], row[4], part_of(self.runs[row[2]].content, 0, row[4]))
+        (event,) = self.changes(version, version + 1)
+        if event.kind in (EventKind.DELETE, EventKind.EXPIRE):
             return None
-        assert content is not None, "its content is kept"
-        return Record(version, change.deadline_us, change.size, content)
+        assert event.content is not None, "its content is kept"
+        return File(version, event.deadline_us, event.size, event.content)
 
     # Snapshots
 

@@ -1,10 +1,10 @@
 """How a new cluster takes over the files of a backup, with their versions.
 
 Theory of operation
-    An import has three steps: `IMPORT` begins it, an `IMPORT_FILE` creates each file, and `IMPORT_END` ends it and sets
-    the users and quotas. If the backup has users, they replace those of the new cluster. Only a
-    store in which nothing was ever changed accepts the first. Its versions go on :data:`SKIPPED_VERSIONS` above
-    the argument, which the client chooses with :func:`last_skipped_version`.
+    An import has three steps: `BeginImport`, an `ImportFile` for each file, and `EndImport`, which sets the users and
+    quotas. If the backup has users, they replace those of the new cluster. Only a store in which nothing was ever
+    changed accepts the first step. Its versions continue :data:`SKIPPED_VERSIONS` above that command's
+    ``last_version``, which the client chooses with :func:`last_skipped_version`.
 
     Until the import ends, all other changes are refused. So each step can be sent again at any time, through any
     server, and an interrupted import can start from the beginning. The files' time to live counts from the first

@@ -7,7 +7,7 @@ Theory of operation
 
     1. the clock advances to the time of the batch (never back),
     2. files that are due by then expire, in order of deadline; each expiry is a change with its own version,
-    3. the commands of the batch run in order (:mod:`fileserver.store.commands` describes each).
+    3. the proposals of the batch are executed in order (:mod:`fileserver.store.executor`).
 
     :meth:`Store.lookup` returns one file, :meth:`Store.view` shows many as they are at one moment, and
     :meth:`Store.snapshot` saves everything.
@@ -30,22 +30,16 @@ from typing import Final
 
 import attrs
 
-from fileserver.store.clients import ClientTable
-from fileserver.store.commands import (
-    Name,
-    Result,
-)
-from fileserver.store.execution.batch_runner import run_batch
-from fileserver.store.file_table import FileTable
+from fileserver.model.commands import Result
+from fileserver.model.events import EventKind
+from fileserver.model.files import File, Name
+from fileserver.model.quotas import Quota
+from fileserver.store.executor import execute_batch
 from fileserver.store.formats.batches import Payload, decode_batch
-from fileserver.store.formats.snapshot import StoreRestore, StoreSnapshot, StoreState
-from fileserver.store.history import EXPIRE, History
+from fileserver.store.formats.snapshot import StoreRestore, StoreSnapshot
+from fileserver.store.history import History
 from fileserver.store.imports import last_skipped_version
-from fileserver.store.quotas import Quota
-from fileserver.store.records import Record
 from fileserver.store.state import State
-from fileserver.store.uploads import Uploads
-from fileserver.store.users import UserTable
 from fileserver.store.views import StoreView
 
 EXPIRED_AT_ONCE: Final = 250
@@ -56,13 +50,13 @@ EXPIRED_AT_ONCE: Final = 250
 class Store(State):
     """All files of a server, with their versions and deadlines. The attributes are for reading only."""
 
-    _state_before_expiry: StoreState | None = attrs.field(default=None, init=False, repr=False)
+    _totals_before_expiry: str | None = attrs.field(default=None, init=False, repr=False)
     """Set while many files expire in steps."""
 
     # Changes
 
     def apply(self, clock_us: int, session: int, payload: Payload) -> Sequence[Result]:
-        """Run a batch of commands and return their results, in order; none for `ONCE`, `BY` and `FLAGS`.
+        """Execute a batch and return a result for each proposal; a `range` if it is one run of successful writes.
 
         Args:
             clock_us: the time of the batch on the cluster clock. An earlier time than `clock_us` has no effect.
@@ -72,9 +66,9 @@ class Store(State):
         Raises:
             BadBatch: the payload isn't a valid batch. Nothing was changed, not even the clock.
         """
-        columns = decode_batch(payload)
+        batch = decode_batch(payload, self.cluster_version)
         self.advance(clock_us)
-        results = run_batch(self, session, columns)
+        results = execute_batch(self, session, batch)
         self.history.trim()
         return results
 
@@ -83,7 +77,7 @@ class Store(State):
         if clock_us > self.clock_us:
             self.clock_us = clock_us
             self._expire(self.table.count_due(clock_us))
-            self._state_before_expiry = None
+            self._totals_before_expiry = None
 
     def begin_to_advance(self, clock_us: int) -> bool:
         """Prepare for `advance` if many files are due by ``clock_us``: expire some of them, and return False.
@@ -93,14 +87,14 @@ class Store(State):
         """
         if self.table.count_due(clock_us) <= EXPIRED_AT_ONCE:
             return True
-        self._state_before_expiry = self._state_before_expiry or self._state()
+        self._totals_before_expiry = self._totals_before_expiry or self._totals()
         self._expire(EXPIRED_AT_ONCE)
         return False
 
     def _expire(self, files: int) -> None:
         if files:
             for deadline_us, _, name in self.table.expire(files):
-                self.history.add_removal(EXPIRE, name, deadline_us)
+                self.history.add_removal(EventKind.EXPIRE, name, deadline_us)
             self.version += files
             self.history.trim()
 
@@ -119,19 +113,19 @@ class Store(State):
 
     # Reads
 
-    def find_version(self, names: Iterable[Name]) -> Callable[[int], Record | None]:
-        """Return a function that finds a version among these files, or else in the history."""
-        current = {record.version: record for name in names if (record := self.lookup(name))}
+    def lookup(self, name: Name) -> File | None:
+        """Return a file, or None if it doesn't exist. Its deadline is later than `clock_us`."""
+        return self.table.get(name)
 
-        def find(version: int) -> Record | None:
+    def find_version(self, names: Iterable[Name]) -> Callable[[int], File | None]:
+        """Return a function that finds a version among these files, or else in the history."""
+        current = {file.version: file for name in names if (file := self.lookup(name))}
+
+        def find(version: int) -> File | None:
             is_in_history = self.history.first_with_content <= version <= self.version
             return current.get(version) or (self.history.file(version) if is_in_history else None)
 
         return find
-
-    def all_flags(self) -> dict[Name, int]:
-        """Return a copy of all flags that aren't 0, by the name of their file."""
-        return self.table.flags.copy()
 
     def view(self, prefix: Name | tuple[Name, ...] = b"", start: Name = b"") -> StoreView:
         """Open a view of the files whose names start with ``prefix``, from the name ``start`` on, as they are now.
@@ -153,10 +147,17 @@ class Store(State):
         """Return when the next file expires, in microseconds of the cluster clock; None if none does."""
         return self.table.next_deadline_us()
 
+    def last_due_us(self, prefixes: tuple[Name, ...], clock_us: int) -> int:
+        """Return the latest deadline up to ``clock_us`` of a file with one of the prefixes; 0 if there is none.
+
+        If very many files are due, the deadline may be a later one of another file.
+        """
+        return self.table.last_due_us(prefixes, clock_us)
+
     @property
     def files(self) -> int:
         """The number of files."""
-        return len(self.table.records)
+        return len(self.table.files)
 
     def state_hash(self, history: int = 0) -> str:
         """Return a hexadecimal digest of the state. Two stores that applied the same log have the same one.
@@ -168,8 +169,7 @@ class Store(State):
 
         While many files expire in steps, the digest remains that of the state before the first step.
         """
-        state = self._state_before_expiry or self._state()
-        text = f"{history} {state.version} {state.clock_us} {state.files} {state.content_bytes} {state.digest:x}"
+        text = f"{history} {self._totals_before_expiry or self._totals()}"
         for staged in self.uploads.staged():
             text += f" {staged.session}/{staged.upload}: {staged.size}"
         if self.clients:
@@ -179,19 +179,11 @@ class Store(State):
         if self.users:
             text += f" {self.users.last_credential} {self.users.digest}"
         if self.quotas:
-            text += f" {sorted((quota.prefix, quota.bytes_max, quota.files_max) for quota in self.quotas)}"
+            text += f" {sorted(self.table.limits())}"
         return blake2b(text.encode(), digest_size=16).hexdigest()
 
-    def _state(self) -> StoreState:
-        table = self.table
-        return StoreState(
-            version=self.version,
-            clock_us=self.clock_us,
-            files=len(table.records),
-            content_bytes=table.content_bytes,
-            digest=table.digest,
-            unfinished_import=self.unfinished_import,
-        )
+    def _totals(self) -> str:
+        return f"{self.version} {self.clock_us} {self.files} {self.bytes} {self.table.digest:x}"
 
     # Snapshots
 
@@ -200,35 +192,18 @@ class Store(State):
 
         The store can change while the chunks are read. Read all of them or call the snapshot's ``close``.
         """
-        uploads = tuple(self.uploads.staged())
-        flags = self.all_flags()
-        clients, users = self.clients.copy(), self.users.copy()
-        quotas = tuple(map(attrs.evolve, self.quotas))
-        return StoreSnapshot(self._state(), uploads, clients, users, quotas, self.view(), flags, self.history.copy())
+        return StoreSnapshot(self)
 
     def begin_restore(self) -> StoreRestore:
         """Start to replace this store by a snapshot. The store doesn't change until the restore is finished."""
-        return StoreRestore(self._replace, History(self.history.limit_bytes, self.history.changes_min))
+        return StoreRestore(State(History(self.history.limit_bytes, self.history.changes_min)), self._replace)
 
-    def _replace(
-        self,
-        state: StoreState,
-        table: FileTable,
-        uploads: Uploads,
-        clients: ClientTable,
-        users: UserTable,
-        history: History,
-    ) -> None:
+    def _replace(self, state: State) -> None:
         """Switch to the state of a snapshot. Open views keep the old table, which doesn't change any more."""
-        self.version = state.version
-        self.clock_us = state.clock_us
-        self.table = table
-        self.uploads = uploads
-        self.clients = clients
-        self.users = users
-        self.history = history
-        self.unfinished_import = state.unfinished_import
-        self._state_before_expiry = None
+        state.cluster_version, state.checkpoint = self.cluster_version, self.checkpoint
+        for field in attrs.fields(State):
+            setattr(self, field.name, getattr(state, field.name))
+        self._totals_before_expiry = None
 
     # This is the last method, because it hides the built-in `bytes` in the rest of the class.
     @property

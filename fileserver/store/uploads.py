@@ -1,18 +1,16 @@
 """Contents that are too large for one log entry, while their pieces arrive.
 
 Theory of operation
-    A server sends a large content ahead in `PART` commands, followed by the command that uses it. Until then its pieces
-    are part of the replicated state (in snapshots and in the state hash), so every server can complete the command.
-    Each upload belongs to a session and is dropped when the session ends.
+    A server sends large content ahead in `StagePiece` commands, followed by the proposal that uses it. Until then the
+    pieces are part of the replicated state (in snapshots and in the state hash), so every server can complete the
+    proposal. Each upload belongs to a session and is dropped when the session ends.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-
 import attrs
 
-from fileserver.store.contents import Content, Rope, add_piece, content_of, cut
+from fileserver.model.contents import Content, Rope, add_piece, content_of, pieces_of
 
 
 @attrs.frozen
@@ -35,18 +33,15 @@ class Uploads:
 
     _pieces: dict[tuple[int, int], list[bytes]] = attrs.field(factory=dict, init=False)
     """By session and upload number."""
-    used: int = attrs.field(default=0, init=False)
-    """How many contents commands have taken since this server has started or loaded a snapshot."""
 
-    def add(self, session: int, upload: int, piece: bytes) -> None:
-        """Add the next piece, of any length. The first piece starts the upload."""
+    def add(self, session: int, upload: int, content: Content) -> None:
+        """Add the next part of the content. The first part starts the upload."""
         pieces = self._pieces.setdefault((session, upload), [])
-        for part in cut(piece):
-            add_piece(pieces, part)
+        for piece in pieces_of(content):
+            add_piece(pieces, piece)
 
     def take(self, session: int, upload: int) -> Content | None:
         """Remove an upload and return its content; None if there is no such upload."""
-        self.used += 1
         pieces = self._pieces.pop((session, upload), None)
         return None if pieces is None else content_of(pieces)
 
@@ -55,11 +50,12 @@ class Uploads:
         for key in [key for key in self._pieces if key[0] == session]:
             del self._pieces[key]
 
-    def staged(self) -> Iterator[StagedUpload]:
-        """Yield all uploads, ordered by session and number."""
-        for (session, upload), pieces in sorted(self._pieces.items()):
-            yield StagedUpload(session, upload, tuple(pieces))
+    def staged(self) -> list[StagedUpload]:
+        """Return all uploads, ordered by session and number."""
+        return [StagedUpload(*key, tuple(pieces)) for key, pieces in sorted(self._pieces.items())]
 
     def restore(self, staged: StagedUpload) -> None:
-        """Add an upload from a snapshot."""
+        """Add an upload from a snapshot. Raises ValueError if it is there already."""
+        if (staged.session, staged.upload) in self._pieces:
+            raise ValueError("an upload is there twice")
         self._pieces[staged.session, staged.upload] = list(staged.pieces)

@@ -22,13 +22,14 @@ from __future__ import annotations
 from bisect import bisect_right
 from collections.abc import Iterable, Iterator, Mapping
 from functools import partial
-from itertools import accumulate, islice, repeat, starmap, takewhile
+from itertools import accumulate, islice, repeat, takewhile
 from typing import Final
 
 import attrs
 from sortedcontainers import SortedList
 
-from fileserver.store.records import NO_FILE, Record, StoredRecord
+from fileserver.model.files import File
+from fileserver.store.stored_file import NO_FILE, StoredFile, as_file, size_in
 
 SAVED_FILE_BYTES: Final = 300
 """The memory that a saved record takes, in addition to its content."""
@@ -45,7 +46,7 @@ class StoreView:
     """In order. None begins with another one."""
     _start: bytes
     """The name from which on they are shown."""
-    _records: Mapping[bytes, StoredRecord] = attrs.field(repr=False)
+    _records: Mapping[bytes, StoredFile] = attrs.field(repr=False)
     """The table's files, by name."""
     _names: SortedList = attrs.field(repr=False)
     """The table's names, in order."""
@@ -53,7 +54,7 @@ class StoreView:
     """The table's open views, this one included."""
     _cursor: bytes | None = attrs.field(default=None, init=False)
     """The last name read."""
-    _saved: dict[bytes, StoredRecord] = attrs.field(factory=dict, init=False, repr=False)
+    _saved: dict[bytes, StoredFile] = attrs.field(factory=dict, init=False, repr=False)
     """Old records of files that have changed since; `NO_FILE` for files created since."""
     _removed_names: SortedList = attrs.field(factory=SortedList, init=False, repr=False)
     """Names of saved files that have been removed from the table."""
@@ -69,7 +70,7 @@ class StoreView:
         """Whether the view was read to its end or closed."""
         return self not in self._open_views
 
-    def next_slice(self, limit: int, limit_bytes: int | None = None) -> list[tuple[bytes, Record]]:
+    def next_slice(self, limit: int, limit_bytes: int | None = None) -> list[tuple[bytes, File]]:
         """Return the next files, at least one and at most ``limit``; nothing at the end or if the view is closed.
 
         With ``limit_bytes``, return at most that much content, unless the first file alone has more.
@@ -83,31 +84,31 @@ class StoreView:
             if self._saved:
                 records = [self._saved.get(name, record) for name, record in zip(names, records, strict=True)]
             if limit_bytes is not None:
-                fitting = bisect_right(list(accumulate(size for _, _, size, _ in records)), limit_bytes) or 1
+                fitting = bisect_right(list(accumulate(map(size_in, records))), limit_bytes) or 1
                 del names[fitting:], records[fitting:]
             self._cursor = names[-1]
             if self._saved:
                 self._forget(names)
-            files = list(zip(names, starmap(Record, records), strict=True))
+            files = list(zip(names, map(as_file, records), strict=True))
             if NO_FILE in records:
                 files = [(name, record) for name, record in files if record.version]
             if files:  # Otherwise all files of the slice are newer than the view.
                 return files
         return []
 
-    def save(self, name: bytes, record: StoredRecord) -> None:
+    def save(self, name: bytes, record: StoredFile) -> None:
         """Save the record of a file that is about to change. Called by the table."""
         is_to_come = name >= self._start if self._cursor is None else name > self._cursor
         if is_to_come and name not in self._saved and name.startswith(self._prefixes):
             self._saved[name] = record
-            self.saved_bytes += record[2] + SAVED_FILE_BYTES
+            self.saved_bytes += size_in(record) + SAVED_FILE_BYTES
 
     def _forget(self, names: Iterable[bytes]) -> None:
         """Drop the saved records of files that have been read."""
         for name in names:
             record = self._saved.pop(name, None)
             if record is not None:
-                self.saved_bytes -= record[2] + SAVED_FILE_BYTES
+                self.saved_bytes -= size_in(record) + SAVED_FILE_BYTES
         del self._removed_names[: self._removed_names.bisect_right(self._cursor)]
 
     def name_removed(self, name: bytes) -> None:

@@ -10,11 +10,11 @@ import h11
 import trio
 
 from fileserver.config import Address, ConfigError, addresses, json_format, list_format, parse_config, servers, tls
-from fileserver.memcached import classic_commands, fields, meta_commands, meta_line
-from fileserver.memcached import parser as memcached_parser
-from fileserver.memcached.connection import MemcachedConnection
-from fileserver.memcached.parser import MemcachedParser
-from fileserver.protocol import parser
+from fileserver.frontends.memcached import classic_commands, fields, meta_commands, meta_line
+from fileserver.frontends.memcached import parser as memcached_parser
+from fileserver.frontends.memcached.conversation import MemcachedConversation
+from fileserver.model.commands import Proposal
+from fileserver.protocol import grammar, parser
 from fileserver.protocol.parser import RequestParser
 from fileserver.protocol.requests import BadRequest, Request
 from fileserver.server.http import fallback
@@ -32,10 +32,10 @@ PART_BYTES = 64
 """Small, so that short inputs have contents of several pieces."""
 
 
-def _requests_of(pieces: list[bytes]) -> tuple[list[Request | BadRequest], RequestParser]:
+def _requests_of(pieces: list[bytes]) -> tuple[list[Request], RequestParser]:
     """Return the requests of a conversation, up to its end."""
     line_parser = RequestParser(MAX_FILE_BYTES)
-    requests: list[Request | BadRequest] = []
+    requests: list[Request] = []
     for piece in pieces:
         line_parser.feed(piece)
         for request in line_parser.next_requests(len(piece) + 1):
@@ -46,8 +46,14 @@ def _requests_of(pieces: list[bytes]) -> tuple[list[Request | BadRequest], Reque
     return requests, line_parser
 
 
-def _without_counts(request: Request | BadRequest) -> Request | BadRequest:
-    return request._replace(why=request.why.partition(",")[0]) if isinstance(request, BadRequest) else request
+def _without_counts(request: Request) -> Request:
+    return BadRequest(request.why.partition(",")[0], request.close) if isinstance(request, BadRequest) else request
+
+
+def _kind(request: Request) -> str:
+    if isinstance(request, BadRequest):
+        return request.why[:12]
+    return type(request.commands[0] if isinstance(request, Proposal) else request).__name__
 
 
 def run_parser(data: bytes) -> Hashable:
@@ -59,8 +65,7 @@ def run_parser(data: bytes) -> Hashable:
     # How many bytes were sent instead of those announced depends on what has arrived.
     assert [_without_counts(each) for each in requests] == [_without_counts(each) for each in in_chunks]
     assert whole.in_request == chunked.in_request
-    kinds = [each.why[:12] if isinstance(each, BadRequest) else each.operation for each in requests[:2]]
-    return (min(len(requests), 4), *kinds, whole.in_request)
+    return (min(len(requests), 4), *map(_kind, requests[:2]), whole.in_request)
 
 
 def parser_examples() -> list[bytes]:
@@ -84,7 +89,7 @@ def parser_examples() -> list[bytes]:
 
 PARSER = Target(
     "parser",
-    (parser,),
+    (parser, grammar),
     run_parser,
     (),
     parser_examples,
@@ -112,19 +117,12 @@ PARSER = Target(
 # ------------------------------------------------------------------------------------------ memcached
 
 
-class _MemcachedConnection(MemcachedConnection):
-    """A connection at a fixed time."""
-
-    def _new_parser(self, max_file_bytes: int) -> MemcachedParser:
-        return MemcachedParser(max_file_bytes, lambda: 2e9)
-
-
 def _memcached_replies(pieces: list[bytes]) -> tuple[bytes, str]:
     """Return the replies of a server without other clients, and the state that it comes to."""
-    client = Client(protocol=partial(_MemcachedConnection, allow_flush=True))
+    client = Client(protocol=partial(MemcachedConversation, allow_flush=True, now=lambda: 2e9))
     for piece in pieces:
-        client.connection.receive(piece)
-        client.connection.proceed()
+        if piece:  # An empty one would end the input.
+            client.sends(piece)
     replies = client.takes_all()
     store = client.backend.store
     state = store.state_hash()

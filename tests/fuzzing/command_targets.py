@@ -2,178 +2,125 @@
 
 from __future__ import annotations
 
-from collections import deque
-from collections.abc import Hashable, Iterator, Sequence
+from collections.abc import Hashable, Iterator
 from io import BytesIO
-from itertools import chain, islice, pairwise
-from operator import itemgetter
+from itertools import pairwise
 from random import Random
 from typing import Final
 
-import cbor2
-
 from fileserver.cluster import machine
 from fileserver.cluster.machine import StoreMachine
-from fileserver.store import commands, contents, file_table, state, store, uploads
-from fileserver.store.commands import (
-    ANY_VERSION,
-    APPEND,
-    BY,
-    CAS,
-    DELETE,
-    DROP,
-    FLAGS,
-    KEEP_EXPTIME,
-    MAX_EXPTIME_SECONDS,
-    ONCE,
-    PART,
-    STAGED,
-    TOGETHER,
-    TOUCH,
-    WRITE,
-    BadBatch,
-    Field,
+from fileserver.model import contents
+from fileserver.model.commands import (
+    Checkpoint,
+    Extend,
+    Fetch,
+    Flush,
+    Increment,
+    Prepend,
+    Proposal,
+    RemoveUser,
+    SetUser,
 )
-from fileserver.store.contents import Content, add_piece, content_of, cut, join_contents, pieces_of
-from fileserver.store.execution import batch_runner, files, imports, memcached, staging, transactions, users
-from fileserver.store.formats import batches, columns, earlier_batches
-from fileserver.store.formats.batches import decode_batch, encode_batch
+from fileserver.model.contents import Content, add_piece, content_of, cut, join_contents, pieces_of
+from fileserver.model.files import MAX_EXPTIME_SECONDS
+from fileserver.model.users import Author
+from fileserver.store import changes, executor, file_table, handlers, store, uploads, writes
+from fileserver.store.formats import batches, columns, fields, legacy
+from fileserver.store.formats.batches import BadBatch
 from fileserver.store.store import Store
 from raftnode.sessions import entries, replica
 from raftnode.sessions.entries import BadEntry
 from raftnode.sessions.replica import Replica
 from raftnode.versions import ReleaseTooOld
-from tests.fuzzing.cbor_changes import with_one_change
 from tests.fuzzing.containers import join_parts, split_parts
 from tests.fuzzing.peer_targets import CBOR_TOKENS
 from tests.fuzzing.target import Target, with_constants
-
-SECOND_US: Final = 1_000_000
-
-BATCHES: Final[tuple[tuple[Field, ...], ...]] = (
-    (),
-    (WRITE, b"a", 0, 0, b"hello"),
-    (
-        WRITE,
-        b"a",
-        0,
-        100,
-        b"hello",
-        CAS,
-        b"a",
-        1,
-        5,
-        b"other",
-        TOUCH,
-        b"a",
-        0,
-        3,
-        b"",
-        DELETE,
-        b"a",
-        ANY_VERSION,
-        0,
-        b"",
-    ),
-    (
-        PART,
-        b"",
-        7,
-        0,
-        b"x" * 40,
-        PART,
-        b"",
-        7,
-        0,
-        b"y" * 40,
-        WRITE,
-        b"big",
-        0,
-        9,
-        7,
-        APPEND,
-        b"big",
-        500,
-        KEEP_EXPTIME,
-        b"z",
-    ),
-    (APPEND, b"new", 10, 4, b"content", APPEND, b"new", 10, 4, b"content", DELETE, b"none", 9, 0, b""),
-    (PART, b"", 3, 0, b"staged and left", PART, b"", 4, 0, b"staged and dropped", DROP, b"", 4, 0, b""),
-    (WRITE, b"late", 0, MAX_EXPTIME_SECONDS, b"", CAS, b"late", 0, 0, 99, CAS, b"fresh", 0, 0, b"x" * 100),
-    (WRITE, b"text", 0, 0, b"compressed " * 400, APPEND, b"text", 0, KEEP_EXPTIME, bytes(range(100)) * 20),
+from tests.stage1_fileserver.store.store_commands import (
+    SECOND_US,
+    append,
+    begin_import,
+    by,
+    cas,
+    check,
+    decoded,
+    delete,
+    drop,
+    encode,
+    end_import,
+    import_file,
+    new_store,
+    once,
+    part,
+    propose,
+    quota,
+    restored,
+    together,
+    touch,
+    write,
 )
 
-_EXECUTION: Final = (batch_runner, files, imports, memcached, staging, transactions, users)
-_STORE: Final = (store, state, uploads, file_table, *_EXECUTION)
+_ANNA: Final = Author(b"anna", 1)
+BATCHES: Final[tuple[tuple[Proposal, ...], ...]] = (
+    (),
+    (write(b"a", b"hello"),),
+    (write(b"a", b"hello", 100), cas(b"a", 1, b"other", 5), touch(b"a", 3), delete(b"a")),
+    (part(7, b"x" * 40), part(7, b"y" * 40), write(b"big", 7, 9), append(b"big", b"z", max_file_bytes=500)),
+    (append(b"new", b"content", 4, 10), append(b"new", b"content", 4, 10), delete(b"none", 9)),
+    (part(3, b"staged and left"), part(4, b"staged and dropped"), drop(4)),
+    (write(b"late", exptime=MAX_EXPTIME_SECONDS), cas(b"late", 0, 99), cas(b"fresh", 0, b"x" * 100)),
+    (write(b"text", b"compressed " * 400), append(b"text", bytes(range(100)) * 40)),
+    (once(b"job", 1, together(write(b"b", b"1"), check(b"a", 1))), together(write(b"b", b"p" * 50), upload=7)),
+    (
+        quota(b"a", 9, 1),
+        propose(SetUser(b"anna", b"admin \ntoken a b", exists=False)),
+        by(_ANNA, once(b"job", 1, write(b"a"))),
+        by(_ANNA, propose(RemoveUser(b"anyone"))),
+    ),
+    (write(b"n", b"1", flags=5), *map(propose, (Increment(b"n", b"+1"), Fetch(b"n", 9, add_flags=8), Flush(1)))),
+    (*map(propose, (Extend(b"a", b"z", -1, 99, 3, 4), Prepend(b"a", b"y", -1, 99), Checkpoint(b"now"))),),
+    (begin_import(b"backup", 9), import_file(b"old", 3, b"x", flags=1), end_import(b"backup", b"quota 1 2 a\n")),
+)
+
+_STORE: Final = (store, executor, handlers, changes, writes, uploads, file_table)
 
 # ------------------------------------------------------------------------------------------- commands
 
 
-def copied(original: Store) -> Store:
-    """Return a copy of a store, made with a snapshot."""
-    other = Store()
-    restore = other.begin_restore()
-    for chunk in original.snapshot():
-        restore.feed(chunk)
-    restore.finish()
-    return other
-
-
-def _commands(data: bytes) -> list[tuple[Field, ...]]:
-    """Return the commands of a batch, each with its five fields."""
-    operations, names, arguments, exptimes, contents, _ = decode_batch(BytesIO(data))
-    zeros = (0,) * len(operations)
-    plain = [operation & ~STAGED for operation in operations]
-    return list(zip(plain, names, arguments or zeros, exptimes or zeros, contents, strict=True))
-
-
-def _count_results(commands_of_batch: Sequence[tuple[Field, ...]]) -> int:
-    """Count the results to expect. The commands of a transaction share one; some say something about the next one."""
-    left = iter(commands_of_batch)
-    count = 0
-    for operation, _, argument, *_ in left:
-        if operation == TOGETHER:
-            deque(islice(left, int(argument)), 0)
-        count += operation not in (ONCE, BY, FLAGS)
-    return count
-
-
 def run_commands(data: bytes) -> Hashable:
     """Decode a batch and apply it to two stores, which must end up equal and return all results."""
-    commands_of_it = _commands(data)
-    assert _commands(encode_batch(tuple(chain.from_iterable(commands_of_it)))) == commands_of_it
-    one, two = Store(), Store()
+    proposals = decoded(data)
+    again = decoded(encode(*proposals))
+    assert [each.commands for each in again] == [each.commands for each in proposals]
+    one, two = new_store(), new_store()
     for each in (one, two):
         each.apply(SECOND_US, 1, BytesIO(_PREPARATION))
     version = one.version
     results = one.apply(2 * SECOND_US, 1, BytesIO(data))
     assert results == two.apply(2 * SECOND_US, 1, BytesIO(data))
-    assert len(results) == _count_results(commands_of_it)
+    assert len(results) == len(proposals)
+    commands = [command for proposal in proposals for command in proposal.commands]
     # Each command can change a file, later ones can flush all of these, and a file that is due takes a version, too.
-    assert version <= one.version <= version + 2 * (len(commands_of_it) + 1)
-    assert one.state_hash() == two.state_hash() == copied(one).state_hash()
+    assert version <= one.version <= version + 2 * (len(commands) + 1)
+    assert one.state_hash() == two.state_hash() == restored(one.snapshot()).state_hash()
     one.advance(2**62)
-    return (
-        len(results),
-        tuple(map(itemgetter(0), commands_of_it[:4])),
-        one.files,
-        tuple(type(result).__name__ for result in results[:4]),
-    )
+    return len(results), one.files, tuple(type(each).__name__ for each in (*commands[:4], *results[:4]))
 
 
-_PREPARATION: Final = encode_batch(
-    (WRITE, b"a", 0, 0, b"before", WRITE, b"due", 0, 1, b"expires", PART, b"", 7, 0, b"p" * 50)
-)
+def _encodings() -> list[bytes]:
+    return [encode(*batch, cluster_version=version) for batch in BATCHES for version in (1, 2)]
+
+
+_PREPARATION: Final = encode(write(b"a", b"before"), write(b"due", b"expires", 1), part(7, b"p" * 50))
 
 COMMANDS = Target(
     "commands",
-    (batches, earlier_batches, commands, columns, *_STORE),
+    (batches, legacy, fields, columns, *_STORE),
     run_commands,
     (BadBatch,),
-    lambda: [encode(batch) for batch in BATCHES for encode in (encode_batch, cbor2.dumps)],
-    tokens=(*(encode_batch(batch)[1:] for batch in BATCHES), *CBOR_TOKENS),
-    repair=with_one_change,
-    environment=with_constants((contents, "PART_BYTES", 32), (batch_runner, "PART_BYTES", 32)),
+    _encodings,
+    tokens=(*(payload[1:] for payload in _encodings()), *CBOR_TOKENS),
+    environment=with_constants(*((module, "PART_BYTES", 32) for module in (contents, writes, batches, legacy))),
 )
 
 # -------------------------------------------------------------------------------------------- entries
@@ -181,7 +128,7 @@ COMMANDS = Target(
 
 def run_entries(data: bytes) -> Hashable:
     """Apply several entries, encoded with :func:`join_parts`, to a replica that already has a session."""
-    state = Replica(StoreMachine(Store()))
+    state = Replica(StoreMachine(new_store()))
     state.apply(1, entries.encode_open_session(SECOND_US, 1, 5))
     outcomes = []
     for entry in split_parts(data):
@@ -201,7 +148,8 @@ def run_entries(data: bytes) -> Hashable:
 
 def entries_examples() -> list[bytes]:
     batches = [
-        entries.encode_batch(2 * SECOND_US, 1, at + 1, at, encode_batch(each)) for at, each in enumerate(BATCHES)
+        entries.encode_batch(2 * SECOND_US, 1, at + 1, at, encode(*each, cluster_version=1 + at % 2))
+        for at, each in enumerate(BATCHES)
     ]
     return [
         join_parts([b"", entries.encode_tick(2 * SECOND_US)]),
@@ -220,16 +168,14 @@ def repair_sequences(data: bytes, random: Random) -> bytes:
 
 def _in_sequence(parts: list[bytes], random: Random) -> Iterator[bytes]:
     sequence = 1
-    for part in parts:
-        if len(part) > entries.HEADER_BYTES and part[0] == entries.EntryKind.BATCH and random.random() < 0.9:
-            stamp_us = int.from_bytes(part[1:9], "big") & (2**63 - 1)
-            payload = part[entries.HEADER_BYTES :]
-            if random.random() < 0.3:
-                payload = with_one_change(payload, random)
+    for each in parts:
+        if len(each) > entries.HEADER_BYTES and each[0] == entries.EntryKind.BATCH and random.random() < 0.9:
+            stamp_us = int.from_bytes(each[1:9], "big") & (2**63 - 1)
+            payload = each[entries.HEADER_BYTES :]
             yield entries.encode_batch(stamp_us, 1, sequence, max(sequence - 2, 0), payload)
             sequence += 1
         else:
-            yield part
+            yield each
 
 
 ENTRIES = Target(
@@ -238,7 +184,7 @@ ENTRIES = Target(
     run_entries,
     (BadEntry, ReleaseTooOld),
     entries_examples,
-    tokens=(entries.encode_tick(1)[:1], entries.encode_tick(2**40), *(encode_batch(batch) for batch in BATCHES)),
+    tokens=(entries.encode_tick(1)[:1], entries.encode_tick(2**40), *_encodings()),
     repair=repair_sequences,
     environment=COMMANDS.environment,
 )
@@ -253,7 +199,7 @@ def _whole(content: Content) -> bytes:
 
 
 def _check(content: Content) -> None:
-    """Check the invariants of :mod:`fileserver.store.contents`."""
+    """Check the invariants of :mod:`fileserver.model.contents`."""
     if isinstance(content, bytes):
         assert len(content) <= PART_BYTES
         return
@@ -267,12 +213,12 @@ def run_contents(data: bytes) -> Hashable:
     parts = split_parts(data)
     joined: Content = b""
     pieces: list[bytes] = []
-    for part in parts:
-        content = content_of(cut(part))
+    for each in parts:
+        content = content_of(cut(each))
         _check(content)
         joined = join_contents(joined, content)
         _check(joined)
-        for piece in cut(part):
+        for piece in cut(each):
             add_piece(pieces, piece)
     whole = b"".join(parts)
     assert _whole(joined) == b"".join(pieces) == whole

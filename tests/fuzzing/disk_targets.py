@@ -11,10 +11,10 @@ from typing import Final
 from zlib import crc32
 
 from fileserver.cluster.machine import StoreMachine
-from fileserver.store.commands import PART, WRITE
-from fileserver.store.formats import columns, snapshot_chunks
+from fileserver.model.commands import Write
+from fileserver.model.users import Author
+from fileserver.store.formats import columns, history_chunks, results, snapshot_chunks
 from fileserver.store.formats import snapshot as store_snapshot
-from fileserver.store.formats.batches import encode_batch
 from fileserver.store.store import Store
 from raftnode.sessions import replica
 from raftnode.sessions.entries import encode_batch as encode_batch_entry
@@ -62,7 +62,7 @@ from tests.fuzzing.containers import join_files, split_files
 from tests.fuzzing.findings import place_of
 from tests.fuzzing.peer_targets import CBOR_TOKENS
 from tests.fuzzing.target import Target, with_constants
-from tests.stage1_fileserver.store.store_commands import STORE_CHUNKS_OF_FORMAT_1
+from tests.stage1_fileserver.store.store_commands import by, cas, encode, new_store, once, part, propose, write
 
 IDENTITY: Final = StorageIdentity(cluster="demo", server_id=3)
 DIRECTORY: Final = Path("/data")
@@ -378,14 +378,14 @@ def _use(target: Replica, store: Store) -> None:
     """Check that a restored replica applies batches, makes an equal snapshot, shows its files and lets them expire."""
     if max(target.applied_index, store.version) >= _COUNTED_MAX:
         return
-    batch = encode_batch((WRITE, b"new", 0, 0, b"x", PART, b"", 7, 0, b"more"))
+    batch = encode(write(b"new", b"x"), part(7, b"more"), cluster_version=1)
     target.apply(target.applied_index + 1, encode_open_session(target.clock_us, 99, 1))
     session = target.session_of(99)
     assert session is not None
     target.apply(target.applied_index + 1, encode_batch_entry(target.clock_us, session.session, 1, 0, batch))
     assert store.lookup(b"new") is not None
     for each in list(target.sessions):
-        store.apply(0, each, BytesIO(encode_batch((PART, b"", 7, 0, b"more"))))
+        store.apply(0, each, BytesIO(encode(part(7, b"more"), cluster_version=1)))
     other_store = Store()
     other = Replica(StoreMachine(other_store))
     restore = other.begin_restore()
@@ -400,7 +400,7 @@ def _use(target: Replica, store: Store) -> None:
 
 
 def _state_chunks(payloads: tuple[bytes, ...]) -> tuple[bytes, ...]:
-    store = Store()
+    store = new_store()
     state = Replica(StoreMachine(store))
     state.apply(1, encode_open_session(1_000_000, 1, 5))
     for sequence, payload in enumerate(payloads, start=1):
@@ -409,13 +409,13 @@ def _state_chunks(payloads: tuple[bytes, ...]) -> tuple[bytes, ...]:
 
 
 def snapshot_examples() -> list[bytes]:
-    files = encode_batch((WRITE, b"a", 0, 0, b"one", WRITE, b"b", 0, 100, b"two", WRITE, b"c", 0, 0, b""))
-    staged = encode_batch((PART, b"", 7, 0, b"x" * 40, PART, b"", 8, 0, b"y" * 70))
-    big = encode_batch((PART, b"", 1, 0, b"z" * 100, WRITE, b"big", 0, 5, 1))
-    states = ((), (files,), (files, staged), (big, files, staged))
-    chunks = [_state_chunks(state) for state in states]
-    chunks.append((*chunks[0][:-2], *STORE_CHUNKS_OF_FORMAT_1))  # In place of an empty store's header and end.
-    return [_snapshot_file(_INDEX, _TERM, each) for each in chunks]
+    files = encode(write(b"a", b"one"), write(b"b", b"two", 100), write(b"c"))
+    staged = encode(part(7, b"x" * 40), part(8, b"y" * 70))
+    big = encode(part(1, b"z" * 100), write(b"big", 1, 5))
+    described = propose(Write(b"d", b"", attributes=(("key", "value"),)))
+    others = encode(described, write(b"e", flags=5), by(Author(b"anna"), write(b"f")), once(b"job", 1, cas(b"f", 0)))
+    states = ((), (files,), (files, staged), (big, files, staged), (others,))
+    return [_snapshot_file(_INDEX, _TERM, _state_chunks(state)) for state in states]
 
 
 def _chunks_of(data: bytes) -> list[bytes]:
@@ -462,7 +462,7 @@ def repair_snapshot(data: bytes, random: Random) -> bytes:
 
 SNAPSHOT = Target(
     "snapshot",
-    (snapshots, snapshot_format, store_snapshot, snapshot_chunks, columns, replica),
+    (snapshots, snapshot_format, store_snapshot, snapshot_chunks, history_chunks, results, columns, replica),
     run_snapshot,
     (SnapshotCorrupt,),
     snapshot_examples,

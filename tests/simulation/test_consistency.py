@@ -11,45 +11,34 @@ import attrs
 import pytest
 
 from fileserver.lab.simulation.checks.consistency import ConsistencyChecker, Listed
-from fileserver.lab.simulation.checks.requests import Request, Violation
-from fileserver.protocol.requests import LIST, READ, STAT
-from fileserver.store.commands import ANY_VERSION, APPEND, CAS, DELETE, KEEP_EXPTIME, TOUCH, WRITE, Refusal, Result
+from fileserver.lab.simulation.checks.requests import Operation, Request, Violation
+from fileserver.model.commands import Append, Cas, Command, Delete, Proposal, RequestId, Result, Touch, Upload, Write
+from fileserver.model.errors import DENIED, NOT_FOUND, WrongVersion
+from fileserver.model.queries import ListFiles, Read, Stat
 from fileserver.store.store import Store
-from tests.stage1_fileserver.store.store_commands import (
-    MAX_FILE_BYTES,
-    SECOND_US,
-    Command,
-    append,
-    cas,
-    delete,
-    encode,
-    touch,
-    write,
-)
+from tests.simulation.batches import SECOND_US, SIZE_MAX, encode
 
 FASTEST_CLOCK_US = 1_000 * SECOND_US
-ARGUMENTS = {APPEND: MAX_FILE_BYTES, DELETE: ANY_VERSION}
-EXPTIMES = {APPEND: KEEP_EXPTIME}
 
 
 @attrs.define
 class Told:
-    """An consistency, and a store that does right by the same entries."""
+    """A checker, and a store that does right by the same entries."""
 
     consistency: ConsistencyChecker = attrs.Factory(lambda: ConsistencyChecker(lambda: FASTEST_CLOCK_US))
     store: Store = attrs.Factory(Store)
     index: int = 0
     asks_at_us: int = 0
 
-    def ask(self, operation: int, name: bytes = b"f", content: bytes = b"", **more: int) -> Request:
+    def ask(self, operation: Operation) -> Request:
         """A client asks."""
-        argument = more.get("argument", ARGUMENTS.get(operation, 0))
-        exptime = more.get("exptime", EXPTIMES.get(operation, 0))
-        request = Request(1, operation, name, argument, exptime, content, self.asks_at_us, self.consistency.known_index)
+        request = Request(1, operation, self.asks_at_us, self.consistency.known_index)
         self.consistency.asks(request)
         return request
 
-    def apply(self, *commands: Command, clock_us: int = SECOND_US, results: list[Result] | None = None) -> None:
+    def apply(
+        self, *commands: Command | Proposal, clock_us: int = SECOND_US, results: list[Result] | None = None
+    ) -> None:
         """The first server applies a batch, with the right results if no others are given."""
         self.index += 1
         payload = encode(*commands)
@@ -59,9 +48,9 @@ class Told:
 
     def written(self, content: bytes = b"1", exptime: int = 0, name: bytes = b"f") -> int:
         """A client has written the file and was told its version."""
-        request = self.ask(WRITE, name, content, exptime=exptime)
-        self.apply(write(name, content, exptime))
-        self.consistency.changed(request, self.store.version, None)
+        request = self.ask(Write(name, content, exptime))
+        self.apply(Write(name, content, exptime))
+        self.consistency.changed(request, self.store.version)
         return self.store.version
 
     def expire(self, clock_us: int) -> None:
@@ -79,26 +68,26 @@ def test_a_life_without_violations() -> None:
     told = Told()
     consistency = told.consistency
     assert told.written() == 1
-    read = told.ask(READ)
+    read = told.ask(Read(b"f"))
     consistency.saw(read, 1, 1, 0, b"1")
-    wrong_cas = told.ask(CAS, content=b"2", argument=7)
-    told.apply(cas(b"f", 7, b"2"))
-    consistency.changed(wrong_cas, None, 1)
-    appended = told.ask(APPEND, content=b"3")
-    told.apply(append(b"f", b"3"))
-    consistency.changed(appended, 2, None)
-    touched = told.ask(TOUCH, exptime=5)
-    told.apply(touch(b"f", 5))
-    consistency.changed(touched, 2, None)
-    consistency.saw(told.ask(STAT), 2, 2, 5, None)
-    deleted = told.ask(DELETE)
-    told.apply(delete(b"f"))
-    consistency.changed(deleted, 0, None)
-    consistency.saw_none(told.ask(READ))
-    nothing = told.ask(DELETE)
-    told.apply(delete(b"f"))
-    consistency.changed(nothing, None, None)
-    busy = told.ask(WRITE, content=b"4")
+    wrong_cas = told.ask(Cas(b"f", b"2", 7))
+    told.apply(Cas(b"f", b"2", 7))
+    consistency.changed(wrong_cas, WrongVersion(1))
+    appended = told.ask(Append(b"f", b"3", SIZE_MAX))
+    told.apply(Append(b"f", b"3", SIZE_MAX))
+    consistency.changed(appended, 2)
+    touched = told.ask(Touch(b"f", 5))
+    told.apply(Touch(b"f", 5))
+    consistency.changed(touched, 2)
+    consistency.saw(told.ask(Stat(b"f")), 2, 2, 5, None)
+    deleted = told.ask(Delete(b"f"))
+    told.apply(Delete(b"f"))
+    consistency.changed(deleted, 0)
+    consistency.saw_none(told.ask(Read(b"f")))
+    nothing = told.ask(Delete(b"f"))
+    told.apply(Delete(b"f"))
+    consistency.changed(nothing, NOT_FOUND)
+    busy = told.ask(Write(b"f", b"4"))
     consistency.refused(busy)
     consistency.check_store(1, told.index, told.store)
     assert (consistency.replies, consistency.changes_acknowledged) == (10, 4)
@@ -108,7 +97,7 @@ def test_a_read_may_show_what_was_true_at_any_time_while_it_was_under_way() -> N
     for version, content in ((1, b"1"), (2, b"2"), (3, b"3")):
         told = Told()
         told.written(b"1")
-        read = told.ask(READ)
+        read = told.ask(Read(b"f"))
         told.written(b"2")
         told.written(b"3")
         told.consistency.saw(read, version, 1, 0, content)
@@ -119,22 +108,22 @@ def test_a_list_may_show_what_was_true_at_any_one_time_while_it_was_under_way() 
     for files in ([one], [two], [two, three], [three]):
         told = Told()
         told.written(b"1")
-        asked = told.ask(LIST, b"")
+        asked = told.ask(ListFiles(b""))
         told.written(b"2")
         told.written(b"33", 5, b"g")
-        told.apply(delete(b"f"))
+        told.apply(Delete(b"f"))
         told.consistency.saw_list(asked, files)
-        told.consistency.saw_list(told.ask(LIST, b"g"), [three])
-        told.consistency.saw_list(told.ask(LIST, b"h"), [])
+        told.consistency.saw_list(told.ask(ListFiles(b"g")), [three])
+        told.consistency.saw_list(told.ask(ListFiles(b"h")), [])
 
 
 def test_expiry_is_seen_from_its_entry_on() -> None:
     told = Told()
     told.written(exptime=2)
-    read = told.ask(READ)
+    read = told.ask(Read(b"f"))
     told.expire(3 * SECOND_US)
     told.consistency.saw_none(read)
-    told.consistency.saw_none(told.ask(STAT))
+    told.consistency.saw_none(told.ask(Stat(b"f")))
 
 
 def test_other_servers_may_come_later_and_to_the_same() -> None:
@@ -142,7 +131,7 @@ def test_other_servers_may_come_later_and_to_the_same() -> None:
     told.written(b"1")
     told.written(b"2")
     for index, content in ((1, b"1"), (2, b"2")):
-        payload = encode(write(b"f", content))
+        payload = encode(Write(b"f", content))
         told.consistency.applied(index, SECOND_US, 1, payload, other.apply(SECOND_US, 1, BytesIO(payload)))
         told.consistency.state_is(2, index, other)
     told.consistency.check_store(2, 2, other)
@@ -154,105 +143,126 @@ Case = Callable[[Told], None]
 
 
 def phantom_command(told: Told) -> None:
-    told.apply(write(b"f", b"nobody wrote this"))
+    told.apply(Write(b"f", b"nobody wrote this"))
 
 
 def other_command_than_asked_for(told: Told) -> None:
-    told.ask(WRITE, content=b"1")
-    told.apply(write(b"g", b"1"))
+    told.ask(Write(b"f", b"1"))
+    told.apply(Write(b"g", b"1"))
+
+
+def transaction_with_another_second_command(told: Told) -> None:
+    told.ask((Write(b"f", b"1"), Write(b"g", b"2")))
+    told.apply(Proposal((Write(b"f", b"1"), Write(b"h", b"2")), is_transaction=True))
+
+
+def request_id_lost(told: Told) -> None:
+    told.ask(Write(b"f", b"1")).once = RequestId(b"anna", 1)
+    told.apply(Write(b"f", b"1"))
+
+
+def proposed_without_its_content(told: Told) -> None:
+    told.ask(Write(b"f", b"1"))
+    told.apply(Proposal((Write(b"f", b""),), upload=Upload(1, (1,))))
+
+
+def delete_refused_for_another_reason(told: Told) -> None:
+    request = told.ask(Delete(b"f"))
+    told.apply(Delete(b"f"))
+    told.consistency.changed(request, DENIED)
 
 
 def change_made_twice(told: Told) -> None:
     told.written(b"1")
-    told.apply(write(b"f", b"1"))
+    told.apply(Write(b"f", b"1"))
 
 
 def change_made_before_it_was_asked_for(told: Told) -> None:
     told.written(b"1")
-    told.consistency.asks(Request(1, WRITE, b"f", 0, 0, b"2", 0, known_index=5))
-    told.apply(write(b"f", b"2"))
+    told.consistency.asks(Request(1, Write(b"f", b"2"), 0, known_index=5))
+    told.apply(Write(b"f", b"2"))
 
 
 def refused_change_made_later(told: Told) -> None:
-    told.consistency.refused(told.ask(WRITE, content=b"1"))
-    told.apply(write(b"f", b"1"))
+    told.consistency.refused(told.ask(Write(b"f", b"1")))
+    told.apply(Write(b"f", b"1"))
 
 
 def made_change_refused(told: Told) -> None:
-    request = told.ask(WRITE, content=b"1")
-    told.apply(write(b"f", b"1"))
+    request = told.ask(Write(b"f", b"1"))
+    told.apply(Write(b"f", b"1"))
     told.consistency.refused(request)
 
 
 def acknowledged_and_never_made(told: Told) -> None:
-    told.consistency.changed(told.ask(WRITE, content=b"1"), 1, None)
+    told.consistency.changed(told.ask(Write(b"f", b"1")), 1)
 
 
 def acknowledged_with_another_version(told: Told) -> None:
-    request = told.ask(WRITE, content=b"1")
-    told.apply(write(b"f", b"1"))
-    told.consistency.changed(request, 2, None)
+    request = told.ask(Write(b"f", b"1"))
+    told.apply(Write(b"f", b"1"))
+    told.consistency.changed(request, 2)
 
 
 def delete_acknowledged_and_never_made(told: Told) -> None:
     told.written()
-    told.consistency.changed(told.ask(DELETE), 0, None)
+    told.consistency.changed(told.ask(Delete(b"f")), 0)
 
 
 def one_delete_acknowledged_to_two(told: Told) -> None:
     told.written()
-    first, second = told.ask(DELETE), told.ask(DELETE)
-    told.apply(delete(b"f"))
-    told.consistency.changed(first, 0, None)
-    told.consistency.changed(second, 0, None)
+    first, second = told.ask(Delete(b"f")), told.ask(Delete(b"f"))
+    told.apply(Delete(b"f"))
+    told.consistency.changed(first, 0)
+    told.consistency.changed(second, 0)
 
 
 def cas_refused_though_it_was_made(told: Told) -> None:
     told.written()
-    request = told.ask(CAS, content=b"2", argument=1)
-    told.apply(cas(b"f", 1, b"2"))
-    told.consistency.changed(request, None, 2)
+    request = told.ask(Cas(b"f", b"2", 1))
+    told.apply(Cas(b"f", b"2", 1))
+    told.consistency.changed(request, WrongVersion(2))
 
 
 def cas_told_a_version_that_the_file_never_had(told: Told) -> None:
     told.written()
-    request = told.ask(CAS, content=b"2", argument=7)
-    told.apply(cas(b"f", 7, b"2"))
-    told.consistency.changed(request, None, 6)
+    request = told.ask(Cas(b"f", b"2", 7))
+    told.apply(Cas(b"f", b"2", 7))
+    told.consistency.changed(request, WrongVersion(6))
 
 
 def version_left_out(told: Told) -> None:
-    told.ask(WRITE, content=b"1")
-    told.apply(write(b"f", b"1"), results=[2])
+    told.ask(Write(b"f", b"1"))
+    told.apply(Write(b"f", b"1"), results=[2])
 
 
 def version_given_twice(told: Told) -> None:
     told.written(b"1")
-    told.ask(WRITE, content=b"2")
-    told.apply(write(b"f", b"2"), results=[1])
+    told.ask(Write(b"f", b"2"))
+    told.apply(Write(b"f", b"2"), results=[1])
 
 
 def cas_carried_out_on_another_version(told: Told) -> None:
     told.written(b"1")
-    told.ask(CAS, content=b"2", argument=7)
-    told.apply(cas(b"f", 7, b"2"), results=[2])
+    told.ask(Cas(b"f", b"2", 7))
+    told.apply(Cas(b"f", b"2", 7), results=[2])
 
 
 def cas_refused_on_the_right_version(told: Told) -> None:
     told.written(b"1")
-    told.ask(CAS, content=b"2", argument=1)
-    told.apply(cas(b"f", 1, b"2"), results=[(Refusal.VERSION, 1)])
+    told.ask(Cas(b"f", b"2", 1))
+    told.apply(Cas(b"f", b"2", 1), results=[WrongVersion(1)])
 
 
 def other_results_on_another_server(told: Told) -> None:
     told.written()
-    told.consistency.applied(1, SECOND_US, 1, encode(write(b"f", b"1")), [9])
+    told.consistency.applied(1, SECOND_US, 1, encode(Write(b"f", b"1")), [9])
 
 
 def other_state_on_another_server(told: Told) -> None:
     told.written()
     other = Store()
-    other.apply(SECOND_US, 1, BytesIO(encode(write(b"f", b"2"))))
+    other.apply(SECOND_US, 1, BytesIO(encode(Write(b"f", b"2"))))
     told.consistency.state_is(2, 1, other)
 
 
@@ -267,8 +277,8 @@ def version_of_the_store_is_wrong(told: Told) -> None:
 
 
 def clock_ahead_of_all_clocks(told: Told) -> None:
-    told.ask(WRITE, content=b"1")
-    told.apply(write(b"f", b"1"), clock_us=FASTEST_CLOCK_US + 1)
+    told.ask(Write(b"f", b"1"))
+    told.apply(Write(b"f", b"1"), clock_us=FASTEST_CLOCK_US + 1)
 
 
 def time_gone_further_than_it_did(told: Told) -> None:
@@ -289,73 +299,73 @@ def expired_early(told: Told) -> None:
 def seen_after_its_expiry(told: Told) -> None:
     told.written(exptime=2)
     told.expire(4 * SECOND_US)
-    told.consistency.saw_none(told.ask(READ))
-    told.consistency.saw(told.ask(READ), 1, 1, 1, b"1")
+    told.consistency.saw_none(told.ask(Read(b"f")))
+    told.consistency.saw(told.ask(Read(b"f")), 1, 1, 1, b"1")
 
 
 def gone_before_its_expiry(told: Told) -> None:
     told.written(exptime=2)
-    told.consistency.saw_none(told.ask(READ))
+    told.consistency.saw_none(told.ask(Read(b"f")))
 
 
 def more_time_left_than_it_was_given(told: Told) -> None:
     told.written(exptime=2)
-    told.consistency.saw(told.ask(STAT), 1, 1, 3, None)
+    told.consistency.saw(told.ask(Stat(b"f")), 1, 1, 3, None)
 
 
 def expiry_of_a_file_that_has_none(told: Told) -> None:
     told.written()
-    told.consistency.saw(told.ask(STAT), 1, 1, 3, None)
+    told.consistency.saw(told.ask(Stat(b"f")), 1, 1, 3, None)
 
 
 def value_that_was_never_there(told: Told) -> None:
     told.written()
-    told.consistency.saw(told.ask(READ), 1, 1, 0, b"x")
+    told.consistency.saw(told.ask(Read(b"f")), 1, 1, 0, b"x")
 
 
 def wrong_size(told: Told) -> None:
     told.written()
-    told.consistency.saw(told.ask(STAT), 1, 2, 0, None)
+    told.consistency.saw(told.ask(Stat(b"f")), 1, 2, 0, None)
 
 
 def stale_read_of_ones_own_write(told: Told) -> None:
     told.written(b"1")
     told.written(b"2")
-    told.consistency.saw(told.ask(READ), 1, 1, 0, b"1")
+    told.consistency.saw(told.ask(Read(b"f")), 1, 1, 0, b"1")
 
 
 def reads_that_go_back(told: Told) -> None:
     told.written(b"1")
-    first = told.ask(READ)
-    request = told.ask(WRITE, content=b"2")
-    told.apply(write(b"f", b"2"))
+    first = told.ask(Read(b"f"))
+    request = told.ask(Write(b"f", b"2"))
+    told.apply(Write(b"f", b"2"))
     told.consistency.saw(first, 2, 1, 0, b"2")
-    second = told.ask(READ)
+    second = told.ask(Read(b"f"))
     told.consistency.saw(second, 1, 1, 0, b"1")
-    told.consistency.changed(request, 2, None)
+    told.consistency.changed(request, 2)
 
 
 def read_from_the_future(told: Told) -> None:
     told.written()
-    told.consistency.saw(told.ask(READ), 2, 1, 0, b"2")
+    told.consistency.saw(told.ask(Read(b"f")), 2, 1, 0, b"2")
 
 
 def none_seen_of_an_acknowledged_file(told: Told) -> None:
     told.written()
-    told.consistency.saw_none(told.ask(READ))
+    told.consistency.saw_none(told.ask(Read(b"f")))
 
 
 def back_from_the_dead(told: Told) -> None:
     told.written()
-    deleted = told.ask(DELETE)
-    told.apply(delete(b"f"))
-    told.consistency.changed(deleted, 0, None)
-    told.consistency.saw(told.ask(READ), 1, 1, 0, b"1")
+    deleted = told.ask(Delete(b"f"))
+    told.apply(Delete(b"f"))
+    told.consistency.changed(deleted, 0)
+    told.consistency.saw(told.ask(Read(b"f")), 1, 1, 0, b"1")
 
 
 def list_of_two_moments(told: Told) -> None:
     told.written(b"1")
-    asked = told.ask(LIST, b"")
+    asked = told.ask(ListFiles(b""))
     told.written(b"2")
     told.written(b"3", name=b"g")
     told.consistency.saw_list(asked, [Listed(b"f", 1, 1, 0), Listed(b"g", 3, 1, 0)])
@@ -364,25 +374,25 @@ def list_of_two_moments(told: Told) -> None:
 def list_from_before_it_was_asked_for(told: Told) -> None:
     told.written(b"1")
     told.written(b"2")
-    told.consistency.saw_list(told.ask(LIST, b""), [Listed(b"f", 1, 1, 0)])
+    told.consistency.saw_list(told.ask(ListFiles(b"")), [Listed(b"f", 1, 1, 0)])
 
 
 def lists_that_go_back(told: Told) -> None:
     told.written(b"1")
-    earlier = told.ask(LIST, b"")
-    told.apply(delete(b"f"))
+    earlier = told.ask(ListFiles(b""))
+    told.apply(Delete(b"f"))
     told.consistency.saw_list(earlier, [])
-    told.consistency.saw_list(told.ask(LIST, b""), [Listed(b"f", 1, 1, 0)])
+    told.consistency.saw_list(told.ask(ListFiles(b"")), [Listed(b"f", 1, 1, 0)])
 
 
 def list_that_names_a_file_twice(told: Told) -> None:
     told.written(b"1")
-    told.consistency.saw_list(told.ask(LIST, b""), [Listed(b"f", 1, 1, 0)] * 2)
+    told.consistency.saw_list(told.ask(ListFiles(b"")), [Listed(b"f", 1, 1, 0)] * 2)
 
 
 def list_with_a_name_that_has_another_beginning(told: Told) -> None:
     told.written(b"1")
-    told.consistency.saw_list(told.ask(LIST, b"g"), [Listed(b"f", 1, 1, 0)])
+    told.consistency.saw_list(told.ask(ListFiles(b"g")), [Listed(b"f", 1, 1, 0)])
 
 
 def behind_in_the_end(told: Told) -> None:
@@ -398,20 +408,24 @@ def file_missing_in_the_end(told: Told) -> None:
 def other_content_in_the_end(told: Told) -> None:
     told.written()
     other = Store()
-    other.apply(SECOND_US, 1, BytesIO(encode(write(b"f", b"2"))))
+    other.apply(SECOND_US, 1, BytesIO(encode(Write(b"f", b"2"))))
     told.consistency.check_store(2, 1, other)
 
 
 def other_expiry_in_the_end(told: Told) -> None:
     told.written()
     other = Store()
-    other.apply(SECOND_US, 1, BytesIO(encode(write(b"f", b"1", 9))))
+    other.apply(SECOND_US, 1, BytesIO(encode(Write(b"f", b"1", 9))))
     told.consistency.check_store(2, 1, other)
 
 
 CASES: dict[Case, str] = {
     phantom_command: "nobody asked for",
     other_command_than_asked_for: "another change was made",
+    transaction_with_another_second_command: "another change was made",
+    request_id_lost: "another change was made",
+    proposed_without_its_content: "without all pieces",
+    delete_refused_for_another_reason: "is what the client was told",
     change_made_twice: "made twice",
     change_made_before_it_was_asked_for: "before it was asked for",
     refused_change_made_later: "told is not applied",

@@ -1,4 +1,4 @@
-"""The consistency's idea of files against the product's store: same commands, same results, versions, expiry."""
+"""The simulator's model and the product's store agree on results, versions, expiry and flags."""
 
 from io import BytesIO
 
@@ -6,37 +6,50 @@ import attrs
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from fileserver.lab.simulation.checks.model import FilesModel, Outcome
-from fileserver.store.commands import ANY_VERSION, KEEP_EXPTIME, SET_QUOTA, Refusal
+from fileserver.lab.simulation.checks.model import FilesModel
+from fileserver.model import commands as c
+from fileserver.model.commands import ANY_VERSION, KEEP_EXPTIME, Proposal, RequestId, Upload, Write
+from fileserver.model.files import File, with_flags
+from fileserver.model.users import Author
 from fileserver.store.store import Store
-from tests.stage1_fileserver.store.store_commands import (
-    SECOND_US,
-    Command,
-    append,
-    cas,
-    content_of_file,
-    delete,
-    drop,
-    encode,
-    part,
-    touch,
-    write,
-)
+from tests.simulation.batches import SECOND_US, encode
 
 NAMES = st.sampled_from([b"a", b"b", b"c"])
 UPLOADS = st.integers(1, 2)
-CONTENTS = st.binary(max_size=6) | UPLOADS
+CONTENTS = st.binary(max_size=6).filter(lambda content: not content.strip(b"+- ").isdigit()) | st.just(b"7")
 EXPTIMES = st.sampled_from([0, 0, 1, 2, 3])
 VERSIONS = st.integers(0, 9)
-COMMANDS: st.SearchStrategy[Command] = st.one_of(
-    st.builds(write, NAMES, CONTENTS, EXPTIMES),
-    st.builds(cas, NAMES, VERSIONS, CONTENTS, EXPTIMES),
-    st.builds(delete, NAMES, VERSIONS | st.just(ANY_VERSION)),
-    st.builds(append, NAMES, CONTENTS, EXPTIMES | st.just(KEEP_EXPTIME), st.sampled_from([3, 100])),
-    st.builds(touch, NAMES, EXPTIMES),
-    st.builds(part, UPLOADS, st.binary(max_size=4)),
-    st.builds(drop, UPLOADS),
-    st.tuples(st.just(SET_QUOTA), st.sampled_from([b"", b"a"]), st.integers(0, 8), st.integers(0, 2), st.just(b"")),
+ANY_VERSIONS = VERSIONS | st.just(ANY_VERSION)
+LIMITS = st.sampled_from([3, 100])
+WRITES = st.builds(c.Write, NAMES, CONTENTS, EXPTIMES)
+WITH_CONTENT = st.one_of(
+    WRITES,
+    st.builds(c.Cas, NAMES, CONTENTS, VERSIONS, EXPTIMES),
+    st.builds(c.Append, NAMES, CONTENTS, LIMITS, EXPTIMES | st.just(KEEP_EXPTIME)),
+)
+CHANGES = WITH_CONTENT | st.builds(c.Delete, NAMES, ANY_VERSIONS) | st.builds(c.Touch, NAMES, EXPTIMES)
+OTHERS = st.one_of(
+    st.builds(c.Write, NAMES, CONTENTS, EXPTIMES, st.just(with_flags(5))),
+    st.builds(c.Extend, NAMES, CONTENTS, ANY_VERSIONS, LIMITS, st.just(6), st.just(8)),
+    st.builds(c.Prepend, NAMES, CONTENTS, ANY_VERSIONS, LIMITS, st.just(3)),
+    st.builds(c.Increment, NAMES, st.sampled_from([b"+1", b"-9"])),
+    st.builds(c.Fetch, NAMES, EXPTIMES, ANY_VERSIONS, st.just(2)),
+    st.builds(c.StagePiece, UPLOADS, st.sampled_from([b"x", b"yz"])),
+    st.builds(c.DropUpload, UPLOADS),
+    st.builds(c.SetQuota, st.sampled_from([b"", b"a"]), st.integers(0, 8), st.integers(0, 2)),
+)
+ONCE = st.none() | st.builds(RequestId, st.sampled_from([b"x", b"y"]), st.integers(1, 3))
+AUTHORS = st.none() | st.just(Author(b"anna"))
+TRANSACTIONS = st.lists(CHANGES | st.builds(c.Check, NAMES, VERSIONS), max_size=3).map(tuple)
+PROPOSALS = st.one_of(
+    st.builds(Proposal, st.tuples(CHANGES), ONCE, author=AUTHORS),
+    st.builds(Proposal, st.tuples(OTHERS)),
+    st.builds(Proposal, TRANSACTIONS, ONCE, is_transaction=st.just(True)),
+    st.builds(
+        Proposal,
+        WITH_CONTENT.map(lambda command: (attrs.evolve(command, content=b""),)),
+        upload=st.builds(Upload, UPLOADS, st.tuples(st.integers(1, 3))),
+    ),
 )
 
 
@@ -46,17 +59,18 @@ class Step:
 
     session: int
     ahead_us: int
-    commands: list[Command] | None
+    commands: list[Proposal] | None
 
 
-BATCHES = st.builds(Step, st.integers(1, 2), st.integers(-SECOND_US, 2 * SECOND_US), st.lists(COMMANDS, max_size=4))
+BATCHES = st.builds(Step, st.integers(1, 2), st.integers(-SECOND_US, 2 * SECOND_US), st.lists(PROPOSALS, max_size=4))
 STEPS = st.lists(BATCHES | st.builds(Step, st.integers(1, 2), st.integers(0, SECOND_US), st.none()), max_size=25)
 
 
 @settings(max_examples=300)
-@given(STEPS, st.booleans())
-def test_the_model_does_what_the_store_does(steps: list[Step], ends_sessions: bool) -> None:
+@given(STEPS, st.booleans(), st.sampled_from([1, 2]))
+def test_the_model_does_what_the_store_does(steps: list[Step], ends_sessions: bool, cluster_version: int) -> None:
     model, store = FilesModel(), Store()
+    store.upgrade(cluster_version)
     clock_us = 10 * SECOND_US
     for index, step in enumerate(steps, 1):
         clock_us += step.ahead_us
@@ -67,14 +81,11 @@ def test_the_model_does_what_the_store_does(steps: list[Step], ends_sessions: bo
             model.advance(index, clock_us)
             store.advance(clock_us)
         else:
-            payload = encode(*step.commands)
-            expected = [_outcome(each) for each in store.apply(clock_us, step.session, BytesIO(payload))]
+            payload = encode(*step.commands, cluster_version=cluster_version)
+            results = store.apply(clock_us, step.session, BytesIO(payload))
+            expected = [each.version if isinstance(each, File) else each for each in results]
             assert [each.outcome for each in model.apply(index, clock_us, step.session, payload)] == expected
         assert_same(model, store)
-
-
-def _outcome(result: int | tuple[Refusal, int]) -> Outcome:
-    return result if isinstance(result, int) else (int(result[0]), result[1])
 
 
 def assert_same(model: FilesModel, store: Store) -> None:
@@ -85,13 +96,13 @@ def assert_same(model: FilesModel, store: Store) -> None:
         record = store.lookup(name)
         assert record is not None
         assert (record.version, record.deadline_us) == (state.version, state.deadline_us)
-        assert content_of_file(store, name) == state.content
+        assert (record.content, record.attributes) == (state.content, with_flags(state.flags))
 
 
 def test_the_past_of_a_file_is_kept_by_index() -> None:
     model = FilesModel()
-    model.apply(3, SECOND_US, 1, encode(write(b"a", b"one", 2)))
-    model.apply(5, SECOND_US, 1, encode(write(b"a", b"two", 1), write(b"a", b"three", 2)))
+    model.apply(3, SECOND_US, 1, encode(Write(b"a", b"one", 2)))
+    model.apply(5, SECOND_US, 1, encode(Write(b"a", b"two", 1), Write(b"a", b"three", 2)))
     model.advance(8, 3 * SECOND_US)
     states = [(model.state_at(b"a", index).version, model.state_at(b"a", index).content) for index in range(2, 10)]
     assert states == [

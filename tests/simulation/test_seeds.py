@@ -1,8 +1,16 @@
 """A sample of runs in which nothing may be wrong; ``bin/simulate --seeds 300`` is the whole of it."""
 
+from collections import Counter
+from collections.abc import Sequence
+
 import pytest
 
+from fileserver.lab.simulation.checks.model import proposals_in
+from fileserver.lab.simulation.cluster.server import WatchedMachine
 from fileserver.lab.simulation.runs.run import Trial, run
+from fileserver.lab.simulation.simulation import Simulation
+from fileserver.model.commands import Result
+from fileserver.store.formats.batches import Payload
 
 SECOND_US = 1_000_000
 
@@ -12,3 +20,27 @@ def test_a_minute_of_faults_and_then_rest(seed: int) -> None:
     outcome = run(Trial(seed=seed, duration_us=60 * SECOND_US))
     assert outcome.failure is None, f"bin/simulate {outcome.trial}"
     assert outcome.operations > 0
+
+
+def test_random_runs_throttle_clients_and_take_the_fast_path(monkeypatch: pytest.MonkeyPatch) -> None:
+    seen: Counter[str] = Counter()
+    apply = WatchedMachine.apply
+
+    def counting(machine: WatchedMachine, clock_us: int, session: int, payload: Payload) -> Sequence[Result]:
+        batch = payload.getvalue()[payload.tell() :]
+        results = apply(machine, clock_us, session, payload)
+        for proposal in proposals_in(batch) if isinstance(results, range) else ():  # Only the fast path returns one.
+            if proposal.author is not None:
+                seen["signed in" if proposal.author.credential else "named"] += 1
+            seen["numbered"] += proposal.once is not None
+        return results
+
+    monkeypatch.setattr(WatchedMachine, "apply", counting)
+    for seed in range(30):
+        simulation = Simulation(seed)
+        simulation.run(20 * SECOND_US)
+        simulation.drop()
+        seen["throttled"] += simulation.environment.events["throttled"]
+        if len(+seen) == 4:
+            break
+    assert set(+seen) == {"named", "signed in", "numbered", "throttled"}

@@ -3,15 +3,16 @@
 import re
 import xml.etree.ElementTree as ElementTree
 
+import attrs
 import pytest
 
-from fileserver.lab.simulation.checks.requests import Request
+from fileserver.lab.simulation.checks.requests import Operation, Request
 from fileserver.lab.simulation.diagram import Condition, End, Recording, draw
 from fileserver.lab.simulation.runs import settings
 from fileserver.lab.simulation.runs.run import Trial, run
 from fileserver.lab.simulation.trace import Topic, Trace, describe, describe_request
-from fileserver.protocol.requests import ENTRY, LOG, READ, STAT
-from fileserver.store.commands import ANY_VERSION, APPEND, CAS, DELETE, KEEP_EXPTIME, TOGETHER, TOUCH, WRITE
+from fileserver.model.commands import Append, Cas, Delete, Touch, Write
+from fileserver.model.queries import ListFiles, Log, Read, ReadEntry, Stat
 from raftnode.network import codec
 from raftnode.network.codec import PeerMessage
 from raftnode.network.proposals import Proposals, Propose
@@ -72,30 +73,30 @@ def test_bytes_that_are_no_message_have_words_too() -> None:
 
 
 @pytest.mark.parametrize(
-    ("operation", "argument", "exptime", "content", "words"),
+    ("operation", "words"),
     [
-        (READ, 0, 0, b"", "read f"),
-        (STAT, 0, 0, b"", "stat f"),
-        (WRITE, 0, 0, b"1.1;", "write f 1.1; for good"),
-        (WRITE, 0, 5, b"x" * 100, "write f xxxxxxxxxxxxxxxxxxxx... (100 bytes) for 5 s"),
-        (CAS, 3, 0, b"a", "cas f version 3 a for good"),
-        (DELETE, ANY_VERSION, 0, b"", "delete f"),
-        (DELETE, 3, 0, b"", "delete f version 3"),
-        (APPEND, 0, KEEP_EXPTIME, b"a", "append f a"),
-        (APPEND, 0, 2, b"a", "append f a for 2 s"),
-        (TOUCH, 0, 2, b"", "touch f for 2 s"),
-        (READ, 3, 0, b"", "read f version 3"),
-        (LOG, 3, 8, b"", "log 3 8 f"),
-        (ENTRY, 3, 0, b"", "entry 3"),
+        (Read(b"f"), "read f"),
+        (Stat(b"f"), "stat f"),
+        (Write(b"f", b"1.1;"), "write f 1.1; for good"),
+        (Write(b"f", b"x" * 100, 5), "write f xxxxxxxxxxxxxxxxxxxx... (100 bytes) for 5 s"),
+        (Cas(b"f", b"a", 3), "cas f version 3 a for good"),
+        (Delete(b"f"), "delete f"),
+        (Delete(b"f", 3), "delete f version 3"),
+        (Append(b"f", b"a", 0), "append f a"),
+        (Append(b"f", b"a", 0, 2), "append f a for 2 s"),
+        (Touch(b"f", 2), "touch f for 2 s"),
+        (Read(b"f", 3), "read f version 3"),
+        (ListFiles(b"f"), "list f"),
+        (Log(3, 8, b"f"), "log 3 8 f"),
+        (ReadEntry(3), "entry 3"),
     ],
 )
-def test_every_request_has_words(operation: int, argument: int, exptime: int, content: bytes, words: str) -> None:
-    assert describe_request(Request(1, operation, b"f", argument, exptime, content, 0, 0)) == words
+def test_every_request_has_words(operation: Operation, words: str) -> None:
+    assert describe_request(Request(1, operation, 0, 0)) == words
 
 
 def test_a_transaction_has_the_words_of_its_changes() -> None:
-    changes = tuple(Request(1, WRITE, name, 0, 0, name, 0, 0) for name in (b"f", b"g"))
-    whole = Request(1, TOGETHER, b"", 2, 0, b"fg", 0, 0, commands=changes)
+    whole = Request(1, (Write(b"f", b"f"), Write(b"g", b"g")), 0, 0)
     assert describe_request(whole) == "together: write f f for good, write g g for good"
 
 
@@ -111,6 +112,8 @@ def test_lines_are_in_order_and_of_one_form() -> None:
     assert all(matches), next(line for line, match in zip(lines, matches, strict=True) if not match)
     times = [float(match[1]) for match in matches if match]
     assert times == sorted(times)
+    for seed in (1, 3, 9, 11):  # Not everything happens in every run.
+        run(attrs.evolve(TRIAL, seed=seed), Trace(lines.append))
     text = "\n".join(lines)
     for words in ("* fault", "* healed", "start: run 1", "end: killed", "LEADS term", "follows server", "asks server"):
         assert words in text

@@ -2,52 +2,63 @@
 
 from __future__ import annotations
 
-from collections import deque
 from collections.abc import Callable, Mapping
 from io import BytesIO
-from typing import Final
+from typing import Any, Final
 
-from fileserver.connections.backend import ChangeBatch, ClockCallback, Failure, ReadBatch, StatusBatch, Upload
-from fileserver.connections.long_replies.long_replies import LongReplies
-from fileserver.connections.requests.connection import Connection
-from fileserver.connections.requests.open_batches import OpenBatches
-from fileserver.connections.requests.reading import StoreReader
-from fileserver.store.commands import PART, Field
+from fileserver.frontends.client_loop import NewConversation
+from fileserver.frontends.line import LineConversation
+from fileserver.model.commands import Command, Proposal
+from fileserver.model.errors import Error, Invalid, Reason
+from fileserver.model.queries import AdminQuery
+from fileserver.model.versions import SUPPORTED_VERSION
+from fileserver.service.access import AccessControl, AuditLog
+from fileserver.service.answer_times import AnswerTimes
+from fileserver.service.backend import ClockCallback
+from fileserver.service.batches import Barrier, ChangeBatch, QueryBatch
+from fileserver.service.service import Service
 from fileserver.store.formats.batches import encode_batch
 from fileserver.store.store import Store
 
 SECOND_US: Final = 1_000_000
+MAX_FILE_BYTES: Final = 2**20
+OPERATOR_TOKEN: Final = b"from-a-file"
+SESSION: Final = 1
+_OTHER_SESSION: Final = 9
 
 
 class ManualBackend:
-    """Keeps what it is handed. The extrapolated clock is `now_us`, the store's own stays behind until `tick`."""
+    """Keeps what it is handed. The extrapolated clock is `now_us`; the store's own stays behind until `tick`."""
 
-    def __init__(self) -> None:
+    def __init__(self, wake: Callable[[], None] = lambda: None, cluster_version: int = SUPPORTED_VERSION) -> None:
         self.store: Final = Store()
+        self.store.upgrade(cluster_version)
+        self.answer_times: Final = AnswerTimes()
+        self.wake = wake
         self.now_us = 0
+        self.session = SESSION
         self.batches: list[ChangeBatch] = []
-        self.uploads: list[Upload] = []
-        self.reads: list[ReadBatch] = []
+        self.bulk: list[ChangeBatch] = []
+        self.reads: list[QueryBatch] = []
         self.waiting: list[tuple[int, ClockCallback]] = []
-        self.told: list[Callable[[], None]] = []
-        self.refused: Failure | None = None
-        self.looks = 0
-        """How often the status was asked for."""
+        self.administered: list[AdminQuery] = []
+        self.refused: Error | None = None
+        self.status_calls = 0
 
     def submit(self, batch: ChangeBatch) -> None:
         self.batches.append(batch)
 
-    def submit_upload(self, upload: Upload) -> None:
-        self.uploads.append(upload)
+    def submit_bulk(self, batch: ChangeBatch) -> None:
+        self.bulk.append(batch)
 
-    def read(self, batch: ReadBatch) -> None:
-        self.reads.append(batch)
+    def synchronize(self, batch: QueryBatch) -> None:
+        if batch.barrier is Barrier.ADMIN:
+            batch.ready()
+        else:
+            self.reads.append(batch)
 
-    def look(self, batch: StatusBatch) -> None:
-        self.reads.append(batch)
-
-    def confirm_users(self, batch: ReadBatch) -> None:
-        batch.ready()
+    def is_busy(self) -> bool:
+        return bool(self.batches or self.bulk or self.reads)
 
     def clock_us(self) -> int:
         return self.now_us
@@ -55,119 +66,145 @@ class ManualBackend:
     def wait_for_clock(self, deadline_us: int, callback: ClockCallback) -> None:
         self.waiting.append((deadline_us, callback))
 
-    def tell_changes(self, callback: Callable[[], None]) -> None:
-        self.told.append(callback)
-
-    def move_leader(self, server_id: int) -> bytes:
-        return b"OK %d\r\n" % server_id
-
-    def compare(self, checkpoint: bytes, digest: bytes) -> bytes:
-        return b"OK %b %b\r\n" % (checkpoint, digest)
-
-    def change_members(self, members_index: int, document: bytes) -> bytes:
-        return b"OK %d %b\r\n" % (members_index, document)
-
-    def refusal(self) -> Failure | None:
+    def refusal(self) -> Error | None:
         return self.refused
 
+    def upgrade_needed(self, cluster_version: int) -> Error:
+        return Invalid(Reason.UPGRADING, (cluster_version, self.store.cluster_version))
+
+    def administer(self, query: AdminQuery) -> None:
+        self.administered.append(query)
+
     def status(self) -> Mapping[str, object]:
-        self.looks += 1
+        self.status_calls += 1
         return {"id": 1}
 
     # What tests do with it
 
-    def apply(self, *fields: Field) -> None:
-        """Put something into the store past all connections."""
-        self.store.apply(self.store.clock_us, 9, BytesIO(encode_batch(fields)))
-        self._tell()
+    @property
+    def changes_waiting(self) -> int:
+        """How many proposals are in `batches`."""
+        return sum(len(batch.proposals) for batch in self.batches)
 
-    def _tell(self) -> None:
-        for callback in self.told:
-            callback()
+    @property
+    def queries_waiting(self) -> int:
+        """How many queries are in `reads`."""
+        return sum(batch.queries for batch in self.reads)
+
+    def apply(self, *commands: Command) -> None:
+        """Execute commands as if they came through another server."""
+        payload = encode_batch([Proposal((each,)) for each in commands], self.store.cluster_version)
+        self.store.apply(self.store.clock_us, _OTHER_SESSION, BytesIO(payload))
+        self.wake()
+
+    def complete(self, batch: ChangeBatch) -> None:
+        """Execute a batch that the test has taken from `batches` or `bulk`."""
+        batch.applied(self.store.apply(self.now_us, self.session, BytesIO(batch.encode(self.store.cluster_version))))
+        self.wake()
 
     def complete_changes(self) -> None:
-        """Carry out every change that waits."""
-        uploads, self.uploads = self.uploads, []
-        for number, upload in enumerate(uploads, 1):
-            for piece in upload.pieces:
-                self.apply(PART, b"", number, 0, piece)
-            upload.applied(self.store.apply(self.now_us, 9, BytesIO(encode_batch(upload.command(number)))))
-        batches, self.batches = self.batches, []
+        """Execute every change that waits."""
+        batches, self.bulk, self.batches = self.bulk + self.batches, [], []
         for batch in batches:
-            batch.applied(self.store.apply(self.now_us, 1, BytesIO(encode_batch(batch.fields))))
-        self._tell()
+            self.complete(batch)
 
     def complete_reads(self) -> None:
-        """Have every batch of reads evaluated."""
+        """Let every barrier pass."""
         batches, self.reads = self.reads, []
         for batch in batches:
             batch.ready()
+        self.wake()
 
-    def tick(self, failure: Failure | None = None) -> None:
-        """Let the store's clock come to where the extrapolated one is, and call back who waited; or fail them."""
-        if failure is None:
+    def tick(self, error: Error | None = None) -> None:
+        """Advance the store's clock to the extrapolated one and call back those who waited; or fail them."""
+        if error is None:
             self.store.advance(self.now_us)
         waiting, self.waiting = self.waiting, []
         for deadline_us, callback in waiting:
-            assert failure or deadline_us <= self.store.clock_us
-            callback(failure)
+            assert error or deadline_us <= self.store.clock_us
+            callback(error)
+        self.wake()
 
 
 class Server:
-    """What the connections to one server share."""
+    """A service on a manual backend. It takes turns only when the test says so."""
 
-    def __init__(self) -> None:
-        self.backend: Final = ManualBackend()
-        self.updated: Final[deque[Connection]] = deque()
-        self.flushes = 0
-        self.long_replies: Final = LongReplies(self.backend, self._flush, lambda: None)
-        self.reader: Final = StoreReader(self.backend, self._flush, self.long_replies)
-        self.batches: Final = OpenBatches(self.backend, self._flush)
+    def __init__(
+        self, *, cluster_version: int = SUPPORTED_VERSION, audit_log: AuditLog | None = None, **options: Any
+    ) -> None:
+        """``options`` are those of `Service`."""
+        self.backend: Final = ManualBackend(cluster_version=cluster_version)
+        self.now_us = 0
+        """The scheduler's clock."""
+        self._is_woken = False
+        access = AccessControl(self.backend.store, OPERATOR_TOKEN, audit_log)
+        self.service: Final = Service(self.backend, lambda: self.now_us, self._wake, access, **options)
 
-    def _flush(self) -> None:
-        self.flushes += 1
+    def _wake(self) -> None:
+        self._is_woken = True
+
+    def turn(self) -> bool:
+        """Let the service take one turn. Return whether it asks for another, and skip the time until that is due."""
+        self._is_woken = False
+        self.service.turn()
+        deadline_us = self.service.scheduler.deadline_us()
+        if not self._is_woken and deadline_us is not None:
+            self.now_us = max(self.now_us, deadline_us)
+        return self._is_woken or deadline_us is not None
+
+    def settle(self) -> None:
+        """Take turns until everyone waits for the backend or for a client."""
+        while self.turn():
+            pass
+
+    def complete_all(self) -> None:
+        """Execute everything, until everyone waits for the clock or for a client."""
+        backend = self.backend
+        self.settle()
+        while backend.batches or backend.bulk or backend.reads:
+            backend.complete_changes()
+            backend.complete_reads()
+            self.settle()
 
 
 class Client:
     """A client of a server with a manual backend, without any I/O: bytes in, bytes out."""
 
-    def __init__(self, server: Server | None = None, protocol: Callable[..., Connection] = Connection) -> None:
+    def __init__(self, server: Server | None = None, protocol: NewConversation = LineConversation) -> None:
         self.server: Final = server or Server()
         self.backend: Final = self.server.backend
-        self.batches: Final = self.server.batches
-        self.connection: Final = protocol(self.batches, self.server.reader, self.server.updated, 2**20)
+        self.service: Final = self.server.service
+        self.is_notified = False
+        """Whether the conversation has asked its owner to look at it."""
+        self.conversation: Final = protocol(self.service, self._notify, "", MAX_FILE_BYTES)
+
+    def _notify(self) -> None:
+        self.is_notified = True
 
     def sends(self, data: bytes) -> None:
-        """Let the connection receive these bytes, or with none the end of the input, and proceed."""
-        self.connection.receive(data)
-        self.proceeds()
-
-    def proceeds(self) -> None:
-        """Let the connection go on, and hand its requests to the backend."""
-        self.batches.begin()
-        self.connection.proceed()
-        self.batches.submit()
+        """Let the conversation receive these bytes, or with none the end of the input, in a pass of its own."""
+        self.service.begin_pass()
+        self.conversation.receive(data)
+        self.service.end_pass()
 
     def takes(self) -> bytes:
         """Take everything that there is to send."""
-        taken = b""
-        while buffers := self.connection.next_output():
-            data = b"".join(buffers)
-            self.connection.sent(len(data))
-            taken += data
-        return taken
+        taken = []
+        while buffers := self.conversation.next_output():
+            taken.append(b"".join(buffers))
+            self.conversation.sent(len(taken[-1]))
+        return b"".join(taken)
 
     def takes_all(self) -> bytes:
-        """Carry out everything that the client has asked for, and take the replies."""
-        taken = b""
-        is_busy = True
-        while is_busy:
-            self.backend.complete_changes()
-            self.backend.complete_reads()
-            while self.server.long_replies.turn():
-                pass
-            part = self.takes()
-            taken += part
-            is_busy = bool(part) or self.connection.can_proceed
-            self.proceeds()
-        return taken
+        """Execute everything that the client has asked for, and take the replies."""
+        taken = []
+        while True:
+            self.server.complete_all()
+            taken.append(self.takes())
+            if not taken[-1]:
+                return b"".join(taken)
+
+    def asks(self, data: bytes) -> bytes:
+        """Send requests, and return the replies once everything has been executed."""
+        self.sends(data)
+        return self.takes_all()

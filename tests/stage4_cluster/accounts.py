@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 
-from fileserver.store.users import hash_token
+from fileserver.model.users import hash_token
 from tests.stage4_cluster.harness import Cluster
 from tests.stage4_cluster.line_client import LineClient, change, connected
 

@@ -13,7 +13,7 @@ from typing import Any, Final
 import attrs
 import trio
 
-from tests.stage1_fileserver.connections.protocol_client import ProtocolClient
+from tests.stage1_fileserver.protocol_client import ProtocolClient
 
 ANSWER_SECONDS: Final = 60.0
 """How long to wait for a reply; much longer than any request timeout."""

@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+import re
 import shutil
 import sys
 from pathlib import Path
 
 import pytest
 
-from fileserver.store.versions import SUPPORTED_VERSION
+from fileserver.model.versions import SUPPORTED_VERSION
 from tests.stage4_cluster.checkpoints import make_checkpoint
 from tests.stage4_cluster.conftest import MakeCluster
 from tests.stage4_cluster.harness import QUICK_ELECTIONS, ROOT, Cluster, eventually, run_program
@@ -83,13 +84,15 @@ def release_with(code: str) -> tuple[str, ...]:
 
 
 NEXT_RELEASE = release_with(
-    "from fileserver.store import versions\n"
+    "from fileserver.model import versions\n"
     "versions.SUPPORTED_VERSION += 1\n"
     "versions.FIRST_RELEASES[versions.SUPPORTED_VERSION] = '9.9.0'"
 )
 WITHOUT_CHECKPOINTS = release_with(
-    "from fileserver.store import commands\n"
-    "commands.PLAIN_OPERATIONS = commands.PLAIN_OPERATIONS.replace(bytes([commands.CHECKPOINT]), b'')"
+    "from fileserver.model.commands import Checkpoint\n"
+    "from fileserver.store.formats import batches, legacy\n"
+    "for each in batches, legacy:\n"
+    "    each._COMMANDS = {tag: kind for tag, kind in each._COMMANDS.items() if kind is not Checkpoint}"
 )
 
 
@@ -123,4 +126,5 @@ async def test_a_server_stops_at_a_command_that_it_does_not_know(make_cluster: M
     async with connected(cluster.port(1)) as client:
         assert await client.ask(b"checkpoint x\r\n") == b"OK\r\n"
     assert await cluster.exit_status(3) == 1
-    assert "unknown operation; if other servers run a later release" in cluster.log(3)
+    # Which format the batch has depends on whether the cluster version has risen already.
+    assert re.search("(unknown operation|no command has the tag) .*; if other servers run a later", cluster.log(3))

@@ -25,9 +25,9 @@ def alter_content(directory: Path, server: int, name: bytes, content: bytes) -> 
     """Change a file in the snapshot of a stopped server, with correct checksums, as a bug or bad memory would."""
     storage, recovered = Storage.open(directory, StorageIdentity("under-test", server), OsFileSystem())
     store, replica = replay(storage.snapshots, recovered.snapshot, recovered.runs)
-    version, deadline_us, size, _ = store.table.records[name]
-    assert size == len(content)
-    store.table.records[name] = version, deadline_us, size, content
+    file = store.lookup(name)
+    assert file.size == len(content)
+    store.table.put(name, file._replace(content=content))
     term = recovered.runs[-1].term
     writer = storage.snapshots.create(replica.applied_index, term)
     for chunk in replica.snapshot():

@@ -24,8 +24,8 @@ from fileserver.lab.simulation.cluster.network import LinkQuality
 from fileserver.lab.simulation.cluster.server import SimulatedServer
 from fileserver.lab.simulation.options import Load, RunOptions
 from fileserver.lab.simulation.simulation import Simulation
+from fileserver.model.commands import Write
 from fileserver.server.alone import serve_alone
-from fileserver.store.commands import WRITE
 from raftnode.eventloop import loop as event_loop
 from raftnode.eventloop.polling import make_poller
 from raftnode.storage.simulated_disk import Survival
@@ -147,7 +147,7 @@ class CountingSimulation(Simulation):
         self._written += 1
         name, content = b"file-%d" % client, b"%0*d" % (size_bytes, self._written)
         # The checkers of the simulation have to know of every write.
-        request = Request(client, WRITE, name, 0, 0, content, self.loop.now_us, 0)
+        request = Request(client, Write(name, content), self.loop.now_us, 0)
         self.environment.asks(request, self.leader.server_id)
         return b"write %b %d\r\n%b\r\n" % (name, len(content), content)
 

@@ -9,7 +9,7 @@ from collections.abc import Callable
 
 import pytest
 
-from fileserver.store.commands import WRITE
+from fileserver.model.commands import Write
 from tests.stage1_fileserver.fake_backend import Client, Server
 from tests.stage6_speed.counting import lines_run
 
@@ -26,22 +26,18 @@ def cost(watches: int, watched: Name, written: Name) -> tuple[int, int]:
     for number, client in enumerate(clients):
         client.sends(b"watch 0 %b\r\n" % watched(number))
         client.takes_all()
-    server.updated.clear()
-    events = 0
+    sent = []
 
     def write_files() -> None:
-        nonlocal events
-        for batch in range(BATCHES):
-            names = [written(batch * BATCH + number) for number in range(BATCH)]
-            server.backend.apply(*(field for name in names for field in (WRITE, name, 0, 0, b"x")))
-            while server.long_replies.turn() or server.updated:
-                while server.updated:
-                    connection = server.updated.popleft()
-                    data = b"".join(connection.next_output())
-                    connection.sent(len(data))
-                    events += data.count(b"EVENT")
+        server.backend.apply(*(Write(name, b"x") for name in names))
+        server.settle()
 
-    return lines_run(write_files), events
+    lines = 0
+    for batch in range(BATCHES):
+        names = [written(batch * BATCH + number) for number in range(BATCH)]
+        lines += lines_run(write_files)
+        sent += [client.takes() for client in clients]
+    return lines, b"".join(sent).count(b"EVENT")
 
 
 @pytest.mark.parametrize("watched", [lambda _: b"a/", lambda number: b"a/%03d" % number], ids=["one prefix", "many"])

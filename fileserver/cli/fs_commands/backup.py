@@ -29,7 +29,7 @@ from fileserver.cli.fs_commands.errors import EXIT_UNWRITABLE, explained_errors
 from fileserver.cli.terminal import is_terminal, one_line
 from fileserver.client import BadRequestError, NotAppliedError, OutcomeUnknownError, UnreachableError
 from fileserver.config import Address
-from fileserver.store.settings import ClusterSettings
+from fileserver.model.settings import ClusterSettings
 from raftnode.network.tls.files import TlsFiles
 
 _UPGRADE_SECONDS: Final = 10.0

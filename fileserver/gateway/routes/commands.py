@@ -11,9 +11,12 @@ from starlette.responses import Response
 
 from fileserver.gateway import content_types
 from fileserver.gateway.arguments import author, checked_name, parameters
-from fileserver.gateway.content_responses import send_content
+from fileserver.gateway.content_responses import content_response
 from fileserver.gateway.line_client import LineConnection
 from fileserver.gateway.problems import Problem
+from fileserver.model.answers import Contents
+from fileserver.model.commands import Delete, Write
+from fileserver.model.queries import Read
 
 _HEADERS: Final = {"Cache-Control": "no-store", **content_types.HEADERS}
 
@@ -31,19 +34,19 @@ async def set_value(request: Request, server: LineConnection) -> Response:
     if "val" not in given:
         raise Problem(HTTPStatus.BAD_REQUEST, "the parameter val is missing")
     server.introduce(author(request))
-    await server.request(b"write", name, b"%d" % len(given["val"]), content=given["val"])
+    await server.change(Write(name, given["val"]))
     return Response("set value", headers=_HEADERS, media_type="text/plain")
 
 
 async def get_value(request: Request, server: LineConnection) -> Response:
     """Return the content of a file."""
-    reply = await server.request(b"read", _key(parameters(request, "key")))
-    return await send_content(server, reply.size, HTTPStatus.OK, {**_HEADERS}, content_types.TEXT)
+    file = (await server.ask(Read(_key(parameters(request, "key"))), Contents)).file
+    return await content_response(server, file.content, file.size, {**_HEADERS}, content_types.TEXT)
 
 
 async def delete_value(request: Request, server: LineConnection) -> Response:
     """Delete a file."""
     name = _key(parameters(request, "key"))
     server.introduce(author(request))
-    await server.request(b"delete", name)
+    await server.change(Delete(name))
     return Response("deleted", headers=_HEADERS, media_type="text/plain")

@@ -12,62 +12,67 @@ from starlette.responses import Response
 
 from fileserver.gateway import content_types, uploads
 from fileserver.gateway.arguments import author, expires_in, file_and_parameters, number
-from fileserver.gateway.content_responses import headers_of, send_content, whole_content
-from fileserver.gateway.line_client import Content, LineConnection, Refused, Reply
+from fileserver.gateway.content_responses import content_response, headers_of
+from fileserver.gateway.line_client import LineConnection, Refused, Upload
 from fileserver.gateway.preconditions import CONDITIONAL, Preconditions, requested_range
 from fileserver.gateway.problems import Problem
+from fileserver.model.answers import Contents, Done, Excerpt, Metadata
+from fileserver.model.commands import ANY_VERSION, KEEP_EXPTIME, Append, Cas, Check, Delete, Touch, Write
+from fileserver.model.contents import pieces_of
+from fileserver.model.errors import Gone, NotFound, WrongVersion
+from fileserver.model.queries import Read, ReadRange, Stat
+from fileserver.protocol.requests import Begin, Commit
 
 
 async def read(request: Request, server: LineConnection) -> Response:
     """Answer a GET or HEAD."""
     name, given = file_and_parameters(request, "version")
-    wanted = number(given, "version")
-    version = () if wanted is None else (b"%d" % wanted,)
+    version = number(given, "version")
     if request.method == "GET" and not any(header in request.headers for header in CONDITIONAL):
-        reply = await server.request(b"read", name, *version)
-        current, _, seconds = (field.decode() for field in reply.fields)
-        return await whole_content(server, reply, headers_of(current, "0" if version else seconds))
+        answer = await server.ask(Read(name, version), Contents)
+        return await content_response(server, answer.file.content, answer.file.size, _headers(answer, version))
     while True:
         try:
             return await _read_conditionally(request, server, name, version)
-        except Refused as error:
-            if version or error.word != "ERR_GONE":
+        except Refused as refusal:
+            if version is not None or not isinstance(refusal.error, Gone):
                 raise
             # The file has changed since its conditions were checked, and that version isn't kept.
 
 
-async def _read_conditionally(
-    request: Request, server: LineConnection, name: bytes, version: tuple[bytes, ...]
-) -> Response:
+def _headers(answer: Contents | Excerpt, wanted_version: int | None) -> dict[str, str]:
+    """Return the headers for a file. Only the current version has an expiry."""
+    return headers_of(answer.file.version, answer.file.exptime(answer.clock_us) if wanted_version is None else 0)
+
+
+async def _read_conditionally(request: Request, server: LineConnection, name: bytes, version: int | None) -> Response:
     """Look at the file first, and then read what is wanted of that version."""
     conditions = Preconditions.parse(request.headers)
-    reply = await server.request(b"range", name, b"0", b"%d" % content_types.BEGINNING_BYTES, *version)
-    current, _, seconds, size_text = (field.decode() for field in reply.fields)
-    media_type = content_types.type_of(await server.read(content_types.BEGINNING_BYTES))
-    size = int(size_text)
-    headers = headers_of(current, "0" if version else seconds)
+    beginning = await server.ask(ReadRange(name, 0, content_types.BEGINNING_BYTES, version), Excerpt)
+    media_type = content_types.type_of(b"".join(pieces_of(beginning.content)))
+    current, size, headers = beginning.file.version, beginning.file.size, _headers(beginning, version)
     conditions.check_match(current)
     if conditions.is_known(current):
         return Response(status_code=HTTPStatus.NOT_MODIFIED, headers=headers)
     if request.method == "HEAD":
-        return Response(headers={**headers, "Content-Type": media_type, "Content-Length": size_text})
+        return Response(headers={**headers, "Content-Type": media_type, "Content-Length": str(size)})
     part = requested_range(request.headers, current, size)
     first, length = part or (0, size)
-    await server.request(b"range", name, b"%d" % first, b"%d" % length, current.encode())
+    content = (await server.ask(ReadRange(name, first, length, current), Excerpt)).content
     if part is None:
-        return await send_content(server, length, HTTPStatus.OK, headers, media_type)
+        return await content_response(server, content, length, headers, media_type)
     headers["Content-Range"] = f"bytes {first}-{first + length - 1}/{size}"
-    return await send_content(server, length, HTTPStatus.PARTIAL_CONTENT, headers, media_type)
+    return await content_response(server, content, length, headers, media_type, HTTPStatus.PARTIAL_CONTENT)
 
 
 @attrs.frozen(slots=True)
 class _Before:
     """A file before it is changed."""
 
-    version: str | None
+    version: int | None
     """None if it doesn't exist."""
     size: int
-    required: bytes | None
+    required: int | None
     """Which version the change has to find; see :meth:`Preconditions.required_version`."""
 
 
@@ -76,40 +81,39 @@ async def _look(request: Request, server: LineConnection, name: bytes, *, may_cr
     conditions = Preconditions.parse(request.headers)
     version, size = None, 0
     try:
-        reply = await server.request(b"stat", name)
-        version, size = reply.fields[0].decode(), int(reply.fields[1])
-    except Refused as error:
-        if error.word != "ERR_FILE_NOT_FOUND" or not may_create:
+        file = (await server.ask(Stat(name), Metadata)).file
+        version, size = file.version, file.size
+    except Refused as refusal:
+        if not (may_create and isinstance(refusal.error, NotFound)):
             raise
     conditions.check(version)
     return _Before(version, size, conditions.required_version(version))
 
 
-def _changed(before: _Before, version: bytes) -> Response:
-    status = HTTPStatus.CREATED if before.version is None else HTTPStatus.OK
-    return Response(status_code=status, headers={"ETag": f'"{version.decode()}"'})
+def _changed(version: int, *, existed: bool) -> Response:
+    return Response(status_code=HTTPStatus.OK if existed else HTTPStatus.CREATED, headers={"ETag": f'"{version}"'})
 
 
 async def write(request: Request, server: LineConnection, limits: uploads.Limits) -> Response:
     """Answer a PUT."""
     name, given = file_and_parameters(request, "expires_in")
-    seconds = b"%d" % (expires_in(request, given) or 0)
+    seconds = expires_in(request, given) or 0
     server.introduce(author(request))
     before = await _look(request, server, name)
     async with uploads.received(request, limits) as upload:
-        end = b"%d" % upload.size, seconds
+        existed = before.version is not None
         if before.required is not None:
             with _existing_file():
-                reply = await server.request(b"cas", name, before.required, *end, content=upload.data)
-        elif isinstance(upload.data, bytes):
-            return await _create_or_replace(server, name, before, end, upload.data)
+                version = await server.change(Cas(name, upload.content, before.required, seconds), upload)
+        elif upload.chunks is None:
+            return await _create_or_replace(server, name, upload.content, seconds, exists=existed)
         else:
-            reply = await server.request(b"write", name, *end, content=upload.data)
-    return _changed(before, reply.fields[0])
+            version = await server.change(Write(name, b"", seconds), upload)
+    return _changed(version, existed=existed)
 
 
 async def _create_or_replace(
-    server: LineConnection, name: bytes, before: _Before, end: tuple[bytes, ...], content: bytes
+    server: LineConnection, name: bytes, content: bytes, seconds: int, *, exists: bool
 ) -> Response:
     """Write a file so that of several clients who do it at the same time, only one is told that it is new.
 
@@ -117,14 +121,13 @@ async def _create_or_replace(
     """
     while True:
         try:
-            expected = b"0" if before.version is None else b"*"
-            reply = await server.request(b"cas", name, expected, *end, content=content)
-        except Refused as error:
-            if error.word not in ("ERR_VERSION", "ERR_FILE_NOT_FOUND"):
+            version = await server.change(Cas(name, content, ANY_VERSION if exists else 0, seconds))
+        except Refused as refusal:
+            if not isinstance(refusal.error, WrongVersion | NotFound):
                 raise
-            before = attrs.evolve(before, version=error.text or None)
+            exists = isinstance(refusal.error, WrongVersion)
         else:
-            return _changed(before, reply.fields[0])
+            return _changed(version, existed=exists)
 
 
 async def append(request: Request, server: LineConnection, limits: uploads.Limits) -> Response:
@@ -136,9 +139,9 @@ async def append(request: Request, server: LineConnection, limits: uploads.Limit
     server.introduce(author(request))
     before = await _look(request, server, name)
     async with uploads.received(request, limits, before.size) as upload:
-        command = [b"append", name, b"%d" % upload.size, *([] if seconds is None else [b"%d" % seconds])]
-        reply = await _conditionally(server, name, before.required, *command, content=upload.data)
-    return _changed(before, reply.fields[0])
+        command = Append(name, upload.content, limits.file_bytes, KEEP_EXPTIME if seconds is None else seconds)
+        version = await _conditionally(server, before.required, command, upload)
+    return _changed(version, existed=before.version is not None)
 
 
 async def touch(request: Request, server: LineConnection) -> Response:
@@ -150,22 +153,22 @@ async def touch(request: Request, server: LineConnection) -> Response:
     if "transfer-encoding" in request.headers or request.headers.get("content-length", "0") != "0":
         raise Problem(HTTPStatus.BAD_REQUEST, "PATCH changes only when a file expires; use PUT or POST for content")
     before = await _look(request, server, name, may_create=False)
-    await _conditionally(server, name, before.required, b"touch", name, b"%d" % seconds)
+    await _conditionally(server, before.required, Touch(name, seconds))
     return Response(headers={"ETag": f'"{before.version}"'})
 
 
 async def _conditionally(
-    server: LineConnection, name: bytes, required: bytes | None, *command: bytes, content: Content | None = None
-) -> Reply:
-    """Make a change if the file has the required version."""
+    server: LineConnection, required: int | None, command: Append | Touch, upload: Upload | None = None
+) -> int:
+    """Make a change if the file has the required version, and return the result."""
     if required is None:
-        return await server.request(*command, content=content)
+        return await server.change(command, upload)
     try:
         with _existing_file():
-            await server.request(b"begin")
-            await server.request(b"check", name, required)
-            await server.request(*command, content=content)
-            return await server.request(b"commit")
+            await server.ask(Begin(), Done)
+            await server.change(Check(command.name, required))
+            await server.change(command, upload)
+            return await server.ask(Commit(), int)
     except BaseException:
         server.close()  # That ends the transaction.
         raise
@@ -176,8 +179,8 @@ def _existing_file() -> Iterator[None]:
     """Say that a condition isn't met if the file has been deleted since it was checked."""
     try:
         yield
-    except Refused as error:
-        if error.word != "ERR_FILE_NOT_FOUND":
+    except Refused as refusal:
+        if not isinstance(refusal.error, NotFound):
             raise
         raise Problem(HTTPStatus.PRECONDITION_FAILED, "the file was deleted by another client") from None
 
@@ -189,5 +192,5 @@ async def delete(request: Request, server: LineConnection) -> Response:
     required = None
     if any(header in request.headers for header in CONDITIONAL):
         required = (await _look(request, server, name, may_create=False)).required
-    await server.request(b"delete", name, *([] if required in (None, b"*") else [required]))
+    await server.change(Delete(name, ANY_VERSION if required is None else required))
     return Response(status_code=HTTPStatus.NO_CONTENT)

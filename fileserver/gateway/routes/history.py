@@ -4,16 +4,20 @@ from __future__ import annotations
 
 import asyncio
 import json
-from collections.abc import AsyncIterator, Iterable, Sequence
+from collections.abc import AsyncIterator, Iterable
 from typing import Final
 
 from starlette.requests import Request
 from starlette.responses import Response, StreamingResponse
 
 from fileserver.gateway.arguments import checked_name, header_number, number, parameters
-from fileserver.gateway.content_responses import headers_of, whole_content
+from fileserver.gateway.content_responses import content_response, headers_of
 from fileserver.gateway.line_client import LineConnection, NoReplyError, Refused
 from fileserver.gateway.routes.lists import Item, change_of
+from fileserver.model.answers import Done, Entry, EventPage, Progress, Watching
+from fileserver.model.files import remaining_seconds
+from fileserver.model.queries import GetProgress, ReadEntry, Watch
+from fileserver.protocol.requests import Unwatch
 from fileserver.server.http.event_streams import MEDIA_TYPE
 
 KEEP_ALIVE_SECONDS: Final = 15.0
@@ -27,8 +31,8 @@ async def read_change(request: Request, server: LineConnection) -> Response:
     """Return what one change wrote or appended."""
     parameters(request)
     version = number({"version": request.path_params["version"].encode()}, "version")
-    reply = await server.request(b"entry", b"%d" % (version or 0))
-    return await whole_content(server, reply, headers_of(reply.fields[0].decode()))
+    event = (await server.ask(ReadEntry(version or 0), Entry)).event
+    return await content_response(server, event.content, event.size, headers_of(event.version))
 
 
 async def watch(request: Request, server: LineConnection) -> Response:
@@ -38,44 +42,44 @@ async def watch(request: Request, server: LineConnection) -> Response:
     if last_id is not None:
         after = last_id  # A browser that connects again repeats the query as it was.
     prefix = checked_name(given["prefix"]) if given.get("prefix") else b""
-    reply = await server.request(b"follow", b"*" if after is None else b"%d" % after, prefix)
+    watching = await server.ask(Watch(after, prefix, with_content=False), Watching)
     # Proxies would hold events back while they compress or buffer the stream.
     headers = {"Cache-Control": "no-store, no-transform", "X-Accel-Buffering": "no"}
     pause_seconds, latest = number(given, "pause") or 0, number(given, "latest") or 0
-    events = _events(server, reply.fields[0], prefix, pause_seconds, latest)
+    events = _events(server, watching.after, prefix, pause_seconds, latest)
     return StreamingResponse(events, headers=headers, media_type=MEDIA_TYPE)
 
 
 async def _events(
-    server: LineConnection, version: bytes, prefix: bytes, pause_seconds: int, latest: int
+    server: LineConnection, version: int, prefix: bytes, pause_seconds: int, latest: int
 ) -> AsyncIterator[str]:
     """Yield changes until the client or the server has gone. Clients continue by themselves after the last id.
 
     With ``latest``, skip all but this many of the changes that come during a pause, and say so.
     """
-    yield f"retry: {_RETRY_MS}\nid: {version.decode()}\n\n"
+    yield f"retry: {_RETRY_MS}\nid: {version}\n\n"
     awaits_progress = False
     while True:
         try:
             async with asyncio.timeout(KEEP_ALIVE_SECONDS):
-                word, *fields = (field.decode() for field in await server.next_line())
+                received = await server.receive()
         except TimeoutError:
             if awaits_progress:
                 return
             awaits_progress = True
-            server.send_line(b"progress")
+            server.send(GetProgress())
             continue
         except (Refused, NoReplyError):
             return
-        if word == "PROGRESS":
+        if isinstance(received, Progress):
             # Only the id changes. Otherwise a client that waits for a rare change would fall behind the history.
             awaits_progress = False
-            yield f": nothing new\nid: {fields[0]}\n\n"
+            yield f": nothing new\nid: {received.version}\n\n"
         elif not pause_seconds:
-            yield _event(_change(fields))
+            yield "".join(map(_event, _changes(received)))
         else:
             try:
-                changes = [_change(fields), *await _collect(server)]
+                changes = [*_changes(received), *await _collect(server)]
                 awaits_progress = False
                 if latest and (skipped := len(changes) - latest) > 0:
                     yield _skipped(changes[skipped - 1]["version"], skipped)
@@ -91,8 +95,7 @@ async def _events(
                 if latest and (skipped := await _newest_version(server) - latest - after) > 0:
                     after += skipped
                     yield _skipped(after, skipped)
-                server.send_line(b"follow %d %b" % (after, prefix))
-                await server.next_line()
+                await server.ask(Watch(after, prefix, with_content=False), Watching)
             except (Refused, NoReplyError):
                 return
 
@@ -100,20 +103,18 @@ async def _events(
 async def _collect(server: LineConnection) -> list[Item]:
     """Return the changes of the next moment, and end the watch. During the pause, changes cost the server nothing."""
     changes = []
-    asyncio.get_running_loop().call_later(_COLLECT_SECONDS, server.send_line, b"unwatch")
-    while (line := await server.next_line())[0] != b"OK":
-        if line[0] != b"PROGRESS":  # A change can overtake this reply.
-            changes.append(_change([field.decode() for field in line[1:]]))
+    asyncio.get_running_loop().call_later(_COLLECT_SECONDS, server.send, Unwatch())
+    while not isinstance(received := await server.receive(), Done):
+        changes += _changes(received)
     return changes
 
 
 async def _newest_version(server: LineConnection) -> int:
-    server.send_line(b"follow")
-    _, newest = await server.next_line()
-    server.send_line(b"unwatch")
-    while (await server.next_line())[0] != b"OK":
+    watching = await server.ask(Watch(with_content=False), Watching)
+    server.send(Unwatch())
+    while not isinstance(await server.receive(), Done):
         pass  # A change that has just been made.
-    return int(newest)
+    return watching.after
 
 
 def merged(changes: Iterable[Item]) -> Iterable[Item]:
@@ -127,9 +128,15 @@ def merged(changes: Iterable[Item]) -> Iterable[Item]:
     return by_name.values()
 
 
-def _change(fields: Sequence[str]) -> Item:
-    """Return a change that `follow` has sent."""
-    return {**change_of(fields[:-1]), "expires_in": int(fields[-1]) or None}
+def _changes(received: object) -> list[Item]:
+    """Return the changes in what a watch has received; none if it is a late `Progress`."""
+    if not isinstance(received, EventPage):
+        return []
+    now_us = received.clock_us
+    return [
+        {**change_of(each, now_us), "expires_in": remaining_seconds(each.deadline_us, now_us) or None}
+        for each in received.events
+    ]
 
 
 def _skipped(version: int, count: int) -> str:

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import json
-from collections.abc import AsyncIterator, Callable, Iterable, Sequence
-from typing import Any, Final, TypeAlias
+from collections.abc import AsyncIterator, Callable
+from typing import Any, Final, TypeAlias, TypeVar
 
 import attrs
 from starlette.requests import Request
@@ -12,8 +12,12 @@ from starlette.responses import Response, StreamingResponse
 
 from fileserver.gateway.arguments import name_filter, number, parameters
 from fileserver.gateway.line_client import LineConnection
-from fileserver.protocol.requests import NAME_BYTES_MAX
+from fileserver.model.answers import EventPage, FilePage
+from fileserver.model.events import Event
+from fileserver.model.files import MICROSECONDS, NAME_BYTES_MAX
+from fileserver.model.queries import ListFiles, Log
 
+T = TypeVar("T")
 _ALL: Final = 10**15
 _PREFIX_BYTES_MAX: Final = 200
 """Longer prefixes would make the request line too long. They are compared here."""
@@ -30,11 +34,10 @@ class _Page:
     last_name: str | None = None
     has_more: bool = False
 
-    def take(self, lines: Iterable[bytes]) -> list[Item]:
-        """Return the files of some lines, which follow the lines before."""
+    def take(self, page: FilePage) -> list[Item]:
+        """Return those of the next files that belong to the response."""
         files: list[Item] = []
-        for line in lines:
-            name, version, size, exptime = line.split(b" ")
+        for name, file in page.files:
             if name <= self.after or not name.startswith(self.prefix):
                 continue
             if not self.limit:
@@ -42,8 +45,8 @@ class _Page:
                 break
             self.limit -= 1
             self.last_name = name.decode()
-            expires_in = int(exptime) or None
-            files.append({"name": self.last_name, "version": int(version), "size": int(size), "expires_in": expires_in})
+            expires_in = file.exptime(page.clock_us) or None
+            files.append({"name": self.last_name, "version": file.version, "size": file.size, "expires_in": expires_in})
         return files
 
 
@@ -54,23 +57,22 @@ async def list_files(request: Request, server: LineConnection) -> Response:
     page = _Page(name_filter(given, "prefix"), name_filter(given, "after"), _ALL if limit is None else limit)
     start = _cut(max(page.prefix, page.after), NAME_BYTES_MAX) or b"!"
     # `after` itself may be in the list, and one more file tells whether there is a next page.
-    await server.request(b"page", b"%d" % (page.limit + 2), start, _cut(page.prefix, _PREFIX_BYTES_MAX))
-    return _response(server, "files", page.take, lambda: {"next": page.last_name if page.has_more else None})
+    pages = await server.pages(ListFiles(_cut(page.prefix, _PREFIX_BYTES_MAX), start, page.limit + 2), FilePage)
+    return _response(pages, "files", page.take, lambda: {"next": page.last_name if page.has_more else None})
 
 
 async def list_changes(request: Request, server: LineConnection) -> Response:
     """List changes, oldest first."""
     given = parameters(request, "from", "to", "prefix", "client")
     first, last = number(given, "from"), number(given, "to")
-    prefix, wanted_client = name_filter(given, "prefix"), name_filter(given, "client").decode()
-    await server.request(b"log", b"%d" % (first or 0), b"%d" % (last or 0), _cut(prefix, _PREFIX_BYTES_MAX))
+    prefix, client = name_filter(given, "prefix"), name_filter(given, "client")
+    pages = await server.pages(Log(first or 0, last or 0, _cut(prefix, _PREFIX_BYTES_MAX)), EventPage)
 
-    def changes(lines: Iterable[bytes]) -> list[Item]:
-        found = [change_of(line.decode().split(" ")) for line in lines]
-        start = prefix.decode()
-        return [each for each in found if each["name"].startswith(start) and wanted_client in ("", each["client"])]
+    def changes(page: EventPage) -> list[Item]:
+        wanted = [each for each in page.events if each.name.startswith(prefix) and client in (b"", each.client)]
+        return [change_of(each, page.clock_us) for each in wanted]
 
-    return _response(server, "changes", changes, dict)
+    return _response(pages, "changes", changes, dict)
 
 
 def _cut(name: bytes, size_max: int) -> bytes:
@@ -78,24 +80,26 @@ def _cut(name: bytes, size_max: int) -> bytes:
     return name[:size_max].decode("utf-8", "ignore").encode()
 
 
-def change_of(fields: Sequence[str]) -> Item:
-    """Return a change for JSON; the fields are those of a line of the line protocol's ``log``."""
-    version, what, name, size, age, client = fields
-    numbers = {"size": int(size), "age": int(age)}
-    return {"version": int(version), "what": what, "name": name, **numbers, "client": None if client == "-" else client}
+def change_of(event: Event, clock_us: int) -> Item:
+    """Return an event for JSON."""
+    return {
+        "version": event.version,
+        "what": event.kind.name.lower(),
+        "name": event.name.decode(),
+        "size": event.size,
+        "age": (clock_us - event.clock_us) // MICROSECONDS,
+        "client": event.client.decode() or None,
+    }
 
 
-def _response(
-    server: LineConnection, key: str, take: Callable[[Iterable[bytes]], list[Item]], end: Callable[[], Item]
-) -> Response:
+def _response(pages: AsyncIterator[T], key: str, take: Callable[[T], list[Item]], end: Callable[[], Item]) -> Response:
     """Return an object with the items under ``key``, and what `end` returns after the last of them."""
 
     async def body() -> AsyncIterator[str]:
         yield f'{{"{key}": ['
-        separator, rest = "", b""
-        async for chunk in server.chunks():
-            *lines, rest = (rest + chunk).split(b"\n")
-            if items := take(lines):
+        separator = ""
+        async for page in pages:
+            if items := take(page):
                 yield separator + ",\n".join(json.dumps(item, ensure_ascii=False) for item in items)
                 separator = ",\n"
         yield "".join(["]", *(f', "{name}": {json.dumps(value)}' for name, value in end().items()), "}"])

@@ -8,8 +8,8 @@ from __future__ import annotations
 from typing import Any, Final, TypeAlias
 
 from fileserver import __version__
-from fileserver.protocol.requests import CLIENT_BYTES_MAX, NAME_BYTES_MAX
-from fileserver.store.commands import MAX_EXPTIME_SECONDS
+from fileserver.model.files import MAX_EXPTIME_SECONDS, NAME_BYTES_MAX
+from fileserver.model.users import USER_BYTES_MAX
 
 Json: TypeAlias = dict[str, Any]
 
@@ -135,7 +135,7 @@ _PARAMETERS: Final[Json] = {
         "header",
         "Client-Name",
         "Who makes the change, for the history. Percent-encode what isn't ASCII.",
-        {"type": "string", "pattern": f"^[!-$&-~]{{1,{CLIENT_BYTES_MAX}}}$"},
+        {"type": "string", "pattern": f"^[!-$&-~]{{1,{USER_BYTES_MAX}}}$"},
     ),
     "If-Match": _parameter("header", "If-Match", "Only if the file has one of these versions; `*`: any.", _TAGS),
     "If-None-Match": _parameter(

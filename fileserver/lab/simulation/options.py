@@ -14,8 +14,7 @@ from typing import Final
 import attrs
 
 from fileserver.lab.simulation.cluster.network import LinkQuality
-from fileserver.protocol.requests import MAX_FILE_BYTES_DEFAULT, READ, STAT
-from fileserver.store.commands import APPEND, CAS, DELETE, TOUCH, WRITE
+from fileserver.model.files import MAX_FILE_BYTES_DEFAULT
 from fileserver.store.history import CHANGES_MIN, HISTORY_BYTES_DEFAULT
 from raftnode.storage.simulated_disk import Survival
 from statemachine.interface.options import Options
@@ -26,8 +25,8 @@ MANY_FILES = 1_000
 """With this many files, comparing the state after every entry would take most of a run's time."""
 SMALL_WINDOW_BYTES = 1_000
 """With less on its way to a follower, long turns would keep it from ever catching up with busy clients."""
-OPERATIONS = (READ, STAT, WRITE, CAS, DELETE, APPEND, TOUCH)
-"""What clients ask for, apart from lists."""
+WEIGHTS = 7
+"""The length of ``Load.weights``."""
 
 
 @attrs.frozen(slots=True)
@@ -47,6 +46,8 @@ class Load:
     """How often a client sends a few requests in a row."""
     big: float
     """The fraction of changes whose content is too large for one log entry."""
+    greedy: float = 0.0
+    """How often a client sends so many writes in a row that it may be throttled."""
     lists: float = 0.0
     """The fraction of requests that list files."""
     initial_files: int = 0
@@ -86,7 +87,7 @@ class Load:
             patience_us=rng.choice((1_000_000, 4_000_000, 20_000_000)),
             files=(files := rng.choice((1, 1, 3, 3, 3, 10, 10, 10, 3_000))),
             initial_files=files if files >= MANY_FILES else 0,
-            weights=tuple(rng.randint(1, 6) for _ in OPERATIONS),
+            weights=tuple(rng.randint(1, 6) for _ in range(WEIGHTS)),
             expires=rng.choice((0.0, 0.2, 0.5)),
             pipelined=rng.choice((0.0, 0.2)),
             big=rng.choice((0.0, 0.0, 0.01)),

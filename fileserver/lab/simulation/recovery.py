@@ -174,6 +174,8 @@ class _Recovery:
 
     def _leftovers(self, server: SimulatedServer) -> str | None:
         """Return what a server should have deleted, or None."""
+        if server.service.scheduler.has_work:
+            return f"the scheduler of server {server.server_id} waits for something, although all clients are done"
         chunks = [*server.machine.snapshot()]
         if any(cbor2.loads(chunk)[0] == UPLOAD for chunk in chunks):
             return f"server {server.server_id} keeps an upload that nobody completes"

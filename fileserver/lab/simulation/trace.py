@@ -8,13 +8,14 @@ from __future__ import annotations
 import enum
 from collections.abc import Callable, Collection
 from functools import singledispatch
+from typing import Any
 
-from fileserver.lab.simulation.checks.requests import Request
-from fileserver.lab.simulation.cluster.line_protocol import WORDS, encode
+from fileserver.lab.simulation.checks.requests import Request, bytes_in
+from fileserver.lab.simulation.cluster.line_protocol import encode
 from fileserver.lab.simulation.watcher import Watcher
 from fileserver.lab.torture.network.shapes import Links
-from fileserver.protocol.requests import ENTRY, LOG
-from fileserver.store.commands import ANY_VERSION, APPEND, CAS, DELETE, KEEP_EXPTIME, TOUCH, WRITE
+from fileserver.model.commands import ANY_VERSION, KEEP_EXPTIME
+from fileserver.model.queries import ListFiles, Log, ReadEntry
 from raftnode.network import codec
 from raftnode.network.codec import BadMessage
 from raftnode.network.proposals import Proposals
@@ -222,18 +223,22 @@ def _(message: Proposals) -> str:
 
 def describe_request(request: Request) -> str:
     """Describe a request in one line."""
-    if request.commands:
-        return f"together: {', '.join(map(describe_request, request.commands))}"
-    if request.operation in (LOG, ENTRY):
+    if isinstance(request.operation, tuple):
+        return f"together: {', '.join(map(_describe_operation, request.operation))}"
+    if isinstance(request.operation, (ListFiles, Log, ReadEntry)):
         return encode(request).decode().strip()
-    words = [WORDS[request.operation].decode(), request.name.decode()]
-    names_version = request.operation == CAS or (request.operation == DELETE and request.argument != ANY_VERSION)
-    if names_version or request.is_about_the_past:
-        words.append(f"version {request.argument}")
-    if request.operation in (WRITE, CAS, APPEND):
-        words.append(shortened(request.content))
-    if request.operation == TOUCH or (request.operation in (WRITE, CAS, APPEND) and request.exptime != KEEP_EXPTIME):
-        words.append(f"for {request.exptime} s" if request.exptime else "for good")
+    return _describe_operation(request.operation)
+
+
+def _describe_operation(operation: Any) -> str:
+    words = [type(operation).__name__.lower(), operation.name.decode()]
+    version = getattr(operation, "if_version", getattr(operation, "version", None))
+    if version not in (None, ANY_VERSION):
+        words.append(f"version {version}")
+    if content := bytes_in(operation):
+        words.append(shortened(content))
+    if (exptime := getattr(operation, "exptime", KEEP_EXPTIME)) != KEEP_EXPTIME:
+        words.append(f"for {exptime} s" if exptime else "for good")
     return " ".join(words)
 
 

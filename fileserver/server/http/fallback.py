@@ -23,8 +23,8 @@ import attrs
 import h11
 import trio
 
-from fileserver.connections.sockets.entrance import TlsPort
-from fileserver.connections.sockets.listeners import other_machine
+from fileserver.frontends.listeners import other_machine
+from fileserver.frontends.tls_acceptor import TlsPort
 from fileserver.server.http.limits import REQUEST_SECONDS, UNAUTHENTICATED_BYTES_MAX, ConnectionLimits
 from fileserver.server.http.parser import new_parser
 from fileserver.server.monitoring.probes import NOT_HTTP, RETRY_SECONDS, Response, is_other_protocol, problem

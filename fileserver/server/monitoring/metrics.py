@@ -23,17 +23,23 @@ from prometheus_client.metrics_core import (
 from prometheus_client.registry import Collector
 
 from fileserver import __version__
-from fileserver.cluster.answer_times import AnswerTimes
 from fileserver.cluster.cluster_backend import ClusterBackend
-from fileserver.connections.backend import FailureKind
-from fileserver.connections.sockets.client_loop import ClientLoop
+from fileserver.frontends.client_loop import ClientLoop
+from fileserver.model.errors import Busy, NotApplied, OutcomeUnknown, Redirect
 from fileserver.server.monitoring.exposition import add_histogram, text_of
 from fileserver.server.monitoring.probes import why_unhealthy
 from fileserver.server.tls import Encryption
+from fileserver.service.answer_times import AnswerTimes
 from raftnode.network.transport import Transport
 from raftnode.node.node import Node
 from raftnode.storage.storage import Storage
 
+_FAILURE_LABELS: Final = {
+    NotApplied: "not_applied",
+    OutcomeUnknown: "outcome_unknown",
+    Busy: "busy",
+    Redirect: "redirect",
+}
 STATUS_HELP: Final = {
     "id": "This server's id.",
     "leader": "The leader's id; missing while no leader is known.",
@@ -122,16 +128,18 @@ class Metrics(Collector):
         yield queued
 
     def _client_metrics(self) -> Iterator[Metric]:
-        clients = self._clients
+        clients, service = self._clients, self._clients.service
         yield request_times(self._backend.answer_times)
         failures = CounterMetricFamily("quintet_failed_requests", FAILURES_HELP, labels=["outcome"])
-        for kind in FailureKind:
-            failures.add_metric([kind.value.replace(" ", "_")], clients.failures[kind])
+        for kind, label in _FAILURE_LABELS.items():
+            failures.add_metric([label], service.failures[kind])
         yield failures
         yield _gauge("quintet_client_connections", "Open connections of clients.", clients.connections)
         yield _gauge("quintet_client_connections_max", "How many there may be.", clients.connections_max)
-        yield _gauge("quintet_watches", "Clients that watch for changes.", clients.watches)
-        yield _gauge("quintet_upload_bytes", "Memory that large files take on their way.", clients.upload_bytes)
+        yield _gauge("quintet_watches", "Clients that watch for changes.", service.watches.count)
+        yield _gauge(
+            "quintet_upload_bytes", "Memory that large files take on their way.", service.upload_memory.used_bytes
+        )
 
     def _certificate_metrics(self) -> Iterator[Metric]:
         name = "quintet_certificate_expiry_timestamp_seconds"

@@ -1,1 +1,4 @@
-"""Data formats of the store: batches of commands in the log, and snapshots. Earlier formats stay readable."""
+"""Data formats of the store: batches of proposals in the log, snapshots, and the results that snapshots contain.
+
+Only :mod:`fileserver.store.formats.legacy` knows what earlier releases wrote.
+"""

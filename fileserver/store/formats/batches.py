@@ -1,184 +1,251 @@
-"""Batches of commands, as they are in the log.
+"""Batches of proposals, as they are in the log.
 
 Theory of operation
-    A batch is encoded by column::
+    A batch is the byte 2, any number of sections, and the byte 255. If it has much content that compresses well, it is
+    the byte 3, the size of the rest (4 bytes), and the rest as an LZ4 block. Numbers are little-endian.
 
-        mark (1 byte), flags (1), number of commands (4)
-        operations (1 each) | sizes of names (1 each) | sizes of contents (4 each)
-        arguments (8 each)  | exptimes (8 each)       | names | contents
+    A section starts with its kind (1 byte) and a count (4 bytes). Kinds below 16 are runs of that many plain writes
+    (:mod:`fileserver.store.writes`), by column. Each bit of the kind adds columns::
 
-    Numbers are little-endian. Arguments and exptimes are left out if all of them are 0, which the flags tell. Every
-    server decodes every command, and this takes only two calls per command, both in C.
+        always   names, content
+        1        exptimes
+        2        authors
+        4        credentials
+        8        clients, request numbers
 
-    Another flag means that all contents are compressed together (:mod:`fileserver.store.formats.compression`). The
-    sizes are those before compression.
+    A column of numbers has 8 bytes for each. A column of strings has all their sizes (4 bytes for content, otherwise 1)
+    and then all their bytes.
 
-    If a command names an upload, its content is the number of the upload in eight bytes, and its operation includes
-    `STAGED`.
+    Kind 128 has other proposals. The count is the size of a CBOR array, with this array for each proposal::
 
-    Batches of earlier versions (:mod:`fileserver.store.formats.earlier_batches`) start with another byte than the mark.
+        [commands, is_transaction, [client, number] or null, [author, credential] or null, [upload, sizes] or null]
+
+    A command is ``[tag, *fields]``, as declared in :mod:`fileserver.model.commands`. Fields of the type `Content` have
+    only the size; their bytes follow the CBOR array, so that they are copied no more than necessary.
+
+    Before `TYPED_BATCHES_SINCE`, batches have the format of :mod:`fileserver.store.formats.legacy`.
 
 Invariants
-    Batches from :func:`decode_batch` are safe to run: all fields have the right types, operations are known and at a
-    place where they have a meaning, and numbers fit into 64 bits. An invalid batch is refused before any of its
-    commands run.
+    Whatever `decode_batch` returns is safe to execute, and it accepts whatever `encode_batch` returns.
 """
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+import struct
+from collections.abc import Callable, Iterable, Sequence
 from io import BytesIO
-from struct import Struct, error, pack, unpack
-from typing import Final, TypeAlias
+from itertools import groupby
+from typing import Any, Final, TypeAlias
 
-from fileserver.store.commands import (
-    APPEND,
-    CAS,
-    CHECK,
-    DELETE,
-    EXTEND,
-    IMPORT_END,
-    IMPORT_FILE,
-    MAX_EXPTIME_SECONDS,
-    PLAIN_OPERATIONS,
-    PREPEND,
-    STAGED,
-    TOGETHER,
-    TOUCH,
-    WRITE,
-    BadBatch,
-    Columns,
-    ContentField,
-    Field,
-)
-from fileserver.store.formats.compression import BadCompression, compress_contents, decompress_contents
-from fileserver.store.formats.earlier_batches import decode_earlier_batch
+import attrs
+import cbor2
+
+from fileserver.model.commands import DECLARATIONS, Command, Proposal, RequestId, Upload
+from fileserver.model.contents import PART_BYTES, as_content, pieces_of, size_of
+from fileserver.model.files import MAX_EXPTIME_SECONDS
+from fileserver.model.users import ANONYMOUS, Author
+from fileserver.model.versions import TYPED_BATCHES_SINCE
+from fileserver.store.formats import legacy
+from fileserver.store.formats.columns import numbers_column, sizes_column
+from fileserver.store.formats.compression import CONTENT_BYTES_MIN, compress_block, decompress_block
+from fileserver.store.formats.fields import check_proposal
+from fileserver.store.writes import Writes, is_plain_write
+
+__all__ = ["BadBatch", "Payload", "Writes", "decode_batch", "encode_batch"]
 
 Payload: TypeAlias = BytesIO
 """An encoded batch, from the current position of the stream to its end."""
+_Read: TypeAlias = Callable[[int], bytes]
 
-_MARK: Final = b"\1"
-_HEAD: Final = Struct("<cBI")
-_ARGUMENTS: Final = 1
-_EXPTIMES: Final = 2
-_COMPRESSED: Final = 4
-_UPLOAD: Final = Struct("<Q")
-_OF_UPLOADS: Final = bytes(
-    operation | STAGED for operation in (WRITE, CAS, APPEND, EXTEND, PREPEND, IMPORT_FILE, IMPORT_END, TOGETHER)
-)
-_WITHIN_TRANSACTIONS: Final = bytes(
-    (CHECK, DELETE, TOUCH, *(operation | staged for operation in (WRITE, CAS, APPEND) for staged in (0, STAGED)))
-)
+_PLAIN: Final = b"\2"
+_COMPRESSED: Final = b"\3"
+_END: Final = b"\xff"
+_SIZE: Final = struct.Struct("<I")
+_SECTION: Final = struct.Struct("<BI")
+_EXPTIMES, _AUTHORS, _CREDENTIALS, _ONCE = 1, 2, 4, 8
+_RUN_KINDS: Final = frozenset(kind for kind in range(16) if kind & (_AUTHORS | _CREDENTIALS) != _CREDENTIALS)
+_ROWS: Final = 128
+_ROWS_DEPTH: Final = 7
+"""The section, a proposal, its commands, a command, its attributes, an attribute, and a string."""
+
+_NO_ID: Final = RequestId(b"", 0)
+_COMMANDS: Final = {declaration.tag: cls for cls, declaration in DECLARATIONS.items()}
+_CONTENT_PLACES: Final = {
+    cls: [place for place, field in enumerate(attrs.fields(cls)) if field.type == "Content"] for cls in DECLARATIONS
+}
 
 
-def encode_batch(fields: Sequence[Field], *, compress: bool = True) -> bytes:
-    """Encode a batch.
+class BadBatch(ValueError):
+    """The payload of a log entry isn't a valid batch. No part of it was executed."""
 
-    Args:
-        fields: the five fields of the first command, then those of the next, and so on.
-        compress: whether to compress the contents if that makes them smaller.
+
+def encode_batch(proposals: Sequence[Proposal], cluster_version: int, *, compress: bool = True) -> bytes:
+    """Encode a batch for a cluster with this version, and compress it if that is allowed and worthwhile.
 
     Raises:
-        ValueError: a name is longer than 255 bytes.
+        ValueError: the log can't hold the value of a field, or the cluster version lacks a command.
     """
-    operations: bytes = bytes(fields[0::5])  # type: ignore[arg-type]
-    names, contents = fields[1::5], fields[4::5]
+    if cluster_version < TYPED_BATCHES_SINCE:
+        return legacy.encode_batch(proposals, cluster_version, compress=compress)
+    parts = [_PLAIN]
+    content_bytes = 0
     try:
-        sizes = list(map(len, contents))  # type: ignore[arg-type]
-    except TypeError:
-        operations, contents = _with_uploads(operations, contents)
-        sizes = list(map(len, contents))  # type: ignore[arg-type]
-    count = len(sizes)
-    flags = 0
-    parts = [b"", operations, bytes(map(len, names)), pack(f"<{count}I", *sizes)]  # type: ignore[arg-type]
-    for flag, numbers in ((_ARGUMENTS, fields[2::5]), (_EXPTIMES, fields[3::5])):
-        if any(numbers):
-            flags |= flag
-            parts.append(pack(f"<{count}q", *numbers))
-    parts += names  # type: ignore[arg-type]
-    packed = compress_contents(contents, sum(sizes)) if compress else None  # type: ignore[arg-type]
-    if packed is None:
-        parts += contents  # type: ignore[arg-type]
-    else:
-        flags |= _COMPRESSED
-        parts.append(packed)
-    parts[0] = _HEAD.pack(_MARK, flags, count)
-    return b"".join(parts)
+        for are_plain, group in groupby(proposals, is_plain_write):
+            if are_plain:
+                content_bytes += _encode_run(group, parts)
+            else:
+                content_bytes += _encode_rows(group, parts, cluster_version)
+    except struct.error as error:
+        raise ValueError(f"a number is out of range: {error}") from error
+    parts.append(_END)
+    plain = b"".join(parts)
+    if compress and content_bytes >= CONTENT_BYTES_MIN and (packed := compress_block(memoryview(plain)[1:])):
+        return b"".join((_COMPRESSED, _SIZE.pack(len(plain) - 1), packed))
+    return plain
 
 
-def _with_uploads(operations: bytes, contents: Sequence[Field]) -> tuple[bytes, list[Field]]:
-    """Encode the numbers of uploads, and mark their operations."""
-    marked = bytearray(operations)
-    encoded = list(contents)
-    for place, content in enumerate(contents):
-        if isinstance(content, int):
-            marked[place] |= STAGED
-            encoded[place] = _UPLOAD.pack(content)
-    return bytes(marked), encoded
+def _encode_run(proposals: Iterable[Proposal], parts: list[bytes]) -> int:
+    """Add a section of plain writes to ``parts``, and return the size of their content."""
+    names, contents, exptimes, authors, credentials, clients, numbers = [], [], [], [], [], [], []
+    for proposal in proposals:
+        write: Any = proposal.commands[0]
+        author, once = proposal.author or ANONYMOUS, proposal.once or _NO_ID
+        names.append(write.name)
+        contents.append(write.content)
+        exptimes.append(write.exptime)
+        authors.append(author.name)
+        credentials.append(author.credential)
+        clients.append(once.client)
+        numbers.append(once.number)
+    count, kind, head = len(names), 0, len(parts)
+    sizes = [*map(len, contents)]
+    parts += b"", bytes(map(len, names)), *names, sizes_column(count).pack(*sizes), *contents
+    if any(exptimes):
+        _check_exptimes(exptimes)
+        kind |= _EXPTIMES
+        parts.append(numbers_column(count).pack(*exptimes))
+    if any(authors) or any(credentials):
+        kind |= _AUTHORS
+        parts += bytes(map(len, authors)), *authors
+        if any(credentials):
+            kind |= _CREDENTIALS
+            parts.append(numbers_column(count).pack(*credentials))
+    if any(numbers):
+        kind |= _ONCE
+        parts += bytes(map(len, clients)), *clients, numbers_column(count).pack(*numbers)
+    parts[head] = _SECTION.pack(kind, count)
+    return sum(sizes)
 
 
-def decode_batch(payload: Payload) -> Columns:
+def _encode_rows(proposals: Iterable[Proposal], parts: list[bytes], cluster_version: int) -> int:
+    """Add a section of any proposals to ``parts``, and return the size of their content."""
+    rows = []
+    pieces: list[bytes] = []
+    for proposal in proposals:
+        check_proposal(proposal, cluster_version)
+        commands = []
+        for command in proposal.commands:
+            fields = [getattr(command, name) for name in command.__match_args__]
+            for place in _CONTENT_PLACES[type(command)]:
+                pieces += pieces_of(fields[place])
+                fields[place] = size_of(fields[place])
+            commands.append([DECLARATIONS[type(command)].tag, *fields])
+        once, author, upload = proposal.once, proposal.author, proposal.upload
+        rows.append(
+            (
+                commands,
+                bool(proposal.is_transaction),
+                once and (once.client, once.number),
+                author and (author.name, author.credential),
+                upload and (upload.number, upload.sizes),
+            )
+        )
+    encoded = cbor2.dumps(rows)
+    parts += _SECTION.pack(_ROWS, len(encoded)), encoded, *pieces
+    return sum(map(len, pieces))
+
+
+def decode_batch(payload: Payload, cluster_version: int) -> list[Proposal | Writes]:
     """Decode and check a batch.
 
     Raises:
-        BadBatch: the payload isn't a valid batch.
+        BadBatch: the payload isn't a valid batch for a cluster with this version.
     """
     read = payload.read
-    head = read(_HEAD.size)
-    if head[:1] != _MARK:
-        return decode_earlier_batch(head + read())
+    mark = read(1)
     try:
-        _, flags, count = _HEAD.unpack(head)
-        operations, name_sizes = read(count), read(count)
-        sizes = unpack(f"<{count}I", read(4 * count))
-        arguments = unpack(f"<{count}q", read(8 * count)) if flags & _ARGUMENTS else ()
-        exptimes = unpack(f"<{count}q", read(8 * count)) if flags & _EXPTIMES else ()
-    except error as problem:
-        raise BadBatch(f"the batch is too short: {problem}") from problem
-    names_end = payload.tell() + sum(name_sizes)
-    contents_bytes = sum(sizes)
-    names = list(map(read, name_sizes))
-    if flags & _COMPRESSED:
-        try:
-            payload = BytesIO(decompress_contents(read(), contents_bytes))
-        except BadCompression as problem:
-            raise BadBatch(f"the contents can't be decompressed: {problem}") from problem
-        read, names_end = payload.read, 0
-    end = names_end + contents_bytes
-    contents: list[ContentField] = list(map(read, sizes))
-    if payload.tell() != end or read(1):
-        raise BadBatch("the batch is longer or shorter than its sizes say")
-    if exptimes and max(exptimes) > MAX_EXPTIME_SECONDS:
-        raise BadBatch(f"an exptime is over {MAX_EXPTIME_SECONDS} seconds")
-    others = operations.translate(None, PLAIN_OPERATIONS)
-    if others:
-        if others.translate(None, _OF_UPLOADS + bytes((CHECK, TOGETHER))):
-            raise BadBatch("the batch has an unknown operation")
-        _read_uploads(operations, contents)
-        _check_transactions(operations, arguments)
-    return operations, names, arguments, exptimes, contents, sizes
+        if mark == legacy.BATCH_MARK:
+            return legacy.decode_batch(payload)
+        if mark not in (_PLAIN, _COMPRESSED) or cluster_version < TYPED_BATCHES_SINCE:
+            raise ValueError(f"cluster version {cluster_version} has no batches that start with 0x{mark.hex()}")
+        if mark == _COMPRESSED:
+            (size,) = _SIZE.unpack(read(_SIZE.size))
+            read = BytesIO(decompress_block(read(), size)).read
+        batch: list[Proposal | Writes] = []
+        # Reads past the end return too little, but then the end mark is missing too.
+        while (head := read(_SECTION.size)) != _END:
+            kind, count = _SECTION.unpack(head)
+            if kind == _ROWS:
+                batch += _decode_rows(read(count), read, cluster_version)
+            else:
+                batch.append(_decode_run(kind, count, read))
+    except struct.error as error:
+        raise BadBatch(f"the batch is truncated: {error}") from error
+    except (ValueError, TypeError, LookupError, OverflowError, cbor2.CBORDecodeError) as error:
+        raise BadBatch(str(error)) from error
+    return batch
 
 
-def _check_transactions(operations: bytes, arguments: Sequence[int]) -> None:
-    """Check that transactions are complete, and consist of commands that can be a part of one."""
-    end = 0
-    for place, operation in enumerate(operations):
-        if place < end:
-            continue
-        if operation == CHECK:
-            raise BadBatch("a condition isn't part of a transaction")
-        if operation & ~STAGED == TOGETHER:
-            count = arguments[place] if arguments else 0
-            end = place + 1 + count
-            if not place < end <= len(operations) or operations[place + 1 : end].translate(None, _WITHIN_TRANSACTIONS):
-                raise BadBatch("a transaction is incomplete, or has a command that can't be part of one")
+def _decode_run(kind: int, count: int, read: _Read) -> Writes:
+    if kind not in _RUN_KINDS or not count:
+        raise ValueError(f"a section is empty or has the unknown kind {kind}")
+    names = tuple(map(read, read(count)))
+    sizes = sizes_column(count).unpack(read(4 * count))
+    if sum(sizes) > PART_BYTES and max(sizes) > PART_BYTES:  # Adding is faster.
+        raise ValueError(f"a plain write has more than {PART_BYTES} bytes")
+    writes = Writes(names, tuple(map(read, sizes)), sizes)
+    if kind & _EXPTIMES:
+        writes.exptimes = numbers_column(count).unpack(read(8 * count))
+        _check_exptimes(writes.exptimes)
+    if kind & _AUTHORS:
+        writes.authors = tuple(map(read, read(count)))
+    if kind & _CREDENTIALS:
+        writes.credentials = numbers_column(count).unpack(read(8 * count))
+    if kind & _ONCE:
+        writes.clients = tuple(map(read, read(count)))
+        writes.numbers = numbers_column(count).unpack(read(8 * count))
+    return writes
 
 
-def _read_uploads(operations: bytes, contents: list[ContentField]) -> None:
-    """Decode the contents that are numbers of uploads, in place."""
-    for place, operation in enumerate(operations):
-        if operation & STAGED:
-            try:
-                (contents[place],) = _UPLOAD.unpack(contents[place])  # type: ignore[arg-type]
-            except error as problem:
-                raise BadBatch("the number of an upload doesn't have eight bytes") from problem
+def _check_exptimes(exptimes: Sequence[int]) -> None:
+    if max(exptimes) > MAX_EXPTIME_SECONDS:
+        raise ValueError(f"an exptime is over {MAX_EXPTIME_SECONDS} seconds")
+
+
+def _decode_rows(encoded: bytes, read: _Read, cluster_version: int) -> list[Proposal]:
+    proposals = []
+    rows = cbor2.loads(encoded, max_depth=_ROWS_DEPTH, allow_indefinite=False, immutable=True)
+    for commands, is_transaction, once, author, upload in rows:
+        proposal = Proposal(
+            tuple([_decode_command(row, read) for row in commands]),
+            None if once is None else RequestId(*once),
+            is_transaction is True,
+            None if author is None else Author(*author),
+            None if upload is None else Upload(upload[0], tuple(upload[1])),
+        )
+        check_proposal(proposal, cluster_version)
+        proposals.append(proposal)
+    return proposals
+
+
+def _decode_command(row: Any, read: _Read) -> Command:
+    tag, *fields = row
+    cls = _COMMANDS.get(tag)
+    if cls is None or len(fields) != len(cls.__match_args__):  # type: ignore[attr-defined]
+        raise ValueError(f"no command has the tag {tag!r:.20} and {len(fields)} fields")
+    for place in _CONTENT_PLACES[cls]:
+        if type(fields[place]) is not int or fields[place] < 0:
+            raise ValueError(f"invalid size of content: {fields[place]!r:.50}")
+        fields[place] = as_content(read(fields[place]))
+    command: Command = cls(*fields)
+    return command

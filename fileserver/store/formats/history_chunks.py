@@ -7,7 +7,9 @@ Theory of operation
     ``HISTORY``  next version, first version, first version with content, number of runs
     ``RUN``      number, start, end, last version; then the name of the file if it still has this content. Otherwise the
                  content is in the pieces before
-    ``CHANGES``  rows of the history (:data:`fileserver.store.history.Row`)
+    ``CHANGES``  rows of the history (:data:`fileserver.store.history.Row`). A row of writes lacks its deadlines and
+                 clients if both are empty
+    ``WRITES``   the same, if any row of writes has all six fields; since cluster version 2
     ===========  =====================================================================================================
 
     What the files have isn't repeated: instead of a content that a file still has there is `SHARED`. A content in
@@ -21,13 +23,15 @@ from typing import Any, Final, cast
 
 import cbor2
 
-from fileserver.store.contents import PART_BYTES, Content, pieces_of, size_of
+from fileserver.model.contents import PART_BYTES, Content, pieces_of, size_of
+from fileserver.model.events import EventKind
 from fileserver.store.formats.snapshot_chunks import (
     CHANGES,
     HISTORY,
     IN_PIECES,
     RUN,
     SHARED,
+    WRITES,
     BadSnapshot,
     piece_chunks,
     require_numbers,
@@ -58,25 +62,31 @@ def history_chunks(history: History, current_versions: Container[int]) -> Iterat
     for version, row in history.numbered_rows():
         encoded, size_bytes, pieces = _encode_row(version, row, current_versions)
         if rows and (pieces or chunk_bytes + size_bytes > PART_BYTES):
-            yield cbor2.dumps((CHANGES, *rows))
+            yield _rows_chunk(rows)
             rows, chunk_bytes = [], 0
         yield from piece_chunks(pieces)
         rows.append(encoded)
         chunk_bytes += size_bytes
     if rows:
-        yield cbor2.dumps((CHANGES, *rows))
+        yield _rows_chunk(rows)
+
+
+def _rows_chunk(rows: Sequence[Sequence[Any]]) -> bytes:
+    return cbor2.dumps((WRITES if WRITES_FIELDS in map(len, rows) else CHANGES, *rows))
 
 
 def _encode_row(version: int, row: Row, current_versions: Container[int]) -> tuple[Sequence[Any], int, Sequence[bytes]]:
     """Return a row as it goes into a chunk, its size, and the pieces that have to come before it."""
     if len(row) == WRITES_FIELDS:
-        names, contents, sizes, clock_us = row
+        names, contents, sizes, clock_us, deadlines, clients = row
         if contents is not None:
             contents = tuple(
                 SHARED if version + place in current_versions else content  # type: ignore[misc]
                 for place, content in enumerate(contents)
             )
-        return (names, contents, sizes, clock_us), sum(sizes) + sum(map(len, names)) + _ROW_BYTES * len(names), ()
+        size_bytes = sum(sizes) + sum(map(len, names + clients)) + _ROW_BYTES * len(names)
+        optional = (deadlines, clients) if deadlines or clients else ()
+        return (names, contents, sizes, clock_us, *optional), size_bytes, ()
     what, name, content, *others = row
     pieces: Sequence[bytes] = ()
     field: Any = content
@@ -111,11 +121,13 @@ def decode_row(
     fields: Sequence[Any], content_of_file: Callable[[bytes], Content], take_pieces: Callable[[], Content]
 ) -> Row:
     """Decode a row of a ``CHANGES``. Can raise TypeError, ValueError and LookupError as well as BadSnapshot."""
-    if len(fields) == WRITES_FIELDS:
-        names, contents, sizes, clock_us = fields
-        require_numbers(*sizes, clock_us)
-        if set(map(type, names)) != {bytes} or len(names) != len(sizes):
-            raise BadSnapshot("the names of changes are damaged")
+    if len(fields) <= WRITES_FIELDS:
+        names, contents, sizes, clock_us, *optional = fields
+        deadlines, clients = optional or ((), ())
+        require_numbers(*sizes, clock_us, *deadlines)
+        lengths = {len(names), len(sizes), len(deadlines or names), len(clients or names)}
+        if {*map(type, names), *map(type, clients)} != {bytes} or len(lengths) > 1:
+            raise BadSnapshot("the columns of a row of writes are damaged")
         if contents is not None:
             whole = [
                 content_of_file(name) if content == SHARED else content
@@ -124,7 +136,7 @@ def decode_row(
             for content, size in zip(whole, sizes, strict=True):
                 _check_content(content, size)
             contents = tuple(whole)
-        return tuple(names), contents, tuple(sizes), clock_us
+        return tuple(names), contents, tuple(sizes), clock_us, tuple(deadlines), tuple(clients)
     what, name, content, start, end, deadline_us, clock_us, client = fields
     require_numbers(what, start, end, deadline_us, clock_us)
     if type(name) is not bytes or type(client) is not bytes:
@@ -133,7 +145,7 @@ def decode_row(
         content = content_of_file(name) if content == SHARED else take_pieces()
     if not isinstance(content, int | None):
         _check_content(content, end - start)
-    return what, name, cast("Content | int | None", content), start, end, deadline_us, clock_us, client
+    return int(EventKind(what)), name, cast("Content | int | None", content), start, end, deadline_us, clock_us, client
 
 
 def _check_content(content: Any, size: int) -> None:

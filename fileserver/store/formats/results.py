@@ -1,68 +1,128 @@
-"""The results of a batch, as snapshots keep them until the server that sent the batch has them.
+"""Results in snapshots: those that clients may ask for again, and those that the proposing server hasn't got yet.
 
-They are a CBOR array. A version is a number, a refusal an array of numbers, and a file is
-``[[version, deadline, size, content], flags]``. Content longer than a number is null: a `FETCH` returns a whole file,
-and one request may name that file thousands of times.
+A version is a number. An error is ``[code, detail]``, and an aborted transaction ``[code, detail, position]``. A file
+is ``[[version, deadline, size, content], flags]``. Content longer than a number is null: a `Fetch` returns a whole
+file, and one request may name that file thousands of times.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable
 from typing import Any, Final
 
 import cbor2
 
-from fileserver.store.commands import Refusal, Result
-from fileserver.store.contents import content_of, size_of
-from fileserver.store.records import FlaggedRecord, Record
+from fileserver.model.commands import Aborted, Result
+from fileserver.model.contents import size_of
+from fileserver.model.errors import (
+    DENIED,
+    IMPORTING,
+    NOT_FOUND,
+    OVER_QUOTA,
+    TOO_LARGE,
+    UPLOAD_LOST,
+    Error,
+    Invalid,
+    OutcomeUnknown,
+    Reason,
+    WrongVersion,
+)
+from fileserver.model.files import File, flags_of, with_flags
+from fileserver.store.formats.legacy import content_in_result
 
 CONTENT_BYTES_MAX: Final = 20
-"""The length of the greatest result of an `ADD`."""
+"""The length of the greatest result of an `Increment`."""
+
+_CONTENT_GONE: Final = OutcomeUnknown(Reason.CONTENT_GONE)
+_WRONG_VERSION, _NUMBER_PASSED = 2, 5
+_ERRORS: Final[dict[int, Error]] = {
+    1: NOT_FOUND,
+    3: TOO_LARGE,
+    4: UPLOAD_LOST,
+    6: OutcomeUnknown(Reason.CLIENT_UNKNOWN),
+    7: IMPORTING,
+    8: Invalid(Reason.NOT_A_NUMBER),
+    9: DENIED,
+    10: Invalid(Reason.BAD_USER),
+    11: Invalid(Reason.USER_EXISTS),
+    12: Invalid(Reason.NO_USER),
+    13: Invalid(Reason.NO_ADMIN),
+    14: OVER_QUOTA,
+    15: _CONTENT_GONE,
+}
+"""The errors without a detail. Any other `Invalid` has the name of its reason as its code, and a list of details."""
+_CODES: Final = {error: code for code, error in _ERRORS.items()}
 
 
 class RestoredResults(list[Result]):
     """Results from a snapshot. Their files may lack content until they have been passed through `completed`."""
 
-    def completed(self, find: Callable[[int], Record | None]) -> list[Result]:
+    def completed(self, find: Callable[[int], File | None]) -> list[Result]:
         """Return the results with all content. ``find`` returns the file that has or had a version, if it can."""
         return [_completed(result, find) for result in self]
 
 
-def _completed(result: Result, find: Callable[[int], Record | None]) -> Result:
-    if not isinstance(result, FlaggedRecord) or size_of(result.record.content) == result.record.size:
+def _completed(result: Result, find: Callable[[int], File | None]) -> Result:
+    if not isinstance(result, File) or size_of(result.content) == result.size:
         return result
-    found = find(result.record.version)
-    if found is None:
-        return Refusal.CONTENT_GONE, result.record.version
-    return FlaggedRecord(result.record._replace(content=found.content), result.flags)
+    found = find(result.version)
+    return _CONTENT_GONE if found is None else result._replace(content=found.content)
 
 
 def pack_results(results: Iterable[Result]) -> bytes:
-    """Encode results, each in at most 60 bytes."""
-    return cbor2.dumps([_packed(result) if isinstance(result, FlaggedRecord) else result for result in results])
-
-
-def _packed(file: FlaggedRecord) -> Sequence[object]:
-    version, deadline_us, size, content = file.record
-    is_kept = size <= CONTENT_BYTES_MAX and size_of(content) == size
-    return (version, deadline_us, size, content if is_kept else None), file.flags
+    """Encode the results of a batch."""
+    return cbor2.dumps([*map(encode_result, results)])
 
 
 def unpack_results(packed: bytes) -> RestoredResults:
-    """Decode results. Raises ValueError, TypeError or CBORDecodeError if ``packed`` holds something else."""
+    """Decode the results of a batch. Raises ValueError, TypeError or CBORDecodeError."""
     results = cbor2.loads(packed)
     if not isinstance(results, list):
         raise ValueError(f"expected a list of results, got {results!r:.50}")
-    return RestoredResults(map(_unpacked, results))
+    return RestoredResults(map(decode_result, results))
 
 
-def _unpacked(result: Any) -> Result:
-    if isinstance(result, int):
-        return result
-    first, *others = result
-    if isinstance(first, int):
-        return Refusal(first), *others
-    version, deadline_us, size, content = first
-    if isinstance(content, list):  # Release 0.2.0 kept all pieces.
-        content = content_of(content)
-    return FlaggedRecord(Record(version, deadline_us, size, content or b""), *others)
+def encode_result(result: Result) -> Any:
+    """Return a result as CBOR can hold it."""
+    match result:
+        case int():
+            return result
+        case File(version, deadline_us, size, content, attributes):
+            is_kept = size <= CONTENT_BYTES_MAX and size_of(content) == size
+            return (version, deadline_us, size, content if is_kept else None), flags_of(attributes)
+        case Aborted(error, position):
+            return *encode_result(error), position
+        case WrongVersion(current):
+            return _WRONG_VERSION, current
+        case Invalid(Reason.NUMBER_PASSED, (last,)):
+            return _NUMBER_PASSED, last
+        case Invalid(reason, details) if result not in _CODES:
+            return reason.name, details
+    return _CODES[result], 0
+
+
+def decode_result(encoded: Any) -> Result:
+    """Return the result that `encode_result` was given. Raises ValueError or TypeError."""
+    match encoded:
+        case int():
+            return encoded
+        case [[int(version), int(deadline_us), int(size), content], int(flags)]:
+            return File(version, deadline_us, size, content_in_result(content) or b"", with_flags(flags))
+        case [code, detail, int(position)] if position >= 0:
+            return Aborted(_decode_error(code, detail), position)
+        case [code, detail]:
+            return _decode_error(code, detail)
+    raise ValueError(f"expected a result, got {encoded!r:.50}")
+
+
+def _decode_error(code: Any, detail: Any) -> Error:
+    if code in Reason.__members__ and all(type(each) in (int, str) for each in detail):
+        return Invalid(Reason[code], tuple(detail))
+    if type(detail) is int:
+        if code == _WRONG_VERSION:
+            return WrongVersion(detail)
+        if code == _NUMBER_PASSED:
+            return Invalid(Reason.NUMBER_PASSED, (detail,))
+        if code in _ERRORS:
+            return _ERRORS[code]
+    raise ValueError(f"expected an error, got {[code, detail]!r:.50}")

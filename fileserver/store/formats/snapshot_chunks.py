@@ -3,42 +3,39 @@
 Theory of operation
     Each chunk is a CBOR array that starts with its kind:
 
-    ==========  ======================================================================================================
-    ``HEADER``  format, version, clock, number of files, sum of their sizes, digest (hexadecimal), number of uploads,
-                number of clients
-    ``PIECES``  pieces of a long content; they belong to the next file or upload
-    ``UPLOAD``  session, upload number, size; the content is in the pieces before it
-    ``CLIENTS`` names (array), numbers and times of their last changes (columns), results (array)
-    ``FILES``   names (array), versions, deadlines (:mod:`fileserver.store.formats.columns`), contents (array). The
-                first content can be `IN_PIECES`: then it is in the pieces before the chunk
-    ``FLAGGED`` names of files that have flags (array), flags (column)
-    ``QUOTAS``  for each quota an array of prefix, maximum bytes and files
-    ``USERS``   the last credential, and for each user an array of name, credential and settings
-    ``END``     nothing; a snapshot without this chunk is incomplete
-    ==========  ======================================================================================================
+    ==============  ==================================================================================================
+    ``HEADER``      format, version, clock, number of files, sum of their sizes, digest (hexadecimal), number of
+                    uploads, number of clients; during an import also the backup's name and the time it began
+    ``PIECES``      pieces of long content; they belong to the next file or upload
+    ``UPLOAD``      session, upload number, size; the content is in the pieces before it
+    ``CLIENTS``     names (array), numbers and times of their last changes (columns), results (array)
+    ``USERS``       the last credential, and for each user an array of name, credential and settings
+    ``QUOTAS``      for each quota an array of prefix, maximum bytes and files
+    ``FILES``       names (array), versions, deadlines (:mod:`fileserver.store.formats.columns`), content (array). The
+                    first content can be `IN_PIECES`: then it is in the pieces before the chunk
+    ``FLAGGED``     names of earlier files whose only attribute is memcached's flags (array), flags (column)
+    ``ATTRIBUTES``  for each earlier file with other attributes an array of its name and ``[key, value]`` pairs; since
+                    cluster version 2
+    ``END``         nothing; a snapshot without this chunk is incomplete
+    ==============  ==================================================================================================
 
     The digest is that of :class:`fileserver.store.file_table.FileTable`.
-
-    Formats 1 to 3 were written by earlier versions and can still be read. Format 3 has no clients. Format 2 also has
-    another digest. Format 1 also
-    has rows instead of columns in ``FILES`` (name, version, deadline, CRC-32 and content of one file after the other)
-    and a CRC-32 at the end of ``UPLOAD``. These digests and CRCs aren't checked, since the storage of snapshots has
-    checksums of its own.
 """
 
 from __future__ import annotations
 
 from array import array
 from collections.abc import Iterable, Iterator, Sequence
-from itertools import islice, pairwise
+from itertools import pairwise
 from typing import Any, Final, TypeAlias
 
 import cbor2
 
+from fileserver.model.contents import PART_BYTES
+from fileserver.model.files import File, flags_of
 from fileserver.store.clients import LastChange
-from fileserver.store.contents import PART_BYTES
-from fileserver.store.formats.columns import UNSIGNED, pack_numbers, unpack_numbers
-from fileserver.store.quotas import Quota
+from fileserver.store.formats.columns import pack_numbers, unpack_numbers
+from fileserver.store.formats.results import decode_result, encode_result
 from fileserver.store.users import UserTable
 
 FORMAT: Final = 4
@@ -54,6 +51,8 @@ CHANGES: Final = 9
 FLAGGED: Final = 10
 USERS: Final = 11
 QUOTAS: Final = 12
+WRITES: Final = 13
+ATTRIBUTES: Final = 14
 IN_PIECES: Final = -1
 """Replaces the first content of a chunk if that is in the pieces before it."""
 
@@ -62,7 +61,7 @@ SHARED: Final = 0
 
 FILE_OVERHEAD_BYTES: Final = 5 + 8 + 8 + 5
 """The most that a file takes in a chunk besides its name and content."""
-_FIELDS_PER_FILE_1: Final = 5
+_ATTRIBUTE_ROWS_PER_CHUNK: Final = 16
 _USER_OVERHEAD_BYTES: Final = 100
 _QUOTAS_PER_CHUNK: Final = 256
 
@@ -78,13 +77,22 @@ def encode_files(
     names: Sequence[bytes], versions: Sequence[int], deadlines: Sequence[int], contents: Sequence[bytes | int]
 ) -> bytes:
     """Encode a chunk of files, which are in order of name."""
-    return cbor2.dumps((FILES, names, pack_numbers(versions, UNSIGNED), pack_numbers(deadlines, UNSIGNED), contents))
+    return cbor2.dumps((FILES, names, pack_numbers(versions), pack_numbers(deadlines), contents))
 
 
-def encode_flags(flags: Sequence[tuple[bytes, int]]) -> bytes:
-    """Encode a chunk of flags."""
-    names, numbers = zip(*flags, strict=True)
-    return cbor2.dumps((FLAGGED, names, pack_numbers(numbers, UNSIGNED)))
+def attribute_chunks(files: Iterable[tuple[bytes, File]]) -> Iterator[bytes]:
+    """Encode the attributes of some hundred files."""
+    flagged: dict[bytes, int] = {}
+    rows = []
+    for name, file in files:
+        if len(file.attributes) == 1 and (flags := flags_of(file.attributes)):
+            flagged[name] = flags
+        elif file.attributes:
+            rows.append((name, *file.attributes))
+    if flagged:
+        yield cbor2.dumps((FLAGGED, [*flagged], pack_numbers([*flagged.values()])))
+    for start in range(0, len(rows), _ATTRIBUTE_ROWS_PER_CHUNK):
+        yield cbor2.dumps((ATTRIBUTES, *rows[start : start + _ATTRIBUTE_ROWS_PER_CHUNK]))
 
 
 def user_chunks(users: UserTable) -> Iterator[bytes]:
@@ -102,11 +110,10 @@ def user_chunks(users: UserTable) -> Iterator[bytes]:
     yield cbor2.dumps((USERS, users.last_credential, *rows))
 
 
-def quota_chunks(quotas: Iterable[Quota]) -> Iterator[bytes]:
+def quota_chunks(limits: Sequence[tuple[bytes, int, int]]) -> Iterator[bytes]:
     """Encode the quotas, if there are any."""
-    rows = ((quota.prefix, quota.bytes_max, quota.files_max) for quota in quotas)
-    while some := list(islice(rows, _QUOTAS_PER_CHUNK)):
-        yield cbor2.dumps((QUOTAS, *some))
+    for start in range(0, len(limits), _QUOTAS_PER_CHUNK):
+        yield cbor2.dumps((QUOTAS, *limits[start : start + _QUOTAS_PER_CHUNK]))
 
 
 def load_users(users: UserTable, fields: Sequence[Any]) -> None:
@@ -124,7 +131,7 @@ def encode_clients(clients: Sequence[tuple[bytes, LastChange]]) -> bytes:
     """Encode a chunk of clients."""
     names, last_changes = zip(*clients, strict=True)
     numbers, results, times = zip(*last_changes, strict=True)
-    return cbor2.dumps((CLIENTS, names, pack_numbers(numbers, UNSIGNED), pack_numbers(times, UNSIGNED), results))
+    return cbor2.dumps((CLIENTS, names, pack_numbers(numbers), pack_numbers(times), [*map(encode_result, results)]))
 
 
 def decode_clients(fields: Sequence[Any]) -> tuple[list[bytes], list[LastChange]]:
@@ -132,11 +139,9 @@ def decode_clients(fields: Sequence[Any]) -> tuple[list[bytes], list[LastChange]
     names, numbers, times, results = fields
     if type(names) is not list or set(map(type, names)) != {bytes}:
         raise BadSnapshot("the name of a client is not a byte string")
-    results = [tuple(result) if type(result) is list else result for result in results]
-    flat = [number for result in results for number in (result if type(result) is tuple else (result,))]
-    require_numbers(*flat)
+    results = [*map(decode_result, results)]
     count = len(names)
-    columns = unpack_numbers(numbers, count, UNSIGNED), results, unpack_numbers(times, count, UNSIGNED)
+    columns = unpack_numbers(numbers, count), results, unpack_numbers(times, count)
     return names, list(zip(*columns, strict=True))
 
 
@@ -163,25 +168,6 @@ def decode_files(fields: Sequence[Any]) -> FileColumns:
     if type(names) is not list or type(contents) is not list or len(names) != len(contents):
         raise BadSnapshot("the columns of a chunk of files have different lengths")
     count = len(names)
-    columns = names, unpack_numbers(versions, count, UNSIGNED), unpack_numbers(deadlines, count, UNSIGNED), contents
-    _check_files(columns)
-    return columns
-
-
-def decode_files_of_format_1(fields: Sequence[Any]) -> FileColumns:
-    """Decode the fields of a chunk of files in format 1. Can raise the same errors as `decode_files`."""
-    if len(fields) % _FIELDS_PER_FILE_1:
-        raise BadSnapshot("a file doesn't have five fields")
-    names, versions, deadlines, crcs, contents = (list(fields[start::_FIELDS_PER_FILE_1]) for start in range(5))
-    require_numbers(*versions, *deadlines, *crcs)
-    array("I", crcs)
-    columns = names, versions, deadlines, contents
-    _check_files(columns)
-    return columns
-
-
-def _check_files(columns: FileColumns) -> None:
-    names, _, _, contents = columns
     if set(map(type, names)) != {bytes}:
         raise BadSnapshot("a file name is not a byte string")
     if any(name >= next_name for name, next_name in pairwise(names)):
@@ -190,6 +176,7 @@ def _check_files(columns: FileColumns) -> None:
     is_in_pieces = type(first) is int and first == IN_PIECES
     if not (is_in_pieces or type(first) is bytes) or not set(map(type, others)) <= {bytes}:
         raise BadSnapshot("the content of a file is not a byte string")
+    return names, unpack_numbers(versions, count), unpack_numbers(deadlines, count), contents
 
 
 def require_numbers(*numbers: Any) -> None:

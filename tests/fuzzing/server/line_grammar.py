@@ -6,9 +6,9 @@ import json
 from collections.abc import Iterator, Mapping
 from typing import Any, Final
 
-from fileserver.connections.requests.transactions import REQUESTS_MAX
-from fileserver.protocol.request_line import COMMANDS
-from fileserver.store.users import SETTINGS_BYTES_MAX, hash_token
+from fileserver.frontends.transactions import REQUESTS_MAX
+from fileserver.model.users import SETTINGS_BYTES_MAX, hash_token
+from fileserver.protocol.grammar import RULES
 from tests.fuzzing.server import templates
 from tests.fuzzing.server.templates import NUMBERS, TOKENS, WORDS, Field, Flood, Grammar, Template
 
@@ -100,7 +100,7 @@ def _forms(usage: str) -> Iterator[str]:
 
 def grammar(server: Mapping[str, Any]) -> Grammar:
     """Return the requests for a server with this entry in ``cluster.json``."""
-    texts = [form for command in COMMANDS.values() for form in _forms(command.usage)]
+    texts = [form for rule in RULES.values() for form in _forms(rule.usage)]
     texts += [
         "once {client} {number} append a/1 1\r\nx\r\n",
         "flags {flags} write a/1 1\r\nx\r\n",

@@ -12,9 +12,9 @@ from typing import Final
 
 import attrs
 
-from fileserver.protocol.requests import CLIENT_BYTES_MAX, NAME_BYTES_MAX
-from fileserver.store.commands import MAX_EXPTIME_SECONDS
-from fileserver.store.contents import PART_BYTES
+from fileserver.model.contents import PART_BYTES
+from fileserver.model.files import MAX_EXPTIME_SECONDS, NAME_BYTES_MAX
+from fileserver.model.users import USER_BYTES_MAX
 
 MAX_FILE_BYTES: Final = 2 * PART_BYTES + 1000
 """The server's limit. A file of this size travels through the log in three pieces."""
@@ -50,7 +50,7 @@ NUMBERS: Final = (
     *(b"", b"-1", b"+1", b"1.5", b"x", "²".encode(), b"\xb2"),  # The last two are digits for `str.isdigit`.
 )
 WORDS: Final = (
-    *words_around(CLIENT_BYTES_MAX, NAME_BYTES_MAX, 255),
+    *words_around(USER_BYTES_MAX, NAME_BYTES_MAX, 255),
     *(b"x" * 400, b"x" * 5000, "é".encode() * (NAME_BYTES_MAX // 2), b"\x01" * (NAME_BYTES_MAX // 3 + 1)),
     *(b"", b"*", b"-", b"/", b"../..", b"%", b"%20%s%b", b"\x00", b"a\rb", b"a\x0bb", b"\xc3", b"\xed\xa0\x80"),
     *("a\N{LINE SEPARATOR}b".encode(), b'"\\'),

@@ -9,9 +9,9 @@ import pytest
 
 from fileserver.config import Address
 from fileserver.config.servers import server_at
+from fileserver.model.commands import Proposal, Write
 from fileserver.server.directory.new_cluster import make_new_cluster
 from fileserver.server.directory.replay import replay
-from fileserver.store.commands import WRITE
 from fileserver.store.formats.batches import encode_batch
 from fileserver.store.imports import SKIPPED_VERSIONS
 from raftnode.sessions.entries import encode_batch as encode_entry
@@ -30,7 +30,7 @@ def disk_with_data(directory: Path, seed: int) -> SimulatedDisk:
     """Return the disk of server 3, which has one file."""
     disk = SimulatedDisk(seed)
     storage, _ = Storage.open(directory, IDENTITY, disk)
-    batch = encode_batch((WRITE, b"file", 0, 0, b"content"))
+    batch = encode_batch([Proposal((Write(b"file", b"content"),))], cluster_version=1)
     entries = b"", encode_open_session(0, 3, OLD_ID, 0), encode_entry(0, 2, 1, 0, batch)
     storage.save(HardState(1, 2), [EntriesRun(1, 1, entries)])
     storage.close()

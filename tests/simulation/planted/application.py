@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from io import BytesIO
-from itertools import chain
 from typing import Any
 
+import attrs
 import cbor2
 
-from fileserver.store.commands import ONCE, STAGED, Result
-from fileserver.store.formats.batches import Payload, decode_batch, encode_batch
+from fileserver.lab.simulation.checks.model import proposals_in
+from fileserver.model.commands import Result
+from fileserver.store.formats.batches import Payload
 from fileserver.store.formats.snapshot_chunks import CLIENTS, HEADER
 from fileserver.store.store import Store
 from raftnode.sessions.replica import Machine, Restore
@@ -49,12 +49,7 @@ class ChangeSentAgainMadeAgain(ApplicationBug):
 
         def apply(self, clock_us: int, session: int, payload: Payload) -> Sequence[Result]:
             """Apply without the names and numbers of clients."""
-            operations, names, arguments, exptimes, contents, _ = decode_batch(payload)
-            zeros = [0] * len(operations)
-            commands = zip(operations, names, arguments or zeros, exptimes or zeros, contents, strict=True)
-            # An upload is marked in the operation as well, which encoding does again.
-            fields = [(command[0] & ~STAGED, *command[1:]) for command in commands if command[0] != ONCE]
-            return super().apply(clock_us, session, BytesIO(encode_batch([*chain.from_iterable(fields)])))
+            return self.execute(clock_us, session, [attrs.evolve(it, once=None) for it in proposals_in(payload.read())])
 
 
 class ClientsMissingFromSnapshots(ApplicationBug):
@@ -185,7 +180,7 @@ class ResultsMixedUp(BuggyServer):
 
 
 class ResultsMissingInSnapshots(BuggyServer):
-    """A client is told that its change was refused, though it was made."""
+    """A client is never told that its change was made."""
 
     known_from = "Raft thesis 6.3"
     conditions = (

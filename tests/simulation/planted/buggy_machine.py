@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from io import BytesIO
 from typing import Any
 
 from fileserver.cluster.machine import StoreMachine
 from fileserver.lab.simulation.cluster.server import WatchedMachine
-from fileserver.store.commands import Result
-from fileserver.store.formats.batches import Payload
+from fileserver.model.commands import Proposal, Result
+from fileserver.store.formats.batches import Payload, encode_batch
 from fileserver.store.store import Store
 from raftnode.sessions.replica import Machine
 from tests.simulation.planted.buggy_server import BuggyServer
@@ -25,6 +26,12 @@ class BuggyMachine:
     def apply(self, clock_us: int, session: int, payload: Payload) -> Sequence[Result]:
         """See Machine."""
         results: Sequence[Result] = self._machine.apply(clock_us, session, payload)
+        return results
+
+    def execute(self, clock_us: int, session: int, proposals: Sequence[Proposal]) -> Sequence[Result]:
+        """Apply these proposals in place of a batch."""
+        payload = encode_batch(proposals, self._server.store.cluster_version)
+        results: Sequence[Result] = self._machine.apply(clock_us, session, BytesIO(payload))
         return results
 
     def advance(self, clock_us: int) -> None:

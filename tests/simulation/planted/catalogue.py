@@ -16,6 +16,7 @@ from tests.simulation.planted import (
     messages,
     past,
     permissions,
+    proposals,
     replies,
 )
 from tests.simulation.planted.buggy_server import BuggyServer, name_of
@@ -35,6 +36,7 @@ BUGS: Final[dict[str, type[BuggyServer]]] = {
         lost_majority,
         replies,
         features,
+        proposals,
     )
     for bug in vars(module).values()
     if isinstance(bug, type) and issubclass(bug, BuggyServer) and bug.__module__ == module.__name__

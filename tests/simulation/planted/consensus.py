@@ -88,7 +88,10 @@ class BarrierReleasedEarly(BuggyServer):
     """A leader that was cut off answers reads with old contents."""
 
     known_from = "tikv#964, etcd#6005"
-    conditions = "faults=pause,partition fault-pause-us=500000 think-us=50000 weights=8,0,4,0,0,0,0 files=1 clients=6"
+    conditions = (
+        "faults=partition,one-way,hand-over fault-pause-us=500000 delay-us-min=10000 delay-us-max=30000 "
+        "clients=6 think-us=100000 patience-us=300000 weights=8,0,3,0,0,0,0 files=1 users=0 past=0.0 transactions=0.0"
+    )
 
     def __init__(self, *arguments: object) -> None:
         """Begin without barriers."""

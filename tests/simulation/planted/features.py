@@ -13,19 +13,22 @@ from fileserver.client.lease import Lease
 from fileserver.client.transport.messages import Reply, Request
 from fileserver.cluster import comparison
 from fileserver.cluster.machine import SUPPORTED
-from fileserver.connections.access import AccessControl
-from fileserver.connections.backend import Requester
-from fileserver.connections.requests.transactions import Transaction
+from fileserver.frontends.transactions import Transaction
+from fileserver.lab.simulation.checks.model import proposals_in
 from fileserver.lab.simulation.cluster import lock_client
 from fileserver.lab.simulation.cluster.server import AnyConnection
-from fileserver.protocol import request_line
-from fileserver.protocol.replies import bad_request_reply
-from fileserver.store.commands import CHECKPOINT, Result
-from fileserver.store.contents import PART_BYTES, pieces_of
-from fileserver.store.formats.batches import Payload, decode_batch
+from fileserver.model.commands import Checkpoint, Result
+from fileserver.model.contents import PART_BYTES, pieces_of
+from fileserver.model.errors import invalid
+from fileserver.model.files import File
+from fileserver.model.queries import SignIn
+from fileserver.model.users import Author
+from fileserver.protocol import fields
+from fileserver.service.access import AccessControl
+from fileserver.service.caller import Caller
+from fileserver.store.formats.batches import Payload
 from fileserver.store.formats.snapshot_chunks import CLIENTS
 from fileserver.store.history import History
-from fileserver.store.store import Store
 from tests.simulation.planted.buggy_machine import ApplicationBug, BuggyMachine
 from tests.simulation.planted.buggy_server import BuggyServer
 
@@ -108,9 +111,9 @@ class FailedSignInChangesUser(BuggyServer):
         """Take the name before the token is checked."""
         sign_in = AccessControl.sign_in
 
-        def take_name(access: AccessControl, store: Store, client: Requester, name: bytes, *rest: bytes) -> None:
-            client.user, client.credential = name[:64], 2**62
-            sign_in(access, store, client, name, *rest)
+        def take_name(access: AccessControl, caller: Caller, query: SignIn) -> bool:
+            caller.author = Author(query.name[:64], 2**62)
+            return sign_in(access, caller, query)
 
         return patch.object(AccessControl, "sign_in", take_name)
 
@@ -122,18 +125,18 @@ class HalfATransaction(BuggyServer):
 
     def patched(self) -> AbstractContextManager[object]:
         """Forget the refusal."""
-        return patch.object(Transaction, "_refuse", lambda _, why: bad_request_reply(why))
+        return patch.object(Transaction, "_refuse", lambda _, why: invalid(why))
 
 
 class LongPrefixReachesTheLog(BuggyServer):
-    """One request for a quota ends a server."""
+    """A request for a quota runs into an internal error, and its client loses the connection."""
 
     conditions = _CARELESS
     crashes_with = ("ValueError",)
 
     def patched(self) -> AbstractContextManager[object]:
         """Don't check the prefix."""
-        return patch.object(request_line, "quota_prefix", bytes)
+        return patch.object(fields, "STORED_NAME_BYTES_MAX", 1000)
 
 
 class UnknownBatchSkipped(ApplicationBug):
@@ -142,13 +145,13 @@ class UnknownBatchSkipped(ApplicationBug):
     conditions = _VERIFY
 
     class Application(BuggyMachine):
-        """Lets the first server lack `CHECKPOINT`."""
+        """Lets the first server lack `Checkpoint`."""
 
         def apply(self, clock_us: int, session: int, payload: Payload) -> Sequence[Result]:
             """Skip the batch."""
             start = payload.tell()
-            is_withdrawn = start == len(payload.getvalue())
-            if self._server.server_id == 1 and not is_withdrawn and CHECKPOINT in decode_batch(payload)[0]:
+            kinds = {type(command) for proposal in proposals_in(payload.read()) for command in proposal.commands}
+            if self._server.server_id == 1 and Checkpoint in kinds:
                 self.advance(clock_us)
                 return []
             payload.seek(start)
@@ -163,7 +166,7 @@ class StopBeforeLogIsApplied(BuggyServer):
     def receive_from_client(self, connection: AnyConnection, data: bytes) -> None:
         """Decide by the users that this server knows so far."""
         if data == b"stop\r\n" and not self.store.users.by_name:
-            connection.answer(b"OK\r\n")
+            self.reply(self._clients[connection], b"OK\r\n")
         else:
             super().receive_from_client(connection, data)
 
@@ -187,15 +190,15 @@ class HistoryOffBreaksSnapshots(BuggyServer):
 
 
 class _PlainResults(BuggyMachine):
-    """Keeps results in snapshots as plain CBOR: with whole files, and without their types."""
+    """Keeps the files among results in snapshots as plain CBOR: with all their content, and without their type."""
 
     def pack_results(self, results: Sequence[Any]) -> bytes:
         """Encode them."""
-        return cbor2.dumps(list(results))
+        return cbor2.dumps([it if isinstance(it, (int, File)) else self._machine.pack_results([it]) for it in results])
 
     def unpack_results(self, packed: bytes) -> Any:
         """Decode them."""
-        return cbor2.loads(packed)
+        return [self._machine.unpack_results(it)[0] if isinstance(it, bytes) else it for it in cbor2.loads(packed)]
 
 
 class ContentInRememberedResults(ApplicationBug):
@@ -206,10 +209,9 @@ class ContentInRememberedResults(ApplicationBug):
 
 
 class ResultsLoseTheirType(ApplicationBug):
-    """A server crashes when the result of its client's incr arrives in a snapshot."""
+    """A client loses its connection when the result of its incr arrives in a snapshot."""
 
     conditions = "faults=one-way clients=1 users=0 memcached=6 think-us=100000 snapshot-log-bytes=70 segment-bytes=500"
-    crashes_with = ("TypeError",)
     Application = _PlainResults
 
 

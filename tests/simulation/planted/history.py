@@ -4,13 +4,12 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Sequence
-from io import BytesIO
-from itertools import islice
-from typing import Any
 
-from fileserver.connections.requests.connection import Connection
-from fileserver.store.commands import CAS, ONCE, STAGED, TOGETHER, WRITE, Field, Result
-from fileserver.store.formats.batches import Payload, decode_batch, encode_batch
+from fileserver.lab.simulation.checks.model import proposals_in
+from fileserver.lab.simulation.cluster.server import AnyConnection
+from fileserver.model.commands import Aborted, Cas, Proposal, Result, Write
+from fileserver.model.errors import Error
+from fileserver.store.formats.batches import Payload
 from tests.simulation.planted.buggy_machine import ApplicationBug, BuggyMachine
 from tests.simulation.planted.buggy_server import BuggyServer
 
@@ -92,7 +91,7 @@ class WatchContinuesTooLate(BuggyServer):
 
     conditions = "faults=kill fault-pause-us=1000000 watchers=2 think-us=100000"
 
-    def receive_from_client(self, connection: Connection, data: bytes) -> None:
+    def receive_from_client(self, connection: AnyConnection, data: bytes) -> None:
         """Skip one change."""
         later = re.sub(rb"^watch (\d+)", lambda match: b"watch %d" % (int(match[1]) + 1), data)
         super().receive_from_client(connection, later)
@@ -101,7 +100,7 @@ class WatchContinuesTooLate(BuggyServer):
 class _TransactionBug(ApplicationBug):
     """A server that carries out the commands of a transaction one by one."""
 
-    conditions = "faults=none transactions=1 think-us=100000 files=3"
+    conditions = "faults=none transactions=1 think-us=100000 files=3 insistent=0.0"
 
     class Application(BuggyMachine):
         """Takes transactions apart."""
@@ -109,40 +108,21 @@ class _TransactionBug(ApplicationBug):
         ignores_conditions = False
 
         def apply(self, clock_us: int, session: int, payload: Payload) -> Sequence[Result]:
-            """Apply without `TOGETHER`, and give each transaction one result."""
-            start = payload.tell()
-            operations, names, arguments, exptimes, contents, _ = decode_batch(payload)
-            if TOGETHER not in operations:
-                payload.seek(start)
-                return super().apply(clock_us, session, payload)
-            zeros = [0] * len(operations)
-            commands = zip(operations, names, arguments or zeros, exptimes or zeros, contents, strict=True)
-            fields: list[Field] = []
-            counts = []
-            for command in commands:
-                if command[0] == TOGETHER:
-                    group = [*islice(commands, command[2])]
-                    fields += self._apart(group, command[4])
-                    counts.append(len(group))
-                else:
-                    fields += command[0] & ~STAGED, *command[1:]
-                    counts += [1] if command[0] != ONCE else []
-            results = iter(super().apply(clock_us, session, BytesIO(encode_batch(fields))))
-            return [self._common([*islice(results, count)]) for count in counts]
+            """Execute each command by itself, and give each transaction one result."""
+            self.advance(clock_us)
+            return [self._result(clock_us, session, proposal) for proposal in proposals_in(payload.read())]
 
-        def _apart(self, group: list[tuple[Any, ...]], content: Any) -> list[Field]:
-            fields: list[Field] = []
-            for operation, name, argument, exptime, size in group:
-                part, content = content[: size or 0], content[size or 0 :]
-                plain = operation & ~STAGED
-                if self.ignores_conditions and plain == CAS:
-                    plain, argument = WRITE, 0
-                fields += plain, name, argument, exptime, part
-            return fields
-
-        def _common(self, results: list[Any]) -> Result:
+        def _result(self, clock_us: int, session: int, proposal: Proposal) -> Result:
             """Return the last version, or the first refusal."""
-            return next((each for each in results if isinstance(each, tuple)), max(results, key=bool))
+            if not proposal.is_transaction:
+                return self.execute(clock_us, session, [proposal])[0]
+            commands = [
+                Write(it.name, it.content, it.exptime) if self.ignores_conditions and isinstance(it, Cas) else it
+                for it in proposal.commands
+            ]
+            results = self.execute(clock_us, session, [Proposal((it,), author=proposal.author) for it in commands])
+            refused = (Aborted(result, place) for place, result in enumerate(results) if isinstance(result, Error))
+            return next(refused, self._server.store.version)
 
 
 class TransactionCarriedOutInPart(_TransactionBug):

@@ -7,8 +7,8 @@ from collections.abc import Callable, Iterator
 
 import cbor2
 
-from fileserver.connections.requests.connection import Connection
-from fileserver.store.formats.snapshot_chunks import CHANGES, HISTORY, RUN
+from fileserver.lab.simulation.cluster.server import AnyConnection
+from fileserver.store.formats.snapshot_chunks import CHANGES, HISTORY, RUN, WRITES
 from fileserver.store.store import Store
 from raftnode.sessions.replica import Machine
 from tests.simulation.planted.buggy_machine import ApplicationBug, BuggyMachine
@@ -28,7 +28,7 @@ class HistoryMissingInSnapshots(ApplicationBug):
         def snapshot(self) -> Iterator[bytes]:
             """Return the other chunks."""
             for chunk in self._machine.snapshot():
-                if cbor2.loads(chunk)[0] not in (HISTORY, RUN, CHANGES):
+                if cbor2.loads(chunk)[0] not in (HISTORY, RUN, CHANGES, WRITES):
                     yield chunk
 
 
@@ -62,6 +62,6 @@ class PresentFileForEarlierVersion(BuggyServer):
 
     conditions = _ASKED_FOR
 
-    def receive_from_client(self, connection: Connection, data: bytes) -> None:
+    def receive_from_client(self, connection: AnyConnection, data: bytes) -> None:
         """Ignore versions in reads."""
         super().receive_from_client(connection, re.sub(rb"^(read \S+) \d+", rb"\1", data))

@@ -6,10 +6,10 @@ from collections.abc import Iterator
 
 import cbor2
 
-from fileserver.store.commands import Name
-from fileserver.store.formats.snapshot_chunks import FLAGGED, QUOTAS, USERS
+from fileserver.model.users import ALL_RIGHTS, Author, Rights
+from fileserver.store.formats.snapshot_chunks import ATTRIBUTES, FLAGGED, QUOTAS, USERS
 from fileserver.store.store import Store
-from fileserver.store.users import ALL_RIGHTS, Rights, UserTable
+from fileserver.store.users import UserTable
 from raftnode.sessions.replica import Machine
 from tests.simulation.planted.buggy_machine import ApplicationBug, BuggyMachine
 from tests.simulation.planted.buggy_server import BuggyServer
@@ -20,12 +20,12 @@ _REPAIRED = "faults=partition,lost-disk snapshot-log-bytes=330 segment-bytes=100
 class _Incomplete(BuggyMachine):
     """Leaves some chunks out of its snapshots."""
 
-    kind: int
+    kinds: tuple[int, ...]
 
     def snapshot(self) -> Iterator[bytes]:
         """Return the other chunks."""
         for chunk in self._machine.snapshot():
-            if cbor2.loads(chunk)[0] != self.kind:
+            if cbor2.loads(chunk)[0] not in self.kinds:
                 yield chunk
 
 
@@ -37,7 +37,7 @@ class UsersMissingInSnapshots(ApplicationBug):
     class Application(_Incomplete):
         """Leaves the users out."""
 
-        kind = USERS
+        kinds = (USERS,)
 
 
 class QuotasMissingInSnapshots(ApplicationBug):
@@ -48,7 +48,7 @@ class QuotasMissingInSnapshots(ApplicationBug):
     class Application(_Incomplete):
         """Leaves the quotas out."""
 
-        kind = QUOTAS
+        kinds = (QUOTAS,)
 
 
 class FlagsMissingInSnapshots(ApplicationBug):
@@ -59,7 +59,7 @@ class FlagsMissingInSnapshots(ApplicationBug):
     class Application(_Incomplete):
         """Leaves the flags out."""
 
-        kind = FLAGGED
+        kinds = (FLAGGED, ATTRIBUTES)
 
 
 class DeniedChangesMade(BuggyServer):
@@ -74,6 +74,6 @@ class DeniedChangesMade(BuggyServer):
 
 
 class _Generous(UserTable):
-    def rights(self, name: Name, credential: int) -> Rights:
+    def rights(self, author: Author | None) -> Rights:
         """Return all."""
         return ALL_RIGHTS

@@ -29,7 +29,7 @@ from fileserver.lab.simulation.options import Load, RunOptions
 from fileserver.lab.simulation.simulation import Simulation
 from fileserver.lab.simulation.watcher import Watcher
 from fileserver.lab.torture.network.shapes import Link
-from fileserver.store.commands import WRITE
+from fileserver.model.commands import Proposal, Write
 from fileserver.store.formats.batches import encode_batch
 from fileserver.store.history import HISTORY_BYTES_DEFAULT
 from fileserver.store.store import Store
@@ -365,12 +365,15 @@ class Cluster:
         patience_us: int = PATIENCE_US,
         pieces: int = 1,
         done: Callable[[Ask], None] = nothing,
+        reconnects: bool = False,
     ) -> Ask:
         """Send requests to a server from an idle client, without waiting for replies."""
         asker = next((each for each in self._askers if each.server.server_id == server and each.is_free), None)
         if asker is None:
             asker = Asker(self.simulation.environment, 1_000 + len(self._askers), self.server(server))
             self._askers.append(asker)
+        if reconnects:
+            asker.hang_up()
         return asker.ask(wants, patience_us, pieces, done)
 
     def finish_asks(self, *asks: Ask, within_us: int = REPLY_WITHIN_US) -> None:
@@ -401,9 +404,10 @@ class Cluster:
             for _ in range(count):
                 content = b"proposed %d;" % self.rng.getrandbits(62)
                 known_index = self.simulation.consistency.known_index
-                request = Request(0, WRITE, name, 0, 0, content, self.loop.now_us, known_index)
+                request = Request(0, Write(name, content), self.loop.now_us, known_index)
                 self.simulation.environment.asks(request, server)
-                node.submit(Submission(encode_batch((WRITE, name, 0, 0, content)), _ignore))
+                payload = encode_batch([Proposal(request.commands)], running.store.cluster_version)
+                node.submit(Submission(payload, _ignore))
 
         running.soon(submit)
 

@@ -22,14 +22,15 @@ from fileserver.lab.linearizability.history import (
 from fileserver.lab.simulation.checks.requests import Request
 from fileserver.lab.simulation.environment import Record
 from fileserver.lab.torture.wire import outcome_of
-from fileserver.protocol.requests import LIST, READ
-from fileserver.store.commands import ANY_VERSION, APPEND, CAS, DELETE, KEEP_EXPTIME, TOUCH, WRITE
+from fileserver.model import commands, queries
 
 
 def operations_of(history: Sequence[Record]) -> list[Operation]:
     """The history in the checker's terms, which looks at each file as it is: lists and the past are left out."""
     requests = (record.request for record in history)
-    are_known = (request.operation != LIST and not request.is_about_the_past for request in requests)
+    are_known = (
+        not (isinstance(request.operation, queries.ListFiles) or request.is_about_the_past) for request in requests
+    )
     return [_operation(record) for record in compress(history, are_known)]
 
 
@@ -41,17 +42,19 @@ def _operation(record: Record) -> Operation:
 
 
 def _action(request: Request) -> Action:
-    expires_us = request.exptime * 1_000_000 if request.exptime > 0 else None
-    match request.operation:
-        case op if op == WRITE:
+    operation = request.operation
+    exptime = getattr(operation, "exptime", 0)
+    expires_us = exptime * 1_000_000 if exptime > 0 else None
+    match operation:
+        case commands.Write():
             return Write(request.content, expires_us)
-        case op if op == CAS:
-            return Cas(request.argument, request.content, expires_us)
-        case op if op == DELETE:
-            return Delete(None if request.argument == ANY_VERSION else request.argument)
-        case op if op == APPEND:
-            return Append(request.content, expires_us, keep_expiry=request.exptime == KEEP_EXPTIME)
-        case op if op == TOUCH:
+        case commands.Cas():
+            return Cas(operation.if_version, request.content, expires_us)
+        case commands.Delete():
+            return Delete(None if operation.if_version == commands.ANY_VERSION else operation.if_version)
+        case commands.Append():
+            return Append(request.content, expires_us, keep_expiry=exptime == commands.KEEP_EXPTIME)
+        case commands.Touch():
             return Touch(expires_us)
-        case op:
-            return Read() if op == READ else Stat()
+        case _:
+            return Read() if isinstance(operation, queries.Read) else Stat()

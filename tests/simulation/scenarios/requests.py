@@ -7,68 +7,64 @@ A :class:`Want` says what; an :class:`Asker` is a client that sends it and has t
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from typing import TypeAlias
 
 import attrs
 
 from fileserver.lab import replies
-from fileserver.lab.simulation.checks.requests import Request
+from fileserver.lab.simulation.checks.requests import Operation, Request
 from fileserver.lab.simulation.cluster.clients import SimulatedClient
 from fileserver.lab.simulation.cluster.server import SimulatedServer
 from fileserver.lab.simulation.environment import Environment
-from fileserver.protocol.requests import READ, STAT
-from fileserver.store.commands import ANY_VERSION, APPEND, CAS, DELETE, KEEP_EXPTIME, TOUCH, WRITE
+from fileserver.model.commands import ANY_VERSION, Append, Cas, Delete, Touch, Write
+from fileserver.model.queries import Read, Stat
+from fileserver.model.values import replace
 
 LATENCY_US = 100
 """The delay from a client to its server."""
 PIECE_GAP_US = 50
 """The pause between the pieces of a request."""
 
+ANY_CONTENT = b"(any)"
+"""Is replaced by unique content in each request."""
 
-@attrs.frozen(slots=True)
-class Want:
-    """One request; see the functions below."""
-
-    operation: int
-    name: bytes
-    argument: int = 0
-    exptime: int = 0
-    content: bytes | None = None
-    """None if the request has no content, or if any content will do."""
+Want: TypeAlias = Operation
+"""One request; see the functions below."""
 
 
-def write(name: bytes, content: bytes | None = None, exptime: int = 0) -> Want:
+def write(name: bytes, content: bytes = ANY_CONTENT, exptime: int = 0) -> Want:
     """``write``, with an expiry in seconds or 0 for none."""
-    return Want(WRITE, name, 0, exptime, content)
+    return Write(name, content, exptime)
 
 
-def cas(name: bytes, version: int, content: bytes | None = None) -> Want:
+def cas(name: bytes, version: int, content: bytes = ANY_CONTENT) -> Want:
     """``cas`` from that version."""
-    return Want(CAS, name, version, 0, content)
+    return Cas(name, content, version)
 
 
-def append(name: bytes, content: bytes | None = None) -> Want:
+def append(name: bytes, content: bytes = ANY_CONTENT) -> Want:
     """``append`` that leaves the expiry alone."""
-    return Want(APPEND, name, 0, KEEP_EXPTIME, content)
+    return Append(name, content, 0)
 
 
 def delete(name: bytes, version: int = ANY_VERSION) -> Want:
     """``delete``, of any version if none is named."""
-    return Want(DELETE, name, version)
+    return Delete(name, version)
 
 
 def touch(name: bytes, exptime: int) -> Want:
     """``touch``: another expiry, in seconds."""
-    return Want(TOUCH, name, 0, exptime)
+    return Touch(name, exptime)
 
 
 def read(name: bytes) -> Want:
     """``read``."""
-    return Want(READ, name)
+    return Read(name)
 
 
 def stat(name: bytes) -> Want:
     """``stat``."""
-    return Want(STAT, name)
+    return Stat(name)
 
 
 class Reply(replies.Reply):
@@ -138,6 +134,10 @@ class Asker(SimulatedClient):
         """Whether it waits for no reply."""
         return self._pending is None
 
+    def hang_up(self) -> None:
+        """Close the connection; the next request opens another one."""
+        self._disconnect()
+
     def ask(
         self,
         wants: Sequence[Want],
@@ -165,20 +165,9 @@ class Asker(SimulatedClient):
     def _wanted(self, want: Want) -> Request:
         environment = self._environment
         self._count += 1
-        content = want.content or b""
-        if want.content is None and want.operation in (WRITE, CAS, APPEND):
-            content = b"%d.%d;" % (self._number, self._count)
-        argument = environment.config.max_file_bytes if want.operation == APPEND else want.argument
-        return Request(
-            self._number,
-            want.operation,
-            want.name,
-            argument,
-            want.exptime,
-            content,
-            environment.loop.now_us,
-            environment.consistency.known_index,
-        )
+        if isinstance(want, (Write, Cas, Append)) and want.content == ANY_CONTENT:
+            want = replace(want, content=b"%d.%d;" % (self._number, self._count))
+        return Request(self._number, want, environment.loop.now_us, environment.consistency.known_index)
 
     def _judge(self, request: Request, reply: replies.Reply) -> None:
         super()._judge(request, reply)

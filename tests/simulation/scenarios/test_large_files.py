@@ -1,4 +1,4 @@
-"""Large files next to small requests. A piece is 128 KiB."""
+"""Large files and long pipelines next to small requests. A piece is 128 KiB."""
 
 from __future__ import annotations
 
@@ -6,70 +6,89 @@ from collections.abc import Callable
 
 import pytest
 
-from fileserver.cluster import large_files
 from fileserver.lab.simulation.cluster.network import LinkQuality
-from tests.simulation.scenarios.cluster import MILLISECOND_US, Cluster, Settings, near
+from tests.simulation.scenarios.cluster import MILLISECOND_US, RAFT, SECOND_US, Cluster, Settings, near
 from tests.simulation.scenarios.requests import Want, read, write
 from tests.simulation.scenarios.seeds import scenario
 from tests.simulation.scenarios.steady import Steady
 
 PIECES = 8
-INTERVAL_US = 25 * MILLISECOND_US
+PIPELINED = 600
+DISTANCE_US = 50 * MILLISECOND_US
 
 
-@pytest.fixture(autouse=True)
-def _short_intervals(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Simulate a third of the time."""
-    monkeypatch.setattr(large_files, "INTERVAL_US", INTERVAL_US)
-
-
-def upload_us(cluster: Cluster, server: int, meanwhile: Callable[[], None] = lambda: None) -> int:
+def upload_us(cluster: Cluster, server: int, meanwhile: Callable[[], object] = lambda: None) -> int:
     """Write a large file; return how long that takes."""
     begun_us = cluster.loop.now_us
     content = b"%d" % begun_us + bytes((PIECES - 1) * 128 * 1024)
     upload = cluster.ask(server, write(b"large", content))
     meanwhile()
-    cluster.finish_asks(upload)
+    cluster.finish_asks(upload, within_us=3 * SECOND_US)
     assert upload.ok
     return cluster.loop.now_us - begun_us
 
 
+def throttled(cluster: Cluster) -> int:
+    """Return how often a server has had to wait with a throttled client."""
+    return cluster.simulation.environment.events["throttled"]
+
+
+@scenario(Settings(link_quality=near))
+def test_a_client_that_is_alone_is_never_throttled(cluster: Cluster) -> None:
+    server = cluster.rng.choice((leader := cluster.wait_for_leader(), *cluster.others(leader)))
+    cluster.change(server)
+    upload_us(cluster, server)
+    assert all(reply.ok for reply in cluster.get(server, *[write(b"small")] * PIPELINED, read(b"large")))
+    assert not throttled(cluster)
+
+
 @pytest.mark.parametrize("want", [write(b"small"), read(b"small")], ids=["writes", "reads"])
-def test_large_files_leave_most_of_the_time_to_others(want: Want) -> None:
+@pytest.mark.parametrize("reconnects", [False, True], ids=["lasting connections", "a connection for each request"])
+def test_a_large_file_and_small_requests_take_turns(want: Want, reconnects: bool) -> None:
     @scenario(Settings(link_quality=near))
     def run(cluster: Cluster) -> None:
         server = cluster.wait_for_leader()
         cluster.change(server, write(b"small"))
-        assert upload_us(cluster, server) < INTERVAL_US, "alone, it takes no pauses"
-        others = Steady(cluster, [server] * 5, want, MILLISECOND_US)
-        for _ in range(2):
-            upload_us(cluster, server)  # Its pieces are on their way before they meet anyone.
-        next_to_others_us = upload_us(cluster, server)
+        others = Steady(cluster, [server] * 5, want, MILLISECOND_US, reconnects=reconnects)
+        cluster.wait(lambda: others.replies > 10, SECOND_US, "the others are served")
+        before = others.replies
+        assert upload_us(cluster, server) < PIECES * 50 * MILLISECOND_US
         others.stop()
-        assert PIECES * INTERVAL_US // 2 < next_to_others_us < 2 * PIECES * INTERVAL_US
+        assert throttled(cluster)
+        assert others.replies - before >= PIECES
 
     run()
+
+
+@scenario(Settings(link_quality=near))
+def test_a_long_pipeline_and_small_requests_take_turns(cluster: Cluster) -> None:
+    server = cluster.wait_for_leader()
+    others = Steady(cluster, [server] * 10, write(b"small"), MILLISECOND_US)
+    cluster.wait(lambda: others.replies > 30, SECOND_US, "the others are served")
+    before = others.replies
+    assert all(reply.ok for reply in cluster.get(server, *[write(b"many")] * PIPELINED))
+    others.stop()
+    assert 10 <= others.replies - before <= PIPELINED // 2
 
 
 @scenario(Settings(link_quality=near))
 def test_a_single_request_hardly_delays_a_large_file(cluster: Cluster) -> None:
     """In particular, the file doesn't wait for the next heartbeat."""
     leader = cluster.wait_for_leader()
-    server = cluster.others(leader)[0]
+    server = cluster.rng.choice((leader, *cluster.others(leader)))
     cluster.change(server)
-    assert upload_us(cluster, server, lambda: cluster.ask(leader, write(b"small")) and None) < 2 * INTERVAL_US
+    assert upload_us(cluster, server, lambda: cluster.ask(leader, write(b"small"))) < RAFT.heartbeat_us // 2
 
 
-@scenario(
-    Settings(link_quality=lambda _rng: LinkQuality(delay_us_min=50 * MILLISECOND_US, delay_us_max=50 * MILLISECOND_US))
-)
-def test_a_distant_leader_gets_pieces_as_often(cluster: Cluster) -> None:
-    """The next piece doesn't wait until the last one is applied, which takes three times as long."""
+@scenario(Settings(link_quality=lambda _rng: LinkQuality(delay_us_min=DISTANCE_US, delay_us_max=DISTANCE_US)))
+def test_pieces_for_a_distant_leader_do_not_wait_for_each_other(cluster: Cluster) -> None:
+    """Applying one piece takes two round trips."""
     server = cluster.others(cluster.wait_for_leader())[0]
     cluster.change(server)
+    alone_us = upload_us(cluster, server)
+    assert alone_us < 10 * DISTANCE_US
     others = Steady(cluster, [server] * 5, write(b"small"), MILLISECOND_US)
-    for _ in range(2):
-        upload_us(cluster, server)
+    cluster.wait(lambda: others.replies > 5, SECOND_US, "the others are served")
     next_to_others_us = upload_us(cluster, server)
     others.stop()
-    assert next_to_others_us < PIECES * (INTERVAL_US + 50 * MILLISECOND_US)
+    assert next_to_others_us < 2 * alone_us

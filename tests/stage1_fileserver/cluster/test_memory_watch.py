@@ -12,10 +12,11 @@ from trio.testing import MockClock
 
 from fileserver.cluster import memory_watch
 from fileserver.cluster.free_memory import FreeMemory, Memory
-from fileserver.cluster.memory_watch import MEMORY_FULL, MemoryWatch
+from fileserver.cluster.memory_watch import MemoryWatch
+from fileserver.model.errors import NotApplied, Reason
 from fileserver.server.alone import serve_alone
 from fileserver.store.store import Store
-from tests.stage1_fileserver.connections.protocol_client import close_clients, connect
+from tests.stage1_fileserver.protocol_client import close_clients, connect
 
 MIB = 1 << 20
 GIB = 1 << 30
@@ -130,7 +131,7 @@ def test_a_limit_above_the_memory_of_the_machine_is_ignored(system: Path) -> Non
 def test_changes_are_refused_when_the_reserve_is_used(memory: Memory, is_short: bool) -> None:
     watch = MemoryWatch()
     watch.update(memory, 100 * MIB)
-    assert watch.refusal == (MEMORY_FULL if is_short else None)
+    assert watch.refusal == (NotApplied(Reason.MEMORY_FULL) if is_short else None)
 
 
 def test_memory_of_deleted_files_can_be_used_again() -> None:

@@ -66,7 +66,10 @@ def ignore(connection: socket.socket) -> None:
         (b"ERR_INTERNAL outcome unknown: no reply", 504, None, "outcome unknown: no reply"),
         (b"ERR_CMD_ERR strange", 400, None, "strange"),
         (b"ERR_CMD_ERR the file would become larger than the limit", 413, None, "larger"),
+        (b"ERR_CMD_ERR the file would become larger than the limit x", 413, None, "larger"),
         (b"ERR_VERSION 5", 412, None, "version 5"),
+        (b"OK five", 504, None, "outcome unknown: unexpected line in a reply: 'OK five'"),
+        (b"STAT 1 1 0", 504, None, "outcome unknown: the server sent Metadata"),
     ],
 )
 def test_errors(reply: bytes, status: int, retry_after: str | None, detail: str) -> None:

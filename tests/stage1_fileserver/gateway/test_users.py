@@ -8,7 +8,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from fileserver.store.users import hash_token
+from fileserver.model.users import hash_token
 from tests.stage1_fileserver.gateway.web_server import Web, alone, web_next_to
 
 

@@ -28,7 +28,7 @@ MAX_FILE_BYTES: Final = 3 << 20
 _ALONE: Final = f"""
 from functools import partial
 import trio
-from fileserver.connections.limits import Limits
+from fileserver.frontends.limits import Limits
 from fileserver.server.alone import serve_alone
 
 async def main():

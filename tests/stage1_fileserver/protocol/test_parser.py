@@ -10,47 +10,52 @@ import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-from fileserver.protocol.parser import RequestParser
-from fileserver.protocol.requests import (
-    COMPARE,
-    DUMP,
-    HELP,
-    LEADER,
-    LIST,
-    QUIT,
-    READ,
-    STAT,
-    STATUS,
-    STOP,
-    VERSION_MAX,
-    WATCH,
-    WITHOUT_CONTENTS,
-    BadRequest,
-    Part,
-    Request,
-)
-from fileserver.store.commands import (
+from fileserver.model.commands import (
     ANY_VERSION,
-    APPEND,
-    CAS,
-    CHECK,
-    CHECKPOINT,
-    DELETE,
-    FLAGS,
-    IMPORT,
-    IMPORT_END,
-    IMPORT_FILE,
     KEEP_EXPTIME,
-    TOUCH,
-    WRITE,
+    Append,
+    BeginImport,
+    Cas,
+    Check,
+    Checkpoint,
+    Command,
+    Delete,
+    EndImport,
+    ImportFile,
+    Proposal,
+    RemoveUser,
+    RequestId,
+    SetQuota,
+    SetUser,
+    Touch,
+    Write,
+    content_in,
 )
-from fileserver.store.contents import PART_BYTES
+from fileserver.model.contents import PART_BYTES
+from fileserver.model.files import VERSION_MAX, with_flags
+from fileserver.model.queries import (
+    ChangeMembers,
+    Compare,
+    Dump,
+    GetStatus,
+    ListFiles,
+    Log,
+    MoveLeader,
+    Read,
+    ReadRange,
+    SignIn,
+    Stat,
+    Stop,
+    Watch,
+)
+from fileserver.protocol.parser import RequestParser
+from fileserver.protocol.requests import BadRequest, Commit, Help, Introduce, Quit, Request
 
 MAX_FILE_BYTES = 1000
 """The limit of most tests' parsers."""
 
 
-def parse(*chunks: bytes, max_file_bytes: int = MAX_FILE_BYTES) -> list[Request | BadRequest]:
+def parse(*chunks: bytes, max_file_bytes: int = MAX_FILE_BYTES) -> list[Request]:
     """Feed the chunks one by one and take all requests after each."""
     parser = RequestParser(max_file_bytes)
     requests = []
@@ -60,91 +65,105 @@ def parse(*chunks: bytes, max_file_bytes: int = MAX_FILE_BYTES) -> list[Request 
     return requests
 
 
-def whys(requests: Sequence[Request | BadRequest]) -> list[tuple[str, bool]]:
+def whys(requests: Sequence[Request]) -> list[tuple[str, bool]]:
     """Take what went wrong, where only that is expected."""
     faults = [request for request in requests if isinstance(request, BadRequest)]
     assert len(faults) == len(requests), requests
     return [(fault.why, fault.close) for fault in faults]
 
 
-_DELETE_WITH_HIGHEST_NUMBER = Request(DELETE, b"x", ANY_VERSION, 0, b"", ("é".encode(), 2**63 - 1))
+def change(command: Command, *once: bytes | int) -> Proposal:
+    return Proposal((command,), RequestId(*once) if once else None)  # type: ignore[arg-type]
+
+
+_DELETE_WITH_HIGHEST_NUMBER = change(Delete(b"x"), "é".encode(), 2**63 - 1)
 GOOD = [
-    (b"stop\r\n", Request(STOP, b"", 0, 0, b"")),
-    (b"read x\r\n", Request(READ, b"x", 0, 0, b"")),
-    (b"read x\n", Request(READ, b"x", 0, 0, b"")),
-    (b"  read   x  \r\n", Request(READ, b"x", 0, 0, b"")),
-    (b"\tread \t x\t\r\n", Request(READ, b"x", 0, 0, b"")),
-    (b"write\tx\t3\t9\n\tb\t\n", Request(WRITE, b"x", 0, 9, b"\tb\t")),
-    (b"READ X\r\n", Request(READ, b"X", 0, 0, b"")),
-    (b"Write Read 3\r\nAbc\r\n", Request(WRITE, b"Read", 0, 0, b"Abc")),
-    (b"HELP\n", Request(HELP, b"", 0, 0, b"")),
-    (b"\xef\xbb\xbfread x\r\n", Request(READ, b"x", 0, 0, b"")),  # a file that was saved with a byte order mark
-    (b"stat a/b\r\n", Request(STAT, b"a/b", 0, 0, b"")),
-    (b"list\r\n", Request(LIST, b"", 0, 0, b"")),
-    (b"list " + b"n" * 251 + b"\r\n", Request(LIST, b"n" * 251, 0, 0, b"")),
-    (b"list \xc3\r\n", Request(LIST, b"\xc3", 0, 0, b"")),
-    (b"list a/\r\n", Request(LIST, b"a/", 0, 0, b"")),
-    (b"page 20\r\n", Request(LIST, b"", 0, 0, b"", part=Part(b"", 20))),
-    (b"page 20 a/b\r\n", Request(LIST, b"", 0, 0, b"", part=Part(b"a/b", 20))),
-    (b"page 20 a/b a/\r\n", Request(LIST, b"a/", 0, 0, b"", part=Part(b"a/b", 20))),
-    (b"range x 5 10\r\n", Request(READ, b"x", 0, 0, b"", part=Part(5, 10))),
-    (b"range x 5 10 7\r\n", Request(READ, b"x", 7, 0, b"", part=Part(5, 10))),
-    (b"watch\r\n", Request(WATCH, b"", -1, 0, b"")),
-    (b"watch 7 a/\r\n", Request(WATCH, b"a/", 7, 0, b"")),
-    (b"watch * a/\r\n", Request(WATCH, b"a/", -1, 0, b"")),
-    (b"follow\r\n", Request(WATCH, b"", -1, WITHOUT_CONTENTS, b"")),
-    (b"follow 7 a/\r\n", Request(WATCH, b"a/", 7, WITHOUT_CONTENTS, b"")),
-    (b"check x *\r\n", Request(CHECK, b"x", ANY_VERSION, 0, b"")),
-    (b"dump\r\n", Request(DUMP, b"", 0, 0, b"")),
-    (b"dump a/\r\n", Request(DUMP, b"a/", 0, 0, b"")),
-    (b"import abc 7\r\n", Request(IMPORT, b"abc", 7, 0, b"")),
-    (b"import-file x 7 1\r\ny\r\n", Request(IMPORT_FILE, b"x", 7, 0, b"y")),
-    (b"import-file x 7 1 60\r\ny\r\n", Request(IMPORT_FILE, b"x", 7, 60, b"y")),
-    (b"flags 5 import-file x 7 1 60\r\ny\r\n", Request(IMPORT_FILE, b"x", 7, 60, b"y", None, (FLAGS, b"x", 5, 0, b""))),
-    (b"flags 5 write x 1\r\ny\r\n", Request(WRITE, b"x", 0, 0, b"y", None, (FLAGS, b"x", 5, 0, b""))),
-    (b"import-end abc 0\r\n\r\n", Request(IMPORT_END, b"abc", 0, 0, b"")),
-    (b"status\r\n", Request(STATUS, b"", 0, 0, b"")),
-    (b"help\r\n", Request(HELP, b"", 0, 0, b"")),
-    (b"quit\r\n", Request(QUIT, b"", 0, 0, b"")),
-    (b"write x 3\r\nabc\r\n", Request(WRITE, b"x", 0, 0, b"abc")),
-    (b"write x 3\nabc\n", Request(WRITE, b"x", 0, 0, b"abc")),
-    (b"write x 3\nabc\r\n", Request(WRITE, b"x", 0, 0, b"abc")),
-    (b"write x 0\r\n\r\n", Request(WRITE, b"x", 0, 0, b"")),
-    (b"write x 0\n\n", Request(WRITE, b"x", 0, 0, b"")),
-    (b"write x 003 007\r\nabc\r\n", Request(WRITE, b"x", 0, 7, b"abc")),
-    (b"write x 4\nabc\r\n", Request(WRITE, b"x", 0, 0, b"abc\r")),
-    (b"write x 4\r\nabc\r\r\n", Request(WRITE, b"x", 0, 0, b"abc\r")),
-    (b"write x 4\r\n\r\n\r\n\r\n", Request(WRITE, b"x", 0, 0, b"\r\n\r\n")),
-    (b"write x 2\r\n\x00\xff\r\n", Request(WRITE, b"x", 0, 0, b"\x00\xff")),
-    (b"write x 1000\r\n" + b"y" * 1000 + b"\r\n", Request(WRITE, b"x", 0, 0, b"y" * 1000)),
-    (b"write x 1 1000000000000\r\ny\r\n", Request(WRITE, b"x", 0, 10**12, b"y")),
-    (b"write write 1 0\r\ny\r\n", Request(WRITE, b"write", 0, 0, b"y")),
-    (b"cas x 12 1\r\ny\r\n", Request(CAS, b"x", 12, 0, b"y")),
-    (b"cas x 0 1 5\r\ny\r\n", Request(CAS, b"x", 0, 5, b"y")),
-    (b"cas x * 1\r\ny\r\n", Request(CAS, b"x", ANY_VERSION, 0, b"y")),
-    (b"cas x 9999999999999999999 1\r\ny\r\n", Request(CAS, b"x", VERSION_MAX, 0, b"y")),
-    (b"append x 1\r\ny\r\n", Request(APPEND, b"x", MAX_FILE_BYTES, KEEP_EXPTIME, b"y")),
-    (b"append x 1 0\r\ny\r\n", Request(APPEND, b"x", MAX_FILE_BYTES, 0, b"y")),
-    (b"append x 1 60\r\ny\r\n", Request(APPEND, b"x", MAX_FILE_BYTES, 60, b"y")),
-    (b"delete x\r\n", Request(DELETE, b"x", ANY_VERSION, 0, b"")),
-    (b"delete x 7\r\n", Request(DELETE, b"x", 7, 0, b"")),
-    (b"delete x " + b"0" * 100 + b"7\r\n", Request(DELETE, b"x", 7, 0, b"")),
-    (b"delete x " + b"7" * 100 + b"\r\n", Request(DELETE, b"x", VERSION_MAX, 0, b"")),
-    (b"delete x 9999999999999999999\r\n", Request(DELETE, b"x", VERSION_MAX, 0, b"")),
-    (b"once me 1 write x 3\r\nabc\r\n", Request(WRITE, b"x", 0, 0, b"abc", (b"me", 1))),
-    (b"once me 1 write x 3 9\nabc\n", Request(WRITE, b"x", 0, 9, b"abc", (b"me", 1))),
-    (b"ONCE\tMe  007 Cas x 5 3\r\nabc\r\n", Request(CAS, b"x", 5, 0, b"abc", (b"Me", 7))),
-    (b"once me 2 append x 3\r\nabc\r\n", Request(APPEND, b"x", MAX_FILE_BYTES, KEEP_EXPTIME, b"abc", (b"me", 2))),
-    (b"once me 3 delete x\r\n", Request(DELETE, b"x", ANY_VERSION, 0, b"", (b"me", 3))),
-    (b"once me 4 delete x 7\r\n", Request(DELETE, b"x", 7, 0, b"", (b"me", 4))),
-    (b"once me 5 touch x 0\r\n", Request(TOUCH, b"x", 0, 0, b"", (b"me", 5))),
-    (b"once %d 1 write once 1\r\ny\r\n" % 10**63, Request(WRITE, b"once", 0, 0, b"y", (b"%d" % 10**63, 1))),
+    (b"stop\r\n", Stop()),
+    (b"client anna\r\n", Introduce(b"anna")),
+    (b"read x 0\r\n", Read(b"x", 0)),
+    (b"log 3 5 a/\r\n", Log(3, 5, b"a/")),
+    (b"backup\r\n", Dump(with_settings=True)),
+    (b"auth anna secret\r\n", SignIn(b"anna", b"secret")),
+    (b"change-user u 4\r\nread\r\n", change(SetUser(b"u", b"read", exists=True))),
+    (b"remove-user *\r\n", change(RemoveUser(b""))),
+    (b"set-quota 5 6\r\n", change(SetQuota(b"", 5, 6))),
+    (b"once me 1 commit\r\n", Commit(RequestId(b"me", 1))),
+    (b"once me 1 write x 3 9\r\nabc\r\n", change(Write(b"x", b"abc", 9), b"me", 1)),
+    (b"read x\r\n", Read(b"x")),
+    (b"read x\n", Read(b"x")),
+    (b"  read   x  \r\n", Read(b"x")),
+    (b"\tread \t x\t\r\n", Read(b"x")),
+    (b"write\tx\t3\t9\n\tb\t\n", change(Write(b"x", b"\tb\t", 9))),
+    (b"READ X\r\n", Read(b"X")),
+    (b"Write Read 3\r\nAbc\r\n", change(Write(b"Read", b"Abc"))),
+    (b"HELP\n", Help()),
+    (b"\xef\xbb\xbfread x\r\n", Read(b"x")),  # a file that was saved with a byte order mark
+    (b"stat a/b\r\n", Stat(b"a/b")),
+    (b"list\r\n", ListFiles(b"")),
+    (b"list " + b"n" * 251 + b"\r\n", ListFiles(b"n" * 251)),
+    (b"list \xc3\r\n", ListFiles(b"\xc3")),
+    (b"list a/\r\n", ListFiles(b"a/")),
+    (b"page 20\r\n", ListFiles(b"", b"", 20)),
+    (b"page 20 a/b\r\n", ListFiles(b"", b"a/b", 20)),
+    (b"page 20 a/b a/\r\n", ListFiles(b"a/", b"a/b", 20)),
+    (b"range x 5 10\r\n", ReadRange(b"x", 5, 10)),
+    (b"range x 5 10 7\r\n", ReadRange(b"x", 5, 10, 7)),
+    (b"watch\r\n", Watch(None, b"")),
+    (b"watch 7 a/\r\n", Watch(7, b"a/")),
+    (b"watch * a/\r\n", Watch(None, b"a/")),
+    (b"follow\r\n", Watch(None, b"", with_content=False)),
+    (b"follow 7 a/\r\n", Watch(7, b"a/", with_content=False)),
+    (b"check x *\r\n", change(Check(b"x", ANY_VERSION))),
+    (b"dump\r\n", Dump(b"")),
+    (b"dump a/\r\n", Dump(b"a/")),
+    (b"import abc 7\r\n", change(BeginImport(b"abc", 7))),
+    (b"import-file x 7 1\r\ny\r\n", change(ImportFile(b"x", b"y", 7))),
+    (b"import-file x 7 1 60\r\ny\r\n", change(ImportFile(b"x", b"y", 7, 60))),
+    (b"flags 5 import-file x 7 1 60\r\ny\r\n", change(ImportFile(b"x", b"y", 7, 60, attributes=with_flags(5)))),
+    (b"flags 5 write x 1\r\ny\r\n", change(Write(b"x", b"y", attributes=with_flags(5)))),
+    (b"import-end abc 0\r\n\r\n", change(EndImport(b"abc", b""))),
+    (b"status\r\n", GetStatus()),
+    (b"help\r\n", Help()),
+    (b"quit\r\n", Quit()),
+    (b"write x 3\r\nabc\r\n", change(Write(b"x", b"abc"))),
+    (b"write x 3\nabc\n", change(Write(b"x", b"abc"))),
+    (b"write x 3\nabc\r\n", change(Write(b"x", b"abc"))),
+    (b"write x 0\r\n\r\n", change(Write(b"x", b""))),
+    (b"write x 0\n\n", change(Write(b"x", b""))),
+    (b"write x 003 007\r\nabc\r\n", change(Write(b"x", b"abc", 7))),
+    (b"write x 4\nabc\r\n", change(Write(b"x", b"abc\r"))),
+    (b"write x 4\r\nabc\r\r\n", change(Write(b"x", b"abc\r"))),
+    (b"write x 4\r\n\r\n\r\n\r\n", change(Write(b"x", b"\r\n\r\n"))),
+    (b"write x 2\r\n\x00\xff\r\n", change(Write(b"x", b"\x00\xff"))),
+    (b"write x 1000\r\n" + b"y" * 1000 + b"\r\n", change(Write(b"x", b"y" * 1000))),
+    (b"write x 1 1000000000000\r\ny\r\n", change(Write(b"x", b"y", 10**12))),
+    (b"write write 1 0\r\ny\r\n", change(Write(b"write", b"y"))),
+    (b"cas x 12 1\r\ny\r\n", change(Cas(b"x", b"y", 12))),
+    (b"cas x 0 1 5\r\ny\r\n", change(Cas(b"x", b"y", 0, 5))),
+    (b"cas x * 1\r\ny\r\n", change(Cas(b"x", b"y", ANY_VERSION))),
+    (b"cas x 9999999999999999999 1\r\ny\r\n", change(Cas(b"x", b"y", VERSION_MAX))),
+    (b"append x 1\r\ny\r\n", change(Append(b"x", b"y", MAX_FILE_BYTES, KEEP_EXPTIME))),
+    (b"append x 1 0\r\ny\r\n", change(Append(b"x", b"y", MAX_FILE_BYTES, 0))),
+    (b"append x 1 60\r\ny\r\n", change(Append(b"x", b"y", MAX_FILE_BYTES, 60))),
+    (b"delete x\r\n", change(Delete(b"x", ANY_VERSION))),
+    (b"delete x 7\r\n", change(Delete(b"x", 7))),
+    (b"delete x " + b"0" * 100 + b"7\r\n", change(Delete(b"x", 7))),
+    (b"delete x " + b"7" * 100 + b"\r\n", change(Delete(b"x", VERSION_MAX))),
+    (b"delete x 9999999999999999999\r\n", change(Delete(b"x", VERSION_MAX))),
+    (b"once me 1 write x 3\r\nabc\r\n", change(Write(b"x", b"abc"), b"me", 1)),
+    (b"once me 1 write x 3 9\nabc\n", change(Write(b"x", b"abc", 9), b"me", 1)),
+    (b"ONCE\tMe  007 Cas x 5 3\r\nabc\r\n", change(Cas(b"x", b"abc", 5), b"Me", 7)),
+    (b"once me 2 append x 3\r\nabc\r\n", change(Append(b"x", b"abc", MAX_FILE_BYTES, KEEP_EXPTIME), b"me", 2)),
+    (b"once me 3 delete x\r\n", change(Delete(b"x", ANY_VERSION), b"me", 3)),
+    (b"once me 4 delete x 7\r\n", change(Delete(b"x", 7), b"me", 4)),
+    (b"once me 5 touch x 0\r\n", change(Touch(b"x", 0), b"me", 5)),
+    (b"once %d 1 write once 1\r\ny\r\n" % 10**63, change(Write(b"once", b"y"), b"%d" % 10**63, 1)),
     ("once é 9223372036854775807 delete x\n".encode(), _DELETE_WITH_HIGHEST_NUMBER),
-    (b"touch x 9\r\n", Request(TOUCH, b"x", 0, 9, b"")),
-    (b"touch x 0\r\n", Request(TOUCH, b"x", 0, 0, b"")),
-    ("read é/日本語\r\n".encode(), Request(READ, "é/日本語".encode(), 0, 0, b"")),
-    (b"read " + b"n" * 250 + b"\r\n", Request(READ, b"n" * 250, 0, 0, b"")),
-    (b"read  " + "é".encode() * 125 + b" \r\n", Request(READ, "é".encode() * 125, 0, 0, b"")),
+    (b"touch x 9\r\n", change(Touch(b"x", 9))),
+    (b"touch x 0\r\n", change(Touch(b"x", 0))),
+    ("read é/日本語\r\n".encode(), Read("é/日本語".encode())),
+    (b"read " + b"n" * 250 + b"\r\n", Read(b"n" * 250)),
+    (b"read  " + "é".encode() * 125 + b" \r\n", Read("é".encode() * 125)),
 ]
 
 # Faults after which the conversation goes on: the whole request, and a word of the reason.
@@ -166,6 +185,10 @@ RECOVERABLE = [
     (b"range x 5 z\r\n", "count"),
     (b"range x 5 10 z\r\n", "version"),
     (b"page\r\n", "missing"),
+    (b"set-quota 1000000000001 0\r\n", "at most"),
+    (b"flags 17179869184 write x 1\r\ny\r\n", "flags"),
+    (b"flags 1 delete x\r\n", "unknown"),
+    (b"client " + b"n" * 65 + b"\r\n", "longer"),
     (b"page z\r\n", "count"),
     (b"delete x *\r\n", "version"),
     (b"list x y\r\n", "too many"),
@@ -291,7 +314,7 @@ def test_recoverable_faults_end_with_their_request(data: bytes, word: str) -> No
     assert isinstance(fault, BadRequest)
     assert not fault.close
     assert word in fault.why
-    assert follower == Request(READ, b"x", 0, 0, b"")
+    assert follower == Read(b"x")
 
 
 @pytest.mark.parametrize(("data", "word"), RECOVERABLE)
@@ -354,7 +377,7 @@ TELNET = [
 @pytest.mark.parametrize("options", [*TELNET, b"".join(TELNET)])
 def test_telnet_options_are_skipped_in_lines_and_kept_in_contents(options: bytes) -> None:
     line = b"write x %d" % len(options)
-    expected = [Request(WRITE, b"x", 0, 0, options), Request(READ, b"x", 0, 0, b"")]
+    expected = [change(Write(b"x", options)), Read(b"x")]
     for place in range(len(line) + 1):
         data = line[:place] + options + line[place:] + b"\r\n" + options + b"\r\nread x" + options + b"\n"
         assert parse(data) == expected
@@ -370,7 +393,7 @@ def test_a_client_that_has_only_sent_telnet_options_is_idle() -> None:
 
 def test_telnet_options_do_not_count_for_the_length_of_a_line() -> None:
     line = b"read x".ljust(250) + b"".join(TELNET) * 20 + b" " * 249
-    assert parse(line + b"\r\n") == [Request(READ, b"x", 0, 0, b"")]
+    assert parse(line + b"\r\n") == [Read(b"x")]
     assert whys(parse(line + b" \r\n")) == [("the line is longer than 499 bytes", True)]
 
 
@@ -384,8 +407,8 @@ def test_an_endless_telnet_option_is_not_held() -> None:
 
 def test_longest_line() -> None:
     line = b"read x".ljust(499)
-    assert parse(line + b"\r\n") == parse(line + b"\n") == [Request(READ, b"x", 0, 0, b"")]
-    assert parse(line, b"\r", b"\n") == [Request(READ, b"x", 0, 0, b"")]
+    assert parse(line + b"\r\n") == parse(line + b"\n") == [Read(b"x")]
+    assert parse(line, b"\r", b"\n") == [Read(b"x")]
     assert whys(parse(line + b" \n")) == whys(parse(line + b" ")) == [("the line is longer than 499 bytes", True)]
 
 
@@ -398,14 +421,14 @@ def test_line_limit_does_not_count_what_came_before() -> None:
 def test_requests_in_one_chunk_come_one_by_one() -> None:
     parser = RequestParser(MAX_FILE_BYTES)
     parser.feed(b"read a\r\nwrite b 1\r\nx\r\nread c")
-    assert parser.next_requests(1) == [Request(READ, b"a", 0, 0, b"")]
+    assert parser.next_requests(1) == [Read(b"a")]
     assert parser.unparsed_bytes == len(b"write b 1\r\nx\r\nread c")
-    assert parser.next_requests(1) == [Request(WRITE, b"b", 0, 0, b"x")]
+    assert parser.next_requests(1) == [change(Write(b"b", b"x"))]
     assert parser.next_requests(1) == []
     assert parser.unparsed_bytes == len(b"read c")
     assert parser.in_request
     parser.feed(b"\n")
-    assert parser.next_requests(1) == [Request(READ, b"c", 0, 0, b"")]
+    assert parser.next_requests(1) == [Read(b"c")]
     assert not parser.in_request
 
 
@@ -418,7 +441,7 @@ def test_half_a_content_is_half_a_request() -> None:
     assert parser.next_requests(1) == []
     assert parser.in_request
     parser.feed(b"\n")
-    assert parser.next_requests(1) == [Request(WRITE, b"b", 0, 0, b"abc")]
+    assert parser.next_requests(1) == [change(Write(b"b", b"abc"))]
     assert not parser.in_request
 
 
@@ -430,15 +453,16 @@ def test_big_contents_are_ropes_of_full_pieces(size: int, chunk_bytes: int) -> N
     data = b"write x %d\r\n%b\r\nread x\r\n" % (size, content)
     chunks = [data[place : place + chunk_bytes] for place in range(0, len(data), chunk_bytes)]
     written, follower = parse(*chunks, max_file_bytes=size)
-    assert isinstance(written, Request)
-    assert follower == Request(READ, b"x", 0, 0, b"")
+    assert isinstance(written, Proposal)
+    received = content_in(written.commands[0])
+    assert follower == Read(b"x")
     if size <= PART_BYTES:
-        assert written.content == content
+        assert received == content
     else:
-        assert isinstance(written.content, tuple)
-        assert b"".join(written.content) == content
-        assert {len(piece) for piece in written.content[:-1]} == {PART_BYTES}
-        assert 0 < len(written.content[-1]) <= PART_BYTES
+        assert isinstance(received, tuple)
+        assert b"".join(received) == content
+        assert {len(piece) for piece in received[:-1]} == {PART_BYTES}
+        assert 0 < len(received[-1]) <= PART_BYTES
 
 
 def test_half_a_request_holds_what_has_arrived_and_no_more() -> None:
@@ -497,9 +521,9 @@ _FRAGMENTS = st.one_of(
 _INPUT = st.lists(_FRAGMENTS, max_size=12).map(b"".join)
 
 
-def _outcome(request: Request | BadRequest) -> object:
+def _outcome(request: Request) -> object:
     """Leave out how many bytes were sent instead of those announced: that depends on what has arrived."""
-    return request if isinstance(request, Request) else (request.why.split(",")[0], request.close)
+    return (request.why.split(",")[0], request.close) if isinstance(request, BadRequest) else request
 
 
 @given(data=_INPUT, cuts=st.lists(st.integers(0, 400), max_size=12))
@@ -510,10 +534,10 @@ def test_any_bytes_in_any_chunks_lead_to_the_same_requests(data: bytes, cuts: li
     chunks = [data[start:end] for start, end in pairwise(places)]
     whole = parse(data)
     assert [*map(_outcome, parse(*chunks))] == [*map(_outcome, whole)]
-    assert all(isinstance(request, Request) or not request.close for request in whole[:-1])
+    assert not any(isinstance(request, BadRequest) and request.close for request in whole[:-1])
 
 
-def test_it_tells_how_much_of_a_large_content_has_arrived():
+def test_it_tells_how_much_of_a_large_content_has_arrived() -> None:
     parser = RequestParser(10 * PART_BYTES)
     parser.feed(b"write x 5\r\nab")
     parser.next_requests(1)
@@ -541,9 +565,9 @@ def test_what_is_missing_of_an_incomplete_request(data: bytes, why: str) -> None
 
 def test_requests_about_the_servers() -> None:
     assert parse(b"leader 2\r\ncheckpoint now\r\ncompare now 5af\r\nleader two\r\n") == [
-        Request(LEADER, b"", 2, 0, b""),
-        Request(CHECKPOINT, b"now", 0, 0, b""),
-        Request(COMPARE, b"now 5af", 0, 0, b""),
+        MoveLeader(2),
+        change(Checkpoint(b"now")),
+        Compare(b"now", b"5af"),
         BadRequest("the id of the server is not a whole number", close=False),
     ]
 
@@ -576,6 +600,10 @@ def test_what_no_log_snapshot_or_backup_could_hold_is_refused(data: bytes) -> No
 def test_settings_do_not_depend_on_the_limit_of_files() -> None:
     parser = RequestParser(max_file_bytes=1)
     parser.feed(b"once me 1 add-user u 5\r\nadmin\r\nmembers 0 2\r\n{}\r\n" + import_end(b"quota 1 1 p"))
-    assert [request.content for request in parser.next_requests(9)] == [b"admin", b"{}", b"quota 1 1 p"]
+    assert parser.next_requests(9) == [
+        change(SetUser(b"u", b"admin", exists=False), b"me", 1),
+        ChangeMembers(0, b"{}"),
+        change(EndImport(b"b", b"quota 1 1 p")),
+    ]
     parser.feed(b"once me 2 add-user u 65537\r\n")
     assert whys(parser.next_requests(9)) == [("content is larger than 65536 bytes", True)]

@@ -8,14 +8,14 @@ from collections.abc import AsyncIterator
 
 import pytest
 import trio
-import trio.testing
 
-from fileserver.connections.backend import Failure
-from fileserver.connections.limits import Limits
-from fileserver.protocol.replies import STOPPING, TOO_LARGE
+from fileserver.frontends.limits import Limits
+from fileserver.model.errors import Error
 from fileserver.server.alone import AloneBackend, serve_alone
 from fileserver.server.ports import listen
-from tests.stage1_fileserver.connections.protocol_client import ProtocolClient, close_clients, connect
+from fileserver.store.store import Store
+from tests.stage1_fileserver.frontends.loop_server import STOPPING
+from tests.stage1_fileserver.protocol_client import ProtocolClient, close_clients, connect
 
 LIMITS = Limits(max_file_bytes=1000, max_connections=50)
 
@@ -62,7 +62,7 @@ ROWS = [
     (b"delete new\r\n", b"OK\r\n"),
     (b"write x 0\r\n\r\n", b"OK 8\r\n"),
     (b"append x 1000\r\n" + b"y" * 1000 + b"\r\n", b"OK 9\r\n"),
-    (b"append x 1\r\ny\r\n", TOO_LARGE),
+    (b"append x 1\r\ny\r\n", b"ERR_CMD_ERR the file would become larger than the limit\r\n"),
     (b"stat x\r\n", b"STAT 9 1000 0\r\n"),
 ]
 
@@ -178,32 +178,23 @@ def test_listening_on_every_address() -> None:
 # The backend by itself
 
 
-async def test_waiting_for_the_clock(nursery: trio.Nursery, autojump_clock: trio.testing.MockClock) -> None:
-    await trio.sleep(1000)
-    backend = AloneBackend()
-    await nursery.start(backend.run)
-    calls: list[tuple[float, Failure | None]] = []
-
-    def note(failure: Failure | None) -> None:
-        calls.append((trio.current_time(), failure))
-
+def test_waiting_for_the_clock() -> None:
+    now_us = started_us = 1_000_000_000
+    backend = AloneBackend(lambda: now_us, lambda: None)
+    calls: list[tuple[int, Error | None]] = []
     assert backend.clock_us() == 0
-    backend.wait_for_clock(0, note)
-    assert calls == [(1000.0, None)]
-    backend.wait_for_clock(9_000_000, note)
-    backend.wait_for_clock(3_000_000, note)
-    backend.wait_for_clock(3_000_000, note)
-    await trio.sleep(20)
-    assert calls[1:] == [(1003.0, None), (1003.0, None), (1009.0, None)]
+    for deadline_us in (9_000_000, 3_000_000, 3_000_000):
+        backend.wait_for_clock(deadline_us, lambda error: calls.append((backend.clock_us(), error)))
+    for second in range(20):
+        now_us = started_us + second * 1_000_000
+        backend.turn()
+    assert calls == [(3_000_000, None), (3_000_000, None), (9_000_000, None)]
 
 
-async def test_the_clock_continues_from_that_of_the_store(autojump_clock: trio.testing.MockClock) -> None:
-    first = AloneBackend()
-    await trio.sleep(5)
-    first.store.advance(first.clock_us())
-    await trio.sleep(100)
-    second = AloneBackend(first.store)
-    assert second.clock_us() == 5_000_000
+def test_the_clock_continues_from_that_of_the_store() -> None:
+    store = Store()
+    store.advance(5_000_000)
+    assert AloneBackend(lambda: 105_000_000, lambda: None, store).clock_us() == 5_000_000
 
 
 async def test_two_long_lists_at_once(port: int) -> None:

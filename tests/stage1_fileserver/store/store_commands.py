@@ -1,126 +1,146 @@
-"""Commands and other helpers for the tests of the store."""
+"""Proposals and other helpers for the tests of the store. Where content is a number, it is that of an upload."""
 
 from __future__ import annotations
 
 from collections.abc import Iterable
 from io import BytesIO
-from itertools import chain
-from typing import TypeAlias
 
-from fileserver.store.commands import (
+import attrs
+
+from fileserver.model.commands import (
     ANY_VERSION,
-    APPEND,
-    CAS,
-    CHECK,
-    DELETE,
-    DROP,
-    IMPORT,
-    IMPORT_END,
-    IMPORT_FILE,
     KEEP_EXPTIME,
-    ONCE,
-    PART,
-    TOGETHER,
-    TOUCH,
-    WRITE,
-    ContentField,
+    Append,
+    BeginImport,
+    Cas,
+    Check,
+    Command,
+    Delete,
+    DropUpload,
+    EndImport,
+    ImportFile,
+    Proposal,
+    RequestId,
     Result,
+    SetQuota,
+    StagePiece,
+    Touch,
+    Upload,
+    Write,
+    content_in,
 )
-from fileserver.store.formats.batches import encode_batch
+from fileserver.model.contents import Content, pieces_of, size_of
+from fileserver.model.files import with_flags
+from fileserver.model.users import Author
+from fileserver.model.values import replace
+from fileserver.model.versions import SUPPORTED_VERSION
+from fileserver.store.formats.batches import Writes, decode_batch, encode_batch
+from fileserver.store.history import History
 from fileserver.store.store import Store
 
-Command: TypeAlias = tuple[int, bytes, int, int, ContentField]
 SECOND_US = 1_000_000
-"""A second in microseconds."""
 MAX_FILE_BYTES = 1 << 26
-"""The default limit of a content, as `append` is told."""
 
 
-def write(name: bytes, content: ContentField = b"", exptime: int = 0) -> Command:
-    return (WRITE, name, 0, exptime, content)
+def new_store(history: History | None = None, cluster_version: int = SUPPORTED_VERSION) -> Store:
+    store = Store(history or History())
+    store.upgrade(cluster_version)
+    return store
 
 
-def cas(name: bytes, version: int, content: ContentField = b"", exptime: int = 0) -> Command:
-    return (CAS, name, version, exptime, content)
+def propose(command: Command) -> Proposal:
+    content = content_in(command)
+    if isinstance(content, int):
+        return Proposal((replace(command, content=b""),), upload=Upload(content, ()))
+    return Proposal((command,))
 
 
-def delete(name: bytes, version: int = ANY_VERSION) -> Command:
-    return (DELETE, name, version, 0, b"")
+def write(name: bytes, content: bytes | int = b"", exptime: int = 0, flags: int = 0) -> Proposal:
+    return propose(Write(name, content, exptime, with_flags(flags)))
+
+
+def cas(name: bytes, version: int, content: bytes | int = b"", exptime: int = 0, flags: int = 0) -> Proposal:
+    return propose(Cas(name, content, version, exptime, with_flags(flags)))
+
+
+def delete(name: bytes, version: int = ANY_VERSION) -> Proposal:
+    return propose(Delete(name, version))
 
 
 def append(
-    name: bytes, content: ContentField, exptime: int = KEEP_EXPTIME, max_file_bytes: int = MAX_FILE_BYTES
-) -> Command:
-    return (APPEND, name, max_file_bytes, exptime, content)
+    name: bytes, content: bytes | int, exptime: int = KEEP_EXPTIME, max_file_bytes: int = MAX_FILE_BYTES
+) -> Proposal:
+    return propose(Append(name, content, max_file_bytes, exptime))
 
 
-def touch(name: bytes, exptime: int) -> Command:
-    return (TOUCH, name, 0, exptime, b"")
+def touch(name: bytes, exptime: int) -> Proposal:
+    return propose(Touch(name, exptime))
 
 
-def part(upload: int, piece: bytes) -> Command:
-    return (PART, b"", upload, 0, piece)
+def check(name: bytes, version: int) -> Proposal:
+    return propose(Check(name, version))
 
 
-def drop(upload: int) -> Command:
-    return (DROP, b"", upload, 0, b"")
+def part(upload: int, piece: bytes) -> Proposal:
+    return propose(StagePiece(upload, piece))
 
 
-def begin_import(backup: bytes, version: int) -> Command:
-    return (IMPORT, backup, version, 0, b"")
+def drop(upload: int) -> Proposal:
+    return propose(DropUpload(upload))
 
 
-def import_file(name: bytes, version: int, content: ContentField = b"", exptime: int = 0) -> Command:
-    return (IMPORT_FILE, name, version, exptime, content)
+def quota(prefix: bytes, size_bytes: int = 0, files: int = 0) -> Proposal:
+    return propose(SetQuota(prefix, size_bytes, files))
 
 
-def end_import(backup: bytes, settings: bytes | int = b"") -> Command:
-    return (IMPORT_END, backup, 0, 0, settings)
+def begin_import(backup: bytes, version: int) -> Proposal:
+    return propose(BeginImport(backup, version))
 
 
-def once(client: bytes, number: int) -> Command:
-    """Say who makes the next change."""
-    return (ONCE, client, number, 0, b"")
+def import_file(name: bytes, version: int, content: bytes | int = b"", exptime: int = 0, flags: int = 0) -> Proposal:
+    return propose(ImportFile(name, content, version, exptime, with_flags(flags)))
 
 
-def check(name: bytes, version: int) -> Command:
-    return (CHECK, name, version, 0, b"")
+def end_import(backup: bytes, settings: bytes | int = b"") -> Proposal:
+    return propose(EndImport(backup, settings))
 
 
-def together(*commands: Command, upload: int = 0) -> tuple[Command, ...]:
-    """Make a transaction of some commands. With ``upload``, their contents are that upload."""
-    contents = [command[4] for command in commands if isinstance(command[4], bytes)]
-    sized = [(*command[:4], len(command[4]) if command[4] else b"") for command in commands]  # type: ignore[arg-type]
-    return (TOGETHER, b"", len(commands), 0, upload or b"".join(contents)), *sized
+def once(client: bytes, number: int, proposal: Proposal) -> Proposal:
+    return attrs.evolve(proposal, once=RequestId(client, number))
 
 
-def encode(*commands: Command) -> bytes:
-    return encode_batch(list(chain.from_iterable(commands)))
+def by(author: Author | None, proposal: Proposal) -> Proposal:
+    return attrs.evolve(proposal, author=author)
 
 
-def run(store: Store, *commands: Command, clock_us: int = 0, session: int = 1) -> list[Result]:
-    """Apply the commands as one batch."""
-    return list(store.apply(clock_us, session, BytesIO(encode(*commands))))
+def together(*proposals: Proposal, upload: int = 0) -> Proposal:
+    """Combine proposals into a transaction. With ``upload``, their content only tells the sizes."""
+    commands = tuple(proposal.commands[0] for proposal in proposals)
+    if not upload:
+        return Proposal(commands, is_transaction=True)
+    sizes = tuple(size_of(content_in(command)) for command in commands)
+    emptied = tuple(replace(command, content=b"") if content_in(command) else command for command in commands)
+    return Proposal(emptied, is_transaction=True, upload=Upload(upload, sizes))
 
 
-STORE_CHUNKS_OF_FORMAT_1 = tuple(
-    map(
-        bytes.fromhex,
-        (
-            "880101041a000f424002034f63306134363831633565353366663801",
-            "820246737461676564",
-            "85030107061aac71efa3",
-            "8b044162021a060523401a11ca8a664374776f416304000040",
-            "8105",
-        ),
-    )
-)
-"""A snapshot that an earlier version made, of a store with two files and an upload."""
+def encode(*proposals: Proposal, cluster_version: int = SUPPORTED_VERSION) -> bytes:
+    return encode_batch(proposals, cluster_version)
+
+
+def decoded(payload: bytes, cluster_version: int = SUPPORTED_VERSION) -> list[Proposal]:
+    """Return the proposals of a batch, including those in runs of writes."""
+    batch = decode_batch(BytesIO(payload), cluster_version)
+    return [each for item in batch for each in (item.proposals() if isinstance(item, Writes) else [item])]
+
+
+def run(store: Store, *proposals: Proposal, clock_us: int = 0, session: int = 1) -> list[Result]:
+    """Apply the proposals as one batch."""
+    return list(store.apply(clock_us, session, BytesIO(encode_batch(proposals, store.cluster_version))))
 
 
 def restored(chunks: Iterable[bytes]) -> Store:
     """Return a new store, restored from a snapshot."""
-    store = Store()
+    store = new_store()
     restore = store.begin_restore()
     for chunk in chunks:
         restore.feed(chunk)
@@ -128,9 +148,11 @@ def restored(chunks: Iterable[bytes]) -> Store:
     return store
 
 
+def joined(content: Content) -> bytes:
+    return b"".join(pieces_of(content))
+
+
 def content_of_file(store: Store, name: bytes) -> bytes | None:
-    """Return a content in one piece; None if there is no such file."""
-    record = store.lookup(name)
-    if record is None:
-        return None
-    return record.content if isinstance(record.content, bytes) else b"".join(record.content)
+    """Return a file's content in one piece; None if there is no such file."""
+    file = store.lookup(name)
+    return None if file is None else joined(file.content)

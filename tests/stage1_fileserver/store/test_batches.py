@@ -1,171 +1,268 @@
-"""Encoding and decoding of batches: nothing but valid batches is accepted."""
+"""Encoding and decoding of batches: every proposal comes back, and nothing but valid batches is accepted."""
 
 from __future__ import annotations
 
+import struct
 from io import BytesIO
-from itertools import chain
+from typing import get_args
 
+import attrs
 import cbor2
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from fileserver.store.commands import (
-    CAS,
-    CHECK,
-    DELETE,
-    MAX_EXPTIME_SECONDS,
-    PART,
-    STAGED,
-    TOGETHER,
-    WRITE,
-    BadBatch,
-    Columns,
-    Field,
-    Refusal,
+from fileserver.model.commands import (
+    DECLARATIONS,
+    Command,
+    Extend,
+    Flush,
+    Proposal,
+    ReportDigest,
+    RequestId,
+    SetQuota,
+    TransactionCommand,
+    Upload,
+    Write,
 )
-from fileserver.store.formats.batches import decode_batch, encode_batch
+from fileserver.model.contents import PART_BYTES, cut
+from fileserver.model.files import FLAGS_ATTRIBUTE, FLAGS_MAX, MAX_EXPTIME_SECONDS, with_flags
+from fileserver.model.users import Author
+from fileserver.store.formats.batches import BadBatch, Writes, decode_batch
+from tests.stage1_fileserver.store.store_commands import (
+    by,
+    cas,
+    check,
+    decoded,
+    delete,
+    encode,
+    new_store,
+    once,
+    part,
+    propose,
+    together,
+    write,
+)
 
-SOUND: list[Field] = [WRITE, b"name", 0, 60, b"content"]
-
-
-def decoded(payload: bytes) -> Columns:
-    """Decode a batch."""
-    return decode_batch(BytesIO(payload))
-
-
-def test_a_batch_comes_back_by_column() -> None:
-    payload = encode_batch([*SOUND, PART, b"", 7, 0, b"piece", WRITE, b"big", 0, 0, 7])
-    operations, names, arguments, exptimes, contents, sizes = decoded(payload)
-    assert operations == bytes((WRITE, PART, WRITE | STAGED))
-    assert names == [b"name", b"", b"big"]
-    assert [*arguments] == [0, 7, 0]
-    assert [*exptimes] == [60, 0, 0]
-    assert contents == [b"content", b"piece", 7]
-    assert [*sizes][:2] == [7, 5]
-
-
-def test_decoding_starts_at_the_position_of_the_stream() -> None:
-    stream = BytesIO(b"head" + encode_batch(SOUND))
-    stream.seek(4)
-    assert decode_batch(stream)[1] == [b"name"]
-
-
-def test_an_empty_batch_is_valid() -> None:
-    assert decoded(encode_batch([])) == (b"", [], (), (), [], ())
-
-
-def test_names_have_at_most_255_bytes() -> None:
-    assert decoded(encode_batch([WRITE, b"n" * 255, 0, 0, b""]))[1] == [b"n" * 255]
-    with pytest.raises(ValueError, match="range"):
-        encode_batch([WRITE, b"n" * 256, 0, 0, b""])
+VERSIONS = pytest.mark.parametrize("version", [1, 2])
+NUMBERS = st.integers(-(2**63), 2**63 - 1) | st.integers(-2, 2)
+NAMES = st.binary(max_size=3) | st.just(b"n" * 255)
+FIELDS = {
+    "int": NUMBERS,
+    "bool": st.booleans(),
+    "bytes": st.binary(max_size=3),
+    "Name": NAMES,
+    "Content": st.binary(max_size=3) | st.just(cut(bytes(PART_BYTES + 1))),
+    "Exptime": st.integers(-2, 2) | st.just(MAX_EXPTIME_SECONDS),
+    "Attributes": st.sampled_from([(), (), with_flags(FLAGS_MAX), with_flags(1, (("é", ""),))]),
+}
 
 
-def test_columns_of_zeros_are_left_out() -> None:
-    plain, others = encode_batch([WRITE, b"n", 0, 0, b"c"]), encode_batch([WRITE, b"n", 1, 1, b"c"])
-    assert len(plain) == 6 + 1 + 1 + 4 + len(b"nc")
-    assert len(others) == len(plain) + 16
+def commands(union: object) -> st.SearchStrategy[Command]:
+    return st.one_of([st.builds(cls, *(FIELDS[field.type] for field in attrs.fields(cls))) for cls in get_args(union)])
 
 
-@given(st.lists(st.tuples(st.sampled_from([WRITE, CAS, PART]), st.integers(-9, 1 << 40), st.integers(0, 99))))
-def test_numbers_come_back(commands: list[tuple[int, int, int]]) -> None:
-    fields = [field for operation, argument, exptime in commands for field in (operation, b"n", argument, exptime, b"")]
-    operations, _, arguments, exptimes, _, _ = decoded(encode_batch(fields))
-    zeros = [0] * len(commands)
-    assert list(zip(operations, arguments or zeros, exptimes or zeros, strict=True)) == commands
+SENDERS = {
+    "once": st.none() | st.builds(RequestId, NAMES, NUMBERS),
+    "author": st.none() | st.builds(Author, NAMES.filter(bool), NUMBERS),
+}
+PROPOSALS = st.one_of(
+    st.builds(Proposal, st.tuples(commands(Command)), **SENDERS),
+    st.builds(Proposal, st.tuples(st.builds(Write, NAMES, st.binary(max_size=3), FIELDS["Exptime"])), **SENDERS),
+    st.builds(
+        Proposal, st.lists(commands(TransactionCommand), max_size=3).map(tuple), is_transaction=st.just(True), **SENDERS
+    ),
+    st.sampled_from([write(b"n", 7), together(write(b"n", b"12"), delete(b"n"), upload=7)]),
+)
+SAMPLE = (
+    by(Author(b"anna", 3), once(b"job", 2, write(b"name", b"content", 60))),
+    part(7, b"piece"),
+    write(b"big", 7, flags=5),
+    together(cas(b"a", 0, b"1"), check(b"b", 4)),
+    write(b"last"),
+)
 
 
-DELETION: list[Field] = [DELETE, b"n", 1, 0, b""]
+def test_every_declared_command_is_part_of_the_union() -> None:
+    assert set(DECLARATIONS) == set(get_args(Command))
 
 
-def test_transactions_are_decoded() -> None:
-    fields: list[Field] = [TOGETHER, b"", 2, 0, b"", CHECK, b"n", 1, 0, b"", *DELETION]
-    assert decoded(encode_batch([*fields, *DELETION, *fields]))[0] == bytes(
-        (TOGETHER, CHECK, DELETE, DELETE, TOGETHER, CHECK, DELETE)
+@given(st.lists(PROPOSALS, max_size=6))
+def test_proposals_come_back(proposals: list[Proposal]) -> None:
+    assert decoded(encode(*proposals)) == proposals
+
+
+@given(PROPOSALS)
+def test_cluster_version_1_returns_or_refuses_a_proposal(proposal: Proposal) -> None:
+    try:
+        payload = encode(proposal, cluster_version=1)
+    except ValueError as error:
+        assert "cluster version" in str(error)  # noqa: PT017 - most proposals are accepted
+    else:
+        assert decoded(payload, 1) == decoded(payload, 2) == [proposal]
+
+
+def test_the_format_does_not_change() -> None:
+    assert encode(*SAMPLE).hex() == (
+        "020f01000000046e616d6507000000636f6e74656e743c0000000000000004616e6e610300000000000000036a6f62020000"
+        "0000000000804200000083858183140705f4f6f6f68581850143626967000081826f6d656d6361636865642d666c61677361"
+        "35f4f6f6820780858286024161010000808306416204f5f6f6f67069656365310001000000046c61737400000000ff"
     )
 
 
-def changed(start: int, new: bytes, fields: list[Field] | None = None) -> bytes:
-    """Return a valid batch with some bytes replaced."""
-    payload = encode_batch(fields or SOUND)
-    return payload[:start] + new + payload[start + len(new) :]
+def test_other_proposals_only_interrupt_a_run_of_writes() -> None:
+    payload = encode(*[write(b"a")] * 30, cas(b"a", 0), *[SAMPLE[0]] * 33)
+    assert [*map(type, decode_batch(BytesIO(payload), 2))] == [Writes, Proposal, Writes]
+
+
+@VERSIONS
+def test_decoding_starts_at_the_position_of_the_stream(version: int) -> None:
+    stream = BytesIO(b"head" + encode(delete(b"n"), cluster_version=version))
+    stream.seek(4)
+    assert decode_batch(stream, version) == [delete(b"n")]
+
+
+@VERSIONS
+def test_an_empty_batch_is_valid(version: int) -> None:
+    assert decoded(encode(cluster_version=version), version) == []
+
+
+def test_a_command_needs_its_cluster_version(monkeypatch: pytest.MonkeyPatch) -> None:
+    with pytest.raises(ValueError, match="report digest needs cluster version 2, not 1"):
+        encode(propose(ReportDigest(b"name", 1, b"")), cluster_version=1)
+    monkeypatch.setitem(DECLARATIONS, Flush, DECLARATIONS[Flush]._replace(since=3))
+    payload = encode(propose(Flush()), cluster_version=3)
+    with pytest.raises(BadBatch, match="needs cluster version 3, not 2"):
+        decoded(payload, 2)
+
+
+def test_typed_batches_need_cluster_version_2() -> None:
+    with pytest.raises(BadBatch, match="cluster version 1"):
+        decoded(encode(write(b"n")), 1)
+
+
+@VERSIONS
+@pytest.mark.parametrize(
+    ("proposal", "message"),
+    [
+        (write(b"n" * 256), "name|range"),
+        (delete(b"n" * 256), "invalid name"),
+        (delete(b"n", 2**63), "invalid if_version"),
+        (write(b"n", exptime=MAX_EXPTIME_SECONDS + 1), "exptime"),
+        (cas(b"n", 0, exptime=MAX_EXPTIME_SECONDS + 1), "exptime"),
+        (write(b"n", flags=FLAGS_MAX + 1), "invalid attributes"),
+        (propose(Write(b"n", b"", 0, ((FLAGS_ATTRIBUTE, "0"),))), "invalid attributes"),
+        (propose(Write(b"n", b"", 0, (("b", ""), ("a", "")))), "invalid attributes"),
+        (propose(Write(b"n", b"", 0, (("a", "é" * 4096),))), "invalid attributes"),
+        (once(b"job", 2**63, write(b"n")), "request id|range"),
+        (once(b"j" * 256, 1, delete(b"n")), "request id"),
+        (by(Author(b"a" * 256), delete(b"n")), "author"),
+        (Proposal(()), "0 commands"),
+        (Proposal(write(b"n").commands * 2), "2 commands"),
+        (together(part(1, b"")), "can't be part"),
+        (write(b"n", -1), "invalid upload"),
+        (attrs.evolve(write(b"n"), upload=Upload(1, (1, 2))), "2 sizes for 1 commands"),
+        (attrs.evolve(write(b"n", b"own"), upload=Upload(1, ())), "from an upload"),
+        (attrs.evolve(delete(b"n"), upload=Upload(1, ())), "from an upload"),
+    ],
+)
+def test_what_no_server_could_read_is_not_encoded(version: int, proposal: Proposal, message: str) -> None:
+    with pytest.raises(ValueError, match=message):
+        encode(proposal, cluster_version=version)
 
 
 @pytest.mark.parametrize(
-    "payload",
+    "proposal",
     [
-        pytest.param(b"", id="nothing"),
-        pytest.param(b"\x01", id="its mark alone"),
-        pytest.param(encode_batch(SOUND)[:-1], id="cut off"),
-        pytest.param(encode_batch(SOUND)[:15], id="cut off before its names"),
-        pytest.param(encode_batch(SOUND) + b"x", id="extra bytes"),
-        pytest.param(changed(0, b"\2"), id="another mark"),
-        pytest.param(changed(2, b"\2"), id="more commands than there are"),
-        pytest.param(changed(2, b"\xff\xff\xff\xff"), id="4,294,967,295 commands"),
-        pytest.param(changed(6, b"\0"), id="operation 0"),
-        pytest.param(changed(6, b"\x7f"), id="an unknown operation"),
-        pytest.param(changed(6, bytes((PART | STAGED,))), id="a piece that is the number of an upload"),
-        pytest.param(changed(6, bytes((WRITE | STAGED,))), id="the number of an upload in seven bytes"),
-        pytest.param(changed(7, b"\5"), id="a longer name"),
-        pytest.param(changed(8, b"\x06"), id="a shorter content"),
-        pytest.param(changed(8, b"\xff\xff\xff\xff"), id="a content of 4 GiB"),
-        pytest.param(encode_batch([WRITE, b"n", 0, MAX_EXPTIME_SECONDS + 1, b""]), id="an exptime over the limit"),
-        pytest.param(encode_batch([CHECK, b"n", 1, 0, b""]), id="a condition outside of a transaction"),
-        pytest.param(encode_batch([TOGETHER, b"", 2, 0, b"", *DELETION]), id="a transaction that is cut off"),
-        pytest.param(encode_batch([TOGETHER, b"", -1, 0, b"", *DELETION]), id="a transaction of -1 commands"),
-        pytest.param(encode_batch([TOGETHER, b"", 1, 0, b"", PART, b"", 1, 0, b"x"]), id="a piece in a transaction"),
+        propose(Write(b"n", b"", 0, (("key", "value"),))),
+        once(b"job", 1, write(b"n", flags=1)),
+        together(write(b"n", flags=1)),
+        check(b"n", 1),
+        propose(SetQuota(b"", 0, MAX_EXPTIME_SECONDS + 1)),
     ],
 )
-def test_invalid_batches_are_refused(payload: bytes) -> None:
-    with pytest.raises(BadBatch):
+def test_what_release_0_2_would_get_wrong_is_not_encoded_for_it(proposal: Proposal) -> None:
+    with pytest.raises(ValueError, match="cluster version 1"):
+        encode(proposal, cluster_version=1)
+
+
+def test_flags_are_sent_to_release_0_2_only_if_they_change() -> None:
+    assert encode(propose(Extend(b"n", b"", 1, 2)), cluster_version=1) == legacy((32, 1, 2, b""))
+
+
+def section(kind: int, count: int, body: bytes) -> bytes:
+    return b"\2" + struct.pack("<BI", kind, count) + body + b"\xff"
+
+
+def row(command: list[object]) -> bytes:
+    encoded = cbor2.dumps([[[command], False, None, None, None]])
+    return section(128, len(encoded), encoded)
+
+
+def legacy(*rows: tuple[int, int, int, bytes]) -> bytes:
+    """Encode rows of operation, argument, exptime and content for cluster version 1."""
+    operations, arguments, exptimes, contents = zip(*rows, strict=True)
+    count = len(rows)
+    numbers = struct.pack(f"<{count}I{2 * count}q", *map(len, contents), *arguments, *exptimes)
+    return (
+        struct.pack("<BBI", 1, 3, count)
+        + bytes(operations)
+        + b"\1" * count
+        + numbers
+        + b"n" * count
+        + b"".join(contents)
+    )
+
+
+@pytest.mark.parametrize(
+    ("payload", "message"),
+    [
+        (b"", "no batches that start"),
+        (cbor2.dumps([1, b"name", 0, 0, b""]), "no batches that start with 0x85"),
+        (section(16, 1, bytes(5)), "unknown kind 16"),
+        (section(4, 1, bytes(13)), "unknown kind 4"),
+        (section(0, 0, b""), "empty"),
+        (section(0, 2**32 - 1, b""), "truncated"),
+        (section(0, 1, b"\0" + struct.pack("<I", PART_BYTES + 1) + bytes(PART_BYTES + 1)), "plain write has more"),
+        (section(1, 1, bytes(5) + struct.pack("<q", MAX_EXPTIME_SECONDS + 1)), "exptime"),
+        (row([99, b"name"]), "no command has the tag 99"),
+        (row([3, b"name"]), "tag 3 and 1 fields"),
+        (row([3, "name", 1]), "invalid name"),
+        (row([3, b"name", True]), "invalid if_version"),
+        (row([20, 1, -1]), "invalid size"),
+        (row([20, 1, b"content"]), "invalid size"),
+        (legacy((41, 1, 0, b"")), "unknown operation 41"),
+        (legacy((1, 0, MAX_EXPTIME_SECONDS + 1, b"")), "exptime"),
+        (legacy((0x86, 1, 0, bytes(8))), "from an upload"),
+        (legacy((0x81, 0, 0, bytes(7))), "truncated"),
+        (legacy((14, 2, 0, b""), (3, 1, 0, b"")), "incomplete"),
+        (legacy((14, 1, 0, b"x"), (3, 1, 0, b"")), "incomplete"),
+        (legacy((14, 1, 0, b""), (7, 1, 0, b"")), "can't be part"),
+        (legacy((15, 1, 0, b"")), "flags don't follow"),
+        (legacy((3, 1, 0, b""), (15, 1, 0, b"")), "Delete can't change flags"),
+    ],
+    ids=lambda value: value if isinstance(value, str) else "",
+)
+def test_invalid_batches_are_refused(payload: bytes, message: str) -> None:
+    with pytest.raises(BadBatch, match=message):
         decoded(payload)
 
 
-@given(st.binary(max_size=64))
-def test_any_bytes_are_decoded_or_refused(payload: bytes) -> None:
-    check(payload)
-    check(b"\1" + payload)
+@VERSIONS
+def test_a_batch_of_another_length_is_refused(version: int) -> None:
+    payload = encode(*SAMPLE, cluster_version=version)
+    for bad in (payload + b"x", payload + b"\xff", *(payload[:end] for end in range(len(payload)))):
+        with pytest.raises(BadBatch):
+            decoded(bad)
 
 
-@given(st.binary(max_size=40), st.integers(0, 60), st.integers(0, 60))
-def test_damaged_batches_are_decoded_or_refused(inserted: bytes, start: int, cut: int) -> None:
-    sound = encode_batch([*SOUND, *SOUND, PART, b"", 7, 0, b"piece", WRITE, b"big", 0, 0, 7])
-    check(sound[:start] + inserted + sound[start + cut :])
-
-
-def check(payload: bytes) -> None:
-    """Decoding raises `BadBatch` or returns valid columns, which encode to the same batch."""
+@VERSIONS
+@given(st.binary(max_size=3), st.integers(0, 250), st.integers(0, 3))
+def test_damaged_batches_are_refused_or_safe_to_apply(version: int, inserted: bytes, start: int, removed: int) -> None:
+    sound = encode(*SAMPLE, cluster_version=version)
+    payload = sound[:start] + inserted + sound[start + removed :]
     try:
-        commands = commands_of(decoded(payload))
+        proposals = decoded(payload)
     except BadBatch:
         return
-    for operation, name, argument, exptime, content in commands:
-        assert operation in range(1, 9)
-        assert isinstance(name, bytes)
-        assert -(1 << 63) <= argument < 1 << 63
-        assert exptime <= MAX_EXPTIME_SECONDS
-        assert isinstance(content, bytes | int)
-    assert commands_of(decoded(encode_batch(list(chain.from_iterable(commands))))) == commands
-
-
-def commands_of(batch: Columns) -> list[tuple[int, bytes, int, int, bytes | int]]:
-    """Return the fields of each command."""
-    operations, names, arguments, exptimes, contents, sizes = batch
-    zeros = [0] * len(operations)
-    for operation, content, size in zip(operations, contents, sizes, strict=True):
-        assert isinstance(content, int) == bool(operation & STAGED)
-        assert isinstance(content, int) or size == len(content)
-    plain = [operation & ~STAGED for operation in operations]
-    return list(zip(plain, names, arguments or zeros, exptimes or zeros, contents, strict=True))
-
-
-def test_a_result_survives_cbor() -> None:
-    sent = [17, (Refusal.VERSION, 5)]
-    number, refusal = cbor2.loads(cbor2.dumps(sent))
-    assert number == 17
-    assert tuple(refusal) == (Refusal.VERSION, 5)
-
-
-def test_batches_of_earlier_versions_are_decoded() -> None:
-    fields: list[Field] = [*SOUND, PART, b"", 7, 0, b"piece", WRITE, b"big", 0, 0, 7]
-    assert commands_of(decoded(encode_batch(fields))) == commands_of(decoded(cbor2.dumps(fields)))
+    assert len(new_store().apply(0, 1, BytesIO(payload))) == len(proposals)

@@ -1,64 +1,72 @@
-"""Compression of the contents in a batch."""
+"""Compression of batches."""
 
 from __future__ import annotations
 
 import random
-from io import BytesIO
-from itertools import chain
 
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from fileserver.store.commands import WRITE, BadBatch
-from fileserver.store.formats.batches import decode_batch, encode_batch
-from fileserver.store.formats.compression import BATCH_BYTES_MIN, BadCompression, compress_contents, decompress_contents
+from fileserver.model.commands import content_in
+from fileserver.store.formats.batches import BadBatch, encode_batch
+from fileserver.store.formats.compression import CONTENT_BYTES_MIN, compress_block, decompress_block
+from tests.stage1_fileserver.store.store_commands import cas, decoded, write
 
+VERSIONS = pytest.mark.parametrize("version", [1, 2])
 TEXT = b"".join(b"line %d of a text that tells something\n" % number for number in range(2000))
 NOISE = random.Random(1).randbytes(1 << 16)
 
 
-def batch(*contents: bytes) -> bytes:
-    """Return a batch that writes each content."""
-    return encode_batch(list(chain.from_iterable((WRITE, b"n", 0, 0, content) for content in contents)))
+def batch(version: int, *contents: bytes, compress: bool = True) -> bytes:
+    """Return a batch that writes each content; every tenth with a cas."""
+    proposals = [cas(b"n", 0, each) if place % 10 == 1 else write(b"n", each) for place, each in enumerate(contents)]
+    return encode_batch(proposals, version, compress=compress)
 
 
-def test_text_shrinks_to_less_than_half() -> None:
+def contents_of(payload: bytes) -> list[bytes]:
+    return [content_in(proposal.commands[0]) for proposal in decoded(payload)]
+
+
+@VERSIONS
+def test_text_shrinks_to_less_than_half(version: int) -> None:
     contents = [TEXT[:16384], TEXT[16384:50000]]
-    payload = batch(*contents)
+    payload = batch(version, *contents)
     assert len(payload) < 25_000
-    assert decode_batch(BytesIO(payload))[4] == contents
+    assert contents_of(payload) == contents
 
 
-def test_small_contents_are_compressed_together() -> None:
+@VERSIONS
+def test_small_files_are_compressed_together(version: int) -> None:
     contents = [b'{"name": "server-%d", "role": "follower", "healthy": true}' % number for number in range(200)]
-    payload = batch(*contents)
+    payload = batch(version, *contents)
     assert len(payload) < sum(map(len, contents)) / 2
-    assert decode_batch(BytesIO(payload))[4] == contents
+    assert contents_of(payload) == contents
 
 
-def test_compression_can_be_switched_off() -> None:
-    payload = encode_batch([WRITE, b"n", 0, 0, TEXT], compress=False)
-    assert payload.endswith(TEXT)
-    assert decode_batch(BytesIO(payload))[4] == [TEXT]
+@VERSIONS
+def test_compression_can_be_switched_off(version: int) -> None:
+    assert TEXT in batch(version, TEXT, compress=False)
 
 
+@VERSIONS
 @pytest.mark.parametrize(
     ("contents", "is_compressed"),
     [
-        pytest.param([TEXT[:BATCH_BYTES_MIN]], True, id="enough"),
-        pytest.param([TEXT[: BATCH_BYTES_MIN - 1]], False, id="too little"),
-        pytest.param([TEXT[at : at + 64] for at in range(0, BATCH_BYTES_MIN, 64)], True, id="many small ones"),
+        pytest.param([TEXT[:CONTENT_BYTES_MIN]], True, id="enough"),
+        pytest.param([TEXT[: CONTENT_BYTES_MIN - 1]], False, id="too little"),
+        pytest.param([TEXT[at : at + 64] for at in range(0, CONTENT_BYTES_MIN, 64)], True, id="many small ones"),
         pytest.param([NOISE], False, id="noise"),
         pytest.param([NOISE, bytes(9000)], False, id="too little saved"),
         pytest.param([NOISE, bytes(12000)], True, id="enough saved"),
         pytest.param([], False, id="nothing"),
     ],
 )
-def test_contents_are_compressed_only_if_it_saves_enough(contents: list[bytes], is_compressed: bool) -> None:
-    assert (compress_contents(contents, sum(map(len, contents))) is not None) == is_compressed
+def test_compression_is_used_only_if_it_saves_enough(version: int, contents: list[bytes], is_compressed: bool) -> None:
+    assert (batch(version, *contents) != batch(version, *contents, compress=False)) == is_compressed
 
 
+@VERSIONS
 @given(
     st.lists(
         st.builds(
@@ -70,15 +78,15 @@ def test_contents_are_compressed_only_if_it_saves_enough(contents: list[bytes], 
         max_size=6,
     )
 )
-def test_contents_come_back(contents: list[bytes]) -> None:
-    assert decode_batch(BytesIO(batch(*contents)))[4] == contents
+def test_content_comes_back(version: int, contents: list[bytes]) -> None:
+    assert contents_of(batch(version, *contents)) == contents
 
 
 def damaged(packed: bytes, place: int) -> bytes:
     return packed[:place] + bytes((packed[place] ^ 0xFF,)) + packed[place + 1 :]
 
 
-PACKED = compress_contents([TEXT], len(TEXT)) or b""
+PACKED = compress_block(TEXT) or b""
 
 
 @pytest.mark.parametrize(
@@ -94,12 +102,13 @@ PACKED = compress_contents([TEXT], len(TEXT)) or b""
     ],
 )
 def test_invalid_data_is_refused(packed: bytes, total_bytes: int) -> None:
-    with pytest.raises(BadCompression):
-        decompress_contents(packed, total_bytes)
+    with pytest.raises(ValueError, match="compressed"):
+        decompress_block(packed, total_bytes)
 
 
-def test_a_batch_with_invalid_data_is_refused() -> None:
-    payload = batch(TEXT)
+@VERSIONS
+def test_a_batch_with_invalid_data_is_refused(version: int) -> None:
+    payload = batch(version, TEXT)
     for bad in (payload[:-1], payload + b"x", payload[:-5000], payload[:12]):
         with pytest.raises(BadBatch):
-            decode_batch(BytesIO(bad))
+            decoded(bad)

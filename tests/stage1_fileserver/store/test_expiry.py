@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from fileserver.store import store as store_module
+from fileserver.store.file_table import DUE_FILES_SEARCHED
 from fileserver.store.store import Store
 from tests.stage1_fileserver.store.store_commands import (
     SECOND_US,
@@ -12,6 +13,7 @@ from tests.stage1_fileserver.store.store_commands import (
     cas,
     content_of_file,
     delete,
+    new_store,
     run,
     touch,
     write,
@@ -19,7 +21,7 @@ from tests.stage1_fileserver.store.store_commands import (
 
 
 def test_a_file_exists_until_its_deadline() -> None:
-    store = Store()
+    store = new_store()
     run(store, write(b"x", b"1", exptime=2), clock_us=5)
     assert store.next_deadline_us() == 5 + 2 * SECOND_US
     store.advance(4 + 2 * SECOND_US)
@@ -32,21 +34,21 @@ def test_a_file_exists_until_its_deadline() -> None:
 
 
 def test_each_expiry_takes_a_version_before_the_batch_that_comes_with_it() -> None:
-    store = Store()
+    store = new_store()
     run(store, write(b"late", exptime=3), write(b"early", exptime=1), write(b"stays"))
     assert run(store, write(b"next"), clock_us=3 * SECOND_US) == [6]
     assert [store.lookup(name) is None for name in (b"late", b"early", b"stays")] == [True, True, False]
 
 
 def test_an_expired_file_is_absent_for_the_commands_of_the_same_batch() -> None:
-    store = Store()
+    store = new_store()
     run(store, write(b"x", b"old", exptime=1))
     assert run(store, cas(b"x", 0, b"new"), append(b"x", b"er"), clock_us=SECOND_US) == [3, 4]
     assert content_of_file(store, b"x") == b"newer"
 
 
 def test_the_clock_never_goes_back() -> None:
-    store = Store()
+    store = new_store()
     store.advance(5 * SECOND_US)
     store.advance(3 * SECOND_US)
     assert run(store, write(b"x", exptime=1), clock_us=SECOND_US) == [1]
@@ -55,7 +57,7 @@ def test_the_clock_never_goes_back() -> None:
 
 
 def test_write_and_cas_replace_the_expiry() -> None:
-    store = Store()
+    store = new_store()
     run(store, write(b"x", exptime=1), write(b"x"), write(b"y", exptime=1), cas(b"y", 3))
     assert store.next_deadline_us() is None
     run(store, write(b"x", exptime=9), write(b"x", exptime=4))
@@ -63,7 +65,7 @@ def test_write_and_cas_replace_the_expiry() -> None:
 
 
 def test_append_keeps_the_expiry_unless_it_sets_one() -> None:
-    store = Store()
+    store = new_store()
     run(store, append(b"x", b"1"), append(b"y", b"1", exptime=7), write(b"z", exptime=5))
     assert store.next_deadline_us() == 5 * SECOND_US
     run(store, append(b"y", b"2"), append(b"z", b"2", exptime=0), clock_us=SECOND_US)
@@ -73,7 +75,7 @@ def test_append_keeps_the_expiry_unless_it_sets_one() -> None:
 
 
 def test_a_batch_of_writes_ends_the_expiry_of_its_files_only() -> None:
-    store, other = Store(), Store()
+    store, other = new_store(), new_store()
     names = [b"%d" % number for number in range(20)]
     run(store, *(write(name, exptime=5 + int(name)) for name in names))
     run(other, *(write(name) for name in names))
@@ -88,21 +90,21 @@ def test_a_batch_of_writes_ends_the_expiry_of_its_files_only() -> None:
 
 
 def test_touch_changes_the_expiry_and_nothing_else() -> None:
-    store = Store()
+    store = new_store()
     run(store, write(b"x", b"content", exptime=5))
     before = store.lookup(b"x")
     assert before is not None
     assert run(store, touch(b"x", 9), clock_us=SECOND_US) == [1]
     after = store.lookup(b"x")
     assert after is not None
-    assert after == (before.version, 10 * SECOND_US, before.size, before.content)
+    assert after == (before.version, 10 * SECOND_US, before.size, before.content, ())
     assert run(store, touch(b"x", 0)) == [1]
     assert store.next_deadline_us() is None
     assert store.version == 1
 
 
 def test_a_file_expires_at_its_last_deadline_only() -> None:
-    store = Store()
+    store = new_store()
     for exptime in range(1, 500):
         run(
             store, write(b"x", exptime=1000 - exptime), touch(b"x", exptime), write(b"y", exptime=exptime), delete(b"y")
@@ -112,6 +114,16 @@ def test_a_file_expires_at_its_last_deadline_only() -> None:
     assert (store.version, store.files) == (version, 1)
     store.advance(1000 * SECOND_US)
     assert (store.version, store.files) == (version + 1, 0)
+
+
+def test_the_last_deadline_that_is_due_among_some_files() -> None:
+    store = new_store()
+    run(store, write(b"a/1", exptime=1), write(b"a/2", exptime=2), write(b"b", exptime=3), write(b"a/3", exptime=9))
+    prefixes = (b"a/",), (b"a/1", b"c"), (b"",), (b"c",), ()
+    assert [store.last_due_us(each, 3 * SECOND_US) // SECOND_US for each in prefixes] == [2, 1, 3, 0, 0]
+    assert store.last_due_us((b"",), SECOND_US - 1) == 0
+    run(store, *(write(b"b%d" % number, exptime=3) for number in range(DUE_FILES_SEARCHED)))
+    assert store.last_due_us((b"c",), 4 * SECOND_US) == 3 * SECOND_US, "too many are due to search them"
 
 
 class TestManyAtOnce:
@@ -125,7 +137,7 @@ class TestManyAtOnce:
 
     def filled(self, others: int) -> Store:
         """A store with 100 files that expire after one second, one that expires later, and others that never do."""
-        store = Store()
+        store = new_store()
         run(store, *(write(b"%03d-stays" % number, b"stays") for number in range(others)))
         run(store, *(write(b"%03d" % (number * 37 % self.FILES), b"x", exptime=1) for number in range(self.FILES)))
         run(store, write(b"later", exptime=2))
@@ -151,14 +163,14 @@ class TestManyAtOnce:
         assert len(view.next_slice(2000)) == others + self.FILES + 1
 
     def test_files_expire_in_order_of_deadline_then_version(self) -> None:
-        store = Store()
+        store = new_store()
         run(store, *(write(b"%d" % number, exptime=1 + (number < 7)) for number in range(21)))
         assert not store.begin_to_advance(2 * SECOND_US)
         assert not store.begin_to_advance(2 * SECOND_US)
         assert [int(name) for name, _ in store.view().next_slice(100)] == list(range(7))
 
     def test_a_few_expire_when_the_clock_advances(self) -> None:
-        store = Store()
+        store = new_store()
         run(store, write(b"a", exptime=1), write(b"b", exptime=1), write(b"c"))
         assert store.begin_to_advance(SECOND_US // 2)
         assert store.begin_to_advance(SECOND_US)
@@ -167,7 +179,7 @@ class TestManyAtOnce:
         assert store.files == 1
 
     def test_a_restore_ends_it(self) -> None:
-        store, other = self.filled(0), Store()
+        store, other = self.filled(0), new_store()
         assert not store.begin_to_advance(SECOND_US)
         restore = store.begin_restore()
         for chunk in other.snapshot():

@@ -7,24 +7,28 @@ from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
 
-from fileserver.store.commands import APPEND, DELETE, WRITE
-from fileserver.store.contents import PART_BYTES, Content, content_of, cut, join_contents, pieces_of, size_of
-from fileserver.store.history import CHANGE_BYTES, EXPIRE, Change, History
+from fileserver.model.contents import PART_BYTES, Content, content_of, cut, join_contents, size_of
+from fileserver.model.events import Event, EventKind
+from fileserver.model.files import File
+from fileserver.store.history import CHANGE_BYTES, History
+from tests.stage1_fileserver.store.store_commands import (
+    joined,
+)
 
 NAMES = st.sampled_from([b"a", b"b", b"c"])
 CONTENTS = st.binary(max_size=9) | st.sampled_from([PART_BYTES - 1, 3 * PART_BYTES]).map(lambda size: b"x" * size)
 LIMIT_BYTES = 6 * PART_BYTES
 
 
-def joined(content: Content) -> bytes:
-    return b"".join(pieces_of(content))
+def file_with(content: Content, deadline_us: int = 0) -> File:
+    return File(1, deadline_us, size_of(content), content)
 
 
 @attrs.frozen
 class Expected:
     """A change, what it wrote, and what the file was then."""
 
-    change: Change
+    change: Event
     content: bytes
     file: bytes | None
 
@@ -41,33 +45,39 @@ class HistoryMachine(RuleBasedStateMachine):
     def _note(self, what: int, name: bytes, content: bytes, deadline_us: int, client: bytes) -> None:
         version = len(self.made) + 1
         file = self.files.get(name)
-        change = Change(version, what, name, len(content), deadline_us, 10 * version, client)
+        change = Event(version, what, name, len(content), deadline_us, 10 * version, client, None)
         self.made.append(Expected(change, content, None if file is None else joined(file)))
 
-    @rule(names=st.lists(NAMES, min_size=1, max_size=5), content=st.binary(max_size=9))
-    def write_many(self, names: list[bytes], content: bytes) -> None:
-        clock_us = 10 * (len(self.made) + 1)
-        self.history.add_writes(names, [content] * len(names), [len(content)] * len(names), clock_us)
+    @rule(
+        names=st.lists(NAMES, min_size=1, max_size=5),
+        content=st.binary(max_size=9) | st.just(bytes(PART_BYTES // 2)),
+        deadline_us=st.integers(0, 1),
+        client=st.sampled_from([b"", b"carla"]),
+    )
+    def write_many(self, names: list[bytes], content: bytes, deadline_us: int, client: bytes) -> None:
+        clock_us, count = 10 * (len(self.made) + 1), len(names)
+        optional = [(value,) * count if value else () for value in (deadline_us, client)]
+        self.history.add_writes(tuple(names), (content,) * count, (len(content),) * count, clock_us, *optional)
         for name in names:
             self.files[name] = content
-            self._note(WRITE, name, content, 0, b"")
+            self._note(EventKind.WRITE, name, content, deadline_us, client)
             change = self.made[-1].change._replace(clock_us=clock_us)
             self.made[-1] = attrs.evolve(self.made[-1], change=change)
 
     @rule(name=NAMES, content=CONTENTS, deadline_us=st.integers(0, 2))
     def write(self, name: bytes, content: bytes, deadline_us: int) -> None:
         self.files[name] = whole = content_of(cut(content))
-        self._note(WRITE, name, content, deadline_us, b"anna")
-        self.history.add_write(name, whole, len(content), deadline_us, 10 * len(self.made), b"anna")
+        self._note(EventKind.WRITE, name, content, deadline_us, b"anna")
+        self.history.add_write(name, file_with(whole, deadline_us), 10 * len(self.made), b"anna")
 
     @rule(name=NAMES, content=CONTENTS)
     def append(self, name: bytes, content: bytes) -> None:
         old = self.files.get(name, b"")
         self.files[name] = new = join_contents(old, content_of(cut(content)))
-        self._note(APPEND, name, content, 0, b"bob")
-        self.history.add_append(name, new, size_of(old), size_of(new), 0, 10 * len(self.made), b"bob")
+        self._note(EventKind.APPEND, name, content, 0, b"bob")
+        self.history.add_append(name, file_with(new), size_of(old), 10 * len(self.made), b"bob")
 
-    @rule(name=NAMES, what=st.sampled_from([DELETE, EXPIRE]))
+    @rule(name=NAMES, what=st.sampled_from([EventKind.DELETE, EventKind.EXPIRE]))
     def remove(self, name: bytes, what: int) -> None:
         if self.files.pop(name, None) is not None:
             self._note(what, name, b"", 0, b"")
@@ -94,11 +104,10 @@ class HistoryMachine(RuleBasedStateMachine):
         ]
         for version in range(history.first_version, history.next_version):
             expected = self.made[version - 1]
-            ((change, content),) = history.changes(version, version + 1)
-            assert change == expected.change
+            (event,) = history.changes(version, version + 1)
+            assert event._replace(content=None) == expected.change
             if version >= history.first_with_content:
-                assert content is not None
-                assert joined(content) == expected.content
+                assert joined(event.content) == expected.content
                 file = history.file(version)
                 assert (None if file is None else joined(file.content)) == expected.file
                 assert file is None or file.size == len(expected.file or b"")
@@ -115,7 +124,7 @@ def test_a_growing_log_file_is_kept_once() -> None:
     for _ in range(2000):
         start = size_of(content)
         content = join_contents(content, b"line\n")
-        history.add_append(b"log", content, start, start + 5, 0, 0, b"")
+        history.add_append(b"log", file_with(content), start, 0, b"")
     history.trim()
     assert history.first_with_content == 1
     assert history.kept_bytes == 2000 * (5 + CHANGE_BYTES)
@@ -123,15 +132,21 @@ def test_a_growing_log_file_is_kept_once() -> None:
 
 def test_the_content_of_a_deleted_file_counts_as_a_whole() -> None:
     history = History(1 << 20)
-    history.add_append(b"log", b"x" * 1000, 990, 1000, 0, 0, b"")
-    history.add_removal(DELETE, b"log", 0)
+    history.add_append(b"log", file_with(b"x" * 1000), 990, 0, b"")
+    history.add_removal(EventKind.DELETE, b"log", 0)
     assert history.kept_bytes == 1000 + 2 * CHANGE_BYTES
 
 
 def test_nothing_is_kept_without_a_limit() -> None:
     history = History(0)
-    history.add_writes([b"a", b"b"], [b"", b""], [0, 0], 0)
-    history.add_append(b"a", b"x", 0, 1, 0, 0, b"")
+    history.add_writes((b"a", b"b"), (b"", b""), (0, 0), 0, (), ())
+    history.add_append(b"a", file_with(b"x"), 0, 0, b"")
     history.trim()
     assert history.first_version == history.first_with_content == history.next_version == 4
     assert history.kept_bytes == 0
+
+
+def test_a_range_of_changes_may_be_empty() -> None:
+    history = History()
+    history.add_write(b"a", file_with(b""), 0, b"")
+    assert [*history.changes(1, 1)] == [*history.changes(2, 9)] == []

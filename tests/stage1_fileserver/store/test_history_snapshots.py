@@ -7,10 +7,28 @@ from typing import Any
 import cbor2
 import pytest
 
-from fileserver.store.formats.snapshot_chunks import CHANGES, CLIENTS, FLAGGED, HISTORY, RUN, BadSnapshot
+from fileserver.model.users import Author
+from fileserver.store.formats.snapshot_chunks import (
+    ATTRIBUTES,
+    CHANGES,
+    CLIENTS,
+    FLAGGED,
+    HISTORY,
+    RUN,
+    WRITES,
+    BadSnapshot,
+)
 from fileserver.store.history import History
 from fileserver.store.store import Store
-from tests.stage1_fileserver.store.store_commands import append, delete, restored, run, write
+from tests.stage1_fileserver.store.store_commands import (
+    append,
+    by,
+    delete,
+    new_store,
+    restored,
+    run,
+    write,
+)
 
 
 def listed(store: Store) -> list[Any]:
@@ -20,7 +38,7 @@ def listed(store: Store) -> list[Any]:
 
 def test_contents_that_are_gone_stay_gone() -> None:
     """The oldest changes of each kind have lost their contents, and the others not."""
-    store = Store(History(3000))
+    store = new_store(History(3000))
     run(store, write(b"a", b"x" * 900), write(b"b", b"x" * 900))
     run(store, append(b"log", b"1"))
     run(store, write(b"a", b"x" * 900, exptime=9))
@@ -32,8 +50,18 @@ def test_contents_that_are_gone_stay_gone() -> None:
     assert list(copy.snapshot()) == list(store.snapshot())
 
 
+@pytest.mark.parametrize(("cluster_version", "kind"), [(1, CHANGES), (2, WRITES)])
+def test_writes_keep_their_clients_and_deadlines(cluster_version: int, kind: int) -> None:
+    """Until the cluster version rises, they are in chunks that release 0.2.0 can read."""
+    store = new_store(cluster_version=cluster_version)
+    run(store, by(Author(b"anna"), write(b"a", b"1")), write(b"a", b"2", exptime=1))
+    chunks = list(store.snapshot())
+    assert cbor2.loads(chunks[-2])[0] == kind
+    assert [(event.client, event.deadline_us) for event in listed(restored(chunks))] == [(b"anna", 0), (b"", 10**6)]
+
+
 def test_a_run_of_appends_goes_bit_by_bit() -> None:
-    store = Store(History(1000))
+    store = new_store(History(1000))
     for _ in range(5):
         run(store, append(b"log", b"x" * 100))
     assert 1 < store.history.first_with_content < 5
@@ -49,6 +77,11 @@ def test_a_run_of_appends_goes_bit_by_bit() -> None:
         pytest.param([CHANGES, [["name"], [b""], [0], 0]], id="text as a name in a row of writes"),
         pytest.param([CHANGES, [1, "name", b"", 0, 0, 0, 0, b""]], id="text as a name"),
         pytest.param([CHANGES, [1, b"name", b"xy", 0, 1, 0, 0, b""]], id="a content of another size"),
+        pytest.param([CHANGES, [2, b"name", b"", 0, 0, 0, 0, b""]], id="an unknown kind of event"),
+        pytest.param([CHANGES, [1, b"name", 0, 0, 0, 0, 0, b""]], id="the content of a file that doesn't exist"),
+        pytest.param([WRITES, [[b"a"], [b""], [0], 0, [], [b"anna", b"bob"]]], id="more clients than writes"),
+        pytest.param([ATTRIBUTES, [b"x", ["key", 5]]], id="a number as an attribute"),
+        pytest.param([ATTRIBUTES, [b"x", ["key", "value"]]], id="attributes of a file that doesn't exist"),
         pytest.param([HISTORY, 1, 1, 1, 0], id="a second head"),
         pytest.param([RUN, 1, 0, 5, 1], id="an append without its content"),
         pytest.param([CLIENTS, ["anna"], b"\1" + b"\0" * 7, 0, [1]], id="text as a client"),
@@ -56,22 +89,22 @@ def test_a_run_of_appends_goes_bit_by_bit() -> None:
     ],
 )
 def test_damaged_chunks(chunk: list[Any]) -> None:
-    restore = Store().begin_restore()
-    for good in list(Store().snapshot())[:-1]:
+    restore = new_store().begin_restore()
+    for good in list(new_store().snapshot())[:-1]:
         restore.feed(good)
     with pytest.raises(BadSnapshot):
         restore.feed(cbor2.dumps(chunk))
 
 
 def test_changes_without_a_head() -> None:
-    restore = Store().begin_restore()
-    restore.feed(next(Store().snapshot()))
+    restore = new_store().begin_restore()
+    restore.feed(next(new_store().snapshot()))
     with pytest.raises(BadSnapshot, match="head of the history"):
         restore.feed(cbor2.dumps([CHANGES]))
 
 
 def test_a_restored_store_keeps_to_the_limits_of_its_own_history() -> None:
-    stores = Store(History(1000, changes_min=10)), Store(History(1000, changes_min=10))
+    stores = new_store(History(1000, changes_min=10)), new_store(History(1000, changes_min=10))
     run(stores[0], write(b"a", b"x"))
     restore = stores[1].begin_restore()
     for chunk in stores[0].snapshot():
@@ -84,8 +117,9 @@ def test_a_restored_store_keeps_to_the_limits_of_its_own_history() -> None:
 
 
 def test_changes_that_release_0_2_left_in_an_empty_history_are_dropped() -> None:
-    store = Store()
+    store = new_store()
     run(store, write(b"large", bytes(300_000)), write(b"large", b"small"), append(b"log", b"line"))
-    store.history.begin_loading(4, 4, 4)  # As after history_bytes was set to 0.
+    run(store, append(b"ended", b"line"), delete(b"ended"))
+    store.history.begin_loading(6, 6, 6)  # As after history_bytes was set to 0.
     copy = restored(store.snapshot())
-    assert (copy.state_hash(), list(copy.history.changes(4, 9))) == (store.state_hash(), [])
+    assert (copy.state_hash(), list(copy.history.changes(1, 9))) == (store.state_hash(), [])

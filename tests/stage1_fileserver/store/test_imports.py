@@ -4,22 +4,40 @@ from __future__ import annotations
 
 import pytest
 
-from fileserver.store.commands import BY, SET_QUOTA, SET_USER, Refusal
+from fileserver.model.commands import (
+    Flush,
+    Result,
+    SetUser,
+)
+from fileserver.model.errors import (
+    DENIED,
+    IMPORTING,
+    OVER_QUOTA,
+    UPLOAD_LOST,
+    Invalid,
+    Reason,
+    WrongVersion,
+)
+from fileserver.model.files import File, with_flags
+from fileserver.model.settings import ClusterSettings
+from fileserver.model.users import BY_SERVER, Author, hash_token
 from fileserver.store.imports import IMPORTED_VERSION_MAX, SKIPPED_VERSIONS
-from fileserver.store.settings import ClusterSettings
 from fileserver.store.store import Store
-from fileserver.store.users import BY_SERVER, hash_token
 from tests.stage1_fileserver.store.store_commands import (
     SECOND_US,
     append,
     begin_import,
+    by,
     cas,
     content_of_file,
     delete,
     end_import,
     import_file,
+    new_store,
     once,
     part,
+    propose,
+    quota,
     restored,
     run,
     together,
@@ -29,13 +47,12 @@ from tests.stage1_fileserver.store.store_commands import (
 
 BACKUP = b"monday"
 FIRST_VERSION = 7 + SKIPPED_VERSIONS
-WAIT = (Refusal.IMPORTING, 0)
 
 
 @pytest.fixture
 def store() -> Store:
     """A store that is loading a backup, whose last version is 7."""
-    store = Store()
+    store = new_store()
     assert run(store, begin_import(BACKUP, 7), clock_us=100 * SECOND_US) == [FIRST_VERSION]
     return store
 
@@ -43,24 +60,24 @@ def store() -> Store:
 def test_files_keep_their_versions_and_no_version_is_used_again(store: Store) -> None:
     assert run(store, import_file(b"a", 3, b"x"), import_file(b"b", 7, b"y", 60), end_import(BACKUP)) == [3, 7, 0]
     assert content_of_file(store, b"a") == b"x"
-    record = store.lookup(b"b")
-    assert record is not None
-    assert (record.version, record.deadline_us) == (7, 160 * SECOND_US)
+    file = store.lookup(b"b")
+    assert file is not None
+    assert (file.version, file.deadline_us) == (7, 160 * SECOND_US)
     stale = run(store, cas(b"a", 4, b"stale"), cas(b"a", FIRST_VERSION, b"stale"))
-    assert stale == [(Refusal.VERSION, 3)] * 2
+    assert stale == [WrongVersion(3)] * 2
     assert run(store, cas(b"a", 3, b"z")) == [FIRST_VERSION + 1]
 
 
 def test_only_a_new_store_takes_a_backup() -> None:
-    store = Store()
+    store = new_store()
     run(store, write(b"a"), delete(b"a"))
-    assert run(store, begin_import(BACKUP, 7), import_file(b"a", 1)) == [(Refusal.VERSION, 2)] * 2
+    assert run(store, begin_import(BACKUP, 7), import_file(b"a", 1)) == [WrongVersion(2)] * 2
     assert store.files == 0
 
 
 @pytest.mark.parametrize("version", [-1, IMPORTED_VERSION_MAX + 1])
 def test_impossible_versions(version: int) -> None:
-    assert run(Store(), begin_import(BACKUP, version)) == [(Refusal.VERSION, 0)]
+    assert run(new_store(), begin_import(BACKUP, version)) == [WrongVersion(0)]
 
 
 def test_each_step_can_be_repeated(store: Store) -> None:
@@ -72,27 +89,38 @@ def test_each_step_can_be_repeated(store: Store) -> None:
 
 def test_a_late_repetition_changes_nothing(store: Store) -> None:
     run(store, import_file(b"a", 3), end_import(BACKUP), delete(b"a"))
-    refused = (Refusal.VERSION, FIRST_VERSION + 1)
+    refused = WrongVersion(FIRST_VERSION + 1)
     assert run(store, begin_import(BACKUP, 7), import_file(b"a", 3)) == [refused] * 2
     assert store.files == 0
 
 
 def test_two_backups_are_not_mixed(store: Store) -> None:
     run(store, import_file(b"a", 3))
-    assert run(store, begin_import(b"tuesday", 7), end_import(b"tuesday")) == [WAIT] * 2
-    assert run(store, import_file(b"a", 4)) == [(Refusal.VERSION, 3)]
-    assert run(store, import_file(b"b", 8), import_file(b"b", 0)) == [(Refusal.VERSION, FIRST_VERSION)] * 2
+    assert run(store, begin_import(b"tuesday", 7), end_import(b"tuesday")) == [IMPORTING] * 2
+    assert run(store, import_file(b"a", 4)) == [WrongVersion(3)]
+    assert run(store, import_file(b"b", FIRST_VERSION), import_file(b"b", 0)) == [WrongVersion(FIRST_VERSION)] * 2
+
+
+@pytest.mark.parametrize(("cluster_version", "result"), [(1, WrongVersion(FIRST_VERSION)), (2, 8)])
+def test_versions_after_the_last_one_of_the_backup(cluster_version: int, result: Result) -> None:
+    store = new_store(cluster_version=cluster_version)
+    assert run(store, begin_import(BACKUP, 7), import_file(b"a", 8)) == [FIRST_VERSION, result]
+
+
+def test_files_keep_their_flags(store: Store) -> None:
+    run(store, import_file(b"a", 3, flags=5), import_file(b"a", 3))
+    assert store.lookup(b"a").attributes == with_flags(5)
 
 
 def test_other_changes_wait_for_the_end(store: Store) -> None:
     run(store, import_file(b"a", 3), part(1, b"x"))
     changes = (write(b"a"), cas(b"a", 3), delete(b"a"), append(b"a", b"x"), touch(b"a", 1), write(b"b", 1))
-    assert run(store, *changes) == [WAIT] * len(changes)
-    assert run(store, write(b"a"), write(b"b")) == [WAIT] * 2, "plain writes are a case of their own"
-    assert run(store, once(b"anna", 1), write(b"b")) == [WAIT]
-    assert run(store, *together(write(b"b"))) == [WAIT]
-    assert run(store, end_import(BACKUP), once(b"anna", 1), write(b"b")) == [0, FIRST_VERSION + 1]
-    assert run(store, write(b"c", 1)) == [(Refusal.UPLOAD_LOST, 0)], "a refused change has used up its upload"
+    assert run(store, *changes) == [IMPORTING] * len(changes)
+    assert run(store, write(b"a"), write(b"b")) == [IMPORTING] * 2, "plain writes are a case of their own"
+    assert run(store, once(b"anna", 1, write(b"b"))) == [IMPORTING]
+    assert run(store, once(b"anna", 1, together()), together(write(b"b")), propose(Flush())) == [IMPORTING] * 3
+    assert run(store, end_import(BACKUP), once(b"anna", 1, write(b"b"))) == [0, FIRST_VERSION + 1]
+    assert run(store, write(b"c", 1)) == [UPLOAD_LOST], "a refused change has used up its upload"
 
 
 def test_files_that_expire_during_an_import_do_not_come_back(store: Store) -> None:
@@ -108,7 +136,7 @@ def test_large_files(store: Store) -> None:
     content = bytes(300_000)
     run(store, part(1, content), import_file(b"a", 3, 1))
     assert content_of_file(store, b"a") == content
-    assert run(store, import_file(b"a", 3, 1)) == [(Refusal.UPLOAD_LOST, 0)]
+    assert run(store, import_file(b"a", 3, 1)) == [UPLOAD_LOST]
 
 
 def test_an_unfinished_import_is_in_snapshots(store: Store) -> None:
@@ -116,17 +144,17 @@ def test_an_unfinished_import_is_in_snapshots(store: Store) -> None:
     copy = restored(store.snapshot())
     assert copy.state_hash() == store.state_hash()
     for each in (store, copy):
-        assert run(each, write(b"b")) == [WAIT]
+        assert run(each, write(b"b")) == [IMPORTING]
         assert run(each, import_file(b"b", 4, b"", 10), end_import(BACKUP)) == [4, 0]
     assert copy.state_hash() == store.state_hash()
 
 
 def test_a_new_cluster_skips_versions_that_the_old_one_may_have_given_out() -> None:
-    store = Store()
+    store = new_store()
     run(store, write(b"a", b"x"))
     store.skip_versions()
     assert run(store, write(b"b", b"y")) == [2 + SKIPPED_VERSIONS]
-    assert store.lookup(b"a") == (1, 0, 1, b"x")
+    assert store.lookup(b"a") == File(1, 0, 1, b"x")
     assert store.history.first_version == 2 + SKIPPED_VERSIONS
 
 
@@ -136,44 +164,44 @@ def token(secret: bytes) -> bytes:
 
 def test_users_and_quotas_take_effect_with_the_end(store: Store) -> None:
     """With the same command, so that nobody reads a file without permission."""
-    old = Store()
-    run(old, (SET_USER, b"root", 0, 0, token(b"secret") + b"\nadmin"))
-    run(old, (BY, b"", BY_SERVER, 0, b""), (SET_USER, b"certified", 0, 0, b"requests 7"))
-    run(old, (BY, b"", BY_SERVER, 0, b""), (SET_QUOTA, b"a", 5, 1, b""))
-    text = ClusterSettings.of(old.users, old.quotas).encode()
+    old = new_store()
+    run(old, propose(SetUser(b"root", token(b"secret") + b"\nadmin", exists=False)))
+    run(old, by(Author(b"", BY_SERVER), propose(SetUser(b"certified", b"requests 7", exists=False))))
+    run(old, by(Author(b"", BY_SERVER), quota(b"a", 5, 1)))
+    text = ClusterSettings.of(old.users.by_name, old.quotas).encode()
     assert run(store, import_file(b"a", 3, b"x")) == [3]
     assert not store.users.by_name
     assert run(store, end_import(BACKUP, text)) == [0]
-    assert ClusterSettings.of(store.users, store.quotas).encode() == text
+    assert ClusterSettings.of(store.users.by_name, store.quotas).encode() == text
     assert {*store.users.by_name} == {b"root", b"certified", b"anyone"}
     assert run(store, write(b"b")) == [FIRST_VERSION + 1], "anyone may write, as in the old cluster"
-    root = (BY, b"root", store.users.sign_in(b"root", b"secret"), 0, b"")
-    assert run(store, root, write(b"a2")) == [(Refusal.OVER_QUOTA, 0)]
+    root = Author(b"root", store.users.sign_in(b"root", b"secret"))
+    assert run(store, by(root, write(b"a2"))) == [OVER_QUOTA]
 
 
 def test_users_in_a_backup_replace_others_and_sign_them_out(store: Store) -> None:
-    run(store, (SET_USER, b"root", 0, 0, token(b"new") + b"\nadmin"))
-    root = (BY, b"root", store.users.sign_in(b"root", b"new"), 0, b"")
-    assert run(store, root, end_import(BACKUP, b"user root %b\nuser root admin \n" % token(b"old"))) == [0]
-    assert run(store, root, write(b"a")) == [(Refusal.DENIED, 0)]
+    run(store, propose(SetUser(b"root", token(b"new") + b"\nadmin", exists=False)))
+    root = Author(b"root", store.users.sign_in(b"root", b"new"))
+    assert run(store, by(root, end_import(BACKUP, b"user root %b\nuser root admin \n" % token(b"old")))) == [0]
+    assert run(store, by(root, write(b"a"))) == [DENIED]
     assert [*store.users.by_name] == [b"root"]
     assert not store.users.sign_in(b"root", b"new")
     assert store.users.sign_in(b"root", b"old")
 
 
 def test_users_stay_if_the_backup_has_none(store: Store) -> None:
-    run(store, (SET_USER, b"root", 0, 0, b"admin"))
-    assert run(store, (BY, b"", BY_SERVER, 0, b""), end_import(BACKUP)) == [0]
+    run(store, propose(SetUser(b"root", b"admin", exists=False)))
+    assert run(store, by(Author(b"", BY_SERVER), end_import(BACKUP))) == [0]
     assert {*store.users.by_name} == {b"root", b"anyone"}
 
 
 @pytest.mark.parametrize(
-    ("settings", "refusal"),
-    [(b"user anna read \n", Refusal.NO_ADMIN), (b"user anna x\n", Refusal.BAD_USER), (b"x\n", Refusal.BAD_USER)],
+    ("settings", "reason"),
+    [(b"user anna read \n", Reason.NO_ADMIN), (b"user anna x\n", Reason.BAD_USER), (b"x\n", Reason.BAD_USER)],
 )
-def test_impossible_users(store: Store, settings: bytes, refusal: Refusal) -> None:
+def test_impossible_users(store: Store, settings: bytes, reason: Reason) -> None:
     """The cluster stays closed rather than open to all."""
-    assert run(store, end_import(BACKUP, settings), write(b"a")) == [(refusal, 0), WAIT]
+    assert run(store, end_import(BACKUP, settings), write(b"a")) == [Invalid(reason), IMPORTING]
 
 
 def test_many_users(store: Store) -> None:
@@ -182,5 +210,5 @@ def test_many_users(store: Store) -> None:
     run(store, part(1, settings))
     assert run(store, end_import(BACKUP, 1)) == [0]
     assert len(store.users.by_name) == 10_001
-    operator = (BY, b"", BY_SERVER, 0, b"")
-    assert run(store, operator, end_import(BACKUP, 1)) == [(Refusal.UPLOAD_LOST, 0)]
+    operator = Author(b"", BY_SERVER)
+    assert run(store, by(operator, end_import(BACKUP, 1))) == [UPLOAD_LOST]

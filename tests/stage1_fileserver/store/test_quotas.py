@@ -4,29 +4,37 @@ from __future__ import annotations
 
 import pytest
 
-from fileserver.store.commands import ADD, ANY_VERSION, EXTEND, PREPEND, SET_QUOTA, Refusal
+from fileserver.model.commands import (
+    ANY_VERSION,
+    Aborted,
+    Extend,
+    Increment,
+    Prepend,
+    Proposal,
+)
+from fileserver.model.errors import (
+    OVER_QUOTA,
+)
 from fileserver.store.formats.snapshot_chunks import QUOTAS, decode_chunk
 from fileserver.store.store import Store
 from tests.stage1_fileserver.store.store_commands import (
     SECOND_US,
-    Command,
     append,
     cas,
     content_of_file,
     delete,
+    new_store,
     once,
     part,
+    propose,
+    quota,
     restored,
     run,
     together,
     write,
 )
 
-OVER = [(Refusal.OVER_QUOTA, 0)]
-
-
-def quota(prefix: bytes, size_bytes: int = 0, files: int = 0) -> Command:
-    return (SET_QUOTA, prefix, size_bytes, files, b"")
+OVER = [OVER_QUOTA]
 
 
 def used(store: Store) -> list[tuple[bytes, int, int]]:
@@ -36,7 +44,7 @@ def used(store: Store) -> list[tuple[bytes, int, int]]:
 @pytest.fixture
 def store() -> Store:
     """A store with 8 of 10 bytes and 2 of 3 files used."""
-    store = Store()
+    store = new_store()
     run(store, write(b"a/1", b"12345"), write(b"a/2", b"123"), write(b"b", b"1" * 100), quota(b"a/", 10, 3))
     assert used(store) == [(b"a/", 8, 2)]
     return store
@@ -52,13 +60,13 @@ def store() -> Store:
         (cas(b"a/3", 0, b"123"), False),
         (append(b"a/1", b"12"), True),
         (append(b"a/1", b"123"), False),
-        ((EXTEND, b"a/1", ANY_VERSION, 99, b"123"), False),
-        ((PREPEND, b"a/1", ANY_VERSION, 99, b"123"), False),
-        ((ADD, b"a/1", ANY_VERSION, 0, b"100000000"), False),
+        (propose(Extend(b"a/1", b"123", ANY_VERSION, 99)), False),
+        (propose(Prepend(b"a/1", b"123", ANY_VERSION, 99)), False),
+        (propose(Increment(b"a/1", b"100000000")), False),
         (write(b"a", b"1" * 100), True),
     ],
 )
-def test_what_fits(store: Store, command: Command, fits: bool) -> None:
+def test_what_fits(store: Store, command: Proposal, fits: bool) -> None:
     before = store.state_hash()
     result = run(store, command)
     assert (result != OVER) is fits
@@ -78,19 +86,19 @@ def test_what_exceeds_the_limit_already_can_shrink(store: Store) -> None:
 
 
 def test_a_transaction_counts_as_a_whole(store: Store) -> None:
-    assert run(store, *together(write(b"a/3", b"1" * 7), delete(b"a/1"))) == [5]
+    assert run(store, together(write(b"a/3", b"1" * 7), delete(b"a/1"))) == [5]
     assert used(store) == [(b"a/", 10, 2)]
     before = store.state_hash()
-    assert run(store, *together(delete(b"a/2"), write(b"a/3", b"1" * 11))) == [(Refusal.OVER_QUOTA, 0, 1)]
+    assert run(store, together(delete(b"a/2"), write(b"a/3", b"1" * 11))) == [Aborted(OVER_QUOTA, 1)]
     assert store.state_hash() == before
     assert run(store, write(b"a/3", b"1" * 8)) == OVER
 
 
 def test_expiry_and_uploads_count(store: Store) -> None:
     run(store, write(b"a/1", b"1" * 7, exptime=1), part(1, b"1" * 4))
-    assert run(store, once(b"anna", 1), write(b"a/3", 1)) == OVER
+    assert run(store, once(b"anna", 1, write(b"a/3", 1))) == OVER
     run(store, part(2, b"1" * 4))
-    assert run(store, once(b"anna", 2), write(b"a/3", 2), clock_us=SECOND_US) == [6]
+    assert run(store, once(b"anna", 2, write(b"a/3", 2)), clock_us=SECOND_US) == [6]
     assert used(store) == [(b"a/", 7, 2)]
 
 
@@ -110,4 +118,9 @@ def test_snapshots(store: Store) -> None:
     assert used(copy) == used(store)
     assert run(copy, write(b"a/3", b"123")) == OVER
     assert content_of_file(copy, b"a/1") == b"12345"
-    assert QUOTAS not in {decode_chunk(chunk)[0] for chunk in Store().snapshot()}
+    assert QUOTAS not in {decode_chunk(chunk)[0] for chunk in new_store().snapshot()}
+
+
+def test_plain_writes_count(store: Store) -> None:
+    run(store, quota(b"a/", 100, 9), write(b"a/1", b"1"), write(b"a/3", b"12"), write(b"b"))
+    assert used(store) == [(b"a/", 6, 3)]

@@ -7,20 +7,35 @@ from io import BytesIO
 import cbor2
 import pytest
 
-from fileserver.store.commands import PART, BadBatch, Refusal
-from fileserver.store.contents import PART_BYTES
+from fileserver.model.commands import (
+    Aborted,
+    Proposal,
+)
+from fileserver.model.contents import PART_BYTES
+from fileserver.model.errors import (
+    NOT_FOUND,
+    TOO_LARGE,
+    UPLOAD_LOST,
+    WrongVersion,
+)
+from fileserver.model.files import File
+from fileserver.store.formats.batches import BadBatch
 from fileserver.store.formats.snapshot_chunks import UPLOAD
-from fileserver.store.records import Record
 from fileserver.store.store import Store
 from tests.stage1_fileserver.store.store_commands import (
     SECOND_US,
     append,
     cas,
+    check,
     content_of_file,
     delete,
     drop,
+    encode,
+    new_store,
+    once,
     part,
     run,
+    together,
     touch,
     write,
 )
@@ -31,17 +46,17 @@ BIG = bytes(range(256)) * 512 * 5
 
 @pytest.fixture
 def store() -> Store:
-    return Store()
+    return new_store()
 
 
-def parts(upload: int, content: bytes) -> list[tuple[int, bytes, int, int, bytes | int]]:
+def parts(upload: int, content: bytes) -> list[Proposal]:
     """Return the commands that stage a content."""
     return [part(upload, content[start : start + PART_BYTES]) for start in range(0, len(content), PART_BYTES)]
 
 
-def file_x(version: int, deadline_us: int, content: bytes) -> Record:
-    """The record of the file ``x``."""
-    return Record(version, deadline_us, len(content), content)
+def file_x(version: int, deadline_us: int, content: bytes) -> File:
+    """Return a file without attributes."""
+    return File(version, deadline_us, len(content), content)
 
 
 def test_a_new_store_is_empty(store: Store) -> None:
@@ -71,17 +86,17 @@ class TestWrite:
 
     def test_cuts_a_long_content_into_pieces(self, store: Store) -> None:
         run(store, write(b"x", BIG + b"z"))
-        record = store.lookup(b"x")
-        assert record is not None
-        assert record.size == len(BIG) + 1
+        file = store.lookup(b"x")
+        assert file is not None
+        assert file.size == len(BIG) + 1
         assert content_of_file(store, b"x") == BIG + b"z"
-        assert [len(piece) for piece in record.content if isinstance(piece, bytes)] == [PART_BYTES] * 5 + [1]
+        assert [len(piece) for piece in file.content if isinstance(piece, bytes)] == [PART_BYTES] * 5 + [1]
 
     def test_keeps_a_content_of_exactly_one_piece_as_bytes(self, store: Store) -> None:
         run(store, write(b"x", b"z" * PART_BYTES))
-        record = store.lookup(b"x")
-        assert record is not None
-        assert record.content == b"z" * PART_BYTES
+        file = store.lookup(b"x")
+        assert file is not None
+        assert file.content == b"z" * PART_BYTES
 
 
 class TestCas:
@@ -93,22 +108,22 @@ class TestCas:
 
     def test_with_another_version_is_refused_with_the_current_one(self, store: Store) -> None:
         run(store, write(b"x", b"one"), write(b"x", b"two"))
-        assert run(store, cas(b"x", 1, b"three"), cas(b"x", 3, b"three")) == [(Refusal.VERSION, 2)] * 2
+        assert run(store, cas(b"x", 1, b"three"), cas(b"x", 3, b"three")) == [WrongVersion(2)] * 2
         assert content_of_file(store, b"x") == b"two"
         assert store.version == 2
 
     def test_with_version_0_creates(self, store: Store) -> None:
         assert run(store, cas(b"x", 0, b"one")) == [1]
-        assert run(store, cas(b"x", 0, b"two")) == [(Refusal.VERSION, 1)]
+        assert run(store, cas(b"x", 0, b"two")) == [WrongVersion(1)]
         assert content_of_file(store, b"x") == b"one"
 
     def test_on_a_missing_file_creates_nothing(self, store: Store) -> None:
-        assert run(store, cas(b"x", 1, b"one")) == [(Refusal.NOT_FOUND, 0)]
+        assert run(store, cas(b"x", 1, b"one")) == [NOT_FOUND]
         assert (store.version, store.files) == (0, 0)
 
     def test_does_not_match_a_file_deleted_and_made_again(self, store: Store) -> None:
         run(store, write(b"x", b"same"), delete(b"x"), write(b"x", b"same"))
-        assert run(store, cas(b"x", 1)) == [(Refusal.VERSION, 3)]
+        assert run(store, cas(b"x", 1)) == [WrongVersion(3)]
 
 
 class TestDelete:
@@ -122,13 +137,13 @@ class TestDelete:
     def test_may_name_the_version(self, store: Store) -> None:
         run(store, write(b"x"), write(b"y"))
         assert run(store, delete(b"x", 2), delete(b"x", 0), delete(b"x", 1)) == [
-            (Refusal.VERSION, 1),
-            (Refusal.VERSION, 1),
+            WrongVersion(1),
+            WrongVersion(1),
             0,
         ]
 
     def test_of_a_missing_file_changes_nothing(self, store: Store) -> None:
-        assert run(store, delete(b"x"), delete(b"x", 5)) == [(Refusal.NOT_FOUND, 0)] * 2
+        assert run(store, delete(b"x"), delete(b"x", 5)) == [NOT_FOUND] * 2
         assert store.version == 0
 
 
@@ -139,27 +154,27 @@ class TestAppend:
         assert store.bytes == 6
 
     def test_up_to_the_limit_and_not_beyond(self, store: Store) -> None:
-        assert run(store, append(b"x", b"12345", max_file_bytes=4)) == [(Refusal.TOO_LARGE, 0)]
+        assert run(store, append(b"x", b"12345", max_file_bytes=4)) == [TOO_LARGE]
         assert run(store, append(b"x", b"123", max_file_bytes=4), append(b"x", b"4", max_file_bytes=4)) == [1, 2]
-        assert run(store, append(b"x", b"5", max_file_bytes=4)) == [(Refusal.TOO_LARGE, 2)]
+        assert run(store, append(b"x", b"5", max_file_bytes=4)) == [TOO_LARGE]
         assert content_of_file(store, b"x") == b"1234"
 
     def test_many_small_ones_make_few_pieces(self, store: Store) -> None:
         piece = b"0123456789" * 1000
         for _ in range(100):
             run(store, append(b"x", piece))
-        record = store.lookup(b"x")
-        assert record is not None
+        file = store.lookup(b"x")
+        assert file is not None
         assert content_of_file(store, b"x") == piece * 100
-        assert len(record.content) == 8  # of 13 x 10,000 bytes, and the rest
+        assert len(file.content) == 8  # of 13 x 10,000 bytes, and the rest
 
     def test_of_an_upload(self, store: Store) -> None:
         run(store, write(b"x", b"head"), *parts(1, BIG))
         assert run(store, append(b"x", 1), append(b"x", b"tail")) == [2, 3]
-        record = store.lookup(b"x")
-        assert record is not None
+        file = store.lookup(b"x")
+        assert file is not None
         assert content_of_file(store, b"x") == b"head" + BIG + b"tail"
-        assert record.size == len(BIG) + 8
+        assert file.size == len(BIG) + 8
 
     def test_leaves_what_was_read_before_alone(self, store: Store) -> None:
         run(store, write(b"x", BIG))
@@ -170,18 +185,18 @@ class TestAppend:
 
 
 def test_touch_of_a_missing_file(store: Store) -> None:
-    assert run(store, touch(b"x", 5)) == [(Refusal.NOT_FOUND, 0)]
+    assert run(store, touch(b"x", 5)) == [NOT_FOUND]
     assert store.version == 0
 
 
 class TestUploads:
     def test_a_staged_content_is_used_by_its_command(self, store: Store) -> None:
         assert run(store, *parts(9, BIG), write(b"x", 9)) == [0, 0, 0, 0, 0, 1]
-        record = store.lookup(b"x")
-        assert record is not None
-        assert record.size == len(BIG)
+        file = store.lookup(b"x")
+        assert file is not None
+        assert file.size == len(BIG)
         assert content_of_file(store, b"x") == BIG
-        assert run(store, write(b"x", 9)) == [(Refusal.UPLOAD_LOST, 0)]
+        assert run(store, write(b"x", 9)) == [UPLOAD_LOST]
 
     def test_a_short_one_is_plain_bytes(self, store: Store) -> None:
         run(store, part(1, b"ab"), part(1, b""), part(1, b"cd"), write(b"x", 1))
@@ -194,7 +209,7 @@ class TestUploads:
     def test_sessions_do_not_see_each_others(self, store: Store) -> None:
         run(store, part(1, b"of one"), session=1)
         run(store, part(1, b"of two"), session=2)
-        assert run(store, cas(b"x", 0, 1), session=3) == [(Refusal.UPLOAD_LOST, 0)]
+        assert run(store, cas(b"x", 0, 1), session=3) == [UPLOAD_LOST]
         assert run(store, cas(b"x", 0, 1), session=2) == [1]
         assert run(store, append(b"x", 1), session=1) == [2]
         assert content_of_file(store, b"x") == b"of twoof one"
@@ -204,21 +219,21 @@ class TestUploads:
         run(store, part(1, b"c"), session=2)
         store.end_session(1)
         store.end_session(5)
-        assert run(store, append(b"x", 1), write(b"x", 2), session=1) == [(Refusal.UPLOAD_LOST, 0)] * 2
+        assert run(store, append(b"x", 1), write(b"x", 2), session=1) == [UPLOAD_LOST] * 2
         assert run(store, write(b"x", 1), session=2) == [1]
 
     def test_are_used_up_by_a_command_that_is_refused(self, store: Store) -> None:
         run(store, part(1, b"a"), part(2, b"b"))
-        empty = Store()
+        empty = new_store()
         assert run(store, cas(b"x", 7, 1), append(b"x", 2, max_file_bytes=0)) == [
-            (Refusal.NOT_FOUND, 0),
-            (Refusal.TOO_LARGE, 0),
+            NOT_FOUND,
+            TOO_LARGE,
         ]
         assert store.state_hash() == empty.state_hash()
 
     def test_can_be_dropped(self, store: Store) -> None:
         run(store, part(1, b"a"))
-        assert run(store, drop(1), drop(1), drop(2), write(b"x", 1)) == [0, 0, 0, (Refusal.UPLOAD_LOST, 0)]
+        assert run(store, drop(1), drop(1), drop(2), write(b"x", 1)) == [0, 0, 0, UPLOAD_LOST]
 
     def test_leave_nothing_of_their_session_behind(self, store: Store) -> None:
         for session in range(100):
@@ -227,21 +242,38 @@ class TestUploads:
 
     def test_a_long_piece_is_cut(self, store: Store) -> None:
         run(store, part(1, BIG), write(b"x", 1))
-        record = store.lookup(b"x")
-        assert record is not None
-        assert [len(piece) for piece in record.content if isinstance(piece, bytes)] == [PART_BYTES] * 5
+        file = store.lookup(b"x")
+        assert file is not None
+        assert [len(piece) for piece in file.content if isinstance(piece, bytes)] == [PART_BYTES] * 5
 
-    def test_a_number_instead_of_a_piece_is_ignored(self, store: Store) -> None:
-        """Logs of earlier versions can have it."""
-        batch = cbor2.dumps([PART, b"", 1, 0, 5, *write(b"x", 1)])
-        assert store.apply(0, 1, BytesIO(batch)) == [0, (Refusal.UPLOAD_LOST, 0)]
+
+class TestTransactions:
+    def test_commands_see_the_changes_before_them(self, store: Store) -> None:
+        commands = write(b"x", b"1"), check(b"x", 1), append(b"x", b"2"), touch(b"x", 5), cas(b"y", 0), delete(b"y", 3)
+        assert run(store, together(*commands, check(b"y", 0))) == [4]
+        assert store.view().next_slice(9) == [(b"x", File(2, 5 * SECOND_US, 2, b"12"))]
+        assert [event.kind.name for event in store.history.changes(1, 5)] == ["WRITE", "APPEND", "WRITE", "DELETE"]
+
+    def test_the_first_refusal_is_the_result_and_nothing_changes(self, store: Store) -> None:
+        before = list(store.snapshot())
+        assert run(store, together(write(b"x"), check(b"x", 0), delete(b"y"))) == [Aborted(WrongVersion(1), 1)]
+        assert list(store.snapshot()) == before
+
+    def test_an_upload_is_distributed_among_the_commands(self, store: Store) -> None:
+        whole = together(write(b"x", b"123"), check(b"x", 1), write(b"y", BIG), upload=1)
+        assert run(store, part(1, b"abc" + BIG), whole) == [0, 2]
+        assert (content_of_file(store, b"x"), content_of_file(store, b"y")) == (b"abc", BIG)
+        assert run(store, part(1, BIG), whole) == [0, UPLOAD_LOST]
 
 
 class TestApply:
+    def test_plain_writes_have_a_range_as_their_result(self, store: Store) -> None:
+        assert store.apply(0, 1, BytesIO(encode(write(b"x"), once(b"anna", 1, write(b"y", exptime=1))))) == range(1, 3)
+
     def test_runs_a_batch_in_order_and_answers_each(self, store: Store) -> None:
         assert run(
             store, write(b"x", b"1"), cas(b"x", 9), append(b"x", b"2"), touch(b"x", 9), delete(b"x", 2), touch(b"x", 9)
-        ) == [1, (Refusal.VERSION, 1), 2, 2, 0, (Refusal.NOT_FOUND, 0)]
+        ) == [1, WrongVersion(1), 2, 2, 0, NOT_FOUND]
 
     def test_an_empty_batch_advances_the_clock(self, store: Store) -> None:
         run(store, write(b"x", exptime=1))
@@ -262,7 +294,7 @@ class TestApply:
 
 class TestStateHash:
     def test_is_equal_for_equal_histories(self, store: Store) -> None:
-        other = Store()
+        other = new_store()
         for each in (store, other):
             run(each, write(b"x", b"1", exptime=5), part(3, b"piece"), write(b"y"), clock_us=9)
         assert store.state_hash() == other.state_hash()
@@ -291,11 +323,11 @@ class TestStateHash:
         ]
         hashes = set()
         for history in histories:
-            store = Store()
+            store = new_store()
             run(store, *history)
             hashes.add(store.state_hash())
-        later = Store()
+        later = new_store()
         later.advance(1)
-        other_session = Store()
+        other_session = new_store()
         run(other_session, part(1, b"piece"), session=2)
         assert len(hashes | {later.state_hash(), other_session.state_hash()}) == len(histories) + 2

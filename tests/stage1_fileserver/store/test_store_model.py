@@ -3,22 +3,24 @@
 from __future__ import annotations
 
 from io import BytesIO
-from itertools import chain
 
 import attrs
 from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import Bundle, RuleBasedStateMachine, initialize, invariant, rule
 
-from fileserver.store.commands import ANY_VERSION, KEEP_EXPTIME, Refusal
-from fileserver.store.contents import PART_BYTES, Content, pieces_of
+from fileserver.model.commands import (
+    ANY_VERSION,
+    KEEP_EXPTIME,
+    Proposal,
+    content_in,
+)
+from fileserver.model.contents import PART_BYTES
 from fileserver.store.formats.snapshot import StoreSnapshot
 from fileserver.store.history import History
-from fileserver.store.store import Store
 from fileserver.store.views import StoreView
 from tests.stage1_fileserver.store.store_commands import (
     SECOND_US,
-    Command,
     append,
     begin_import,
     cas,
@@ -29,6 +31,8 @@ from tests.stage1_fileserver.store.store_commands import (
     encode,
     end_import,
     import_file,
+    joined,
+    new_store,
     once,
     part,
     together,
@@ -46,7 +50,7 @@ LONG_CONTENTS = st.sampled_from([1000, PART_BYTES - 1, PART_BYTES, 4 * PART_BYTE
 CONTENTS = st.binary(max_size=12) | LONG_CONTENTS
 LIMITS = st.sampled_from([0, 3, 10, 1 << 26, 1 << 26])
 
-CHANGES: st.SearchStrategy[Command] = st.one_of(
+CHANGES: st.SearchStrategy[Proposal] = st.one_of(
     st.builds(write, NAMES, CONTENTS, EXPTIMES),
     st.builds(cas, NAMES, VERSIONS, CONTENTS, EXPTIMES),
     st.builds(delete, NAMES, VERSIONS | st.just(ANY_VERSION)),
@@ -54,7 +58,7 @@ CHANGES: st.SearchStrategy[Command] = st.one_of(
     st.builds(touch, NAMES, EXPTIMES),
     st.builds(check, NAMES, VERSIONS),
 )
-COMMANDS: st.SearchStrategy[Command] = st.one_of(
+COMMANDS: st.SearchStrategy[Proposal] = st.one_of(
     st.builds(write, NAMES, CONTENTS | UPLOADS, EXPTIMES),
     st.builds(cas, NAMES, VERSIONS, CONTENTS | UPLOADS, EXPTIMES),
     st.builds(delete, NAMES, VERSIONS | st.just(ANY_VERSION)),
@@ -67,14 +71,9 @@ COMMANDS: st.SearchStrategy[Command] = st.one_of(
 BACKUPS = st.sampled_from([b"monday", b"tuesday"])
 LIMIT_BYTES = 9 * PART_BYTES
 CLIENTS = st.sampled_from([b"anna", b"bob", b"carla"])
-NUMBERED = st.tuples(st.builds(once, CLIENTS, st.integers(1, 4)), COMMANDS)
-"""A change with the client that makes it."""
+NUMBERED = st.builds(once, CLIENTS, st.integers(1, 4), COMMANDS)
 Listing = list[tuple[bytes, int, int]]
 """Names, versions and deadlines in order."""
-
-
-def joined(content: Content) -> bytes:
-    return b"".join(pieces_of(content))
 
 
 @attrs.define
@@ -98,57 +97,53 @@ class OpenSnapshot:
 class StoreMachine(RuleBasedStateMachine):
     """Makes the same changes to two stores and to the model."""
 
-    def __init__(self) -> None:
-        super().__init__()
-        self.store = Store(History(LIMIT_BYTES, changes_min=9))
-        self.twin = Store(History(LIMIT_BYTES, changes_min=9))
-        self.model = StoreModel()
-
     views: Bundle[OpenView] = Bundle("views")
     snapshots: Bundle[OpenSnapshot] = Bundle("snapshots")
 
     @rule(commands=st.lists(COMMANDS, max_size=8), session=SESSIONS, seconds=st.sampled_from([-1, 0, 0, 0.5, 1, 2]))
-    def apply(self, commands: list[Command], session: int, seconds: float) -> None:
+    def apply(self, commands: list[Proposal], session: int, seconds: float) -> None:
         self._apply(commands, session, seconds)
 
     @rule(writes=st.lists(st.builds(write, NAMES, st.binary(max_size=12)), max_size=20))
-    def write_many(self, writes: list[Command]) -> None:
+    def write_many(self, writes: list[Proposal]) -> None:
         """Plain writes, which the store handles separately; often several of the same name."""
         self._apply(writes, 1, 0)
 
-    @rule(changes=st.lists(NUMBERED | st.tuples(COMMANDS), max_size=8), minutes=st.sampled_from([0, 0, 0, 59, 60]))
-    def send_again(self, changes: list[tuple[Command, ...]], minutes: int) -> None:
+    @rule(changes=st.lists(NUMBERED | COMMANDS, max_size=8), minutes=st.sampled_from([0, 0, 0, 59, 60]))
+    def send_again(self, changes: list[Proposal], minutes: int) -> None:
         """Changes of clients that number them, some for the second time, between others."""
-        self._apply([*chain.from_iterable(changes)], 1, 60 * minutes)
+        self._apply(changes, 1, 60 * minutes)
 
     @rule(commands=st.lists(CHANGES, max_size=5), session=SESSIONS, is_staged=st.booleans())
-    def transaction(self, commands: list[Command], session: int, is_staged: bool) -> None:
+    def transaction(self, commands: list[Proposal], session: int, is_staged: bool) -> None:
         """Several changes at once, or none."""
-        whole = b"".join(command[4] for command in commands if isinstance(command[4], bytes))
-        staged = [part(9, whole), *together(*commands, upload=9)] if is_staged else together(*commands)
+        whole = b"".join(content_in(proposal.commands[0]) for proposal in commands)
+        staged = [part(9, whole), together(*commands, upload=9)] if is_staged else [together(*commands)]
         self._apply([*staged, write(b"after")], session, 0)
 
     @rule(clients=st.lists(CLIENTS, max_size=3), number=st.integers(1, 9), name=NAMES, content=st.binary(max_size=12))
     def write_once(self, clients: list[bytes], number: int, name: bytes, content: bytes) -> None:
         """Plain writes of clients that number them, which the store handles separately."""
-        self._apply([*chain.from_iterable((once(client, number), write(name, content)) for client in clients)], 1, 0)
+        self._apply([once(client, number, write(name, content)) for client in clients], 1, 0)
 
-    @initialize(is_new=st.booleans(), backup=BACKUPS)
-    def load_backup(self, is_new: bool, backup: bytes) -> None:
+    @initialize(cluster_version=st.sampled_from([1, 2]), is_new=st.booleans(), backup=BACKUPS)
+    def start(self, cluster_version: int, is_new: bool, backup: bytes) -> None:
+        self.store = new_store(History(LIMIT_BYTES, changes_min=9), cluster_version)
+        self.twin = new_store(History(LIMIT_BYTES, changes_min=9), cluster_version)
+        self.model = StoreModel(cluster_version)
         if is_new:
             self._apply([begin_import(backup, 10)], 1, 0)
 
     @rule(command=st.builds(begin_import, BACKUPS, VERSIONS) | st.builds(end_import, BACKUPS))
-    def begin_or_end_import(self, command: Command) -> None:
+    def begin_or_end_import(self, command: Proposal) -> None:
         self._apply([command], 1, 0)
 
-    def _apply(self, commands: list[Command], session: int, seconds: float) -> None:
+    def _apply(self, commands: list[Proposal], session: int, seconds: float) -> None:
         clock_us = max(0, self.model.clock_us + int(seconds * SECOND_US))
-        payload = encode(*commands)
+        payload = encode(*commands, cluster_version=self.store.cluster_version)
         results = list(self.store.apply(clock_us, session, BytesIO(payload)))
         assert list(self.twin.apply(clock_us, session, BytesIO(payload))) == results
         assert results == self.model.apply(clock_us, session, commands)
-        assert all(isinstance(result, int) or Refusal(result[0]) for result in results)
 
     @rule(microseconds=st.integers(0, 2 * SECOND_US))
     def advance(self, microseconds: int) -> None:
@@ -172,7 +167,7 @@ class StoreMachine(RuleBasedStateMachine):
 
     @rule(opened=views, limit=st.integers(1, 4))
     def read_view(self, opened: OpenView, limit: int) -> None:
-        opened.found += [(name, record.version, record.deadline_us) for name, record in opened.view.next_slice(limit)]
+        opened.found += [(name, file.version, file.deadline_us) for name, file in opened.view.next_slice(limit)]
         if opened.view.closed:
             assert opened.found == opened.expected
         else:
@@ -191,7 +186,7 @@ class StoreMachine(RuleBasedStateMachine):
     @rule(opened=snapshots)
     def restore(self, opened: OpenSnapshot) -> None:
         opened.chunks += opened.snapshot
-        copy = Store()
+        copy = new_store()
         restore = copy.begin_restore()
         for chunk in opened.chunks:
             restore.feed(chunk)
@@ -212,10 +207,9 @@ class StoreMachine(RuleBasedStateMachine):
         assert (store.version, store.clock_us, store.files) == (model.version, model.clock_us, len(model.files))
         assert store.bytes == sum(len(file.content) for file in model.files.values())
         for name, file in model.files.items():
-            record = store.lookup(name)
-            assert record is not None
-            assert (record.version, record.deadline_us) == (file.version, file.deadline_us or 0)
-            assert record.size == len(file.content)
+            found = store.lookup(name)
+            assert (found.version, found.deadline_us) == (file.version, file.deadline_us or 0)
+            assert found.size == len(file.content)
             assert content_of_file(store, name) == file.content
         deadlines = [file.deadline_us for file in model.files.values() if file.deadline_us is not None]
         assert store.next_deadline_us() == min(deadlines, default=None)
@@ -227,8 +221,8 @@ class StoreMachine(RuleBasedStateMachine):
         for version in range(history.first_with_content, history.next_version):
             file = history.file(version)
             content = None if file is None else joined(file.content)
-            ((change, written),) = history.changes(version, version + 1)
-            found = change.what, change.name, joined(written or b""), content
+            (event,) = history.changes(version, version + 1)
+            found = event.kind, event.name, joined(event.content), content
             assert found == self.model.made[version]
 
     @invariant()

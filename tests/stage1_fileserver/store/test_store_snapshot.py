@@ -7,7 +7,12 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from fileserver.store.contents import PART_BYTES
+from fileserver.model.commands import (
+    Write,
+)
+from fileserver.model.contents import PART_BYTES
+from fileserver.model.files import FLAGS_MAX, Attributes, with_flags
+from fileserver.model.users import Author
 from fileserver.store.formats.snapshot import CHUNK_BYTES_MAX, FILES_PER_CHUNK
 from fileserver.store.formats.snapshot_chunks import (
     END,
@@ -26,9 +31,13 @@ from fileserver.store.store import Store
 from tests.stage1_fileserver.store.store_commands import (
     SECOND_US,
     append,
+    by,
     content_of_file,
     delete,
+    new_store,
+    once,
     part,
+    propose,
     restored,
     run,
     touch,
@@ -45,7 +54,7 @@ def piece(letter: bytes) -> bytes:
 
 def busy_store() -> Store:
     """A store with something of each kind in it."""
-    store = Store()
+    store = new_store()
     run(store, *(write(b"file/%04d" % number, b"%d" % number, exptime=number % 3) for number in range(40)))
     run(store, part(1, piece(b"1")), part(1, piece(b"2")), part(1, b"3"), write(b"file/0005", 1))
     run(store, append(b"file/0005", b"tail"), append(b"file/0006", piece(b"x")), write(b"empty"))
@@ -77,7 +86,7 @@ def test_a_restored_store_behaves_like_the_original() -> None:
 
 def test_the_order_in_which_uploads_start_does_not_matter() -> None:
     """The hash and the snapshot are ordered by session and upload number."""
-    one, other = Store(), Store()
+    one, other = new_store(), new_store()
     for session, upload in [(1, 1), (1, 2), (2, 1)]:
         run(one, part(upload, b"piece"), session=session)
     for session, upload in [(2, 1), (1, 2), (1, 1)]:
@@ -86,32 +95,48 @@ def test_the_order_in_which_uploads_start_does_not_matter() -> None:
     assert list(one.snapshot()) == list(other.snapshot())
 
 
-def test_an_upload_with_the_number_true_is_restored() -> None:
-    """Batches of earlier versions can have true for 1."""
-    store = Store()
-    run(store, part(True, b"piece"))
-    copy = restored(list(store.snapshot()))
+TEXTS = st.sampled_from(["", "content-type", "z", "é\0"])
+ATTRIBUTES = st.dictionaries(TEXTS, TEXTS, max_size=3).map(lambda pairs: (*pairs.items(),))
+
+
+@given(st.lists(st.builds(with_flags, st.sampled_from([0, 1, FLAGS_MAX]), ATTRIBUTES.map(sorted)), max_size=20))
+def test_attributes_come_back(attributes: list[Attributes]) -> None:
+    store = new_store()
+    run(store, *(propose(Write(b"%02d" % number, b"", 0, each)) for number, each in enumerate(attributes)))
+    copy = restored(store.snapshot())
+    assert [file.attributes for _, file in copy.view().next_slice(99)] == attributes
     assert copy.state_hash() == store.state_hash()
+
+
+def test_the_digest_covers_attributes() -> None:
+    stores = [new_store() for _ in range(4)]
+    for store, attributes in zip(stores, [(), (("a", "b"),), (("a", "c"),), (("ab", ""),)], strict=True):
+        run(store, propose(Write(b"x", b"", 0, attributes)))
+    assert len({store.state_hash() for store in stores}) == len(stores)
+
+
+def test_a_restore_keeps_the_cluster_version() -> None:
+    assert restored(new_store(cluster_version=1).snapshot()).cluster_version == new_store().cluster_version > 1
 
 
 def test_a_deleted_file_to_which_nothing_was_appended() -> None:
     """Its content is in the history, and is empty."""
-    store = Store()
+    store = new_store()
     run(store, append(b"x", b""), delete(b"x"))
     assert restored(store.snapshot()).state_hash() == store.state_hash()
 
 
 def test_an_empty_store() -> None:
-    chunks = list(Store().snapshot())
+    chunks = list(new_store().snapshot())
     assert [cbor2.loads(chunk)[0] for chunk in chunks] == [HEADER, HISTORY, END]
-    assert restored(chunks).state_hash() == Store().state_hash()
+    assert restored(chunks).state_hash() == new_store().state_hash()
 
 
 def test_a_restore_replaces_what_was_there() -> None:
     store = busy_store()
     restore = store.begin_restore()
     before = store.state_hash()
-    other = Store()
+    other = new_store()
     run(other, write(b"only", b"this"))
     for chunk in other.snapshot():
         restore.feed(chunk)
@@ -143,7 +168,7 @@ def test_a_closed_snapshot_has_no_more_chunks() -> None:
 
 
 def test_chunks_are_of_bounded_size() -> None:
-    store = Store()
+    store = new_store()
     run(store, *(write(b"big%d" % number * 60, piece(b"x")) for number in range(3)))
     run(store, *(write(b"small%d" % number, b"y" * 1000) for number in range(300)))
     run(store, *(write(b"tiny%d" % number) for number in range(2 * FILES_PER_CHUNK)))
@@ -151,8 +176,15 @@ def test_chunks_are_of_bounded_size() -> None:
     chunks = list(store.snapshot())
     assert max(map(len, chunks)) <= CHUNK_BYTES_MAX
     assert max(len(cbor2.loads(chunk)[1]) for chunk in chunks if cbor2.loads(chunk)[0] == FILES) <= FILES_PER_CHUNK
-    assert len(chunks) < 24
+    assert len(chunks) < 30
     assert restored(chunks).state_hash() == store.state_hash()
+
+
+def test_long_attributes_and_names_fit_into_chunks() -> None:
+    store = new_store()
+    run(store, *(propose(Write(b"%d" % number, b"", 0, (("a", "x" * 8000),))) for number in range(100)))
+    run(store, *[by(Author(b"a" * 255), write(b"n" * 255, bytes(512), exptime=10**12))] * 1000)
+    assert max(map(len, store.snapshot())) <= CHUNK_BYTES_MAX
 
 
 class TestBadSnapshots:
@@ -177,13 +209,32 @@ class TestBadSnapshots:
         for place in range(len(chunks)):
             self.check_refused([*chunks[: place + 1], *chunks[place:]])
 
+    def test_a_client_twice(self) -> None:
+        store = new_store()
+        run(store, once(b"anna", 1, write(b"x")))
+        header, clients, *others = store.snapshot()
+        self.check_refused([header, clients, clients, *others])
+
+    def test_a_missing_part_of_the_history(self) -> None:
+        *chunks, _, end = busy_store().snapshot()
+        self.check_refused([*chunks, end])
+
+    def test_a_history_that_ends_before_it_begins(self) -> None:
+        header, _, end = new_store().snapshot()
+        self.check_refused([header, cbor2.dumps([HISTORY, 1, 2, 2, 0]), end])
+
+    def test_a_run_of_appends_without_its_content(self) -> None:
+        store = new_store()
+        run(store, append(b"x", b"line"), delete(b"x"))
+        self.check_refused([chunk for chunk in store.snapshot() if cbor2.loads(chunk)[0] != PIECES])
+
     def test_a_chunk_after_the_end(self) -> None:
         chunks = list(busy_store().snapshot())
         self.check_refused([*chunks, cbor2.dumps((PIECES, b"x"))])
 
     @given(st.data())
     def test_a_damaged_byte_is_found_or_harmless(self, data: st.DataObject) -> None:
-        store = Store()
+        store = new_store()
         run(store, write(b"x", b"", exptime=5), write(b"y", b""), part(1, b"piece"))
         chunks = list(store.snapshot())
         place = data.draw(st.integers(0, len(chunks) - 1))
@@ -240,56 +291,56 @@ class TestBadSnapshots:
         ],
     )
     def test_an_invalid_chunk(self, chunk: bytes) -> None:
-        restore = Store().begin_restore()
-        restore.feed(next(Store().snapshot()))
+        restore = new_store().begin_restore()
+        restore.feed(next(new_store().snapshot()))
         with pytest.raises(BadSnapshot):
             restore.feed(chunk)
 
     @pytest.mark.parametrize(
         "header",
         [
-            pytest.param([HEADER, FORMAT + 1, 0, 0, 0, 0, b"0", 0], id="another format"),
-            pytest.param([HEADER, FORMAT, 0, 0, 0, 0, b"0"], id="a missing field"),
-            pytest.param([HEADER, FORMAT, -1, 0, 0, 0, b"0", 0], id="a version below 0"),
-            pytest.param([HEADER, FORMAT, False, 0, 0, 0, b"0", 0], id="false as a version"),
-            pytest.param([HEADER, FORMAT, 0, 0, 0, 0, b"x", 0], id="an invalid digest"),
+            pytest.param([HEADER, FORMAT + 1, 0, 0, 0, 0, b"0", 0, 0], id="another format"),
+            pytest.param([HEADER, FORMAT, 0, 0, 0, 0, b"0", 0], id="a missing field"),
+            pytest.param([HEADER, FORMAT, -1, 0, 0, 0, b"0", 0, 0], id="a version below 0"),
+            pytest.param([HEADER, FORMAT, False, 0, 0, 0, b"0", 0, 0], id="false as a version"),
+            pytest.param([HEADER, 2, 0, 0, 0, 0, b"0", 0], id="a format that was never released"),
             pytest.param([END], id="no header"),
         ],
     )
     def test_an_invalid_header(self, header: list[int | bytes]) -> None:
         with pytest.raises(BadSnapshot):
-            Store().begin_restore().feed(cbor2.dumps(header))
+            new_store().begin_restore().feed(cbor2.dumps(header))
 
     @pytest.mark.parametrize("second", [b"x", b"y"])
     def test_names_out_of_order_over_two_chunks(self, second: bytes) -> None:
-        restore = Store().begin_restore()
-        restore.feed(next(Store().snapshot()))
+        restore = new_store().begin_restore()
+        restore.feed(next(new_store().snapshot()))
         restore.feed(cbor2.dumps([FILES, [b"y"], ONE, 0, [b""]]))
         with pytest.raises(BadSnapshot):
             restore.feed(cbor2.dumps([FILES, [second], ONE, 0, [b""]]))
 
     def test_a_wrong_version(self) -> None:
         """The digest in the header covers versions."""
-        store = Store()
+        store = new_store()
         run(store, write(b"x", b"content"))
         chunks = list(store.snapshot())
         assert any(ONE in chunk for chunk in chunks)
         self.check_refused([chunk.replace(ONE, b"\2" + ONE[1:]) for chunk in chunks])
 
     def test_pieces_that_belong_to_no_file(self) -> None:
-        restore = Store().begin_restore()
-        restore.feed(next(Store().snapshot()))
+        restore = new_store().begin_restore()
+        restore.feed(next(new_store().snapshot()))
         restore.feed(cbor2.dumps([PIECES, b"x"]))
         with pytest.raises(BadSnapshot):
             restore.feed(cbor2.dumps([FILES, [b"x"], ONE, 0, [b""]]))
 
     def test_nothing_at_all(self) -> None:
         with pytest.raises(BadSnapshot):
-            Store().begin_restore().finish()
+            new_store().begin_restore().finish()
 
     def check_refused(self, chunks: list[bytes]) -> None:
         """Restoring fails at some chunk or at the end, and leaves the store unchanged."""
-        store = Store()
+        store = new_store()
         run(store, write(b"mine"))
         before = store.state_hash()
         restore = store.begin_restore()

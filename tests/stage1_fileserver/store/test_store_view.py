@@ -6,15 +6,26 @@ import sys
 
 import pytest
 
+from fileserver.model.commands import (
+    Proposal,
+)
 from fileserver.store.store import Store
 from fileserver.store.views import SAVED_FILE_BYTES, StoreView
-from tests.stage1_fileserver.store.store_commands import SECOND_US, Command, append, delete, run, touch, write
+from tests.stage1_fileserver.store.store_commands import (
+    SECOND_US,
+    append,
+    delete,
+    new_store,
+    run,
+    touch,
+    write,
+)
 
 
 @pytest.fixture
 def store() -> Store:
     """Files a to h, whose versions are 1 to 8."""
-    store = Store()
+    store = new_store()
     run(store, *(write(bytes([letter])) for letter in b"abcdefgh"))
     return store
 
@@ -24,7 +35,7 @@ def read(view: StoreView, limit: int = 3) -> list[tuple[bytes, int]]:
     found = []
     while files := view.next_slice(limit):
         assert len(files) <= limit
-        found += [(name, record.version) for name, record in files]
+        found += [(name, file.version) for name, file in files]
     assert view.closed
     return found
 
@@ -73,9 +84,11 @@ def test_a_view_may_begin_at_a_name(store: Store) -> None:
 )
 @pytest.mark.parametrize("passed", [0, 3, 8])
 @pytest.mark.parametrize("limit", [1, 3, 100])
-def test_a_change_after_it_was_made_does_not_show(store: Store, change: list[Command], passed: int, limit: int) -> None:
+def test_a_change_after_it_was_made_does_not_show(
+    store: Store, change: list[Proposal], passed: int, limit: int
+) -> None:
     view = store.view()
-    start = [(name, record.version) for name, record in view.next_slice(passed)] if passed else []
+    start = [(name, file.version) for name, file in view.next_slice(passed)] if passed else []
     run(store, *change)
     assert start + read(view, limit) == ALL
 
@@ -136,7 +149,7 @@ def test_a_view_frees_old_files_when_it_has_passed_them_or_is_closed(store: Stor
 def test_a_view_outlives_a_restore(store: Store) -> None:
     view = store.view()
     assert len(view.next_slice(2)) == 2
-    other = Store()
+    other = new_store()
     run(other, write(b"other"))
     restore = store.begin_restore()
     for chunk in other.snapshot():
@@ -147,7 +160,7 @@ def test_a_view_outlives_a_restore(store: Store) -> None:
 
 
 def test_a_slice_can_be_limited_by_size() -> None:
-    store = Store()
+    store = new_store()
     run(store, *(write(name, b"x" * size) for name, size in ((b"a", 4), (b"b", 6), (b"c", 1), (b"d", 99), (b"e", 1))))
     view = store.view()
     run(store, write(b"b", b""), delete(b"d"))

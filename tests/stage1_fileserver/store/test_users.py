@@ -4,30 +4,43 @@ from __future__ import annotations
 
 import pytest
 
-from fileserver.store.commands import (
+from fileserver.model.commands import (
     ANY_VERSION,
-    BY,
-    FETCH,
-    FLUSH,
-    IMPORT,
-    REMOVE_USER,
-    SET_USER,
-    Refusal,
+    Aborted,
+    BeginImport,
+    Checkpoint,
+    Extend,
+    Fetch,
+    Flush,
+    Increment,
+    Prepend,
+    Proposal,
+    RemoveUser,
     Result,
+    SetUser,
 )
-from fileserver.store.contents import PART_BYTES
+from fileserver.model.contents import PART_BYTES
+from fileserver.model.errors import (
+    DENIED,
+    UPLOAD_LOST,
+    Invalid,
+    Reason,
+)
+from fileserver.model.users import ALL_RIGHTS, BY_CERTIFICATE, BY_SERVER, NO_RIGHTS, Author, Rights, hash_token
 from fileserver.store.formats.snapshot_chunks import USERS, decode_chunk
 from fileserver.store.store import Store
-from fileserver.store.users import ALL_RIGHTS, BY_CERTIFICATE, BY_SERVER, NO_RIGHTS, Rights, hash_token
 from tests.stage1_fileserver.store.store_commands import (
-    Command,
     append,
+    by,
     cas,
     check,
     content_of_file,
     delete,
+    new_store,
     once,
     part,
+    propose,
+    quota,
     restored,
     run,
     together,
@@ -35,59 +48,56 @@ from tests.stage1_fileserver.store.store_commands import (
     write,
 )
 
-DENIED = [(Refusal.DENIED, 0)]
-
 
 def token(name: bytes) -> bytes:
     return b"token salt " + hash_token(b"salt", b"token of " + name)
 
 
-def add(name: bytes, *settings: bytes) -> Command:
-    return (SET_USER, name, 0, 0, b"\n".join((token(name), *settings)))
+def add(name: bytes, *settings: bytes) -> Proposal:
+    return propose(SetUser(name, b"\n".join((token(name), *settings)), exists=False))
 
 
-def change(name: bytes, *settings: bytes) -> Command:
-    return (SET_USER, name, ANY_VERSION, 0, b"\n".join(settings))
+def change(name: bytes, *settings: bytes) -> Proposal:
+    return propose(SetUser(name, b"\n".join(settings), exists=True))
 
 
-def remove(name: bytes) -> Command:
-    return (REMOVE_USER, name, 0, 0, b"")
+def remove(name: bytes) -> Proposal:
+    return propose(RemoveUser(name))
 
 
-def by(store: Store, name: bytes) -> Command:
-    """Say that the next change is made by a user who has signed in."""
-    return (BY, name, store.users.sign_in(name, b"token of " + name), 0, b"")
+def signed_in(store: Store, name: bytes) -> Author:
+    return Author(name, store.users.sign_in(name, b"token of " + name))
 
 
-def run_by(store: Store, name: bytes, *commands: Command) -> list[Result]:
-    return run(store, by(store, name), *commands)
+def run_by(store: Store, name: bytes, proposal: Proposal) -> list[Result]:
+    return run(store, by(signed_in(store, name), proposal))
 
 
 @pytest.fixture
 def store() -> Store:
     """A store with an admin and without permissions for everybody."""
-    store = Store()
+    store = new_store()
     run(store, add(b"root", b"admin"))
     assert run_by(store, b"root", remove(b"anyone")) == [0]
     return store
 
 
 def test_without_users_everything_is_allowed() -> None:
-    store = Store()
-    assert store.users.rights(b"", 0) == ALL_RIGHTS
-    assert run(store, (BY, b"anna", 7, 0, b""), write(b"x")) == [1]
+    store = new_store()
+    assert store.users.rights(None) == ALL_RIGHTS
+    assert run(store, by(Author(b"anna", 7), write(b"x"))) == [1]
 
 
 def test_the_first_user_has_to_be_an_admin_and_locks_nobody_out() -> None:
-    store = Store()
-    assert run(store, add(b"anna", b"write conf/")) == [(Refusal.NO_ADMIN, 0)]
-    assert run(store, add(b"anna", b"admin conf/")) == [(Refusal.NO_ADMIN, 0)]
+    store = new_store()
+    assert run(store, add(b"anna", b"write conf/")) == [Invalid(Reason.NO_ADMIN)]
+    assert run(store, add(b"anna", b"admin conf/")) == [Invalid(Reason.NO_ADMIN)]
     assert run(store, add(b"root", b"admin")) == [0]
     assert run(store, write(b"x")) == [1]
-    assert run(store, add(b"eve", b"admin")) == DENIED
-    assert run(store, remove(b"anyone")) == DENIED
+    assert run(store, add(b"eve", b"admin")) == [DENIED]
+    assert run(store, remove(b"anyone")) == [DENIED]
     assert run_by(store, b"root", remove(b"anyone")) == [0]
-    assert run(store, write(b"x")) == DENIED
+    assert run(store, write(b"x")) == [DENIED]
 
 
 @pytest.mark.parametrize(
@@ -104,7 +114,7 @@ def test_prefixes(store: Store, prefix: bytes, allowed: bytes, denied: bytes) ->
     for name in allowed.split():
         assert isinstance(run_by(store, b"anna", write(name))[0], int)
     for name in denied.split():
-        assert run_by(store, b"anna", write(name)) == DENIED
+        assert run_by(store, b"anna", write(name)) == [DENIED]
         assert store.lookup(name) is None
 
 
@@ -118,9 +128,15 @@ def test_prefixes(store: Store, prefix: bytes, allowed: bytes, denied: bytes) ->
         append(b"x", b"more"),
         append(b"y", b"more"),
         touch(b"x", 5),
-        (FETCH, b"x", ANY_VERSION, 5, b""),
-        (FLUSH, b"", 0, 0, b""),
-        (IMPORT, b"backup", 7, 0, b""),
+        propose(Fetch(b"x", 5)),
+        propose(Flush(0)),
+        propose(BeginImport(b"backup", 7)),
+        quota(b"", 1),
+        propose(Checkpoint(b"name")),
+        propose(Increment(b"x", b"+1")),
+        propose(Extend(b"x", b"", ANY_VERSION, 9)),
+        propose(Prepend(b"x", b"", ANY_VERSION, 9)),
+        write(b"x", 7),
         remove(b"root"),
         remove(b""),
         add(b"friend", b"read x"),
@@ -128,12 +144,12 @@ def test_prefixes(store: Store, prefix: bytes, allowed: bytes, denied: bytes) ->
         change(b"root", b"token "),
     ],
 )
-def test_readers_change_nothing(store: Store, command: Command) -> None:
+def test_readers_change_nothing(store: Store, command: Proposal) -> None:
     run_by(store, b"root", write(b"x", b"1"))
     run_by(store, b"root", add(b"reader", b"read"))
     before = store.state_hash()
-    assert run_by(store, b"reader", command) == DENIED
-    assert run(store, command) == run(store, once(b"client", 1), command) == DENIED
+    assert run_by(store, b"reader", command) == [DENIED]
+    assert run(store, command) == run(store, once(b"client", 1, command)) == [DENIED]
     assert store.state_hash() == before
 
 
@@ -141,49 +157,59 @@ def test_a_transaction_is_denied_as_a_whole(store: Store) -> None:
     run_by(store, b"root", add(b"anna", b"write mine/", b"read ours/"))
     run_by(store, b"root", write(b"ours/x"))
     theirs = together(write(b"mine/a", b"1"), write(b"ours/x", b"2"))
-    assert run_by(store, b"anna", *theirs) == [(Refusal.DENIED, 0, 1)]
-    assert run_by(store, b"anna", *together(write(b"mine/a", b"1"), check(b"secret", 0))) == [(Refusal.DENIED, 0, 1)]
+    assert run_by(store, b"anna", theirs) == [Aborted(DENIED, 1)]
+    assert run_by(store, b"anna", together(write(b"mine/a", b"1"), check(b"secret", 0))) == [Aborted(DENIED, 1)]
     assert store.lookup(b"mine/a") is None
-    assert run_by(store, b"anna", *together(write(b"mine/a", b"1"), check(b"ours/x", 1))) == [2]
+    assert run_by(store, b"anna", together(write(b"mine/a", b"1"), check(b"ours/x", 1))) == [2]
+
+
+def test_a_denial_in_a_transaction_wins_over_an_earlier_refusal(store: Store) -> None:
+    run_by(store, b"root", add(b"anna", b"write mine/"))
+    assert run_by(store, b"anna", together(delete(b"mine/none"), touch(b"theirs", 1))) == [Aborted(DENIED, 1)]
+
+
+def test_a_denial_wins_over_an_import(store: Store) -> None:
+    run_by(store, b"root", propose(BeginImport(b"backup", 7)))
+    assert run(store, write(b"x"), together(write(b"x"))) == [DENIED, Aborted(DENIED, 0)]
 
 
 def test_credentials_end_with_the_token_or_the_user(store: Store) -> None:
     run_by(store, b"root", add(b"anna", b"write"))
-    old = by(store, b"anna")
+    old = signed_in(store, b"anna")
     run_by(store, b"root", change(b"anna", b"write x"))
-    assert run(store, old, write(b"x")) == [1]
-    assert run(store, old, write(b"y")) == DENIED
+    assert run(store, by(old, write(b"x"))) == [1]
+    assert run(store, by(old, write(b"y"))) == [DENIED]
     run_by(store, b"root", change(b"anna", b"token salt " + hash_token(b"salt", b"new")))
-    assert run(store, old, write(b"x")) == DENIED
+    assert run(store, by(old, write(b"x"))) == [DENIED]
     assert store.users.sign_in(b"anna", b"token of anna") == 0
-    new = (BY, b"anna", store.users.sign_in(b"anna", b"new"), 0, b"")
-    assert run(store, new, write(b"x")) == [2]
+    new = Author(b"anna", store.users.sign_in(b"anna", b"new"))
+    assert run(store, by(new, write(b"x"))) == [2]
     run_by(store, b"root", remove(b"anna"))
-    assert run(store, new, write(b"x")) == DENIED
+    assert run(store, by(new, write(b"x"))) == [DENIED]
     run_by(store, b"root", add(b"anna", b"write"))
-    assert run(store, new, write(b"x")) == run(store, old, write(b"x")) == DENIED
+    assert run(store, by(new, write(b"x"))) == run(store, by(old, write(b"x"))) == [DENIED]
 
 
 def test_credentials_stay_different_when_all_users_are_removed(store: Store) -> None:
-    old = by(store, b"root")
-    assert run(store, old, remove(b"")) == [0]
+    old = signed_in(store, b"root")
+    assert run(store, by(old, remove(b""))) == [0]
     assert run(store, write(b"x")) == [1]
     run(store, add(b"root", b"admin"))
-    assert run(store, old, remove(b"anyone")) == DENIED
+    assert run(store, by(old, remove(b"anyone"))) == [DENIED]
 
 
 def test_certificates_and_the_operator(store: Store) -> None:
     run_by(store, b"root", add(b"anna", b"write a"))
-    certified = (BY, b"anna", BY_CERTIFICATE, 0, b"")
-    assert run(store, certified, write(b"a")) == [1]
-    assert run(store, certified, write(b"b")) == DENIED
-    assert run(store, (BY, b"unknown", BY_CERTIFICATE, 0, b""), write(b"a")) == DENIED
-    assert run(store, (BY, b"operator", BY_SERVER, 0, b""), change(b"root", token(b"root"))) == [0]
+    certified = Author(b"anna", BY_CERTIFICATE)
+    assert run(store, by(certified, write(b"a"))) == [1]
+    assert run(store, by(certified, write(b"b"))) == [DENIED]
+    assert run(store, by(Author(b"unknown", BY_CERTIFICATE), write(b"a"))) == [DENIED]
+    assert run(store, by(Author(b"operator", BY_SERVER), change(b"root", token(b"root")))) == [0]
 
 
 def test_someone_always_has_all_permissions(store: Store) -> None:
-    assert run_by(store, b"root", remove(b"root")) == [(Refusal.NO_ADMIN, 0)]
-    assert run_by(store, b"root", change(b"root", b"write")) == [(Refusal.NO_ADMIN, 0)]
+    assert run_by(store, b"root", remove(b"root")) == [Invalid(Reason.NO_ADMIN)]
+    assert run_by(store, b"root", change(b"root", b"write")) == [Invalid(Reason.NO_ADMIN)]
     assert run_by(store, b"root", add(b"anna", b"admin")) == [0]
     assert run_by(store, b"anna", remove(b"root")) == [0]
 
@@ -205,7 +231,7 @@ def test_admins_of_a_prefix_manage_only_that(store: Store) -> None:
         remove(b"root"),
         remove(b"bob"),
     ):
-        assert run_by(store, b"lead", command) == DENIED
+        assert run_by(store, b"lead", command) == [DENIED]
     assert run_by(store, b"lead", remove(b"anna")) == [0]
 
 
@@ -221,43 +247,43 @@ def test_admins_of_a_prefix_manage_only_that(store: Store) -> None:
         change(b"root", b"\xff"),
     ],
 )
-def test_wrong_settings(store: Store, command: Command) -> None:
-    assert run_by(store, b"root", command) == [(Refusal.BAD_USER, 0)]
+def test_wrong_settings(store: Store, command: Proposal) -> None:
+    assert run_by(store, b"root", command) == [Invalid(Reason.BAD_USER)]
 
 
 def test_users_that_exist_or_not(store: Store) -> None:
-    assert run_by(store, b"root", add(b"root", b"read")) == [(Refusal.USER_EXISTS, 0)]
-    assert run_by(store, b"root", change(b"anna", b"read")) == [(Refusal.NO_USER, 0)]
-    assert run_by(store, b"root", remove(b"anna")) == [(Refusal.NO_USER, 0)]
+    assert run_by(store, b"root", add(b"root", b"read")) == [Invalid(Reason.USER_EXISTS)]
+    assert run_by(store, b"root", change(b"anna", b"read")) == [Invalid(Reason.NO_USER)]
+    assert run_by(store, b"root", remove(b"anna")) == [Invalid(Reason.NO_USER)]
 
 
 def test_the_history_has_the_user_and_no_other_name(store: Store) -> None:
-    run_by(store, b"root", (SET_USER, b"anyone", 0, 0, b"write"))
+    run_by(store, b"root", propose(SetUser(b"anyone", b"write", exists=False)))
     run_by(store, b"root", write(b"x"))
-    run(store, (BY, b"root", 0, 0, b""), write(b"x"))
-    assert [change.client for change, _ in store.history.changes(1, 3)] == [b"root", b""]
+    run(store, by(Author(b"root", 0), write(b"x")))
+    assert [event.client for event in store.history.changes(1, 3)] == [b"root", b""]
 
 
 def test_clients_of_different_users_have_different_numbers(store: Store) -> None:
     run_by(store, b"root", add(b"anna", b"write"))
-    assert run_by(store, b"root", once(b"job", 1), write(b"x", b"1")) == [1]
-    assert run_by(store, b"anna", once(b"job", 1), write(b"x", b"2")) == [2]
-    assert run_by(store, b"root", once(b"job", 1), write(b"x", b"1")) == [1]
+    assert run_by(store, b"root", once(b"job", 1, write(b"x", b"1"))) == [1]
+    assert run_by(store, b"anna", once(b"job", 1, write(b"x", b"2"))) == [2]
+    assert run_by(store, b"root", once(b"job", 1, write(b"x", b"1"))) == [1]
     assert content_of_file(store, b"x") == b"2"
 
 
 def test_a_late_copy_of_a_denied_change_is_not_made(store: Store) -> None:
     run_by(store, b"root", add(b"anna", b"read"))
-    assert run_by(store, b"anna", once(b"job", 1), write(b"x")) == DENIED
+    assert run_by(store, b"anna", once(b"job", 1, write(b"x"))) == [DENIED]
     run_by(store, b"root", change(b"anna", b"write"))
-    assert run_by(store, b"anna", once(b"job", 1), write(b"x")) == DENIED
-    assert run_by(store, b"anna", once(b"job", 2), write(b"x")) == [1]
+    assert run_by(store, b"anna", once(b"job", 1, write(b"x"))) == [DENIED]
+    assert run_by(store, b"anna", once(b"job", 2, write(b"x"))) == [1]
 
 
 def test_a_denied_upload_is_dropped(store: Store) -> None:
     run(store, part(1, b"x" * PART_BYTES), part(1, b"y"))
-    assert run(store, write(b"x", 1)) == DENIED
-    assert run_by(store, b"root", write(b"x", 1)) == [(Refusal.UPLOAD_LOST, 0)]
+    assert run(store, write(b"x", 1)) == [DENIED]
+    assert run_by(store, b"root", write(b"x", 1)) == [UPLOAD_LOST]
 
 
 def test_snapshots_have_the_users(store: Store) -> None:
@@ -273,15 +299,15 @@ def test_snapshots_have_the_users(store: Store) -> None:
 
 
 def test_snapshots_have_users_without_tokens() -> None:
-    store = Store()
-    run(store, (SET_USER, b"root", 0, 0, b"admin"))
+    store = new_store()
+    run(store, propose(SetUser(b"root", b"admin", exists=False)))
     copy = restored(store.snapshot())
     assert copy.users.by_name == store.users.by_name
-    assert copy.state_hash() == store.state_hash() != Store().state_hash()
+    assert copy.state_hash() == store.state_hash() != new_store().state_hash()
 
 
 def test_snapshots_without_users_are_as_before() -> None:
-    store = Store()
+    store = new_store()
     run(store, write(b"x"))
     assert USERS not in {decode_chunk(chunk)[0] for chunk in store.snapshot()}
 
@@ -295,13 +321,13 @@ def test_the_prefixes_that_can_be_read() -> None:
     assert rights.readable(b"b") == NO_RIGHTS.readable(b"") == ()
 
 
-@pytest.mark.parametrize(("cluster_version", "results", "clients"), [(1, [0], 1), (2, DENIED, 0)])
+@pytest.mark.parametrize(("cluster_version", "results", "clients"), [(1, [0], 1), (2, [DENIED], 0)])
 def test_empty_transactions_need_some_permission_from_cluster_version_2_on(
     cluster_version: int, results: list[Result], clients: int
 ) -> None:
     """Servers of release 0.2.0 accept them, and all servers have to agree."""
-    store = Store()
+    store = new_store()
     store.upgrade(cluster_version)
-    run(store, add(b"root", b"admin"), (BY, b"operator", BY_SERVER, 0, b""), (REMOVE_USER, b"anyone", 0, 0, b""))
-    assert run(store, once(b"anybody", 1), *together()) == results
+    run(store, add(b"root", b"admin"), by(Author(b"operator", BY_SERVER), remove(b"anyone")))
+    assert run(store, once(b"anybody", 1, together())) == results
     assert len(store.clients) == clients

@@ -15,13 +15,15 @@ from io import BytesIO
 from itertools import chain
 from pathlib import Path
 from random import Random
-from typing import Final
+from typing import Final, TypeVar
 
 from fileserver.lab.bench.measurements.disk import open_log
+from fileserver.model.answers import Contents
+from fileserver.model.commands import Proposal
+from fileserver.model.queries import Read
+from fileserver.model.versions import SUPPORTED_VERSION
 from fileserver.protocol.parser import RequestParser
-from fileserver.protocol.replies import change_replies, contents_reply
-from fileserver.protocol.requests import Request
-from fileserver.store.commands import FIELDS_PER_COMMAND
+from fileserver.protocol.replies import encode_answer, encode_results
 from fileserver.store.formats.batches import encode_batch
 from fileserver.store.store import Store
 from raftnode.network import codec
@@ -40,15 +42,17 @@ READ: Final = "read"
 _RECEIVE_BYTES: Final = 64 * 1024
 _SESSION: Final = 1
 
+T = TypeVar("T")
 
-def _parse(received: list[bytes]) -> list[Request]:
+
+def _parse(received: list[bytes], kind: type[T]) -> list[T]:
     """Parse one request from each client."""
-    requests = []
+    requests: list[T] = []
     for data in received:
         parser = RequestParser(len(CONTENT))
         parser.feed(data)
         (request,) = parser.next_requests(1)
-        assert isinstance(request, Request), "the request is valid"
+        assert isinstance(request, kind), "the request is valid"
         requests.append(request)
     return requests
 
@@ -63,6 +67,7 @@ class StepTimer:
         self._log = self._open.enter_context(open_log(directory / f"steps-{requests}"))
         self._offset = 0
         self._store = Store()
+        self._store.upgrade(SUPPORTED_VERSION)
         self._raft = Raft(1, Configuration(frozenset({1})), Options(), Random(1), Restored(), 0)
         self._raft.step(Timeout(), self._raft.deadline_us)
         self._save_raft()
@@ -99,10 +104,9 @@ class StepTimer:
         """Handle one write of each client."""
         received = self._receive(WRITE, lambda number: b"write f%d %d\r\n%b\r\n" % (number, len(CONTENT), CONTENT))
         with self._step(WRITE, "parse"):
-            requests = _parse(received)
+            proposals = _parse(received, Proposal)
         with self._step(WRITE, "encode the batch"):
-            fields = [field for request in requests for field in request[:FIELDS_PER_COMMAND]]
-            payload = encode_batch(fields)  # type: ignore[arg-type]  # Short contents are bytes.
+            payload = encode_batch(proposals, SUPPORTED_VERSION)
             entry = entries.encode_batch(1, _SESSION, 1, 0, payload)
         with self._step(WRITE, "add it to the leader's log"):
             self._raft.step(Submit((entry,), frozenset()), 0)
@@ -116,17 +120,17 @@ class StepTimer:
             filesystem.append(handle, [message], self._offset)
         self._offset = (self._offset + len(message)) % (SIZE_BYTES_MAX - 2 * len(message))
         with self._step(WRITE, "apply, and make the replies"):
-            reply = change_replies(self._store.apply(1, _SESSION, BytesIO(payload)))
+            reply = encode_results(self._store.apply(1, _SESSION, BytesIO(payload)), proposals)
         self._reply(WRITE, [reply] * len(received))
 
     def read(self) -> None:
         """Handle one read of each client."""
         received = self._receive(READ, lambda number: b"read f%d\r\n" % number)
         with self._step(READ, "parse"):
-            requests = _parse(received)
+            requests = _parse(received, Read)
         with self._step(READ, "look up, and make the replies"):
-            records = [self._store.lookup(request.name) for request in requests]
-            replies = [contents_reply(record, 1) for record in records if record is not None]
+            files = [self._store.lookup(request.name) for request in requests]
+            replies = [encode_answer(Contents(file, 1)) for file in files if file is not None]
         self._reply(READ, [reply for reply in replies if isinstance(reply, bytes)])
 
     def _receive(self, kind: str, request: Callable[[int], bytes]) -> list[bytes]:

@@ -22,17 +22,18 @@ import math
 from collections import defaultdict
 from collections.abc import Callable, Sequence
 from itertools import takewhile
-from typing import cast
 
 import attrs
 
 from fileserver.lab.replies import Reply
 from fileserver.lab.simulation.checks.history import HistoryChecker, HistoryLimits
 from fileserver.lab.simulation.checks.model import Applied, FilesModel, FileState, Outcome
-from fileserver.lab.simulation.checks.requests import CACHED, LOCK, Request, Violation
-from fileserver.store.commands import APPEND, CAS, DELETE, TOGETHER, TOUCH, WRITE, Refusal, Result
-from fileserver.store.contents import pieces_of
-from fileserver.store.records import FlaggedRecord
+from fileserver.lab.simulation.checks.requests import CACHED, LOCK, Request, Violation, bytes_in, in_one_piece
+from fileserver.model.commands import Append, Cas, Command, Delete, Result, Touch, Write, name_in
+from fileserver.model.contents import pieces_of
+from fileserver.model.errors import DENIED, TOO_LARGE, UPLOAD_LOST, Error
+from fileserver.model.files import File, with_flags
+from fileserver.model.values import replace
 from fileserver.store.store import Store
 
 
@@ -44,9 +45,6 @@ class Listed:
     version: int
     size: int
     exptime: int
-
-
-_TOKEN_OPERATIONS = (WRITE, CAS, APPEND, TOGETHER)
 
 
 class ConsistencyChecker:
@@ -74,8 +72,8 @@ class ConsistencyChecker:
         self._state_hashes: dict[int, tuple[str, int]] = {}
         self._carried_out: dict[bytes, Applied] = {}
         """Commands by their unique content."""
-        self._others: defaultdict[tuple[int, bytes], list[Applied]] = defaultdict(list)
-        """Deletes and touches, by operation and name, that weren't matched with a request yet."""
+        self._others: defaultdict[tuple[Command, bytes], list[Applied]] = defaultdict(list)
+        """Deletes and touches, by command and client, that weren't matched with a request yet."""
         self._denied: set[bytes] = set()
         """The content of changes that their clients had no permission for."""
         self._refused: set[bytes] = set()
@@ -87,7 +85,7 @@ class ConsistencyChecker:
 
     def applied(self, index: int, clock_us: int, session: int, payload: bytes, results: Sequence[Result]) -> None:
         """Check a batch that a server has applied with these results."""
-        found = [*map(_outcome_of, results)]
+        found = [each.version if isinstance(each, File) else each for each in results]
         if index <= self.applied_index:
             if self._results.get(index) != found:
                 raise Violation(f"entry {index}: another server came to other results")
@@ -161,108 +159,93 @@ class ConsistencyChecker:
         # Entries in between are empty: a new leader's first.
         self.applied_index = index
 
-    def _note(self, command: Applied) -> None:
-        name = command.commands[0][1] if command.commands else command.name
-        if command.is_repetition or name.startswith((LOCK, CACHED)):
+    def _note(self, applied: Applied) -> None:
+        """Match a proposal with the request that has asked for it."""
+        proposal, commands = applied.proposal, applied.proposal.commands
+        if applied.outcome == UPLOAD_LOST:
+            raise Violation(f"a change was proposed without all pieces of its content: {applied}")
+        if applied.is_repetition or name_in(commands[0]).startswith((LOCK, CACHED)):
             return
-        if command.operation in (DELETE, TOUCH):
-            self._others[command.operation, command.name].append(command)
+        if not proposal.is_transaction and not isinstance(commands[0], (Write, Cas, Append)):
+            if isinstance(commands[0], (Delete, Touch)):
+                self._others[commands[0], applied.client].append(applied)
             return
-        if command.operation not in _TOKEN_OPERATIONS:
-            return
-        content = command.content
-        if isinstance(command.outcome, tuple) and command.outcome[0] == Refusal.DENIED:
+        content = bytes_in(*commands)
+        if applied.result == DENIED:
             self._denied.add(content)
             return
         if content in self._refused:
-            raise Violation(f"a change was made that its client was told is not applied: {command}")
-        if self._carried_out.setdefault(content, command) is not command:
-            raise Violation(f"a change was made twice: {self._carried_out[content]} and {command}")
+            raise Violation(f"a change was made that its client was told is not applied: {applied}")
+        if self._carried_out.setdefault(content, applied) is not applied:
+            raise Violation(f"a change was made twice: {self._carried_out[content]} and {applied}")
         request = self._token_of.get(content)
         if request is None:
-            raise Violation(f"a change was made that nobody asked for: {command}")
-        if command.index <= request.known_index:
-            raise Violation(f"a change was made before it was asked for: {command}")
+            raise Violation(f"a change was made that nobody asked for: {applied}")
+        if applied.index <= request.known_index:
+            raise Violation(f"a change was made before it was asked for: {applied}")
         self._ahead_us = min(self._ahead_us, self.model.clock_us - request.called_us)
-        is_limit = request.operation == APPEND and command.argument in self.max_file_bytes  # The server adds its own.
-        argument = command.argument if is_limit else request.argument
-        wanted = (request.operation, request.name, argument, request.exptime, request.by)
-        made = (command.operation, command.name, command.argument, command.exptime, command.client)
-        if wanted != made or (isinstance(command.outcome, int) and request.flags != command.flags):
-            raise Violation(f"another change was made than was asked for: {command} for {request}")
+        sent = tuple(map(self._as_sent, commands))
+        made = sent if proposal.is_transaction else sent[0], proposal.once, applied.client
+        if made != (request.operation, request.once, request.by):
+            raise Violation(f"another change was made than was asked for: {applied} for {request}")
+
+    def _as_sent(self, command: Command) -> Command:
+        """Return a command with its content in one piece, and without the limit that a server has added."""
+        has_limit = isinstance(command, Append) and command.size_max in self.max_file_bytes
+        return in_one_piece(replace(command, size_max=0) if has_limit else command)
 
     # Called as clients send requests and get replies
 
     def asks(self, request: Request) -> None:
         """Note a request."""
         self._asked.append(request)
-        if request.operation in _TOKEN_OPERATIONS:
-            assert request.content not in self._token_of, "contents are unique"
-            self._token_of[request.content] = request
+        if content := request.content:
+            assert content not in self._token_of, "content is unique"
+            self._token_of[content] = request
 
     def refused(self, request: Request) -> None:
         """Check a reply that says that a request was not applied."""
         self.replies += 1
-        if request.operation in _TOKEN_OPERATIONS:
-            if request.content in self._carried_out:
+        if content := request.content:
+            if content in self._carried_out:
                 raise Violation(f"told as not applied, and it was: {request}")
-            self._refused.add(request.content)
+            self._refused.add(content)
 
     def denied(self, request: Request) -> None:
         """Check a reply that says that the client has no permission: the change was denied, and will never be made."""
-        if request.operation not in _TOKEN_OPERATIONS:
-            self.changed(request, None, None)
-            return
-        if request.content not in self._denied:
+        if not request.content:
+            self.changed(request, DENIED)
+        elif request.content in self._denied:
+            self.refused(request)
+        else:
             raise Violation(f"told as denied, and it wasn't: {request}")
-        self.refused(request)
-
-    def over_quota(self, request: Request) -> None:
-        """Check a reply that says that a change would exceed a quota."""
-        command = self._carried_out.get(request.content)
-        if command is None or isinstance(command.outcome, int) or command.outcome[0] != Refusal.OVER_QUOTA:
-            raise Violation(f"told that a quota is used up, and it wasn't: {request}")
-        self.changed(request, None, None)
 
     def too_large(self, request: Request) -> bool:
         """Check a reply that says that a file would be too large. Return False if the change isn't in the log."""
-        command = self._carried_out.get(request.content)
-        if command is not None and not isinstance(command.outcome, int) and command.outcome[0] == Refusal.TOO_LARGE:
-            self.saw_index(command.index)
+        applied = self._carried_out.get(request.content)
+        if applied is not None and applied.result == TOO_LARGE:
+            self.saw_index(applied.index)
             return True
         if len(request.content) <= min(self.max_file_bytes):
             raise Violation(f"refused as malformed or too large, and it isn't: {request}")
         return False
 
-    def changed(self, request: Request, version: int | None, current: int | None) -> None:
-        """Check the reply to a change: a new version (0 for a delete), a current version, or no such file.
-
-        ``version`` is None when it was refused; then ``current`` is the file's version, or None if there is none.
-        """
+    def changed(self, request: Request, result: int | Error) -> None:
+        """Check the reply to a change: a new version (0 for a delete), or why the store has refused it."""
         self.replies += 1
-        command = self._find(request, version, current)
-        if command is None:
-            told = f"version {version}" if version is not None else f"current version {current}"
-            raise Violation(f"no entry after {request.known_index} is what the client was told ({told}): {request}")
-        if version is not None:
-            self.changes_acknowledged += 1
-        self._knows(command.index)
+        applied = self._find(request, result)
+        if applied is None:
+            raise Violation(f"no entry after {request.known_index} is what the client was told ({result}): {request}")
+        self.changes_acknowledged += isinstance(result, int)
+        self._knows(applied.index)
 
-    def _find(self, request: Request, version: int | None, current: int | None) -> Applied | None:
-        def fits(command: Applied) -> bool:
-            outcome = command.outcome
-            if isinstance(outcome, int):
-                return outcome == version
-            return version is None and outcome[1] == (current or 0)
-
-        if request.operation in _TOKEN_OPERATIONS:
-            command = self._carried_out.get(request.content)
-            return command if command is not None and fits(command) else None
-        candidates = self._others[request.operation, request.name]
+    def _find(self, request: Request, result: int | Error) -> Applied | None:
+        if not isinstance(request.operation, (Delete, Touch)):
+            applied = self._carried_out.get(request.content)
+            return applied if applied is not None and applied.result == result else None
+        candidates = self._others[request.operation, request.by]
         for place, candidate in enumerate(candidates):
-            wanted = request.argument, request.exptime, request.by
-            is_same = (candidate.argument, candidate.exptime, candidate.client) == wanted
-            if is_same and candidate.index > request.known_index and fits(candidate):
+            if candidate.index > request.known_index and candidate.result == result:
                 return candidates.pop(place)
         return None
 
@@ -349,17 +332,11 @@ class ConsistencyChecker:
             record = store.lookup(name)
             if record is None or (record.version, record.deadline_us) != (state.version, state.deadline_us):
                 raise Violation(f"server {server_id} has {record} for {name!r}, and it should be {state}")
-            if store.table.flags.get(name, 0) != state.flags:
+            if record.attributes != with_flags(state.flags):
                 raise Violation(f"server {server_id} has other flags for {name!r} than {state.flags}")
             if b"".join(pieces_of(record.content)) != state.content:
                 raise Violation(f"server {server_id} has another content of {name!r}")
         self.past.check_contents(server_id, store.history)
-
-
-def _outcome_of(result: Result) -> Outcome:
-    if isinstance(result, FlaggedRecord):
-        return result.record.version
-    return result if isinstance(result, int) else cast("Outcome", tuple(result))
 
 
 def _is_shown(state: FileState, listed: Listed | None) -> bool:

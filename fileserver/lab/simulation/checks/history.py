@@ -13,14 +13,14 @@ from collections.abc import Callable
 import attrs
 
 from fileserver.lab.replies import Reply
-from fileserver.lab.simulation.checks.model import EXPIRE, FilesModel
+from fileserver.lab.simulation.checks.model import FilesModel
 from fileserver.lab.simulation.checks.requests import Request, Violation
-from fileserver.protocol.requests import ENTRY, LOG, READ
-from fileserver.store.commands import APPEND, DELETE, WRITE
-from fileserver.store.contents import pieces_of
+from fileserver.model.contents import pieces_of
+from fileserver.model.events import EventKind
+from fileserver.model.queries import Log, Read, ReadEntry
 from fileserver.store.history import CHANGE_BYTES, CHANGES_MIN, HISTORY_BYTES_DEFAULT, History
 
-WORDS = {WRITE: b"write", APPEND: b"append", DELETE: b"delete", EXPIRE: b"expire"}
+WORDS = {kind: kind.name.lower().encode() for kind in EventKind}
 
 
 @attrs.frozen(slots=True)
@@ -94,18 +94,20 @@ class HistoryChecker:
             change = self._model.changes[version]
             if change.left.index < last_forgotten.left.index:
                 break
-            needed_bytes += CHANGE_BYTES + len(change.left.content if change.what == APPEND else change.written)
+            needed_bytes += CHANGE_BYTES + len(
+                change.left.content if change.what is EventKind.APPEND else change.written
+            )
         if needed_bytes <= self._limits.content_bytes:
             raise Violation(f"contents were forgotten too early, as they take {needed_bytes} bytes: {kept}")
 
     def check_contents(self, server_id: int, history: History) -> None:
         """Compare everything that a server remembers with the model."""
-        for change, content in history.changes(history.first_version, history.next_version):
+        for change in history.changes(history.first_version, history.next_version):
             expected = self._model.changes[change.version]
             what, name, written, client, left = expected
-            if change[1:] != (what, name, len(written), left.deadline_us, left.clock_us, client):
+            if change[1:-1] != (what, name, len(written), left.deadline_us, left.clock_us, client):
                 raise Violation(f"server {server_id} remembers {change}, and it was {expected}")
-            if content is not None and b"".join(pieces_of(content)) != written:
+            if change.content is not None and b"".join(pieces_of(change.content)) != written:
                 raise Violation(f"server {server_id} remembers another content of version {change.version}")
 
     # Called as clients get replies
@@ -114,12 +116,14 @@ class HistoryChecker:
         """Check the reply to a request about the past, and return the first log index at which it was true."""
         listed = self._listed_versions(reply.content) if reply.word == b"LOG" else []
         place = bisect_right(self._kept, request.known_index, key=_index_of) - 1
+        query = request.operation
+        assert isinstance(query, (Log, Read, ReadEntry)), "it is about the past"
         for known in self._kept[place:]:
             kept = self._claimed(known, request, reply, listed) if self.limits_vary else known
-            if request.operation == LOG:
-                is_true = self._is_log(request, reply, listed, kept)
+            if isinstance(query, Log):
+                is_true = self._is_log(query, reply, listed, kept)
             else:
-                is_true = self._is_change(request, reply, kept)
+                is_true = self._is_change(query, reply, kept)
             if is_true:
                 return kept.index
         raise Violation(f"not true at any index since {request.known_index}: {reply.line!r} for {request}")
@@ -129,7 +133,7 @@ class HistoryChecker:
         first = self._model.first_version
         if reply.word == b"ERR_GONE":
             first = min(int(reply.fields[0]), kept.version + 1)
-        elif request.operation == LOG and not request.argument:
+        elif isinstance(request.operation, Log) and not request.operation.first:
             first = listed[0] if listed else kept.version + 1
         return attrs.evolve(kept, first_version=first, first_with_content=first)
 
@@ -151,22 +155,21 @@ class HistoryChecker:
                 raise Violation(f"a log has the line {line}, and it was {expected}, {youngest} to {oldest} s ago")
         return versions
 
-    def _is_log(self, request: Request, reply: Reply, listed: list[int], kept: Kept) -> bool:
+    def _is_log(self, query: Log, reply: Reply, listed: list[int], kept: Kept) -> bool:
         """Return whether a log was complete at that index."""
-        first = request.argument or kept.first_version
+        first = query.first or kept.first_version
         if first < kept.first_version:
             return reply.line == b"ERR_GONE %d" % kept.first_version
-        last = min(request.exptime or kept.version, kept.version)
+        last = min(query.last or kept.version, kept.version)
         changes = self._model.changes
         return reply.word == b"LOG" and listed == [
-            version for version in range(first, last + 1) if changes[version].name.startswith(request.name)
+            version for version in range(first, last + 1) if changes[version].name.startswith(query.prefix)
         ]
 
-    def _is_change(self, request: Request, reply: Reply, kept: Kept) -> bool:
+    def _is_change(self, query: Read | ReadEntry, reply: Reply, kept: Kept) -> bool:
         """Return whether the reply to an entry, or to the read of a version, was true at that index."""
-        version = request.argument
-        file = self._model.state_at(request.name, kept.index)
-        if request.operation == READ and file.version == version:
+        version = query.version or 0
+        if isinstance(query, Read) and (file := self._model.state_at(query.name, kept.index)).version == version:
             line, _, exptime = reply.line.rpartition(b" ")
             is_file = (line, reply.content) == (b"CONTENTS %d %d" % (version, len(file.content)), file.content)
             return is_file and file.may_have_left(int(exptime))
@@ -175,10 +178,10 @@ class HistoryChecker:
         if version < kept.first_with_content:
             return reply.line == b"ERR_GONE %d" % kept.first_with_content
         change = self._model.changes[version]
-        if request.operation == ENTRY:
+        if isinstance(query, ReadEntry):
             expected = b"ENTRY %d %b %d %b" % (version, WORDS[change.what], len(change.written), change.name)
             return (reply.line, reply.content) == (expected, change.written)
-        if change.name != request.name or change.what in (DELETE, EXPIRE):
+        if change.name != query.name or change.what in (EventKind.DELETE, EventKind.EXPIRE):
             return reply.line == b"ERR_FILE_NOT_FOUND"
         left = change.left
         expected = b"CONTENTS %d %d %d" % (version, len(left.content), left.seconds_left)

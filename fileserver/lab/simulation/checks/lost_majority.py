@@ -13,9 +13,9 @@ import attrs
 
 from fileserver.lab.simulation.checks.consistency import ConsistencyChecker
 from fileserver.lab.simulation.checks.requests import Violation
+from fileserver.model.versions import SUPPORTED_VERSION
 from fileserver.server.directory.new_cluster import NewCluster
 from fileserver.store.formats.batches import Payload
-from fileserver.store.versions import SUPPORTED_VERSION
 from raftnode.sessions.replica import Machine, Replica
 
 Log: TypeAlias = Sequence[bytes | NewCluster]

@@ -1,55 +1,47 @@
 """A second, simpler store, which computes what the files must be after each entry of the log.
 
 It follows the documentation and ignores speed. It keeps every earlier state of every file, so that a reply can be
-compared with everything that was true while its request was under way.
+compared with everything that was true while its request was in flight.
+
+It shares only the model's types and the decoding of batches with the product. Simulated servers check that each batch
+decodes to what they have put into it, and the consistency checker compares that with what clients have sent.
 """
 
 from __future__ import annotations
 
 from bisect import bisect_right
 from collections import defaultdict
-from collections.abc import Iterator
 from io import BytesIO
-from itertools import islice
 from typing import NamedTuple, TypeAlias
 
 import attrs
-import cramjam
 
-from fileserver.lab.simulation.checks.requests import CACHED
+from fileserver.lab.simulation.checks.requests import CACHED, Violation, bytes_in
 from fileserver.lab.simulation.checks.users import UsersModel
-from fileserver.store.commands import (
-    ADD,
-    ANY_VERSION,
-    APPEND,
-    BY,
-    CAS,
-    CHECK,
-    CHECKPOINT,
-    DELETE,
-    DIGEST,
-    DROP,
-    EXTEND,
-    FETCH,
-    FLAGS,
-    KEEP_EXPTIME,
-    ONCE,
-    PART,
-    PREPEND,
-    REMOVE_USER,
-    SET_QUOTA,
-    SET_USER,
-    STAGED,
-    TOGETHER,
-    TOUCH,
-    WRITE,
-    Refusal,
+from fileserver.model import commands as c
+from fileserver.model.commands import ANY_VERSION, KEEP_EXPTIME, Aborted, Command, Proposal, name_in
+from fileserver.model.errors import (
+    DENIED,
+    NOT_FOUND,
+    OVER_QUOTA,
+    TOO_LARGE,
+    UPLOAD_LOST,
+    Error,
+    Invalid,
+    OutcomeUnknown,
+    Reason,
+    WrongVersion,
 )
+from fileserver.model.events import EventKind
+from fileserver.model.files import flags_of
+from fileserver.model.users import ANONYMOUS
+from fileserver.model.values import replace
+from fileserver.model.versions import SUPPORTED_VERSION
+from fileserver.store.formats.batches import decode_batch
 
-EXPIRE = 0
-Outcome: TypeAlias = int | tuple[int, int] | tuple[int, int, int]
-"""A version, or 0, or a refusal with the file's version, and in a transaction the place of the command."""
-Command: TypeAlias = tuple[int, bytes, int, int, bytes | int]
+Outcome: TypeAlias = int | Error | Aborted
+"""A result, with a version in place of a file."""
+_Change: TypeAlias = c.Write | c.Cas | c.Delete | c.Append | c.Touch | c.Extend | c.Prepend | c.Increment | c.Fetch
 _Before: TypeAlias = "tuple[int, dict[bytes, tuple[int, FileState]], set[bytes]]"
 """The version, how many states each file that may change has had, and the last of them, and which files expire."""
 
@@ -84,8 +76,7 @@ class FileState:
 class PastChange(NamedTuple):
     """What a version did."""
 
-    what: int
-    """`WRITE`, `APPEND`, `DELETE` or `EXPIRE`."""
+    what: EventKind
     name: bytes
     written: bytes
     client: bytes
@@ -108,23 +99,21 @@ NEVER_WAS = FileState(0, 0, b"", 0, 0)
 
 @attrs.frozen(slots=True)
 class Applied:
-    """A command and its outcome."""
+    """A proposal and its outcome."""
 
     index: int
-    operation: int
-    name: bytes
-    argument: int
-    exptime: int
-    content: bytes
+    proposal: Proposal
+    """With the content of its upload, if that was complete."""
     outcome: Outcome
     client: bytes
     """The name under which it is recorded."""
     is_repetition: bool
     """Whether a change was sent again, and changed nothing."""
-    flags: int = 0
-    """Those that the command after it has set."""
-    commands: tuple[Command, ...] = ()
-    """Those of a transaction."""
+
+    @property
+    def result(self) -> int | Error:
+        """The outcome, without the position in a transaction."""
+        return self.outcome.error if isinstance(self.outcome, Aborted) else self.outcome
 
 
 class FilesModel:
@@ -149,8 +138,8 @@ class FilesModel:
         """Who makes the present change."""
         self._expiring: set[bytes] = set()
         self._staged: dict[tuple[int, int], bytes] = {}
-        self._clients: dict[bytes, tuple[int, Outcome, int]] = {}
-        """The number, outcome and time of each client's last change."""
+        self._clients: dict[tuple[bytes, bytes], tuple[int, Outcome, int]] = {}
+        """The number, outcome and time of each client's last change, by its user and its own name."""
 
     def advance(self, index: int, clock_us: int) -> None:
         """Advance the time, and let files expire. Time never goes back."""
@@ -161,105 +150,72 @@ class FilesModel:
         for name in sorted(due, key=lambda name: (self.past[name][-1].deadline_us, self.past[name][-1].version)):
             deadline_us = self.past[name][-1].deadline_us
             self._become(index, name, 0, b"", 0)
-            self._record(EXPIRE, name, b"", attrs.evolve(self.past[name][-1], clock_us=deadline_us))
+            self._record(EventKind.EXPIRE, name, b"", attrs.evolve(self.past[name][-1], clock_us=deadline_us))
 
     def apply(self, index: int, clock_us: int, session: int, payload: bytes) -> list[Applied]:
-        """Carry out a batch, and return the outcome of each command."""
+        """Execute a batch, and return the outcome of each proposal."""
         self.advance(index, clock_us)
-        applied: list[Applied] = []
-        once: tuple[bytes, int] | None = None
-        credential = 0
-        commands = _commands(payload)
-        for operation, name, argument, exptime, field in commands:
-            if operation == BY:
-                self._client, credential = name, argument
-                continue
-            if operation == ONCE:
-                once = self._client + b" " + name if credential else name, argument
-                continue
-            if operation == FLAGS:
-                if isinstance(applied[-1].outcome, int):
-                    applied[-1] = attrs.evolve(applied[-1], flags=argument)
-                    self._set_flags(name, self.past[name][-1].flags & exptime | argument)
-                continue
-            together = [*islice(commands, argument)] if operation == TOGETHER else []
-            before = self.past[name][-1] if name.startswith(CACHED) else None
-            known = None if once is None else self._known_outcome(*once)
-            if self.users.credentials and not credential:
-                self._client = b""
-            denial = self._denial(credential, operation, name, together)
-            if known is None:
-                if denial is not None:
-                    outcome, content = (
-                        denial,
-                        self._staged.pop((session, field), b"") if isinstance(field, int) else field,
-                    )
-                else:
-                    command = operation, name, argument, exptime, field
-                    outcome, content = self._run_within_quotas(index, session, command, together)
-                is_final = outcome != (Refusal.UPLOAD_LOST, 0) and self.users.is_known(self._client, credential)
-                if once is not None and is_final:
-                    self._clients[once[0]] = once[1], outcome, self.clock_us
-            else:
-                outcome, content = known, b""
-                if isinstance(field, int):
-                    self._staged.pop((session, field), None)
-            if before is not None:
-                self.steps[name].append(Step(index, self.clock_us, before, self.past[name][-1]))
-            made = index, operation, name, argument, exptime, content, outcome, self._client
-            applied.append(Applied(*made, is_repetition=known is not None, commands=tuple(together)))
-            once, self._client, credential = None, b"", 0
-        return applied
+        return [self._execute(index, session, self._with_upload(session, each)) for each in proposals_in(payload)]
 
-    def _set_flags(self, name: bytes, flags: int) -> None:
-        self.past[name][-1] = after = attrs.evolve(self.past[name][-1], flags=flags)
-        if name in self.steps:
-            self.steps[name][-1] = self.steps[name][-1]._replace(after=after)
+    def _with_upload(self, session: int, proposal: Proposal) -> Proposal:
+        """Use up a proposal's upload, and replace it by its content if that is complete."""
+        upload = proposal.upload
+        if upload is None or (content := self._staged.pop((session, upload.number), None)) is None:
+            return proposal
+        sizes, read = upload.sizes or (len(content),), BytesIO(content).read
+        shares = zip(proposal.commands, sizes, strict=True)
+        commands = tuple(replace(command, content=read(size)) if size else command for command, size in shares)
+        return attrs.evolve(proposal, commands=commands, upload=None) if sum(sizes) == len(content) else proposal
 
-    def _denial(self, credential: int, operation: int, name: bytes, together: list[Command]) -> Outcome | None:
-        """Return the outcome of a command that the client isn't allowed, if so. Everybody may read everything."""
-        if operation == TOGETHER:
-            for place, (each, file, *_) in enumerate(together):
-                if each != CHECK and not self.users.may_write(self._client, credential, file):
-                    return Refusal.DENIED, 0, place
-            return None
-        if operation in (
-            PART,
-            DROP,
-            DIGEST,
-            SET_USER,
-            REMOVE_USER,
-            SET_QUOTA,
-        ):  # The last three are the operator's.
-            return None
-        if self.users.may_write(self._client, credential, name):
-            return None
-        return Refusal.DENIED, 0
+    def _execute(self, index: int, session: int, proposal: Proposal) -> Applied:
+        author, once = proposal.author or ANONYMOUS, proposal.once
+        self._client = client = author.name if author.credential or not self.users.credentials else b""
+        key = author.name if author.credential else b"", once.client if once else b""
+        cached = {name: self.past[name][-1] for name in map(name_in, proposal.commands) if name.startswith(CACHED)}
+        outcome = known = None if once is None else self._known_outcome(key, once.number)
+        if outcome is None:
+            outcome = self._denial(author.credential, proposal) or self._run_within_quotas(index, session, proposal)
+            if once is not None and outcome != UPLOAD_LOST and self.users.is_known(client, author.credential):
+                self._clients[key] = once.number, outcome, self.clock_us
+        for name, before in cached.items():
+            self.steps[name].append(Step(index, self.clock_us, before, self.past[name][-1]))
+        self._client = b""
+        return Applied(index, proposal, outcome, client, is_repetition=known is not None)
 
-    def _run_within_quotas(
-        self, index: int, session: int, command: Command, together: list[Command]
-    ) -> tuple[Outcome, bytes]:
-        """Run a command or a transaction, and undo it if it adds to what exceeds a quota afterwards."""
-        before = self._state_of([command, *together])
+    def _denial(self, credential: int, proposal: Proposal) -> Outcome | None:
+        """Return the outcome if the client lacks a permission. All may read, and only the operator administers."""
+        for position, command in enumerate(proposal.commands):
+            if isinstance(command, _Change) and not self.users.may_write(self._client, credential, command.name):
+                return Aborted(DENIED, position) if proposal.is_transaction else DENIED
+        return None
+
+    def _run_within_quotas(self, index: int, session: int, proposal: Proposal) -> Outcome:
+        """Run all commands. Undo them if one is refused, or if they add to what exceeds a quota afterwards."""
+        if proposal.upload is not None:
+            return UPLOAD_LOST
+        before = self._state_of(proposal.commands)
         used = {prefix: self._used(prefix) for prefix in self._quotas}
-        if together:
-            outcome, content = self._run_together(index, session, together, command[-1])
-        else:
-            outcome, content = self._run(index, session, *command)
-        for prefix, earlier in used.items():
-            limits = self._quotas.get(prefix, (0, 0))
+        outcome: int | Error = 0
+        position = 0
+        for position, command in enumerate(proposal.commands):  # noqa: B007 - it is needed afterwards
+            if not isinstance(outcome := self._run(index, session, command), int):
+                break
+        for prefix, earlier in used.items() if isinstance(outcome, int) else ():
+            limits = self._quotas[prefix]
             if any(old < new > most > 0 for old, new, most in zip(earlier, self._used(prefix), limits, strict=True)):
-                self._return_to(before)
-                return (Refusal.OVER_QUOTA, 0, len(together) - 1) if together else (Refusal.OVER_QUOTA, 0), content
-        return outcome, content
+                outcome = OVER_QUOTA
+        if isinstance(outcome, int):
+            return self.version if proposal.is_transaction else outcome
+        self._return_to(before)
+        return Aborted(outcome, position) if proposal.is_transaction else outcome
 
     def _used(self, prefix: bytes) -> tuple[int, int]:
         """Return the bytes and the number of the files with a prefix."""
         sizes = [len(state.content) for name, state in self.present().items() if name.startswith(prefix)]
         return sum(sizes), len(sizes)
 
-    def _state_of(self, commands: list[Command]) -> _Before:
-        files = {name: (len(self.past[name]), self.past[name][-1]) for _, name, *_ in commands}
+    def _state_of(self, commands: tuple[Command, ...]) -> _Before:
+        files = {name: (len(self.past[name]), self.past[name][-1]) for name in map(name_in, commands)}
         return self.version, files, {*self._expiring}
 
     def _return_to(self, before: _Before) -> None:
@@ -267,36 +223,18 @@ class FilesModel:
         for name, (states, last) in files.items():
             self.past[name][states - 1 :] = [last]
 
-    def _run_together(
-        self, index: int, session: int, commands: list[Command], field: bytes | int
-    ) -> tuple[Outcome, bytes]:
-        """Run a transaction, and undo everything if one of its commands is refused."""
-        content = self._staged.pop((session, field), None) if isinstance(field, int) else field
-        if content is None:
-            return (Refusal.UPLOAD_LOST, 0), b""
-        before = self._state_of(commands)
-        rest = content
-        for place, (operation, name, argument, exptime, size) in enumerate(commands):
-            length = size if isinstance(size, int) else 0
-            outcome, _ = self._run(index, session, operation, name, argument, exptime, rest[:length])
-            rest = rest[length:]
-            if isinstance(outcome, tuple):
-                self._return_to(before)
-                return (outcome[0], outcome[1], place), content
-        return self.version, content
-
-    def _record(self, what: int, name: bytes, written: bytes, left: FileState) -> None:
+    def _record(self, what: EventKind, name: bytes, written: bytes, left: FileState) -> None:
         """Record the change that has the next version."""
         self.version += 1
         self.changes[self.version] = PastChange(what, name, written, self._client, left)
 
-    def _known_outcome(self, client: bytes, number: int) -> Outcome | None:
+    def _known_outcome(self, client: tuple[bytes, bytes], number: int) -> Outcome | None:
         """Return the outcome of a change that isn't made because of its number; None if it is made."""
         last, outcome, made_at_us = self._clients.get(client, (0, 0, 0))
         if not last or self.clock_us - made_at_us >= CLIENT_REMEMBERED_US:
-            return None if number == 1 else (Refusal.CLIENT_UNKNOWN, 0)
+            return None if number == 1 else OutcomeUnknown(Reason.CLIENT_UNKNOWN)
         if number < last:
-            return (Refusal.NUMBER_PASSED, last)
+            return Invalid(Reason.NUMBER_PASSED, (last,))
         return outcome if number == last else None
 
     @property
@@ -322,55 +260,49 @@ class FilesModel:
         """Return all files that exist now."""
         return {name: past[-1] for name, past in self.past.items() if past[-1].version}
 
-    def _run(
-        self, index: int, session: int, operation: int, name: bytes, argument: int, exptime: int, field: bytes | int
-    ) -> tuple[Outcome, bytes]:
-        if operation == PART:
-            assert isinstance(field, bytes), "a piece is bytes"
-            key = (session, argument)
-            self._staged[key] = self._staged.get(key, b"") + field
-            return 0, b""
-        if operation == DROP:
-            self._staged.pop((session, argument), None)
-            return 0, b""
-        content = self._staged.pop((session, field), None) if isinstance(field, int) else field
-        if content is None:
-            return (Refusal.UPLOAD_LOST, 0), b""
-        if operation == SET_USER:
-            return self.users.set(name, is_new=argument == 0, text=content), b""
-        if operation == REMOVE_USER:
-            return self.users.remove(name), b""
-        if operation in (CHECKPOINT, DIGEST):
-            return 0, b""
-        if operation == SET_QUOTA:
-            self._quotas[name] = argument, exptime
-            return 0, b""
-        return self._change_file(index, operation, name, argument, exptime, content), content
+    def _run(self, index: int, session: int, command: Command) -> int | Error:
+        if isinstance(command, _Change):
+            return _refusal(command, self.past[command.name][-1]) or self._change_file(index, command)
+        match command:
+            case c.Check():
+                return _refusal(command, self.past[command.name][-1]) or 0
+            case c.SetUser():
+                return self.users.set(command.name, is_new=not command.exists, text=bytes_in(command))
+            case c.RemoveUser():
+                return self.users.remove(command.name)
+            case c.SetQuota():
+                self._quotas[command.name] = command.bytes_max, command.files_max
+            case c.StagePiece():
+                key = session, command.upload
+                self._staged[key] = self._staged.get(key, b"") + bytes_in(command)
+            case c.DropUpload():
+                self._staged.pop((session, command.upload), None)
+            case _ if not isinstance(command, (c.Checkpoint, c.ReportDigest)):
+                raise Violation(f"the log has a command that no simulated client sends: {command}")
+        return 0
 
-    def _change_file(
-        self, index: int, operation: int, name: bytes, argument: int, exptime: int, content: bytes
-    ) -> Outcome:
-        old = self.past[name][-1]
-        refusal = _refusal(operation, argument, exptime, old, content)
-        if refusal is not None or operation == CHECK:
-            return refusal or 0
-        keeps_expiry = exptime == KEEP_EXPTIME or operation in (EXTEND, PREPEND)
-        deadline_us = old.deadline_us if keeps_expiry else self._deadline(exptime)
-        if operation in (TOUCH, FETCH):
-            self._become(index, name, old.version, old.content, deadline_us, old.flags)
-            return old.version
-        if operation == DELETE:
-            self._become(index, name, 0, b"", 0)
-            self._record(DELETE, name, b"", self.past[name][-1])
-            return 0
-        if operation == PREPEND:
-            content += old.content
-        elif operation == ADD:
-            content = b"%d" % (max(int(old.content) + int(content), 0) % (1 << 64))
-        appends = operation in (APPEND, EXTEND)
-        flags = 0 if operation in (WRITE, CAS) else old.flags
+    def _change_file(self, index: int, command: _Change) -> int:
+        name, content, old = command.name, bytes_in(command), self.past[command.name][-1]
+        exptime = getattr(command, "exptime", KEEP_EXPTIME)
+        deadline_us = old.deadline_us if exptime == KEEP_EXPTIME else self._deadline(exptime)
+        flags = old.flags & getattr(command, "keep_flags", old.flags) | getattr(command, "add_flags", 0)
+        match command:
+            case c.Touch() | c.Fetch():
+                self._become(index, name, old.version, old.content, deadline_us, flags)
+                return old.version
+            case c.Delete():
+                self._become(index, name, 0, b"", 0)
+                self._record(EventKind.DELETE, name, b"", self.past[name][-1])
+                return 0
+            case c.Write() | c.Cas():
+                flags = flags_of(command.attributes)
+            case c.Prepend():
+                content += old.content
+            case c.Increment():
+                content = b"%d" % (max(int(old.content) + int(command.amount), 0) % (1 << 64))
+        appends = isinstance(command, (c.Append, c.Extend))
         self._become(index, name, self.version + 1, old.content + content if appends else content, deadline_us, flags)
-        self._record(APPEND if appends else WRITE, name, content, self.past[name][-1])
+        self._record(EventKind.APPEND if appends else EventKind.WRITE, name, content, self.past[name][-1])
         return self.version
 
     def _deadline(self, exptime: int) -> int:
@@ -387,40 +319,19 @@ class FilesModel:
             self._expiring.discard(name)
 
 
-def _commands(batch: bytes) -> Iterator[Command]:
-    """Decode the commands of a batch (see :mod:`fileserver.store.formats.batches`)."""
-    rest = BytesIO(batch)
-
-    def numbers(count: int, size: int, *, signed: bool = False) -> list[int]:
-        return [int.from_bytes(rest.read(size), "little", signed=signed) for _ in range(count)]
-
-    (_, flags), (count,) = numbers(2, 1), numbers(1, 4)
-    operations, name_sizes, sizes = numbers(count, 1), numbers(count, 1), numbers(count, 4)
-    arguments = numbers(count, 8, signed=True) if flags & 1 else [0] * count
-    exptimes = numbers(count, 8, signed=True) if flags & 2 else [0] * count
-    names = [rest.read(size) for size in name_sizes]
-    if flags & 4:
-        rest = BytesIO(cramjam.lz4.decompress_block(rest.read(), output_len=sum(sizes)))
-    for at, operation in enumerate(operations):
-        content = rest.read(sizes[at])
-        field = int.from_bytes(content, "little") if operation & STAGED else content
-        yield operation & ~STAGED, names[at], arguments[at], exptimes[at], field
+def proposals_in(payload: bytes) -> list[Proposal]:
+    """Decode a batch of any cluster version. One that was withdrawn is empty."""
+    items = decode_batch(BytesIO(payload), SUPPORTED_VERSION) if payload else []
+    return [each for item in items for each in ([item] if isinstance(item, Proposal) else item.proposals())]
 
 
-def _refusal(operation: int, argument: int, exptime: int, old: FileState, content: bytes) -> tuple[int, int] | None:
-    missing = old.version == 0
-    if operation == WRITE:
-        return None
-    if operation == APPEND:
-        if len(old.content) + len(content) > argument:
-            return (Refusal.TOO_LARGE, old.version)
-        return None
-    if operation in (CAS, CHECK) and argument == 0:
-        return None if missing else (Refusal.VERSION, old.version)
-    if missing:
-        return (Refusal.NOT_FOUND, 0)
-    if operation != TOUCH and argument not in (ANY_VERSION, old.version):
-        return (Refusal.VERSION, old.version)
-    if operation in (EXTEND, PREPEND) and len(old.content) + len(content) > exptime:
-        return (Refusal.TOO_LARGE, old.version)
-    return (Refusal.NO_NUMBER, old.version) if operation == ADD and not old.is_number else None
+def _refusal(command: _Change | c.Check, old: FileState) -> Error | None:
+    if_version = getattr(command, "if_version", ANY_VERSION)
+    creates = isinstance(command, (c.Write, c.Append)) or (isinstance(command, (c.Cas, c.Check)) and if_version == 0)
+    if not (old.version or creates):
+        return NOT_FOUND
+    if if_version not in (ANY_VERSION, old.version):
+        return WrongVersion(old.version)
+    if isinstance(command, (c.Append, c.Extend, c.Prepend)):
+        return TOO_LARGE if len(old.content) + len(bytes_in(command)) > command.size_max else None
+    return Invalid(Reason.NOT_A_NUMBER) if isinstance(command, c.Increment) and not old.is_number else None

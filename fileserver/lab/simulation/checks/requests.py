@@ -2,22 +2,21 @@
 
 from __future__ import annotations
 
-from typing import NamedTuple
+from typing import TypeAlias
 
 import attrs
 
-from fileserver.protocol.requests import ENTRY, LOG, READ
+from fileserver.model.commands import Command, RequestId, TransactionCommand, content_in
+from fileserver.model.contents import pieces_of
+from fileserver.model.queries import ListFiles, Log, Read, ReadEntry, Stat
+from fileserver.model.values import replace
 
 LOCK = b"lock-1"
 CACHED = b"cache-"
 """The lock, and the prefix of memcached's keys. Their clients have checks of their own, and make no `Request`."""
 
-
-class Once(NamedTuple):
-    """The identity of a change."""
-
-    client: bytes
-    number: int
+Operation: TypeAlias = TransactionCommand | tuple[TransactionCommand, ...] | Read | Stat | ListFiles | Log | ReadEntry
+"""A tuple is a transaction. An `Append` has 0 as its limit, since the server sets that."""
 
 
 class Violation(AssertionError):
@@ -26,30 +25,48 @@ class Violation(AssertionError):
 
 @attrs.define(slots=True, eq=False)
 class Request:
-    """A client's request, when it was sent, and what its client could know then.
-
-    The fields have the same meaning as in :class:`fileserver.protocol.requests.Request`.
-    """
+    """A client's request, when it was sent, and what its client could know then."""
 
     client: int
-    operation: int
-    name: bytes
-    argument: int
-    exptime: int
-    content: bytes
+    operation: Operation
     called_us: int
     known_index: int
     """The reply must be true at this index or later."""
-    commands: tuple[Request, ...] = ()
-    """The changes of a transaction."""
-    once: Once | None = None
+    once: RequestId | None = None
     """Set for a change that is sent again until its outcome is known."""
     by: bytes = b""
     """The name under which a change is recorded."""
-    flags: int = 0
-    """Memcached's flags, for a write."""
+
+    @property
+    def commands(self) -> tuple[TransactionCommand, ...]:
+        """What it changes; empty for a query."""
+        operation = self.operation
+        if isinstance(operation, TransactionCommand):
+            return (operation,)
+        return operation if isinstance(operation, tuple) else ()
+
+    @property
+    def name(self) -> bytes:
+        """Its file or prefix; empty if it has none."""
+        return getattr(self.operation, "name", b"") or getattr(self.operation, "prefix", b"")
+
+    @property
+    def content(self) -> bytes:
+        """The content of its commands, which is unique unless it is empty."""
+        return bytes_in(*self.commands)
 
     @property
     def is_about_the_past(self) -> bool:
         """Whether it asks for earlier changes, or for an earlier version of a file."""
-        return self.operation in (LOG, ENTRY) or (self.operation == READ and self.argument != 0)
+        operation = self.operation
+        return isinstance(operation, (Log, ReadEntry)) or (isinstance(operation, Read) and bool(operation.version))
+
+
+def bytes_in(*commands: Command) -> bytes:
+    """Return the content of commands in one piece."""
+    return b"".join([piece for command in commands for piece in pieces_of(content_in(command))])
+
+
+def in_one_piece(command: Command) -> Command:
+    """Return a command in a form that can be compared, however its content was cut."""
+    return command if type(content_in(command)) is bytes else replace(command, content=bytes_in(command))

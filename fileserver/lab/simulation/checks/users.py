@@ -2,13 +2,8 @@
 
 from __future__ import annotations
 
-from typing import Final
-
-from fileserver.store.commands import Refusal
-
-OPERATOR: Final = -2
-"""The credential of the operator."""
-ANYONE: Final = b"anyone"
+from fileserver.model.errors import Invalid, Reason
+from fileserver.model.users import ANYONE, BY_SERVER
 
 
 class UsersModel:
@@ -23,22 +18,22 @@ class UsersModel:
 
     def is_known(self, user: bytes, credential: int) -> bool:
         """Return whether a client is who it says, or says nothing."""
-        return not self.credentials or credential in (0, OPERATOR) or self.credentials.get(user) == credential
+        return not self.credentials or credential in (0, BY_SERVER) or self.credentials.get(user) == credential
 
     def may_write(self, user: bytes, credential: int, name: bytes) -> bool:
         """Return whether a client may write a file."""
-        if not self.credentials or credential == OPERATOR:
+        if not self.credentials or credential == BY_SERVER:
             return True
         own = self._writable.get(user, []) if credential else []
         return self.is_known(user, credential) and any(map(name.startswith, own + self._writable.get(ANYONE, [])))
 
-    def set(self, user: bytes, *, is_new: bool, text: bytes) -> int | tuple[int, int]:
+    def set(self, user: bytes, *, is_new: bool, text: bytes) -> int | Invalid:
         """Add or change a user, and return the outcome."""
         if is_new == (user in self.credentials):
-            return (Refusal.USER_EXISTS if is_new else Refusal.NO_USER), 0
+            return Invalid(Reason.USER_EXISTS if is_new else Reason.NO_USER)
         lines = [line.partition(b" ") for line in text.split(b"\n")]
         if not self.credentials and all(word != b"admin" for word, _, _ in lines):
-            return Refusal.NO_ADMIN, 0
+            return Invalid(Reason.NO_ADMIN)
         if not self.credentials:
             self.credentials[ANYONE] = 0
             self._writable[ANYONE] = [b""]
@@ -50,9 +45,9 @@ class UsersModel:
             self._writable[user] = [prefix for word, _, prefix in lines if word in (b"write", b"admin")]
         return 0
 
-    def remove(self, user: bytes) -> int | tuple[int, int]:
+    def remove(self, user: bytes) -> int | Invalid:
         """Remove a user, and return the outcome."""
         if user not in self.credentials:
-            return Refusal.NO_USER, 0
+            return Invalid(Reason.NO_USER)
         del self.credentials[user], self._writable[user]
         return 0

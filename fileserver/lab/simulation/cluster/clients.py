@@ -18,9 +18,9 @@ from fileserver.lab.simulation.cluster.line_protocol import encode
 from fileserver.lab.simulation.cluster.request_source import RequestSource
 from fileserver.lab.simulation.cluster.server import SimulatedServer
 from fileserver.lab.simulation.environment import Environment
-from fileserver.protocol.replies import CLIENT_UNKNOWN, OVER_QUOTA
-from fileserver.protocol.requests import LAST_CHANGE, READ, STAT
-from fileserver.store.commands import WRITE
+from fileserver.model.commands import Write
+from fileserver.model.errors import NOT_FOUND, OVER_QUOTA, Reason, WrongVersion
+from fileserver.model.queries import Read
 
 HURRIED_THINK_US = 1_000_000
 PROBE_PAUSE_US = 20_000
@@ -133,7 +133,7 @@ class SimulatedClient(ConnectedClient):
             return
         if not self._waiting:
             raise Violation(f"a reply without a request: {reply}")
-        if self._waiting[0].commands and self._queued <= len(self._waiting[0].commands):
+        if isinstance(operation := self._waiting[0].operation, tuple) and self._queued <= len(operation):
             self._queued += 1
             return  # The last reply tells the outcome.
         self._queued = 0
@@ -145,9 +145,9 @@ class SimulatedClient(ConnectedClient):
         word, fields, content = reply.word, reply.fields, reply.content
         environment, consistency = self._environment, self._environment.consistency
         environment.note("told", self._number, reply.line)
-        if reply.line + b"\r\n" == CLIENT_UNKNOWN:
+        if gives_reason(reply, Reason.CLIENT_UNKNOWN):
             self._source.begin_again(request)
-        is_error = word == b"ERR_CMD_ERR" and request.operation <= LAST_CHANGE and reply.line + b"\r\n" != OVER_QUOTA
+        is_error = word == b"ERR_CMD_ERR" and request.commands and not gives_reason(reply, Reason.OVER_QUOTA)
         is_over_limit = is_error and not consistency.too_large(request)  # Another server may have a higher one.
         if request.once is not None and (is_over_limit or word in (b"ERR_BUSY", b"ERR_INTERNAL")):
             self._unsettled.append(request)
@@ -164,20 +164,20 @@ class SimulatedClient(ConnectedClient):
         elif word == b"OK":
             version = int(fields[0]) if fields else 0
             self._source.learn(request.name, version)
-            consistency.changed(request, version, None)
-        elif reply.line + b"\r\n" == OVER_QUOTA:
-            consistency.over_quota(request)
+            consistency.changed(request, version)
+        elif word == b"ERR_CMD_ERR" and gives_reason(reply, Reason.OVER_QUOTA):
+            consistency.changed(request, OVER_QUOTA)
         elif word == b"ERR_DENIED":
             consistency.denied(request)
         elif word == b"ERR_VERSION":
             self._source.learn(request.name, int(fields[0]))
-            consistency.changed(request, None, int(fields[0]))
+            consistency.changed(request, WrongVersion(int(fields[0])))
         elif word == b"ERR_FILE_NOT_FOUND":
             self._source.learn(request.name, 0)
-            if request.operation in (READ, STAT):
-                consistency.saw_none(request)
+            if request.commands:
+                consistency.changed(request, NOT_FOUND)
             else:
-                consistency.changed(request, None, None)
+                consistency.saw_none(request)
         elif word in (b"CONTENTS", b"STAT"):
             version, size, exptime = map(int, fields)
             self._source.learn(request.name, version)
@@ -197,7 +197,7 @@ class Probe(SimulatedClient):
         super().__init__(environment, servers, 10_000 + server.server_id, patience_us=PROBE_PATIENCE_US)
         self.server = server
         self.file = b"probe-%d" % server.server_id
-        self._left = [READ, WRITE]
+        self._left: list[type] = [Read, Write]
 
     @property
     def is_done(self) -> bool:
@@ -215,6 +215,11 @@ class Probe(SimulatedClient):
         if reply.word not in (b"ERR_BUSY", b"ERR_INTERNAL"):
             self._left.pop()
             self.stopped = not self._left
+
+
+def gives_reason(reply: Reply, reason: Reason) -> bool:
+    """Return whether a reply is an error with this reason."""
+    return reply.line.endswith(reason.value.encode())
 
 
 def _listed(line: bytes) -> Listed:

@@ -7,8 +7,8 @@ from random import Random
 
 import attrs
 
-from fileserver.store.contents import content_of, pieces_of
-from fileserver.store.records import Record
+from fileserver.model.contents import content_of, pieces_of
+from fileserver.model.files import File
 from fileserver.store.views import StoreView
 
 
@@ -21,7 +21,7 @@ class DamagedView:
     is_damaged: bool = False
     """False as long as there was no content to damage."""
 
-    def next_slice(self, *limits: int) -> Sequence[tuple[bytes, Record]]:
+    def next_slice(self, *limits: int) -> Sequence[tuple[bytes, File]]:
         """See StoreView."""
         files = dict(self.view.next_slice(*limits))
         name = max(files, key=lambda name: files[name].size, default=None)

@@ -1,51 +1,45 @@
-"""Turn requests into bytes of the line protocol."""
+"""Turns requests into bytes of the line protocol, without the product's grammar."""
 
 from __future__ import annotations
 
-import attrs
+from typing import assert_never
 
-from fileserver.lab.simulation.checks.requests import Request
-from fileserver.protocol.requests import ENTRY, LIST, LOG, READ, STAT
-from fileserver.store.commands import ANY_VERSION, APPEND, CAS, DELETE, KEEP_EXPTIME, TOUCH, WRITE
-
-WORDS = {
-    READ: b"read",
-    STAT: b"stat",
-    WRITE: b"write",
-    CAS: b"cas",
-    DELETE: b"delete",
-    APPEND: b"append",
-    TOUCH: b"touch",
-    LIST: b"list",
-    LOG: b"log",
-    ENTRY: b"entry",
-}
+from fileserver.lab.simulation.checks.requests import Operation, Request, bytes_in
+from fileserver.model.commands import ANY_VERSION, KEEP_EXPTIME, Append, Cas, Check, Delete, Touch, Write
+from fileserver.model.files import flags_of
+from fileserver.model.queries import ListFiles, Log, Read, ReadEntry, Stat
 
 
 def encode(request: Request) -> bytes:
     """Encode a request."""
-    name, content = request.name, request.content
-    operation = request.operation
-    if request.commands:
-        once = b"" if request.once is None else b"once %b %d " % request.once
-        return b"begin\r\n%b%bcommit\r\n" % (b"".join(map(encode, request.commands)), once)
-    if request.once is not None:
-        return b"once %b %d %b" % (*request.once, encode(attrs.evolve(request, once=None)))
-    word = WORDS[operation]
-    if operation == READ and request.argument:
-        return b"read %b %d\r\n" % (name, request.argument)
-    if operation in (READ, STAT, LIST):
-        return b"%b %b\r\n" % (word, name)
-    if operation == LOG:
-        return b"log %d %d %b\r\n" % (request.argument, request.exptime, name)
-    if operation == ENTRY:
-        return b"entry %d\r\n" % request.argument
-    if operation == DELETE:
-        version = b"" if request.argument == ANY_VERSION else b" %d" % request.argument
-        return b"delete %b%b\r\n" % (name, version)
-    if operation == TOUCH:
-        return b"touch %b %d\r\n" % (name, request.exptime)
-    version = b" %d" % request.argument if operation == CAS else b""
-    exptime = b"" if request.exptime == KEEP_EXPTIME else b" %d" % request.exptime
-    flags = b"flags %d " % request.flags if request.flags else b""
-    return b"%b%b %b%b %d%b\r\n%b\r\n" % (flags, word, name, version, len(content), exptime, content)
+    once = b"" if request.once is None else b"once %b %d " % (request.once.client, request.once.number)
+    return _encode(request.operation, once) + b"\r\n"
+
+
+def _encode(what: Operation, once: bytes = b"") -> bytes:
+    match what:
+        case tuple():
+            return b"\r\n".join((b"begin", *map(_encode, what), once + b"commit"))
+        case Write() | Cas() | Append():
+            content, flags = bytes_in(what), flags_of(getattr(what, "attributes", ()))
+            start = once + (b"flags %d " % flags if flags else b"") + type(what).__name__.lower().encode()
+            version = b" %d" % what.if_version if isinstance(what, Cas) else b""
+            exptime = b"" if what.exptime == KEEP_EXPTIME else b" %d" % what.exptime
+            return b"%b %b%b %d%b\r\n%b" % (start, what.name, version, len(content), exptime, content)
+        case Delete() | Check():
+            version = b"" if what.if_version == ANY_VERSION else b" %d" % what.if_version
+            return b"%b%b %b%b" % (once, type(what).__name__.lower().encode(), what.name, version)
+        case Touch():
+            return b"%btouch %b %d" % (once, what.name, what.exptime)
+        case Read():
+            return b"read %b" % what.name + (b" %d" % what.version if what.version else b"")
+        case Stat():
+            return b"stat %b" % what.name
+        case ListFiles():
+            return b"list %b" % what.prefix
+        case Log():
+            return b"log %d %d %b" % (what.first, what.last, what.prefix)
+        case ReadEntry():
+            return b"entry %d" % what.version
+        case _:
+            assert_never(what)

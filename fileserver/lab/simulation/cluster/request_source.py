@@ -6,14 +6,17 @@ from collections import deque
 from itertools import islice
 from random import Random
 
-import attrs
-
-from fileserver.lab.simulation.checks.requests import Once, Request
+from fileserver.lab.simulation.checks.requests import Operation, Request
 from fileserver.lab.simulation.environment import Environment
-from fileserver.lab.simulation.options import OPERATIONS
-from fileserver.protocol.requests import ENTRY, LAST_CHANGE, LIST, LOG, READ
-from fileserver.store.commands import ANY_VERSION, APPEND, CAS, DELETE, KEEP_EXPTIME, TOGETHER, TOUCH, WRITE
+from fileserver.model.commands import ANY_VERSION, KEEP_EXPTIME, Append, Cas, Delete, RequestId, Touch, Write
+from fileserver.model.files import with_flags
+from fileserver.model.queries import ListFiles, Log, Read, ReadEntry, Stat
+from fileserver.model.values import replace
 
+KINDS = (Read, Stat, Write, Cas, Delete, Append, Touch)
+"""What clients ask for, in the order of ``Load.weights``."""
+BURST = (35, 70)
+"""How many writes a greedy client sends in a row: enough for the scheduler to throttle it."""
 BULK = 500
 """How many of the initial files a client writes without waiting for replies."""
 REMEMBERED = 30
@@ -30,8 +33,8 @@ class RequestSource:
         self._client = client
         self._name = name
         self._is_insistent = insistent
-        self._identities: dict[int, Once] = {}
-        """The last identity for each place in a row of requests: changes that are under way together need one each."""
+        self._identities: dict[int, RequestId] = {}
+        """The last identity for each place in a row of requests: changes that are in flight together need one each."""
         self._count = 0
         self._versions: dict[bytes, int] = {}
         """The last versions seen, for cas and delete."""
@@ -48,90 +51,83 @@ class RequestSource:
         """Take another name for numbered changes, as the cluster has forgotten the one of this request."""
         assert request.once is not None, "only numbered changes depend on it"
         place = next(place for place, last in self._identities.items() if last.client == request.once.client)
-        self._identities[place] = request.once = Once(request.once.client + b"+", 1)
+        self._identities[place] = request.once = RequestId(request.once.client + b"+", 1)
 
     def next_requests(self) -> list[Request]:
-        """Return one request, or a few that are sent in a row."""
+        """Return one request, or several that are sent in a row."""
+        rng, load = self._rng, self._environment.load
         names = list(islice(self._environment.initial_names, BULK))
         if names:
-            return [self.request(WRITE, name) for name in names]
-        count = self._rng.randint(2, 4) if self._rng.random() < self._environment.load.pipelined else 1
-        requests = [self._any_request() for _ in range(count)]
+            return [self.request(Write, name) for name in names]
+        burst = rng.randint(*BURST) if load.greedy and rng.random() < load.greedy else 0
+        requests = [self.request(Write, self._any_name()) for _ in range(burst)]
+        count = rng.randint(2, 4) if rng.random() < load.pipelined or burst else 1
+        requests += [self._made(self._any_operation()) for _ in range(count)]
         for place, request in enumerate(requests):
-            if self._is_insistent and request.operation <= LAST_CHANGE:
+            if self._is_insistent and request.commands:
                 request.once = self._next_identity(place)
-            elif request.operation == WRITE and self._rng.random() < self._environment.load.flagged:
-                request.flags = self._rng.randrange(1, 1 << 32)
+            elif isinstance(request.operation, Write) and place >= burst and rng.random() < load.flagged:
+                request.operation = replace(request.operation, attributes=with_flags(rng.randrange(1, 1 << 32)))
         return requests
 
-    def _next_identity(self, place: int) -> Once:
+    def _next_identity(self, place: int) -> RequestId:
         """Number the next change. The first number of each client has to be 1."""
-        last = self._identities.get(place)
-        new = Once(b"%d/%d" % (self._client, place), 1) if last is None else last._replace(number=last.number + 1)
-        self._identities[place] = new
+        last = self._identities.get(place, RequestId(b"%d/%d" % (self._client, place), 0))
+        self._identities[place] = new = RequestId(last.client, last.number + 1)
         return new
 
-    def _any_request(self) -> Request:
+    def _any_operation(self) -> Operation:
         rng, load = self._rng, self._environment.load
-        if rng.random() < load.transactions:
-            return self._transaction()
+        if rng.random() < load.transactions:  # The write makes its content unique.
+            kinds = rng.choices((Write, Cas, Append, Delete), (5, 2, 2, 1), k=rng.randint(1, 3))
+            return tuple(self._change(kind, self._any_name()) for kind in (Write, *kinds))
         if load.past and rng.random() < load.past:
-            return self._request_for_the_past()
-        operation = rng.choices(OPERATIONS, load.weights)[0]
-        name = self._any_name()
+            return self._query_for_the_past()
+        kind, name = rng.choices(KINDS, load.weights)[0], self._any_name()
         if load.lists and rng.random() < load.lists:
-            operation, name = LIST, rng.choice((b"", b"file-", name))
-        return self.request(operation, name)
+            return ListFiles(rng.choice((b"", b"file-", name)))
+        return self._operation(kind, name)
 
     def _any_name(self) -> bytes:
         return b"file-%d" % self._rng.randrange(self._environment.load.files)
 
-    def request(self, operation: int, name: bytes) -> Request:
-        """Draw the rest of a request."""
-        rng, load = self._rng, self._environment.load
+    def request(self, kind: type, name: bytes) -> Request:
+        """Draw the rest of a request of one of the `KINDS`."""
+        return self._made(self._operation(kind, name))
+
+    def _operation(self, kind: type, name: bytes) -> Operation:
+        return Read(name) if kind is Read else Stat(name) if kind is Stat else self._change(kind, name)
+
+    def _change(self, kind: type, name: bytes) -> Write | Cas | Delete | Append | Touch:
+        rng, load, version = self._rng, self._environment.load, self._versions.get(name, 0)
+        if kind is Delete:
+            return Delete(name, version or ANY_VERSION if rng.random() < 0.5 else ANY_VERSION)
+        if kind is Touch:
+            return Touch(name, rng.randint(0, 8))
         self._count += 1
-        argument = exptime = 0
-        content = b""
-        if operation in (WRITE, CAS, APPEND):
-            content = b"%d.%d;" % (self._client, self._count)
-            if rng.random() < load.big:
-                content += _noise(rng.randrange(140_000, 300_000))
-            if rng.random() < load.expires:
-                exptime = rng.randint(1, 8)
-        if operation == CAS:
-            argument = self._versions.get(name, 0) if rng.random() < 0.8 else rng.randrange(3)
-        elif operation == DELETE:
-            argument = self._versions.get(name) or ANY_VERSION if rng.random() < 0.5 else ANY_VERSION
-        elif operation == APPEND:
-            argument = self._environment.config.max_file_bytes
-            exptime = exptime or KEEP_EXPTIME
-        elif operation == TOUCH:
-            exptime = rng.randint(0, 8)
-        return self._made(operation, name, argument, exptime, content)
+        content = b"%d.%d;" % (self._client, self._count)
+        if rng.random() < load.big:
+            content += _noise(rng.randrange(140_000, 300_000))
+        exptime = rng.randint(1, 8) if rng.random() < load.expires else 0
+        if kind is Cas:
+            return Cas(name, content, version if rng.random() < 0.8 else rng.randrange(3), exptime)
+        return Append(name, content, 0, exptime or KEEP_EXPTIME) if kind is Append else Write(name, content, exptime)
 
-    def _made(self, operation: int, name: bytes, argument: int, exptime: int, content: bytes = b"") -> Request:
-        environment = self._environment
-        now_us, known_index = environment.loop.now_us, environment.consistency.known_index
-        return Request(self._client, operation, name, argument, exptime, content, now_us, known_index, by=self._name)
+    def _made(self, operation: Operation) -> Request:
+        now_us, known_index = self._environment.loop.now_us, self._environment.consistency.known_index
+        return Request(self._client, operation, now_us, known_index, by=self._name)
 
-    def _transaction(self) -> Request:
-        """Draw some changes, whose contents together tell it from all others."""
-        operations = self._rng.choices((WRITE, CAS, APPEND, DELETE), (5, 2, 2, 1), k=self._rng.randint(1, 3))
-        changes = tuple(self.request(operation, self._any_name()) for operation in (WRITE, *operations))
-        content = b"".join(change.content for change in changes)
-        return attrs.evolve(self._made(TOGETHER, b"", len(changes), 0, content), commands=changes)
-
-    def _request_for_the_past(self) -> Request:
+    def _query_for_the_past(self) -> Log | ReadEntry | Read:
         """Ask for a log, a change, or an earlier version of a file; sometimes for one that isn't there."""
         rng = self._rng
         name, version = rng.choice(self._seen) if self._seen else (self._any_name(), 1)
         if rng.random() < 0.2:
             name, version = self._any_name(), max(version + rng.randint(-5, 5), 1)
-        operation = rng.choice((LOG, ENTRY, READ))
-        if operation == LOG:
+        kind = rng.choice((Log, ReadEntry, Read))
+        if kind is Log:
             last = rng.choice((0, version, version + rng.randrange(10)))
-            return self._made(LOG, rng.choice((b"", b"file-", name)), rng.choice((0, version)), last)
-        return self._made(operation, name if operation == READ else b"", version, 0)
+            return Log(prefix=rng.choice((b"", b"file-", name)), first=rng.choice((0, version)), last=last)
+        return Read(name, version) if kind is Read else ReadEntry(version)
 
 
 def _noise(size_bytes: int) -> bytes:

@@ -19,21 +19,23 @@ import attrs
 from fileserver.cluster.cluster_backend import ClusterBackend
 from fileserver.cluster.machine import SUPPORTED, StoreMachine
 from fileserver.cluster.members import configuration_of
-from fileserver.connections.access import AccessControl
-from fileserver.connections.long_replies.long_replies import LongReplies
-from fileserver.connections.requests.connection import Connection
-from fileserver.connections.requests.open_batches import OpenBatches
-from fileserver.connections.requests.reading import StoreReader
+from fileserver.frontends.conversation import Conversation
+from fileserver.frontends.line import LineConversation
+from fileserver.frontends.memcached.conversation import MemcachedConversation
 from fileserver.lab.simulation.checks.lost_majority import Log
-from fileserver.lab.simulation.checks.requests import Violation
+from fileserver.lab.simulation.checks.model import proposals_in
+from fileserver.lab.simulation.checks.requests import Violation, in_one_piece
 from fileserver.lab.simulation.cluster.damaged_view import DamagedView
 from fileserver.lab.simulation.cluster.disks import TimedDisk
 from fileserver.lab.simulation.cluster.runtime import SimulatedRuntime
 from fileserver.lab.simulation.cluster.simulated_time import Action
 from fileserver.lab.simulation.environment import Cluster, Environment, config_of
-from fileserver.memcached.connection import MemcachedConnection
+from fileserver.model.commands import Proposal, Result
+from fileserver.model.users import ANONYMOUS
 from fileserver.server.directory.new_cluster import NewCluster, make_new_cluster
-from fileserver.store.commands import Result
+from fileserver.service.access import AccessControl
+from fileserver.service.batches import ChangeBatch
+from fileserver.service.service import Service
 from fileserver.store.formats.batches import Payload
 from fileserver.store.history import History
 from fileserver.store.store import Store
@@ -44,6 +46,7 @@ from raftnode.node.node import Node
 from raftnode.node.options import NodeOptions
 from raftnode.node.turns import Turns
 from raftnode.sessions.replica import Machine
+from raftnode.sessions.submissions import Lane, Submission
 from raftnode.storage.simulated_disk import SimulatedCrash
 from raftnode.storage.storage import (
     Corrupt,
@@ -64,7 +67,44 @@ RESULT_BYTES_MAX = 200
 """The size of a result in a snapshot, however large the files are."""
 OPERATOR_TOKEN = b"operators-token"
 AS_OPERATOR = b"auth operator %b\r\n" % OPERATOR_TOKEN
-AnyConnection: TypeAlias = Connection | MemcachedConnection
+TICK_US = 1_000_000
+STARVED_TICKS = 5
+"""Simulated clients never have so much work that the scheduler stays busy for this long."""
+AnyConnection: TypeAlias = Conversation[Any]
+
+
+class _StrictLine(LineConversation):
+    def crashed(self, error: Exception) -> None:
+        """Fail the run. A real server would only close this connection."""
+        raise error
+
+
+class _StrictMemcached(MemcachedConversation):
+    def crashed(self, error: Exception) -> None:
+        """Fail the run. A real server would only close this connection."""
+        raise error
+
+
+class WatchedBackend(ClusterBackend):
+    """A backend whose batches must decode to what was put into them, since the model reads the same bytes."""
+
+    def _submission(self, batch: ChangeBatch, lane: Lane, since_us: int) -> Submission:
+        submission = super()._submission(batch, lane, since_us)
+        if [*map(_meaning, proposals_in(submission.payload))] != [*map(_meaning, batch.proposals)]:
+            raise Violation(f"{batch.proposals} is read back as {proposals_in(submission.payload)}")
+        return submission
+
+    def _applied(self, batch: ChangeBatch, results: Sequence[Result]) -> None:
+        if len(results) != len(batch.proposals):
+            raise Violation(f"{len(batch.proposals)} proposals have {len(results)} results")
+        super()._applied(batch, results)
+
+
+def _meaning(proposal: Proposal) -> tuple[object, ...]:
+    """Return a proposal without the differences between its forms in the log."""
+    commands = [*map(in_one_piece, proposal.commands)]
+    upload = proposal.upload and (proposal.upload.number, proposal.is_transaction and proposal.upload.sizes)
+    return commands, proposal.once, proposal.is_transaction, proposal.author or ANONYMOUS, upload
 
 
 class WatchedNode(Node):
@@ -103,6 +143,8 @@ class WatchedMachine:
         start = payload.tell()
         batch = payload.read()
         payload.seek(start)
+        if self._store.cluster_version == FIRST_VERSION.number and batch[:1] not in (b"", b"\1"):
+            raise Violation("servers of cluster version 1 can't read a batch, and that version is still in use")
         results: Sequence[Result] = self._machine.apply(clock_us, session, payload)
         server = self._server
         index = server.node.replica.applied_index + 1
@@ -157,6 +199,7 @@ class SimulatedServer:
     store: Store
     machine: Machine
     backend: ClusterBackend
+    service: Service
     runtime: SimulatedRuntime
     has_known_leader: bool
     """Whether it has known a leader since its last start."""
@@ -220,9 +263,8 @@ class SimulatedServer:
         """Messages that wait for the next turn, with their senders."""
         self._arrivals: list[tuple[AnyConnection, bytes]] = []
         """Data from clients that wasn't handled yet."""
-        self._batches: OpenBatches
-        self._long_replies: LongReplies
-        self._reader: StoreReader
+        self._busy_ticks = 0
+        """For how many ticks the scheduler has had turns to give without a break."""
 
     # What it is made of; tests replace parts
 
@@ -409,7 +451,7 @@ class SimulatedServer:
         else:
             self.disk.spent_us = 0
             self.up = True
-            others = (self._run_turns, self._answer_wrong_tokens, self._leave_when_removed)
+            others = (self._run_turns, self._run_ticks, self._leave_when_removed)
             comparing = (
                 (self.backend.comparison.run, self._stop_if_different) if self.environment.load.verifiers else ()
             )
@@ -488,12 +530,12 @@ class SimulatedServer:
                 if error.path in distrusted:
                     raise
                 distrusted.append(error.path)
-        self.backend = ClusterBackend(config_of(self.options), self.node, self.store, self.runtime)
+        self.backend = WatchedBackend(config_of(self.options), self.node, self.store, self.runtime)
         self._updated.clear()
         self._clients.clear()
-        self._batches = OpenBatches(self.backend, self._flush)
-        self._long_replies = LongReplies(self.backend, self._flush, lambda: self.soon(self._make_long_replies))
-        self._reader = StoreReader(self.backend, self._flush, self._long_replies, AccessControl(OPERATOR_TOKEN))
+        self._busy_ticks = 0
+        access = AccessControl(self.store, OPERATOR_TOKEN)
+        self.service = Service(self.backend, self.runtime.now_us, self._turns.wake, access, may_stop=True)
 
     def _open_storage(self, distrusted: Collection[Path] = ()) -> tuple[Storage, Recovered]:
         identity = StorageIdentity(self.environment.config.cluster, self.server_id)
@@ -625,18 +667,38 @@ class SimulatedServer:
         for sender, message in messages:
             self.node.inbox.deliver(sender, [message])
 
-    async def _answer_wrong_tokens(self) -> None:
+    # As in ClientLoop
+
+    async def _run_ticks(self) -> None:
         while True:
-            await self.runtime.sleep(1_000_000)
-            self._reader.access.answer_failures()
+            await self.runtime.sleep(TICK_US)
+            self._busy_ticks += 1
+            self.service.tick()
             self._flush()
+            self._wake_for_deadline()
+            if self._busy_ticks > STARVED_TICKS:
+                raise Violation(f"a client of server {self.server_id} doesn't get its turn")
 
     async def _run_turns(self) -> None:
-        await self._turns.run(self._turn, self.backend.deadline_us)
+        await self._turns.run(self._turn, self._deadline_us)
 
     def _turn(self) -> None:
         self.backend.turn()
         self._flush()
+        self.service.turn()
+        self._flush()
+
+    def _deadline_us(self) -> int:
+        own_us = self.service.scheduler.deadline_us()
+        if own_us is None:
+            return self.node.deadline_us()
+        self.environment.events["throttled"] += 1
+        return min(own_us, self.node.deadline_us())
+
+    def _wake_for_deadline(self) -> None:
+        """Have the scheduler's deadline looked at. A real event loop does that before every wait."""
+        if self.service.scheduler.deadline_us() is not None:
+            self._turns.wake()
 
     def _log(self, event: str, **details: object) -> None:
         environment = self.environment
@@ -654,15 +716,18 @@ class SimulatedServer:
 
     def connect(self, client: Callable[[bytes], None], *, memcached: bool = False) -> AnyConnection:
         """Connect a client. It is called with replies, and with no bytes when the connection is lost."""
-        arguments = self._batches, self._reader, self._updated, self.options.max_file_bytes
-        connection = MemcachedConnection(*arguments) if memcached else Connection(*arguments, may_stop=True)
+        new = partial(_StrictMemcached, allow_flush=False) if memcached else _StrictLine
+        connection: AnyConnection = new(
+            self.service, lambda: self._updated.append(connection), "127.0.0.1", self.options.max_file_bytes
+        )
         self._clients[connection] = client
         return connection
 
     def disconnect(self, connection: AnyConnection) -> None:
         """Close a client's connection."""
-        connection.lose()
-        self._clients.pop(connection, None)
+        if self._clients.pop(connection, None) is not None:
+            connection.lose()
+            self._wake_for_deadline()
 
     def receive_from_client(self, connection: AnyConnection, data: bytes) -> None:
         """Receive data from a client. Data that arrives close together is handled in one pass."""
@@ -676,26 +741,18 @@ class SimulatedServer:
 
     def _pass(self) -> None:
         arrivals, self._arrivals = self._arrivals, []
-        self._batches.begin()
+        self.service.begin_pass()
         for connection, data in arrivals:
             connection.receive(data)
-            connection.proceed()
-            if connection.can_proceed:
-                self.soon(partial(self._resume, connection))
-        self._batches.submit()
+        self.service.end_pass()
         self._flush()
-
-    def _resume(self, connection: AnyConnection) -> None:
-        self._batches.begin()
-        connection.proceed()
-        if connection.can_proceed:
-            self.soon(lambda: self._resume(connection))
-        self._batches.submit()
-        self._flush()
+        self._wake_for_deadline()
 
     def _flush(self) -> None:
         while self._updated:
             self._reply(self._updated.popleft())
+        if not self.service.scheduler.has_work:
+            self._busy_ticks = 0
 
     def _reply(self, connection: AnyConnection) -> None:
         client = self._clients.get(connection)
@@ -708,14 +765,7 @@ class SimulatedServer:
         if connection.closing:
             self.disconnect(connection)
             self.reply(client, b"")
-        if connection.can_proceed:
-            self.soon(lambda: self._resume(connection))
 
     def reply(self, client: Callable[[bytes], None], data: bytes) -> None:
         """Send replies to a client."""
         self.environment.loop.after(REPLY_LATENCY_US + self.disk.spent_us + self.work_us, partial(client, data))
-
-    def _make_long_replies(self) -> None:
-        if self._long_replies.turn():
-            self.soon(self._make_long_replies)
-        self._flush()

@@ -7,15 +7,15 @@ from random import Random
 from typing import Final
 
 from fileserver.lab.replies import Reply
-from fileserver.lab.simulation.checks.requests import Once, Request, Violation
-from fileserver.lab.simulation.cluster.clients import SimulatedClient
+from fileserver.lab.simulation.checks.requests import Request, Violation
+from fileserver.lab.simulation.cluster.clients import SimulatedClient, gives_reason
 from fileserver.lab.simulation.cluster.connected_client import ConnectedClient
 from fileserver.lab.simulation.cluster.request_source import RequestSource
 from fileserver.lab.simulation.cluster.server import AS_OPERATOR, SimulatedServer
 from fileserver.lab.simulation.environment import Environment
-from fileserver.protocol.replies import CLIENT_UNKNOWN
-from fileserver.protocol.requests import LAST_CHANGE
-from fileserver.store.users import hash_token
+from fileserver.model.commands import RequestId
+from fileserver.model.errors import Reason
+from fileserver.model.users import hash_token
 
 FIRST_NUMBER: Final = 1_000
 """Clients that are users have numbers from here on."""
@@ -43,10 +43,10 @@ class OwnFiles(RequestSource):
     def _any_name(self) -> bytes:
         return b"own-%d" % self._rng.randrange(3) if self._rng.random() < 0.7 else super()._any_name()
 
-    def _next_identity(self, place: int) -> Once:
+    def _next_identity(self, place: int) -> RequestId:
         """Begin with number 1 each time: changes of clients whose token was replaced leave no number behind."""
         self._named += 1
-        return Once(b"%d/%d" % (self._client, self._named), 1)
+        return RequestId(b"%d/%d" % (self._client, self._named), 1)
 
 
 class UserClient(SimulatedClient):
@@ -95,7 +95,7 @@ class UserClient(SimulatedClient):
             self._disconnect()
 
     def _judge(self, request: Request, reply: Reply) -> None:
-        if reply.word == b"ERR_DENIED" and request.operation > LAST_CHANGE:
+        if reply.word == b"ERR_DENIED" and not request.commands:
             # Everybody may read everything, unless the token was replaced.
             if self._environment.consistency.model.users.credentials.get(self._name) == self._credential:
                 raise Violation(f"denied without a reason: {request}")
@@ -178,7 +178,7 @@ class Operator(ConnectedClient):
         if reply.word in (b"OK", b"ERR_CMD_ERR"):
             self._environment.note("operator", self._number, reply.line)
             self._request = b""
-        elif reply.line + b"\r\n" == CLIENT_UNKNOWN:
+        elif gives_reason(reply, Reason.CLIENT_UNKNOWN):
             self._name, self._number = self._name + b"+", 1
         elif reply.word not in (b"ERR_BUSY", b"ERR_INTERNAL"):
             raise Violation(f"a reply to {self._request!r} that isn't one: {reply}")

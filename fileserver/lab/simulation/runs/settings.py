@@ -20,7 +20,7 @@ from typing import Any, Final, Protocol, TypeAlias
 
 import attrs
 
-from fileserver.lab.simulation.options import FaultKind, Load, RunOptions
+from fileserver.lab.simulation.options import WEIGHTS, FaultKind, Load, RunOptions
 from raftnode.storage.simulated_disk import Survival
 
 Value: TypeAlias = int | float | bool | tuple[int, ...] | tuple[enum.Enum, ...] | None
@@ -158,8 +158,6 @@ class Setting:
 
 _TIME = _Whole(1, 10**10)
 _SIZE = _Whole(1, 1 << 40)
-_WEIGHTS = 7
-"""Of read, stat, write, cas, delete, append, touch."""
 SERVERS_MAX = 9
 
 SETTINGS: Mapping[str, Setting] = {
@@ -208,9 +206,10 @@ SETTINGS: Mapping[str, Setting] = {
         Setting("patience-us", _Part.LOAD, "patience_us", _TIME),
         Setting("files", _Part.LOAD, "files", _Whole(1, 1_000_000)),
         Setting("initial-files", _Part.LOAD, "initial_files", _Whole(0, 1_000_000)),
-        Setting("weights", _Part.LOAD, "weights", _Weights(_WEIGHTS)),
+        Setting("weights", _Part.LOAD, "weights", _Weights(WEIGHTS)),
         Setting("expires", _Part.LOAD, "expires", _Share()),
         Setting("pipelined", _Part.LOAD, "pipelined", _Share()),
+        Setting("greedy", _Part.LOAD, "greedy", _Share()),
         Setting("big", _Part.LOAD, "big", _Share()),
         Setting("lists", _Part.LOAD, "lists", _Share()),
         Setting("insistent", _Part.LOAD, "insistent", _Share()),
@@ -237,6 +236,7 @@ def draw(seed: int) -> Scenario:
     rng = Random(f"options {seed}")
     options, load = RunOptions.draw(rng), Load.draw(rng)
     options = attrs.evolve(options, old_servers=rng.choice((0.0, 0.0, 0.5, 1.0)))
+    load = attrs.evolve(load, greedy=rng.choice((0.0, 0.0, 0.03)))
     for kind, share in MORE_FAULTS.items():
         if Random(f"{kind.value} {seed}").random() < share:
             options = attrs.evolve(options, faults=(*options.faults, kind))

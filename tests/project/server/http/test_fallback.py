@@ -14,7 +14,7 @@ import trio
 import trio.testing
 from trio.testing import MockClock
 
-from fileserver.connections.sockets.entrance import TlsPort
+from fileserver.frontends.tls_acceptor import TlsPort
 from fileserver.server.http import fallback
 from fileserver.server.http.fallback import serve_connection, serve_http
 from fileserver.server.http.limits import REQUEST_SECONDS, ConnectionLimits

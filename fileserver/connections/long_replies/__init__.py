@@ -1,1 +1,0 @@
-"""Replies that are sent in slices, so that other clients don't have to wait: lists, logs, dumps and watches."""

@@ -1,0 +1,431 @@
+"""The conversation with one client, without I/O: what the line protocol and memcached have in common.
+
+Bytes arrive through :meth:`Conversation.receive`. The requests in them are executed *one group at a time*: several
+changes in a row, several reads in a row, or a single request of another kind. The next group begins when the last one
+has been answered. So replies come in order, and a pipelined ``read x`` after ``write x`` sees what was written.
+
+A conversation works in turns (:mod:`fileserver.service.scheduler`). It takes one when bytes arrive, and schedules one
+whenever it can continue for another reason.
+
+Memory stays bounded: nothing is executed while the client has more than `OUTPUT_BYTES_MAX` of replies to read, and
+nothing more should be received while :attr:`Conversation.is_input_full`.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections import deque
+from collections.abc import Callable, Collection, Generator, Sequence
+from itertools import islice
+from typing import Any, Final, Generic, Protocol, TypeAlias, TypeVar
+
+from fileserver.model.commands import Proposal, Result
+from fileserver.model.errors import Denied, Error, Failure, NotApplied, OutcomeUnknown, Reason, invalid
+from fileserver.model.users import Author
+from fileserver.service.scheduler import LIGHT_COST_MAX, QUERY_COST, SENT_BYTES_PER_COST, Account
+from fileserver.service.service import Service
+
+OUTPUT_BYTES_MAX: Final = 1024 * 1024
+INPUT_BYTES_MAX: Final = 128 * 1024
+PARSED_AT_ONCE: Final = 512
+SEND_BYTES: Final = 256 * 1024
+"""Roughly how much to offer a socket at once."""
+_SEND_BUFFERS: Final = 512  # Linux takes at most 1024.
+
+SIGN_IN_FIRST: Final = Denied(Reason.SIGN_IN_FIRST)
+_EARLIER_TIMEOUT: Final = NotApplied(Reason.EARLIER_TIMEOUT)
+
+Buffer: TypeAlias = bytes | memoryview
+Reply: TypeAlias = bytes | Sequence[bytes]
+"""A long reply comes in pieces, so that large content is never copied."""
+LongReply: TypeAlias = Generator[Reply | None, None, None]
+"""Produces a reply no faster than the client reads it. It yields None if it has to wait for ``resume``."""
+RequestT = TypeVar("RequestT")
+
+_log: Final = logging.getLogger(__name__)
+
+
+class Parser(Protocol):
+    """What a conversation needs from its parser; see :class:`~fileserver.protocol.parser.RequestParser`."""
+
+    @property
+    def unparsed_bytes(self) -> int:
+        """The size of what has been fed and not yet parsed."""
+
+    @property
+    def in_request(self) -> bool:
+        """Whether a request has begun to arrive and is not complete."""
+
+    @property
+    def why_incomplete(self) -> str:
+        """What is wrong with that request if nothing follows."""
+
+    @property
+    def large_content_bytes(self) -> int | None:
+        """How much has arrived of large content; None if none is arriving."""
+
+    def feed(self, data: bytes) -> None:
+        """Take more bytes."""
+
+    def next_requests(self, count_max: int) -> list[Any]:
+        """Return the next complete requests."""
+
+    def close(self) -> None:
+        """Ignore what follows."""
+
+
+class Conversation(Generic[RequestT]):
+    """One client's conversation. It is a `Caller` of the service; each protocol has a subclass."""
+
+    __slots__ = (
+        "_awaits_room",
+        "_follows_timeout",
+        "_in_flight",
+        "_is_upload_paused",
+        "_is_uploading",
+        "_last_reply",
+        "_long_reply",
+        "_notify",
+        "_parser",
+        "_queries",
+        "_requests",
+        "_scheduler",
+        "_service",
+        "account",
+        "address",
+        "author",
+        "closing",
+        "ended",
+        "has_input",
+        "lost",
+        "output",
+        "stops_server",
+        "unsent_bytes",
+    )
+
+    def __init__(self, service: Service, parser: Parser, notify: Callable[[], None], address: str) -> None:
+        """``notify`` tells the owner that there is output, or that the conversation waits for something else now."""
+        self._service: Final = service
+        self._scheduler: Final = service.scheduler
+        self._parser: Final = parser
+        self._notify: Final = notify
+        self._requests: list[RequestT] = []  # Parsed, but not begun.
+        self._in_flight = 0  # How many requests wait for the service.
+        self._queries: Final[deque[RequestT]] = deque()  # The unanswered rest of a group of queries.
+        self._long_reply: LongReply | None = None
+        self._last_reply: bytes | None = None  # Follows when everything else is answered.
+        self._follows_timeout = False  # The requests received so far are refused, since one before them timed out.
+        self._awaits_room = False
+        self._is_uploading = False
+        self._is_upload_paused = False
+        self.account: Final = Account()
+        self.address: Final = address
+        self.author: Author | None = None
+        self.has_input = False
+        """Whether something has been received that the parser hasn't looked at."""
+        self.output: Final[deque[Buffer]] = deque()
+        self.unsent_bytes = 0
+        self.ended = False
+        """Whether the client sends nothing more."""
+        self.closing = False
+        """Whether the last reply has been given."""
+        self.stops_server = False
+        """Whether the server is to stop after the last reply."""
+        self.lost = False
+        """Whether the client has disconnected."""
+
+    # What each protocol defines
+
+    def _begin_group(self, budget: int) -> None:
+        """Remove the next request from `_requests` and begin it, together with those that fit into its group."""
+        raise NotImplementedError
+
+    def applied(self, proposals: Sequence[Proposal], results: Sequence[Result]) -> None:
+        """Reply to a group of changes, with `_complete`."""
+        raise NotImplementedError
+
+    def _answer(self, query: RequestT) -> Reply | None:
+        """Return the reply to a query, and perhaps set `_long_reply`. None means that the service will call again."""
+        raise NotImplementedError
+
+    def _encode_error(self, error: Error) -> bytes:
+        raise NotImplementedError
+
+    # Turns
+
+    def receive(self, data: bytes) -> None:
+        """Take bytes from the client, or ``b""`` if it sends nothing more. Call this within a pass of the service."""
+        if self.closing or self._last_reply is not None:
+            self.ended = self.ended or not data
+            return
+        if self._follows_timeout and not (self.has_input or self._requests):
+            self._follows_timeout = False
+        if data:
+            self._parser.feed(data)
+        else:
+            self.ended = True
+        self.has_input = True
+        self._take_turn()
+
+    def _take_turn(self) -> None:
+        """Work until it is necessary to wait, or the budget is used up."""
+        scheduler, account = self._scheduler, self.account
+        budget = scheduler.budget(account)
+        try:
+            while not self._in_flight:
+                if self.unsent_bytes > OUTPUT_BYTES_MAX:
+                    self._awaits_room = True
+                    break
+                if account.cost >= budget:
+                    scheduler.end_turn(account)
+                    self.resume()
+                    return
+                if self._long_reply is not None:
+                    if not self._continue_reply(self._long_reply):
+                        break
+                elif self._queries:
+                    self._answer_queries()
+                elif self._requests or (self.has_input and self._parse()):
+                    self._begin_group(budget - account.cost)
+                else:
+                    if self._last_reply is not None:
+                        self._close_after(self._last_reply)
+                    break
+        except Exception as error:  # noqa: BLE001 - the other clients must not suffer from a bug
+            self.crashed(error)
+        scheduler.end_turn(account)
+
+    def resume(self) -> None:
+        """Schedule a turn."""
+        if not self.closing:
+            self._scheduler.schedule(self.account, self._take_scheduled_turn)
+
+    def _take_scheduled_turn(self) -> None:
+        if not self.closing:
+            self._take_turn()
+            self._notify()  # There may be room for more input.
+
+    # Requests
+
+    def _parse(self) -> bool:
+        """Parse what has arrived; return whether it contains a complete request."""
+        parser = self._parser
+        self._requests = requests = parser.next_requests(PARSED_AT_ONCE)
+        if requests:
+            # What follows is looked at after these, since one of them may sign the client in.
+            self.has_input = self.ended or parser.in_request
+            if self._is_uploading:
+                self._end_upload()
+            return True
+        self.has_input = False
+        if self.ended:
+            why = f"the last request is incomplete: {parser.why_incomplete}"
+            self._last_reply = self._encode_error(invalid(why)) if parser.in_request else b""
+        elif (received_bytes := parser.large_content_bytes) is not None:
+            if self._service.access.must_sign_in(self):
+                self.end_with(SIGN_IN_FIRST)
+            else:
+                self._is_uploading = True
+                self._is_upload_paused = not self._service.upload_memory.admit(self, received_bytes)
+                self._notify()
+        return False
+
+    def _refusal(self, proposal: Proposal | None, *, is_counted: bool = True) -> Error | None:
+        """Return why a proposal, or with None a query, isn't executed, if so. Otherwise count it against the limit.
+
+        This is only necessary if ``_follows_timeout`` or the service's ``is_restricted`` is set.
+        """
+        if self._follows_timeout:
+            return _EARLIER_TIMEOUT
+        refusal = None if proposal is None else self._service.refusal(proposal)
+        return refusal or (self._service.count_request(self) if is_counted else None)
+
+    def _refuse(self, error: Error) -> bytes:
+        """Count a refusal for monitoring, and return the reply."""
+        self._service.failures[type(error)] += 1
+        return self._encode_error(error)
+
+    def _reply_at_once(self, reply: Reply) -> None:
+        """Reply to a request that needs no service."""
+        self.account.cost += QUERY_COST
+        self._send(reply)
+
+    # Outcomes
+
+    def _complete(self, reply: Reply) -> None:
+        """Send the replies to the group in flight, and go on to the next one."""
+        self._in_flight = 0
+        self._send(reply)
+        if self.has_input or self._requests or self._long_reply or self._last_reply is not None:
+            self.resume()
+
+    def synchronized(self) -> None:
+        """Answer the queries in flight."""
+        self._in_flight = 0
+        self._answer_queries()
+        if self.account.cost > LIGHT_COST_MAX:
+            self._scheduler.end_turn(self.account)  # Otherwise its next request would pay, however late it comes.
+        if self.has_input or self._requests or self._queries or self._long_reply or self._last_reply is not None:
+            self.resume()
+
+    def _answer_queries(self) -> None:
+        queries = self._queries
+        while queries and self._long_reply is None and self.unsent_bytes <= OUTPUT_BYTES_MAX:
+            query = queries.popleft()
+            reply = self._answer(query)
+            if reply is None:
+                queries.appendleft(query)
+                self._in_flight = len(queries)
+                return
+            self._send(reply)
+
+    def _continue_reply(self, long_reply: LongReply) -> bool:
+        """Send the next part of a long reply; return False if that has to wait."""
+        try:
+            part = next(long_reply)
+        except StopIteration:
+            self._long_reply = None
+            return True
+        if part is not None:
+            self._send(part)
+        return part is not None
+
+    def failed(self, error: Error) -> None:
+        """Reply to all requests in flight with an error."""
+        self._fail(error, self._in_flight)
+
+    def _fail(self, error: Error, replies: int) -> None:
+        self._service.failures[type(error)] += self._in_flight
+        if isinstance(error, Failure) and error.waited_seconds:
+            self._follows_timeout = bool(self.has_input or self._requests)
+        self._queries.clear()
+        self._complete(self._encode_error(error) * replies)
+
+    def crashed(self, error: Exception) -> None:
+        """Log a bug, and close this connection. Nobody knows which of its requests have had an effect."""
+        _log.error("a request has failed because of a bug", exc_info=error, extra={"address": self.address})
+        self._close_after(self._encode_error(OutcomeUnknown(Reason.BUG)))
+
+    # The end
+
+    def end_with(self, error: Error) -> None:
+        """End the conversation with an error, after the replies to the requests in flight. Drop all other requests."""
+        if not self.closing:
+            self._drop_input()
+            self._last_reply = self._encode_error(error)
+            self.resume()
+
+    def end_stalled(self, seconds: float) -> None:
+        """End the conversation because the client has sent nothing for so long in the middle of a request."""
+        why = f"the request is incomplete, and nothing came for {seconds:g} s: {self._parser.why_incomplete}"
+        self.end_with(invalid(why))
+
+    def end_slow_watch(self) -> bool:
+        """End the conversation with a client that watches and doesn't read. Return False if it isn't watching."""
+        return False
+
+    def lose(self) -> None:
+        """Drop everything: the client has disconnected."""
+        self.output.clear()
+        self.unsent_bytes = 0
+        self.lost = True
+        self._close_after(b"")
+
+    def _close_after(self, reply: bytes) -> None:
+        """Give the last reply now."""
+        self._send(reply)
+        self.closing = True
+        self._drop_input()
+        self._queries.clear()
+        long_reply, self._long_reply, self._last_reply = self._long_reply, None, None
+        if long_reply is not None:
+            long_reply.close()
+        self._notify()
+
+    def _drop_input(self) -> None:
+        self._parser.close()
+        self._requests = []
+        self.has_input = False
+        self._end_upload()
+
+    def _end_upload(self) -> None:
+        self._is_uploading = self._is_upload_paused = False
+        self._service.upload_memory.leave(self)
+
+    def resume_upload(self) -> None:
+        """Receive more of a large file."""
+        self._is_upload_paused = False
+        self.resume()
+
+    # Output
+
+    def _send(self, reply: Reply) -> None:
+        if not reply or self.lost or self.closing:
+            return
+        output = self.output
+        if not output:
+            self._notify()
+        if isinstance(reply, bytes):
+            output.append(reply)
+            size = len(reply)
+        else:
+            output.extend(reply)
+            size = sum(map(len, reply))
+        self.unsent_bytes += size
+        self.account.cost += size // SENT_BYTES_PER_COST
+
+    def next_output(self) -> Collection[Buffer]:
+        """Return the buffers to send next: about `SEND_BYTES`, and at least one if there is any."""
+        if self.unsent_bytes <= SEND_BYTES and len(self.output) <= _SEND_BUFFERS:
+            return self.output
+        buffers: list[Buffer] = []
+        size = 0
+        for buffer in islice(self.output, _SEND_BUFFERS):
+            buffers.append(buffer)
+            size += len(buffer)
+            if size >= SEND_BYTES:
+                break
+        return buffers
+
+    def sent(self, size: int) -> None:
+        """Remove so many bytes from the output."""
+        self.unsent_bytes -= size
+        if self._awaits_room and self.unsent_bytes <= OUTPUT_BYTES_MAX:
+            self._awaits_room = False
+            self.resume()
+        output = self.output
+        if not self.unsent_bytes:
+            output.clear()
+            return
+        while size:
+            buffer = output.popleft()
+            if len(buffer) > size:
+                output.appendleft(memoryview(buffer)[size:])
+                return
+            size -= len(buffer)
+
+    # What the owner needs to know
+
+    @property
+    def is_input_full(self) -> bool:
+        """Whether nothing more should be received for now."""
+        return self._is_upload_paused or (self.has_input and self._parser.unparsed_bytes >= INPUT_BYTES_MAX)
+
+    @property
+    def _is_busy(self) -> bool:
+        return bool(self.has_input or self._requests or self._in_flight or self._queries or self._long_reply)
+
+    @property
+    def awaits_input(self) -> bool:
+        """Whether the client has sent half a request, and nothing but the client holds it up."""
+        return self._parser.in_request and not (self._is_busy or self._is_upload_paused)
+
+    @property
+    def is_idle(self) -> bool:
+        """Whether neither side owes the other anything."""
+        return not (self._is_busy or self._parser.in_request or self.output)
+
+    @property
+    def unread_list_bytes(self) -> int:
+        """How much memory a list takes that the client has not read yet."""
+        return 0

@@ -1,0 +1,290 @@
+"""The line protocol's front end: turns requests into calls of the service, and its results into replies."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from contextlib import closing
+from itertools import islice
+from typing import Final, cast
+
+from fileserver.frontends.conversation import OUTPUT_BYTES_MAX, SIGN_IN_FIRST, Conversation, LongReply, Reply
+from fileserver.frontends.transactions import Transaction
+from fileserver.model.answers import Answer, Done, EventPage, Watching
+from fileserver.model.commands import Check, Proposal, Result
+from fileserver.model.contents import PART_BYTES
+from fileserver.model.errors import Error, WatchTooSlow, invalid
+from fileserver.model.queries import (
+    AdminQuery,
+    Dump,
+    GetProgress,
+    GetStatus,
+    ListFiles,
+    Log,
+    Query,
+    Read,
+    ReadEntry,
+    ReadRange,
+    SignIn,
+    Stat,
+    Stop,
+    StreamQuery,
+    Watch,
+)
+from fileserver.model.users import Author
+from fileserver.protocol.parser import RequestParser
+from fileserver.protocol.replies import (
+    HELP_REPLY,
+    OK,
+    QUEUED,
+    encode_answer,
+    encode_error,
+    encode_events,
+    encode_results,
+    encode_stream,
+)
+from fileserver.protocol.requests import Abort, BadRequest, Begin, Commit, Help, Introduce, Quit, Request, Unwatch
+from fileserver.service.scheduler import QUERY_COST
+from fileserver.service.service import Service, cost_of
+from fileserver.service.watches import Subscription
+
+_READS: Final = frozenset({Read, Stat, ReadRange, ReadEntry, ListFiles, Log})
+"""The queries that share a group. The others are rare, or change how later requests are treated."""
+_WATCHING: Final = encode_error(invalid("this connection is watching; send unwatch first"))
+_NOT_WATCHING: Final = encode_error(invalid("this connection isn't watching"))
+_NO_TRANSACTION: Final = encode_error(invalid("there is no transaction; start one with begin"))
+
+
+class LineConversation(Conversation[Request]):
+    """One client's conversation in the line protocol."""
+
+    __slots__ = ("_is_counted", "_max_file_bytes", "_transaction", "_was_collected", "_watch", "is_relayed")
+
+    def __init__(self, service: Service, notify: Callable[[], None], address: str, max_file_bytes: int) -> None:
+        super().__init__(service, RequestParser(max_file_bytes), notify, address)
+        self._max_file_bytes: Final = max_file_bytes
+        self._transaction: Transaction | None = None
+        self._watch: Subscription | None = None
+        self._was_collected = False  # The last long reply was built in memory.
+        self._is_counted = False  # The current HTTP request has been counted against the user's limit.
+        self.is_relayed = False
+        """Whether the client is the gateway, which begins each HTTP request with `Introduce`."""
+
+    def _encode_error(self, error: Error) -> bytes:
+        return encode_error(error)
+
+    # Requests
+
+    def _begin_group(self, budget: int) -> None:
+        request = self._requests.pop(0)
+        if self._transaction is not None:
+            self._continue_transaction(self._transaction, request)
+        elif self._watch is not None and not isinstance(request, (Unwatch, GetProgress, Quit, BadRequest)):
+            self._reply_at_once(_WATCHING)
+        elif type(request) is Proposal and type(request.commands[0]) is not Check:
+            self._begin_changes(request, budget)
+        elif type(request) in _READS:
+            self._begin_reads(request, budget)
+        else:
+            self._begin_other(request)
+
+    def _begin_changes(self, first: Proposal, budget: int) -> None:
+        service, requests = self._service, self._requests
+        is_restricted = service.is_restricted or self._follows_timeout
+        if is_restricted and (error := self._refusal(first)):
+            self._reply_at_once(self._refuse(error))
+            return
+        group = [first]
+        if requests:
+            budget -= cost_of(first)
+            for each in requests:
+                if type(each) is not Proposal or type(each.commands[0]) is Check:
+                    break
+                budget -= cost_of(each)
+                if budget < 0 or (is_restricted and self._refusal(each)):
+                    break
+                group.append(each)
+            del requests[: len(group) - 1]
+        self._in_flight = len(group)
+        service.propose(self, group)
+
+    def _begin_reads(self, first: Request, budget: int) -> None:
+        service, requests, queries = self._service, self._requests, self._queries
+        is_restricted = service.is_restricted or self._follows_timeout
+        if is_restricted and (error := self._refusal(None)):
+            self._reply_at_once(self._refuse(error))
+            return
+        queries.append(first)
+        if requests:
+            for each in islice(requests, budget // QUERY_COST):
+                if type(each) not in _READS or (is_restricted and self._refusal(None)):
+                    break
+                queries.append(each)
+            del requests[: len(queries) - 1]
+        self._in_flight = count = len(queries)
+        service.synchronize(self, count)
+
+    def _begin_other(self, request: Request) -> None:
+        match request:
+            case Introduce():
+                if self.author is None or not self.author.credential:
+                    self.author = Author(request.name)
+                self._is_counted = False
+                self._reply_at_once(OK)
+            case Begin():
+                self._transaction = Transaction(self._service.upload_memory, self._max_file_bytes)
+                self._reply_at_once(OK)
+            case Commit() | Abort() | Proposal():  # The proposal is a check.
+                self._reply_at_once(_NO_TRANSACTION)
+            case Unwatch():
+                self._reply_at_once(_NOT_WATCHING if self._watch is None else OK)
+                self._end_watch()
+            case Help():
+                self._reply_at_once(HELP_REPLY)
+            case Quit():
+                self._close_after(OK)
+            case BadRequest():
+                (self._close_after if request.close else self._reply_at_once)(encode_error(invalid(request.why)))
+            case _:
+                self._begin_query(request)
+
+    def _begin_query(self, query: Query) -> None:
+        if isinstance(query, GetStatus):  # It tells what is wrong, and the gateway asks for it on its own behalf.
+            error = None if self.is_relayed else self._service.count_request(self)
+        elif isinstance(query, AdminQuery):
+            error = None
+        else:
+            error = self._refusal(None, is_counted=not isinstance(query, SignIn))
+        if error is not None:
+            self._reply_at_once(self._refuse(error))
+            return
+        self._queries.append(query)
+        self._in_flight = 1
+        self._service.synchronize_for(self, query)
+
+    def _refusal(self, proposal: Proposal | None, *, is_counted: bool = True) -> Error | None:
+        """Count an HTTP request once, however many requests it takes."""
+        error = super()._refusal(proposal, is_counted=is_counted and not self._is_counted)
+        if self.is_relayed and is_counted and error is None:
+            self._is_counted = True
+        return error
+
+    # Transactions
+
+    def _continue_transaction(self, transaction: Transaction, request: Request) -> None:
+        if isinstance(request, Quit):
+            self._close_after(OK)
+        elif isinstance(request, Abort):
+            self._end_transaction()
+            self._reply_at_once(OK)
+        elif isinstance(request, Commit):
+            self._end_transaction()
+            proposal = transaction.commit(request.once)
+            if isinstance(proposal, Proposal):
+                self._begin_changes(proposal, 0)
+            else:
+                self._reply_at_once(encode_error(proposal))
+        else:
+            error = transaction.add(request)
+            reply = QUEUED if error is None else encode_error(error)
+            if transaction.size_bytes > PART_BYTES and self._service.access.must_sign_in(self):
+                self._close_after(encode_error(SIGN_IN_FIRST))
+            elif isinstance(request, BadRequest) and request.close:
+                self._close_after(reply)
+            else:
+                self._reply_at_once(reply)
+
+    def _end_transaction(self) -> None:
+        if self._transaction is not None:
+            self._transaction.close()
+            self._transaction = None
+
+    # Outcomes
+
+    def applied(self, proposals: Sequence[Proposal], results: Sequence[Result]) -> None:
+        """Reply to a group of changes."""
+        self._complete(encode_results(results, proposals))
+
+    def _answer(self, request: Request) -> Reply | None:
+        query = cast("Query", request)
+        if type(query) is not Read:  # The most frequent query skips these comparisons.
+            match query:
+                case ListFiles() | Log() | Dump():
+                    self._was_collected = not isinstance(query, Dump)
+                    self._long_reply = self._stream(query)
+                    return b""
+                case Watch():
+                    return self._begin_watch(query)
+                case GetProgress():
+                    watch = self._watch
+                    return _NOT_WATCHING if watch is None else encode_answer(self._service.watches.progress(watch))
+        self._was_collected = False
+        answer = self._service.answer(self, query)
+        if answer is None:
+            return None
+        if type(query) is Stop and type(answer) is Done:
+            self.stops_server = True
+            self._close_after(OK)
+        return encode_answer(answer) if isinstance(answer, Answer) else encode_error(answer)
+
+    def _stream(self, query: StreamQuery) -> LongReply:
+        with closing(self._service.stream(self, query)) as parts:
+            yield from encode_stream(query, parts)
+
+    # Watches
+
+    def _begin_watch(self, query: Watch) -> Reply:
+        watch = self._service.watches.add(self, query, self._send_events)
+        if not isinstance(watch, Subscription):
+            return encode_error(watch)
+        self._watch = watch
+        return encode_answer(Watching(watch.last_sent))
+
+    def _send_events(self) -> None:
+        watch = self._watch
+        if watch is None:
+            return
+        if self.unsent_bytes > OUTPUT_BYTES_MAX:
+            self._awaits_room = True
+            return
+        page = self._service.watches.fetch(watch)
+        if isinstance(page, EventPage):
+            cost = self.account.cost
+            self._send(encode_events(page, with_content=watch.with_content))
+            self.account.cost = cost  # Watches aren't charged.
+        else:
+            self.end_with(page)
+
+    def resume(self) -> None:
+        """Schedule a turn, also for the watch."""
+        super().resume()
+        if self._watch is not None:
+            self._service.watches.resume(self._watch)
+
+    def end_slow_watch(self) -> bool:
+        """End the conversation with a client that watches and doesn't read. Return False if it isn't watching."""
+        watch = self._watch
+        if watch is not None:
+            self.end_with(WatchTooSlow(watch.last_sent))
+        return watch is not None
+
+    def _end_watch(self) -> None:
+        if self._watch is not None:
+            self._service.watches.remove(self._watch)
+            self._watch = None
+
+    def _drop_input(self) -> None:
+        self._end_watch()
+        self._end_transaction()
+        super()._drop_input()
+
+    # What the owner needs to know
+
+    @property
+    def is_idle(self) -> bool:
+        """Whether neither side owes the other anything."""
+        return super().is_idle and self._watch is None
+
+    @property
+    def unread_list_bytes(self) -> int:
+        """How much memory a list takes that the client has not read yet."""
+        return self.unsent_bytes if self._was_collected else 0

@@ -1,0 +1,87 @@
+"""The parts of replies that several commands share: errors and values."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Sequence
+from itertools import chain
+from typing import Final, TypeAlias, assert_never
+
+from fileserver.model.contents import pieces_of
+from fileserver.model.errors import (
+    Busy,
+    Denied,
+    Error,
+    Gone,
+    Invalid,
+    NotApplied,
+    NotFound,
+    OutcomeUnknown,
+    Reason,
+    Redirect,
+    WatchTooSlow,
+    WrongVersion,
+)
+from fileserver.model.files import File
+
+CLIENT_FLAGS: Final = (1 << 32) - 1
+"""The flags that clients see as such."""
+ERROR: Final = b"ERROR\r\n"
+"""The reply to an unknown command, or to one with too few or too many words."""
+TOO_LARGE: Final = b"SERVER_ERROR object too large for cache\r\n"
+_KNOWN_TO_CLIENTS: Final = {
+    Reason.TOO_LARGE: TOO_LARGE,
+    Reason.NOT_A_NUMBER: b"CLIENT_ERROR cannot increment or decrement non-numeric value\r\n",
+}
+"""Client libraries recognize these by memcached's exact words."""
+_JOINED_BYTES_MAX: Final = 1024
+"""Values up to this size are copied into the reply."""
+
+Reply: TypeAlias = bytes | Iterable[bytes]
+"""A long reply comes in pieces, which are produced only as the client reads them."""
+
+
+def client_error(why: str) -> bytes:
+    """Return the reply to a request that is wrong."""
+    return f"CLIENT_ERROR {why}\r\n".encode()
+
+
+def encode_error(error: Error) -> bytes:
+    """Return the reply for an error that the command has no reply of its own for."""
+    match error:
+        case Invalid() | Denied():
+            return _KNOWN_TO_CLIENTS.get(error.reason) or client_error(error.message)
+        case Busy():
+            text = f"BUSY {error.retry_seconds} {error.message}"
+        case Redirect():
+            text = f"REDIRECT {error.address}"
+        case NotApplied():
+            text = f"INTERNAL not applied: {error.message}"
+        case OutcomeUnknown():
+            text = f"INTERNAL outcome unknown: {error.message}"
+        case NotFound() | WrongVersion() | Gone() | WatchTooSlow():
+            raise ValueError(f"{error} is either impossible in memcached's protocol, or part of the command's reply")
+        case _:
+            assert_never(error)
+    return f"SERVER_ERROR {text}\r\n".encode("ascii", "replace")
+
+
+def with_value(head: bytes, file: File) -> Reply:
+    """Return a line followed by the file's content. Long content isn't copied."""
+    if file.size <= _JOINED_BYTES_MAX and type(file.content) is bytes:
+        return b"%b\r\n%b\r\n" % (head, file.content)
+    return chain((head + b"\r\n",), pieces_of(file.content), (b"\r\n",))
+
+
+def joined(replies: Sequence[Reply]) -> Reply:
+    """Return a few replies as one."""
+    short = [reply for reply in replies if isinstance(reply, bytes)]
+    return b"".join(short) if len(short) == len(replies) else pieces_of_all(replies)
+
+
+def pieces_of_all(replies: Iterable[Reply]) -> Iterator[bytes]:
+    """Yield the pieces of replies, one after the other."""
+    for reply in replies:
+        if isinstance(reply, bytes):
+            yield reply
+        else:
+            yield from reply

@@ -1,0 +1,73 @@
+"""Collects the requests between `begin` and `commit` into one proposal."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from fileserver.model.commands import Command, Proposal, RequestId, TransactionCommand, Write
+from fileserver.model.errors import Busy, Error, Reason, invalid
+from fileserver.model.queries import AdminQuery
+from fileserver.protocol.requests import BadRequest, Request
+from fileserver.service.upload_memory import UploadMemory
+
+REQUESTS_MAX: Final = 1000
+_NOT_ALLOWED: Final = "only changes of files and checks can be part of a transaction; end it by commit or abort"
+_MEMORY_FULL: Final = Busy(Reason.UPLOAD_MEMORY_FULL, retry_seconds=5)
+
+
+class Transaction:
+    """The changes and checks that one client has queued."""
+
+    __slots__ = ("_commands", "_error", "_max_bytes", "_memory", "size_bytes")
+
+    def __init__(self, memory: UploadMemory, max_bytes: int) -> None:
+        """Count the content as upload memory until `close`. It may have ``max_bytes`` in total."""
+        self._memory: Final = memory
+        self._max_bytes: Final = max_bytes
+        self._commands: list[Command] = []
+        self._error: Error | None = None  # What `commit` returns instead of the proposal.
+        self.size_bytes = 0
+        """The size of the queued content."""
+
+    def add(self, request: Request) -> Error | None:
+        """Queue a request, or return why it is refused.
+
+        Requests that only read are refused without consequences. After any other refusal `commit` is refused, too:
+        clients that don't wait for replies must not get half a transaction.
+        """
+        if isinstance(request, BadRequest):
+            return self._refuse(request.why)
+        if not isinstance(request, Proposal):
+            return self._refuse(_NOT_ALLOWED) if isinstance(request, AdminQuery) else invalid(_NOT_ALLOWED)
+        (command,), size = request.commands, request.content_bytes
+        if not isinstance(command, TransactionCommand):
+            return self._refuse(_NOT_ALLOWED)
+        if request.once is not None:
+            return self._refuse("once belongs in front of commit, not in front of a change in a transaction")
+        if isinstance(command, Write) and command.attributes:
+            return self._refuse("flags can't be set in a transaction")
+        if len(self._commands) >= REQUESTS_MAX:
+            return self._refuse(f"a transaction has at most {REQUESTS_MAX} requests")
+        if self.size_bytes + size > self._max_bytes:
+            return self._refuse(f"the contents of a transaction have at most {self._max_bytes} bytes")
+        if size and not self._memory.has_room(self.size_bytes):
+            self._error = self._error or _MEMORY_FULL
+            return _MEMORY_FULL
+        self._commands.append(command)
+        self.size_bytes += size
+        self._memory.take(size)
+        return None
+
+    def _refuse(self, why: str) -> Error:
+        if self._error in (None, _MEMORY_FULL):  # Trying again wouldn't help.
+            self._error = invalid(f"nothing was changed, because a request was refused: {why}")
+        return invalid(why)
+
+    def commit(self, once: RequestId | None) -> Proposal | Error:
+        """Return the proposal that executes everything, or why there is none."""
+        return self._error or Proposal(tuple(self._commands), once, is_transaction=True)
+
+    def close(self) -> None:
+        """Stop counting the content."""
+        self._memory.release(self.size_bytes)
+        self.size_bytes = 0

@@ -1,0 +1,6 @@
+"""The types that all layers share. They describe data and import nothing else of Quintet.
+
+A :class:`~fileserver.model.files.File` is changed by :mod:`~fileserver.model.commands`, which travel in proposals and
+leave :mod:`~fileserver.model.events` behind. :mod:`~fileserver.model.queries` read it and get
+:mod:`~fileserver.model.answers`. Whatever can go wrong is one of the :mod:`~fileserver.model.errors`.
+"""

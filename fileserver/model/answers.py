@@ -1,0 +1,133 @@
+"""The answers to :mod:`fileserver.model.queries`.
+
+Deadlines and the times of events are on the cluster clock, which means nothing to clients. So an answer that has such
+times also has the ``clock_us`` that they are relative to.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import Final, TypeAlias
+
+from fileserver.model.contents import Content
+from fileserver.model.events import Event
+from fileserver.model.files import File, Name
+from fileserver.model.quotas import Quota
+from fileserver.model.users import User
+from fileserver.model.values import value
+
+
+@value
+class Done:
+    """The request has succeeded."""
+
+
+DONE: Final = Done()
+
+
+@value
+class Contents:
+    """A file with its content."""
+
+    file: File
+    clock_us: int
+
+
+@value
+class Excerpt:
+    """A part of a file's content."""
+
+    file: File
+    clock_us: int
+    content: Content
+
+
+@value
+class Metadata:
+    """A file whose content the client doesn't want."""
+
+    file: File
+    clock_us: int
+
+
+@value
+class Files:
+    """A file for each name in the query, or None if it doesn't exist."""
+
+    files: Sequence[File | None]
+    clock_us: int
+
+
+@value
+class Entry:
+    """An event with its content."""
+
+    event: Event
+
+
+@value
+class Users:
+    """Users, sorted by name. The hashes of their tokens must not reach clients."""
+
+    users: Sequence[User]
+
+
+@value
+class Quotas:
+    """Quotas, with how much of them is used."""
+
+    quotas: Sequence[Quota]
+
+
+@value
+class Status:
+    """The state of a server and its cluster, ready for JSON."""
+
+    values: Mapping[str, object]
+
+
+@value
+class Watching:
+    """A watch has begun."""
+
+    after: int
+
+
+@value
+class Progress:
+    """A watch has delivered everything up to a version."""
+
+    version: int
+
+
+Answer: TypeAlias = Done | Contents | Excerpt | Metadata | Files | Entry | Users | Quotas | Status | Watching | Progress
+
+
+@value
+class FilePage:
+    """The next files of a list or dump, sorted by name."""
+
+    files: Sequence[tuple[Name, File]]
+    clock_us: int
+
+
+@value
+class DumpHead:
+    """The start of a dump."""
+
+    version: int
+    files: int
+    settings: bytes = b""
+    """The users and quotas, if the query asks for them (:mod:`fileserver.model.settings`)."""
+
+
+@value
+class EventPage:
+    """The next events of a log or watch, oldest first."""
+
+    events: Sequence[Event]
+    clock_us: int
+
+
+Part: TypeAlias = FilePage | DumpHead | EventPage
+"""A part of the answer to a stream."""

@@ -1,0 +1,357 @@
+"""The commands that change the store, and the proposals that carry them through the log.
+
+Each command is declared once, here. Its fields are its form in the log, so a released command never changes: declare a
+new one with the next tag and a new cluster version (:mod:`fileserver.model.versions`).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Final, NamedTuple, TypeAlias, TypeVar, dataclass_transform
+
+import attrs
+
+from fileserver.model.contents import Content, size_of
+from fileserver.model.errors import Error
+from fileserver.model.files import FLAGS_MAX, Attributes, Exptime, File, Name
+from fileserver.model.users import Author
+from fileserver.model.values import value
+
+T = TypeVar("T")
+
+ANY_VERSION: Final = -1
+"""As a required version: the file must exist. With 0 it must not."""
+KEEP_EXPTIME: Final = -1
+"""As an exptime: leave the expiry as it is."""
+EXPIRE_NOW: Final = -2
+"""As the exptime of a `Fetch`: delete the file."""
+FLUSHED_AT_ONCE: Final = 1000
+"""The most files that one `Flush` deletes, which takes a few milliseconds."""
+
+
+class Declaration(NamedTuple):
+    """What a server has to know about a type of command."""
+
+    tag: int
+    """Identifies it in the log."""
+    title: str
+    """Names it in the audit log."""
+    since: int
+    """The cluster version that it needs."""
+    needs_memory: bool
+    """Whether it is refused while memory is short."""
+
+
+DECLARATIONS: Final[dict[type, Declaration]] = {}
+
+
+@dataclass_transform(frozen_default=True)
+def command(tag: int, title: str, *, since: int = 1, needs_memory: bool = True) -> Callable[[type[T]], type[T]]:
+    """Declare a command; the arguments are the fields of its `Declaration`."""
+
+    def declare(cls: type[T]) -> type[T]:
+        assert all(each.tag != tag for each in DECLARATIONS.values()), f"the tag {tag} is taken"
+        declared = value(cls)
+        DECLARATIONS[declared] = Declaration(tag, title, since, needs_memory)
+        return declared
+
+    return declare
+
+
+# Files
+
+
+@command(1, "write")
+class Write:
+    """Create or replace a file. The result is its version."""
+
+    name: Name
+    content: Content
+    exptime: Exptime = 0
+    attributes: Attributes = ()
+
+
+@command(2, "cas")
+class Cas:
+    """Write a file if it has the required version."""
+
+    name: Name
+    content: Content
+    if_version: int
+    exptime: Exptime = 0
+    attributes: Attributes = ()
+
+
+@command(3, "delete", needs_memory=False)
+class Delete:
+    """Delete a file if it has the required version. No file has version 0, so that only tells whether it exists."""
+
+    name: Name
+    if_version: int = ANY_VERSION
+
+
+@command(4, "append")
+class Append:
+    """Add content to the end of a file, or create it. The result is its version."""
+
+    name: Name
+    content: Content
+    size_max: int
+    exptime: Exptime = KEEP_EXPTIME
+
+
+@command(5, "touch", needs_memory=False)
+class Touch:
+    """Change when a file expires. The result is its version, which stays the same."""
+
+    name: Name
+    exptime: Exptime
+
+
+@command(6, "check", needs_memory=False)
+class Check:
+    """Abort the transaction unless a file has the required version."""
+
+    name: Name
+    if_version: int
+
+
+# For memcached's clients. A file's new flags are ``flags & keep_flags | add_flags``.
+
+
+@command(7, "append")
+class Extend:
+    """Add content to the end of a file that has the required version. The result is its new version."""
+
+    name: Name
+    content: Content
+    if_version: int
+    size_max: int
+    keep_flags: int = FLAGS_MAX
+    add_flags: int = 0
+
+
+@command(8, "prepend")
+class Prepend:
+    """Insert content at the start of a file that has the required version. The result is its new version."""
+
+    name: Name
+    content: Content
+    if_version: int
+    size_max: int
+    keep_flags: int = FLAGS_MAX
+
+
+@command(9, "incr")
+class Increment:
+    """Add to the number in a file, which wraps around at 2**64 and stops at 0. The result is the new `File`."""
+
+    name: Name
+    amount: bytes
+    """In decimal, with its sign. It may need 65 bits."""
+    if_version: int = ANY_VERSION
+    exptime: Exptime = KEEP_EXPTIME
+
+
+@command(10, "gat", needs_memory=False)
+class Fetch:
+    """Change a file's expiry and flags. The result is the `File` with its new expiry and its old flags."""
+
+    name: Name
+    exptime: Exptime
+    if_version: int = ANY_VERSION
+    add_flags: int = 0
+
+
+@command(11, "flush_all", needs_memory=False)
+class Flush:
+    """Delete some of the files up to a version. The result is the version to continue with; 0 if none are left."""
+
+    last_version: int = 0
+    """0 means the current one."""
+
+
+# Administration
+
+
+@command(12, "set user")
+class SetUser:
+    """Add a user, or change one."""
+
+    name: Name
+    content: Content
+    """The settings, as :meth:`fileserver.model.users.Settings.parse` reads them."""
+    exists: bool
+
+
+@command(13, "remove user")
+class RemoveUser:
+    """Remove a user; all of them if the name is empty."""
+
+    name: Name
+
+
+@command(14, "set quota")
+class SetQuota:
+    """Limit the files whose names start with a prefix; 0 means no limit."""
+
+    name: Name
+    bytes_max: int
+    files_max: int
+
+
+@command(15, "import")
+class BeginImport:
+    """Begin or resume loading a backup (:mod:`fileserver.store.imports`). The result is the store's version."""
+
+    name: Name
+    """Identifies the backup."""
+    last_version: int
+
+
+@command(16, "import")
+class ImportFile:
+    """Create a file with the version that it has in the backup, which is also the result."""
+
+    name: Name
+    content: Content
+    version: int
+    exptime: Exptime = 0
+    attributes: Attributes = ()
+
+
+@command(17, "import")
+class EndImport:
+    """Finish loading a backup."""
+
+    name: Name
+    content: Content
+    """Its users and quotas (:mod:`fileserver.model.settings`)."""
+
+
+@command(18, "checkpoint")
+class Checkpoint:
+    """Have all servers hash their files as they are at this point of the log."""
+
+    name: Name
+
+
+# Proposed by servers, never by clients
+
+
+@command(19, "report digest", since=2)
+class ReportDigest:
+    """Tell the other servers the digest of a checkpoint."""
+
+    name: Name
+    server_id: int
+    digest: bytes
+
+
+@command(20, "upload")
+class StagePiece:
+    """Add the next piece to an upload. Upload numbers belong to the proposing server's session."""
+
+    upload: int
+    content: Content
+
+
+@command(21, "upload")
+class DropUpload:
+    """Discard an upload, if it exists."""
+
+    upload: int
+
+
+TransactionCommand: TypeAlias = Write | Cas | Delete | Append | Touch | Check
+"""The commands that clients can combine in a transaction."""
+Command: TypeAlias = (
+    TransactionCommand
+    | Extend
+    | Prepend
+    | Increment
+    | Fetch
+    | Flush
+    | SetUser
+    | RemoveUser
+    | SetQuota
+    | BeginImport
+    | ImportFile
+    | EndImport
+    | Checkpoint
+    | ReportDigest
+    | StagePiece
+    | DropUpload
+)
+
+
+def content_in(command: Command) -> Content:
+    """Return the content that a command carries; empty if it has no such field."""
+    return getattr(command, "content", b"")
+
+
+def name_in(command: Command) -> Name:
+    """Return the file, user or prefix that a command is about; empty if it has no such field."""
+    return getattr(command, "name", b"")
+
+
+@value
+class RequestId:
+    """Identifies a request, so that it can be sent again without being executed twice."""
+
+    client: bytes
+    number: int
+    """1 for a client's first request, and higher for each later one."""
+
+
+@value
+class Upload:
+    """Content that is too large for one log entry, and was sent ahead with `StagePiece` commands."""
+
+    number: int
+    sizes: tuple[int, ...]
+    """How many bytes belong to each command of the proposal. If empty, all belong to its only command."""
+
+
+@attrs.define(weakref_slot=False)
+class Proposal:
+    """One request to change the store: it is executed at one instant, completely or not at all, and has one result."""
+
+    commands: tuple[Command, ...]
+    """Exactly one, unless this is a transaction."""
+    once: RequestId | None = None
+    is_transaction: bool = False
+    """If true, the result is the store's version afterwards, or `Aborted`."""
+    author: Author | None = None
+    """Set by the service, so that no protocol can get it wrong."""
+    upload: Upload | None = None
+    """If set, the commands' own content is empty. The proposal uses up the upload even if it is refused."""
+
+    @property
+    def content_bytes(self) -> int:
+        """The size of the content that the commands carry."""
+        size = 0
+        for each in self.commands:
+            content = getattr(each, "content", b"")
+            size += len(content) if type(content) is bytes else size_of(content)
+        return size
+
+
+@value
+class Aborted:
+    """The result of a transaction that changed nothing, because one of its commands was refused."""
+
+    error: Error
+    position: int
+    """The index of that command."""
+
+    def name_among(self, commands: tuple[Command, ...]) -> Name:
+        """Return the name in the refused command; empty if there are too few commands.
+
+        A client that reuses a request number gets the result of another request, which may have been longer.
+        """
+        return name_in(commands[self.position]) if self.position < len(commands) else b""
+
+
+Result: TypeAlias = int | File | Aborted | Error
+"""The result of a proposal. A number is a version, or 0 if the command's description names no result."""

@@ -1,0 +1,185 @@
+"""Everything that can go wrong with a request.
+
+The type of an error tells a program what to do. Its `Reason` tells the cases apart and has the explanation for people.
+"""
+
+from __future__ import annotations
+
+from enum import Enum, unique
+from typing import Final, TypeAlias
+
+from fileserver.model.values import value
+
+
+@unique
+class Reason(Enum):
+    """Why a request failed. Each value is a template for the error's details."""
+
+    OTHER = "{}"
+    """Explained by a parser or by the Raft node."""
+
+    # The store has refused a proposal
+    TOO_LARGE = "the file would become larger than the limit"
+    OVER_QUOTA = "the quota for such files is used up; delete some, or ask an admin for more"
+    NOT_A_NUMBER = "the file doesn't contain a number"
+    NUMBER_PASSED = "this client has made its change number {} already; numbers must increase"
+    CLIENT_UNKNOWN = "the cluster doesn't remember this client; go on under a new name, from number 1"
+    UPLOAD_LOST = "part of the content was lost; send it again"
+    CONTENT_GONE = "this server fell behind, and the file has changed since"
+    IMPORTING = "a backup is being restored; if that was interrupted, restore it again"
+    BAD_USER = "these aren't the settings of a user, or the name is reserved"
+    USER_EXISTS = "there is a user with this name"
+    NO_USER = "there is no user with this name"
+    NO_ADMIN = "nobody would have admin permission for all files; give it to a user first"
+
+    # Permissions
+    NO_PERMISSION = "this needs a permission: sign in, or ask an admin for it"
+    WRONG_TOKEN = "there is no such user, or the token is wrong"
+    SIGN_IN_FIRST = "sign in first: auth <user> <token>"
+
+    # Limits
+    RATE_LIMIT = "{} may send {} requests per second to each server"
+    OVERLOADED = "too many changes wait for the cluster already"
+    MEMORY_FULL = "this server's memory is nearly full: delete files, or give it more"
+    MEMORY_FULL_ELSEWHERE = "the memory of another server is nearly full: delete files, or give it more (see status)"
+    DISK_FULL = "no room on the disk of the leader, or on a majority's"
+    UPLOAD_MEMORY_FULL = "other transactions and large files use all memory for uploads"
+    UPLOAD_TOO_SLOW = "the content arrived too slowly while other clients were waiting"
+    TOO_MANY_DUMPS = "{} other clients are reading dumps from this server"
+    DUMP_TOO_SLOW = "the files change faster than the client reads them"
+    TOO_MANY_CONNECTIONS = "too many connections"
+    TOO_MANY_FROM_ADDRESS = "too many connections from your address"
+
+    # The cluster can't answer
+    NO_LEADER = "no leader is known"
+    NO_LEADER_REFUSED = "no leader is known: {}"
+    NO_LEADER_NO_DATA = (
+        'no leader is known: this server has no data, and waits for its cluster because "new_cluster" is false'
+    )
+    NO_LEADER_FORGETFUL = (
+        "no leader is known: {} began without data and can't help to elect one yet, so start the others"
+    )
+    NO_MAJORITY = "the leader can't reach a majority in time"
+    CATCHING_UP = "this server is still catching up with the log"
+    CATCHING_UP_FOR = "this server is still catching up with the log, for about {} s more: ask another one"
+    LEFT_BEHIND = "this server's disk is full, and the others have gone on without it: ask one of them"
+    SUSPENDED = "this server was suspended, and the request may be old: send it again"
+    EARLIER_TIMEOUT = "an earlier request on this connection was not answered in time"
+    STOPPING = "the server is stopping; try another one"
+    BUG = "this is a bug in the server, which has logged it in server.log"
+
+    # The request isn't possible here
+    NEEDS_UPGRADE = "this needs cluster version {}, and the cluster uses {}: start {} with release {} or later"
+    UPGRADING = "this needs cluster version {}, and the cluster uses {}: try again"
+    NO_HISTORY = "this cluster keeps no history (history_bytes is 0), so it can't be watched"
+    MAY_NOT_STOP = (
+        'this server can\'t be stopped by clients: set "allow_stop": true in its configuration, or send it SIGTERM'
+    )
+    ALONE = "this server runs with --alone, so there are no other servers"
+    BAD_MEMBERS = "the members can't be read: {}"
+    NO_CHECKPOINT = "this server has no digest of that checkpoint: run bin/fs verify again"
+    DIGEST_UNCONFIRMED = "no majority of the servers has reported that digest: run bin/fs verify again"
+
+
+@value
+class NotFound:
+    """The file or version doesn't exist."""
+
+
+@value
+class WrongVersion:
+    """The file doesn't have the required version."""
+
+    current: int
+
+
+@value
+class Gone:
+    """The history no longer has that version."""
+
+    oldest: int
+
+
+@value
+class Redirect:
+    """Another server executes such requests."""
+
+    address: str
+
+
+@value
+class WatchTooSlow:
+    """A watch has fallen too far behind. It can continue on any server."""
+
+    last_sent: int
+
+
+@value
+class Explained:
+    """The base of errors that come with an explanation."""
+
+    reason: Reason
+    details: tuple[int | str, ...] = ()
+
+    @property
+    def message(self) -> str:
+        """The explanation, in one line."""
+        return self.reason.value.format(*self.details)
+
+
+@value
+class Invalid(Explained):
+    """The request is malformed or over a limit. Nothing was changed."""
+
+
+@value
+class Denied(Explained):
+    """The client lacks a permission. Nothing was changed."""
+
+
+@value
+class Busy(Explained):
+    """The request may succeed later. Nothing was changed."""
+
+    retry_seconds: int = 1
+
+
+@value
+class Failure(Explained):
+    """The base of errors that are the cluster's fault."""
+
+    waited_seconds: float = 0.0
+    """How long the request waited, if it timed out."""
+
+    @property
+    def message(self) -> str:
+        """The explanation, in one line."""
+        waited = f" (waited {self.waited_seconds:g} s)" if self.waited_seconds else ""
+        return self.reason.value.format(*self.details) + waited
+
+
+@value
+class NotApplied(Failure):
+    """The request wasn't executed and never will be."""
+
+
+@value
+class OutcomeUnknown(Failure):
+    """The request may have been executed, or may be executed later."""
+
+
+Error: TypeAlias = (
+    NotFound | WrongVersion | Gone | Redirect | WatchTooSlow | Invalid | Denied | Busy | NotApplied | OutcomeUnknown
+)
+
+NOT_FOUND: Final = NotFound()
+DENIED: Final = Denied(Reason.NO_PERMISSION)
+TOO_LARGE: Final = Invalid(Reason.TOO_LARGE)
+OVER_QUOTA: Final = Invalid(Reason.OVER_QUOTA)
+UPLOAD_LOST: Final = NotApplied(Reason.UPLOAD_LOST)
+IMPORTING: Final = Busy(Reason.IMPORTING, retry_seconds=5)
+
+
+def invalid(explanation: str) -> Invalid:
+    """Return the error for a request that a parser or the Raft node has rejected."""
+    return Invalid(Reason.OTHER, (explanation,))

@@ -1,0 +1,36 @@
+"""Events: the changes of files, as the history and watches show them. Each version is one event."""
+
+from __future__ import annotations
+
+from enum import IntEnum
+from typing import NamedTuple
+
+from fileserver.model.contents import Content
+from fileserver.model.files import Name
+
+
+class EventKind(IntEnum):
+    """What happened to a file. Snapshots contain the numbers."""
+
+    EXPIRE = 0
+    WRITE = 1
+    DELETE = 3
+    APPEND = 4
+
+
+class Event(NamedTuple):
+    """One change of one file."""
+
+    version: int
+    kind: EventKind
+    name: Name
+    size: int
+    """How many bytes were written or appended."""
+    deadline_us: int
+    """When the file was due to expire; 0 if never."""
+    clock_us: int
+    """When the change was made."""
+    client: bytes
+    """Who made it; empty if unknown."""
+    content: Content | None
+    """What was written or appended; None if the history no longer has it."""

@@ -1,0 +1,163 @@
+"""Requests that don't go through the log. :mod:`fileserver.model.answers` has their answers."""
+
+from __future__ import annotations
+
+from typing import TypeAlias
+
+from fileserver.model.files import Name
+from fileserver.model.values import value
+
+# Files
+
+
+@value
+class Read:
+    """Ask for the `Contents` of a file."""
+
+    name: Name
+    version: int | None = None
+    """None for the current one."""
+
+
+@value
+class ReadRange:
+    """Ask for an `Excerpt` of a file."""
+
+    name: Name
+    start: int
+    length: int
+    version: int | None = None
+
+
+@value
+class Stat:
+    """Ask for the `Metadata` of a file."""
+
+    name: Name
+
+
+@value
+class ReadMany:
+    """Ask for several `Files` at one instant."""
+
+    names: tuple[Name, ...]
+
+
+@value
+class ReadEntry:
+    """Ask for the `Entry` of the history that has a version."""
+
+    version: int
+
+
+# Users and the cluster
+
+
+@value
+class SignIn:
+    """Act as a user from now on. A wrong token leaves the client as it was."""
+
+    name: Name
+    token: bytes
+
+
+@value
+class ListUsers:
+    """Ask for the `Users` whose permissions the client could change, and for its own user."""
+
+
+@value
+class ListQuotas:
+    """Ask for the `Quotas` of the files that the client may read."""
+
+
+@value
+class GetStatus:
+    """Ask for the server's `Status`."""
+
+
+@value
+class Stop:
+    """Shut this server down."""
+
+
+@value
+class ChangeMembers:
+    """Begin to change the members of the cluster."""
+
+    members_index: int
+    """Identifies the current members, as the status does."""
+    document: bytes
+    """The new members in JSON (:mod:`fileserver.cluster.members`)."""
+
+
+@value
+class MoveLeader:
+    """Begin to hand leadership to another server."""
+
+    server_id: int
+
+
+@value
+class Compare:
+    """Stop this server if most servers have this digest at a checkpoint, and it hasn't."""
+
+    name: Name
+    digest: bytes
+
+
+# Streams, whose answers come in parts
+
+
+@value
+class ListFiles:
+    """Ask for `FilePage` parts with the files whose names start with a prefix, as they are at one instant."""
+
+    prefix: Name = b""
+    start: Name = b""
+    limit: int | None = None
+
+
+@value
+class Dump:
+    """Ask for a `DumpHead`, followed by `FilePage` parts that include the content."""
+
+    prefix: Name = b""
+    with_settings: bool = False
+    """Whether to include the users and quotas, as a backup does."""
+
+
+@value
+class Log:
+    """Ask for `EventPage` parts with a range of the history."""
+
+    first: int = 0
+    """0 for the oldest version kept."""
+    last: int = 0
+    """0 for the newest."""
+    prefix: Name = b""
+
+
+@value
+class Watch:
+    """Ask for `Watching`, followed by `EventPage` parts as files change."""
+
+    after: int | None = None
+    """None to start now."""
+    prefix: Name = b""
+    with_content: bool = True
+
+
+@value
+class GetProgress:
+    """Ask for the `Progress` of the client's watch."""
+
+
+AdminQuery: TypeAlias = Stop | ChangeMembers | MoveLeader | Compare
+"""These need all permissions, and are answered with `Done`."""
+StreamQuery: TypeAlias = ListFiles | Dump | Log
+SimpleQuery: TypeAlias = (
+    Read | ReadRange | Stat | ReadMany | ReadEntry | SignIn | ListUsers | ListQuotas | GetStatus | AdminQuery
+)
+"""These have one answer."""
+Query: TypeAlias = SimpleQuery | StreamQuery | Watch | GetProgress

@@ -1,0 +1,74 @@
+"""Users and quotas as text, as backups have them.
+
+Each line is ``user <name> <setting>``, where the setting is one that :class:`~fileserver.model.users.Settings` reads,
+or ``quota <bytes> <files> <prefix>``.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping
+from typing import Final
+
+import attrs
+
+from fileserver.model.files import MAX_EXPTIME_SECONDS, STORED_NAME_BYTES_MAX, Name
+from fileserver.model.quotas import Quota
+from fileserver.model.users import REQUESTS, SETTINGS_BYTES_MAX, USER_BYTES_MAX, User
+
+_NO_SETTING: Final = REQUESTS + b" 0"
+"""Stands for a user without token and permissions. Release 0.2.0 wrote nothing there, which an import refuses."""
+
+
+@attrs.frozen
+class ClusterSettings:
+    """All users with their settings, which include the hashes of their tokens, and all quotas."""
+
+    users: Mapping[Name, bytes]
+    quotas: Collection[Quota]
+
+    @classmethod
+    def of(cls, users: Mapping[Name, User], quotas: Collection[Quota]) -> ClusterSettings:
+        """Return the present ones."""
+        return cls({name: user.settings for name, user in sorted(users.items())}, quotas)
+
+    @classmethod
+    def parse(cls, text: bytes) -> ClusterSettings:
+        """Read what `encode` returned. Raises ValueError."""
+        users: dict[Name, list[bytes]] = {}
+        quotas = []
+        for line in text.splitlines():
+            word, name, value = line.split(b" ", 2)
+            if word == b"user":
+                users.setdefault(name, []).append(value + b"\n")
+            elif word == b"quota":
+                files, prefix = value.split(b" ")
+                quotas.append(Quota(prefix, int(name), int(files)))
+            else:
+                raise ValueError("a line is about neither a user nor a quota")
+        return cls({name: b"".join(lines) for name, lines in users.items()}, quotas)
+
+    def encode(self) -> bytes:
+        """Return a line for each setting."""
+        lines = [
+            b"user %b %b\n" % (name, line or _NO_SETTING)
+            for name, text in self.users.items()
+            for line in text.splitlines() or [b""]
+        ]
+        lines += [b"quota %d %d %b\n" % (each.bytes_max, each.files_max, each.prefix) for each in self.quotas]
+        return b"".join(lines)
+
+
+def why_not_storable(text: bytes) -> str | None:
+    """Return why settings must not enter the log, if so: the store accepts some that no snapshot can hold."""
+    try:
+        settings = ClusterSettings.parse(text)
+    except ValueError:
+        return "a line describes neither"
+    # Token and permissions are set separately, each up to the limit.
+    if any(len(name) > USER_BYTES_MAX or len(own) > 3 * SETTINGS_BYTES_MAX for name, own in settings.users.items()):
+        return "the name or the settings of a user are too long"
+    for quota in settings.quotas:
+        is_in_range = all(0 <= most <= MAX_EXPTIME_SECONDS for most in (quota.bytes_max, quota.files_max))
+        if not is_in_range or len(quota.prefix) > STORED_NAME_BYTES_MAX:
+            return "a quota is out of range, or its prefix is too long"
+    return None

@@ -1,0 +1,176 @@
+"""Users, their permissions, and the authors of requests.
+
+A permission has a level and a prefix, and holds for all names that begin with the prefix. `READ` is for looking at
+files and their history, `WRITE` also for changing them, and `ADMIN` also for giving such permissions to others. What
+`ANYONE` may do is allowed to all clients, signed in or not.
+
+Tokens are random and long, so a single round of a fast hash is enough to protect them.
+"""
+
+from __future__ import annotations
+
+import hmac
+from collections.abc import Iterable, Sequence
+from hashlib import blake2b, sha256
+from typing import Final, NamedTuple, TypeAlias
+
+import attrs
+
+from fileserver.model.files import Name
+from fileserver.model.values import value
+
+READ: Final = b"read"
+WRITE: Final = b"write"
+ADMIN: Final = b"admin"
+LEVELS: Final = (READ, WRITE, ADMIN)
+"""Each includes those before it."""
+TOKEN: Final = b"token"
+REQUESTS: Final = b"requests"
+ANYONE: Final = b"anyone"
+OPERATOR: Final = b"operator"
+"""Whoever can read the files of a server."""
+
+NOT_SIGNED_IN: Final = 0
+BY_CERTIFICATE: Final = -1
+BY_SERVER: Final = -2
+"""The credential of the operator. Those of tokens are greater than 0."""
+
+USER_BYTES_MAX: Final = 64
+"""The longest name of a user or client."""
+SETTINGS_BYTES_MAX: Final = 64 * 1024
+_REQUESTS_MAX: Final = 10**9
+_NUMBER_BYTES_MAX: Final = 10
+_EVERYTHING: Final = b""
+
+Permission: TypeAlias = tuple[bytes, Name]
+"""Level and prefix."""
+
+
+@value
+class Author:
+    """Who makes a request."""
+
+    name: bytes
+    """The user who has signed in, or else the name that the client has given itself."""
+    credential: int = NOT_SIGNED_IN
+    """How the client has proved that it is this user."""
+
+
+ANONYMOUS: Final = Author(b"")
+"""Equivalent to no author."""
+
+
+class Rights(NamedTuple):
+    """What a client may do: the prefixes for each level."""
+
+    read: tuple[Name, ...]
+    write: tuple[Name, ...]
+    admin: tuple[Name, ...]
+
+    @classmethod
+    def of(cls, permissions: Iterable[Permission]) -> Rights:
+        """Return the rights that come with these permissions."""
+        return cls(
+            *(
+                _without_repetitions(prefix for level, prefix in permissions if LEVELS.index(level) >= least)
+                for least in range(len(LEVELS))
+            )
+        )
+
+    @property
+    def has_all(self) -> bool:
+        """Whether nothing is forbidden."""
+        return _EVERYTHING in self.admin
+
+    def readable(self, prefix: Name) -> tuple[Name, ...]:
+        """Return the prefixes of the names that begin with ``prefix`` and may be read. No name has two of them."""
+        if prefix.startswith(self.read):
+            return (prefix,)
+        return tuple(each for each in self.read if each.startswith(prefix))
+
+    def cover(self, permissions: Sequence[Permission]) -> bool:
+        """Return whether these may be given to somebody, or taken away."""
+        return self.has_all or (
+            bool(permissions) and all(bool(self.admin) and prefix.startswith(self.admin) for _, prefix in permissions)
+        )
+
+
+ALL_RIGHTS: Final = Rights((_EVERYTHING,), (_EVERYTHING,), (_EVERYTHING,))
+NO_RIGHTS: Final = Rights((), (), ())
+
+
+def _without_repetitions(prefixes: Iterable[Name]) -> tuple[Name, ...]:
+    """Leave out prefixes that begin with another one."""
+    kept: list[Name] = []
+    for prefix in sorted(prefixes):
+        if not kept or not prefix.startswith(kept[-1]):
+            kept.append(prefix)
+    return tuple(kept)
+
+
+@attrs.frozen(slots=True)
+class Settings:
+    """What a client asks to change about a user; None to leave it as it is."""
+
+    token: bytes | None = None
+    """Salt and hash; empty for a user who signs in with a certificate only."""
+    permissions: tuple[Permission, ...] | None = None
+    requests_per_second: int | None = None
+
+    @classmethod
+    def parse(cls, text: bytes) -> Settings:
+        """Read lines of a word and a value. Raises ValueError."""
+        token = requests_per_second = None
+        permissions: list[Permission] = []
+        for line in text.splitlines():
+            word, _, setting = line.partition(b" ")
+            if b" " in setting and word != TOKEN:
+                raise ValueError("a value contains a space")
+            if word in LEVELS:
+                permissions.append((word, setting))
+            elif word == TOKEN:
+                token = setting
+            elif word == REQUESTS and setting.isdigit() and len(setting) <= _NUMBER_BYTES_MAX:
+                requests_per_second = min(int(setting), _REQUESTS_MAX)
+            else:
+                raise ValueError("a line has an unknown word or a wrong value")
+        return cls(token, tuple(permissions) or None, requests_per_second)
+
+
+@attrs.frozen(slots=True)
+class User:
+    """A user. Replaced as a whole when anything changes."""
+
+    name: Name
+    credential: int
+    """That of the token; 0 if there never was one."""
+    token: bytes
+    permissions: tuple[Permission, ...]
+    requests_per_second: int = 0
+    """How many this user may send through each server; 0 for any number."""
+
+    @property
+    def settings(self) -> bytes:
+        """All settings as lines, which `Settings.parse` can read."""
+        lines = [b"%b %b" % permission for permission in self.permissions]
+        if self.requests_per_second:
+            lines.append(b"%b %d" % (REQUESTS, self.requests_per_second))
+        if self.token:
+            lines.append(b"%b %b" % (TOKEN, self.token))
+        return b"\n".join(lines)
+
+    def accepts(self, token: bytes) -> bool:
+        """Return whether this is the user's token. This takes the same time for any token."""
+        salt, _, hashed = self.token.partition(b" ")
+        return hmac.compare_digest(hash_token(salt, token), hashed) and bool(hashed)
+
+    @property
+    def fingerprint(self) -> int:
+        """What the user adds to the digest of all users."""
+        text = b"%b %d\n%b" % (self.name, self.credential, self.settings)
+        return int.from_bytes(blake2b(text, digest_size=16).digest(), "little")
+
+
+def hash_token(salt: bytes, token: bytes) -> bytes:
+    """Return the hexadecimal hash that is stored instead of a token."""
+    return sha256(salt + b" " + token).hexdigest().encode()

@@ -1,0 +1,26 @@
+"""The cluster versions that this release knows (:mod:`raftnode.versions`), and what each has added.
+
+All servers have to apply an entry in the same way. So a new command, a new format, and any change to what an existing
+command does need a new version, and must not be used before ``Store.cluster_version`` has reached it.
+
+=======  ==========================================================================================================
+version  what is new
+=======  ==========================================================================================================
+1        everything in release 0.2.0
+2        batches of typed proposals; the command `ReportDigest`; clients without any permission can't commit empty
+         transactions; an import accepts files with any version below the store's
+=======  ==========================================================================================================
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+FIRST_RELEASES: Final = {1: "0.2.0", 2: "0.3.0"}
+"""The first release that supports each version."""
+SUPPORTED_VERSION: Final = max(FIRST_RELEASES)
+
+TYPED_BATCHES_SINCE: Final = 2
+EMPTY_TRANSACTIONS_CHECKED_SINCE: Final = 2
+RECENT_IMPORTS_SINCE: Final = 2
+"""An import accepts files with any version below the store's, as a backup of a recently restored cluster has them."""

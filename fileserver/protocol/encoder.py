@@ -1,0 +1,107 @@
+"""Encodes requests for the line protocol, by the rules of :mod:`fileserver.protocol.grammar`.
+
+ValueError means that the protocol has no form for a request, or that a field would change the structure of the line.
+Limits, such as the length of names, are left to the server.
+"""
+
+from __future__ import annotations
+
+import re
+from typing import Any, Final
+
+from fileserver.model.commands import Proposal, RequestId, Write
+from fileserver.model.contents import pieces_of
+from fileserver.model.files import VERSION_MAX, flags_of, with_flags
+from fileserver.model.queries import ListFiles, Read
+from fileserver.protocol.fields import NUMBYTES
+from fileserver.protocol.grammar import RULES, Rule
+from fileserver.protocol.requests import Begin, Commit, Request
+from fileserver.protocol.telnet import ESCAPE
+
+_JOINED_BYTES_MAX: Final = 256 * 1024
+"""Content up to this size is copied, so that one system call sends the request."""
+_is_plain: Final = re.compile(rb"[!-~]+").fullmatch
+_RULES_OF: Final = {rule.kind: [each for each in RULES.values() if each.kind is rule.kind] for rule in RULES.values()}
+
+
+def encode_request(request: Request) -> list[bytes]:
+    """Return the bytes of a request in pieces, without copying large content. Raises ValueError.
+
+    A transaction becomes ``begin``, its commands and ``commit``, and each of these gets a reply. A proposal's author
+    isn't sent: the server takes it from `Introduce` and `SignIn`.
+    """
+    # Plain reads and writes are most requests, and take a third of the time without their rules.
+    if type(request) is Read and request.version is None and _is_plain(request.name):
+        return [b"read %b\r\n" % request.name]
+    if type(request) is not Proposal:
+        return _encode(request, request.once if type(request) is Commit else None)
+    if not request.is_transaction:
+        (command,) = request.commands
+        return (type(command) is Write and _plain_write(command, request.once)) or _encode(command, request.once)
+    pieces = _encode(Begin(), None)
+    for command in request.commands:
+        pieces += _encode(command, None)
+    return pieces + _encode(Commit(), request.once)
+
+
+def encode_line(proposal: Proposal, content_bytes: int) -> bytes:
+    """Return the line of a change whose content the caller streams, followed by CRLF. Raises ValueError."""
+    (command,) = proposal.commands
+    rule = _rule_for(command)
+    if proposal.is_transaction or not rule.content_attribute:
+        raise ValueError("only a single change that has content can be streamed")
+    return _line(rule, command, proposal.once, content_bytes)
+
+
+def _plain_write(write: Write, once: RequestId | None) -> list[bytes] | None:
+    name, content = write.name, write.content
+    if write.exptime or write.attributes or type(content) is not bytes or len(content) > _JOINED_BYTES_MAX:
+        return None
+    if not _is_plain(name) or (once is not None and not _is_plain(once.client)):
+        return None
+    prefix = b"" if once is None else b"once %b %d " % (once.client, once.number)
+    return [b"%bwrite %b %d\r\n%b\r\n" % (prefix, name, len(content), content)]
+
+
+def _encode(request: Any, once: RequestId | None) -> list[bytes]:
+    if type(request) is ListFiles and (request.start or request.limit is not None):
+        # A page needs a count, and a start in front of its prefix.
+        limit = VERSION_MAX if request.limit is None else request.limit
+        request = ListFiles(request.prefix, request.start or request.prefix, limit)
+    rule = _rule_for(request)
+    if not rule.content_attribute:
+        return [_line(rule, request, once, 0)]
+    pieces = pieces_of(getattr(request, rule.content_attribute))
+    size_bytes = sum(map(len, pieces))
+    pieces = (_line(rule, request, once, size_bytes), *pieces, b"\r\n")
+    return [b"".join(pieces)] if size_bytes <= _JOINED_BYTES_MAX else [*pieces]
+
+
+def _rule_for(request: object) -> Rule:
+    for rule in _RULES_OF.get(type(request), ()):
+        if not rule.fixed or all(getattr(request, name) == value for name, value in rule.fixed.items()):
+            return rule
+    raise ValueError(f"the line protocol has no form for this {type(request).__name__}")
+
+
+def _line(rule: Rule, request: Any, once: RequestId | None, content_bytes: int) -> bytes:
+    words: list[bytes] = []
+    for name, parse, encode, default in reversed(rule.fields):
+        value = content_bytes if parse is NUMBYTES.parse else getattr(request, name)
+        if words or value != default:  # Defaults at the end are left out.
+            words.append(encode(value))
+    words.append(rule.word)
+    words.reverse()
+    if attributes := getattr(request, "attributes", ()):
+        flags = flags_of(attributes)
+        if not rule.flags or once is not None or attributes != with_flags(flags):
+            raise ValueError(f"the line protocol can't set these attributes with this {rule.word.decode()}")
+        words[:0] = b"flags", b"%d" % flags
+    if once is not None:
+        if not rule.once:
+            raise ValueError(f"once can't precede {rule.word.decode()}")
+        words[:0] = b"once", once.client, b"%d" % once.number
+    line = b" ".join(words)
+    if line.split() != words or ESCAPE[0] in line:
+        raise ValueError(f"a field of {rule.word.decode()} is empty, or contains white space or the byte FF")
+    return line + b"\r\n"

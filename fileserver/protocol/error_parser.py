@@ -1,0 +1,111 @@
+"""Turns error replies back into the model's errors. This is the only place that recognises a `Reason` by its text."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable
+from typing import Final
+
+from fileserver.model.errors import (
+    NOT_FOUND,
+    Busy,
+    Denied,
+    Error,
+    Gone,
+    Invalid,
+    NotApplied,
+    OutcomeUnknown,
+    Reason,
+    Redirect,
+    WatchTooSlow,
+    WrongVersion,
+)
+from fileserver.model.files import Name
+from fileserver.model.values import value
+
+
+@value
+class AbortedAt:
+    """The result of a transaction that changed nothing. A reply names the file, where `Aborted` has a position."""
+
+    error: Error
+    name: Name
+
+
+_Explanation = tuple[Reason, tuple[int | str, ...]]
+
+_match_error: Final = re.compile(
+    rb"""ERR_(?:
+        (?P<not_found>FILE_NOT_FOUND|VERSION[ ](?P<current>\d{1,20}))(?:[ ](?P<name>[^ ]+))?
+        | GONE[ ](?P<oldest>\d{1,20})
+        | REDIRECT[ ](?P<address>.+)
+        | BUSY[ ]\d{1,20}[ ](?P<last_sent>\d{1,20})
+        | (?P<word>CMD_ERR|DENIED|BUSY[ ](?P<seconds>\d{1,20})|INTERNAL(?:[ ]not[ ]applied:|[ ]outcome[ ]unknown:)?)
+          (?:[ ](?P<text>.*))?
+    )""",
+    re.VERBOSE,
+).fullmatch
+_match_waited: Final = re.compile(r"(.*) \(waited ([1-9][0-9]*(?:\.[0-9]+)?|0\.[0-9]+) s\)").fullmatch
+_is_number: Final = re.compile(r"0|[1-9][0-9]{0,19}").fullmatch
+
+
+def _matcher(template: str) -> Callable[[str], re.Match[str] | None]:
+    """Return a function that finds the details in a text. The groups are atomic, so it takes linear time."""
+    first, *others, last = map(re.escape, template.split("{}"))
+    return re.compile(first + "".join(f"(?>(.+?){each})" for each in others) + f"(.+){last}").fullmatch
+
+
+_PLAIN: Final = {reason.value: reason for reason in Reason if "{}" not in reason.value}
+_TEMPLATES: Final = [
+    (reason, _matcher(reason.value))
+    for reason in sorted(Reason, key=lambda each: -len(each.value))  # The most specific one first.
+    if "{}" in reason.value and reason is not Reason.OTHER
+]
+
+
+def parse_error(line: bytes) -> Error | AbortedAt | None:
+    """Return the error in a line without its line end; None if it isn't one."""
+    match = _match_error(line)
+    if match is None:
+        return None
+    if match["oldest"]:
+        return Gone(int(match["oldest"]))
+    if match["address"]:
+        return Redirect(match["address"].decode("utf-8", "replace"))
+    if match["last_sent"]:
+        return WatchTooSlow(int(match["last_sent"]))
+    error: Error
+    if match["word"]:
+        text, name = _split_name((match["text"] or b"").decode("utf-8", "replace"))
+        error = _explained(match["word"], match["seconds"], text)
+    else:
+        error, name = WrongVersion(int(match["current"])) if match["current"] else NOT_FOUND, match["name"]
+    return AbortedAt(error, name) if name else error
+
+
+def _split_name(text: str) -> tuple[str, Name]:
+    """Separate a known explanation from the name of the file that follows it in the reply to ``commit``."""
+    explanation, _, name = text.rpartition(" ")
+    return (explanation, name.encode()) if name and explanation in _PLAIN else (text, b"")
+
+
+def _explained(word: bytes, retry_seconds: bytes | None, text: str) -> Error:
+    if word == b"CMD_ERR":
+        return Invalid(*_explanation(text))
+    if word == b"DENIED":
+        return Denied(*_explanation(text))
+    if retry_seconds:
+        return Busy(*_explanation(text), int(retry_seconds))
+    kind = NotApplied if word == b"INTERNAL not applied:" else OutcomeUnknown
+    if waited := _match_waited(text):
+        return kind(*_explanation(waited[1]), float(waited[2]))
+    return kind(*_explanation(text))
+
+
+def _explanation(text: str) -> _Explanation:
+    if text in _PLAIN:
+        return _PLAIN[text], ()
+    for reason, match_details in _TEMPLATES:
+        if match := match_details(text):
+            return reason, tuple(int(each) if _is_number(each) else each for each in match.groups())
+    return Reason.OTHER, (text,)

@@ -1,0 +1,260 @@
+"""The grammar of request lines. To add a request, add a `Rule` to `RULES`: parser, encoder and help follow from it."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+from typing import Any, Final
+
+import attrs
+
+from fileserver.model import commands, queries
+from fileserver.model.commands import DECLARATIONS, Proposal, RequestId
+from fileserver.model.contents import PART_BYTES, Content, pieces_of
+from fileserver.model.files import with_flags
+from fileserver.model.settings import why_not_storable
+from fileserver.model.users import SETTINGS_BYTES_MAX
+from fileserver.protocol import requests
+from fileserver.protocol.fields import (
+    CLIENT,
+    COUNT,
+    EXPTIME,
+    FLAGS,
+    NAME,
+    NUMBYTES,
+    QUOTA_LIMIT,
+    QUOTA_PREFIX,
+    REQUEST_NUMBER,
+    SERVER_ID,
+    USER_OR_ALL,
+    VERSION,
+    VERSION_OR_ANY,
+    VERSION_OR_NOW,
+    WORD,
+    Field,
+    LineError,
+)
+from fileserver.protocol.requests import Request
+
+ONCE_PREFIX: Final = ("once", "<client>", "<number>")
+"""Makes a change safe to send again."""
+FLAGS_PREFIX: Final = ("flags", "<flags>")
+"""Sets memcached's flags, so that bin/fs can copy and restore files."""
+TLS_HANDSHAKE: Final = b"\x16\x03"
+"""What a client sends first if it expects TLS, for example because of https in a URL."""
+_ALL_SETTINGS_BYTES_MAX: Final = 16 << 20
+"""The users and quotas of a backup: enough for 100,000 users."""
+_BYTE_ORDER_MARK: Final = b"\xef\xbb\xbf"
+_may_announce_content: Final = re.compile(rb"[^A-Za-z\x80-\xff]*[0-9]|noreply").fullmatch
+"""Whether content may follow a line that ends in this word: a number, or what memcached's clients add to one."""
+_has_control_character: Final = re.compile(rb"[\x00-\x1f\x7f]").search
+
+
+class Rule:
+    """The syntax and meaning of one request."""
+
+    def __init__(
+        self,
+        usage: str,
+        kind: type,
+        summary: str = "",
+        *,
+        once: bool = False,
+        flags: bool = False,
+        content_bytes_max: int | None = None,
+        fixed: Mapping[str, object] | None = None,
+        defaults: Mapping[str, object] | None = None,
+        **fields: Field,
+    ) -> None:
+        """Declare a request.
+
+        Args:
+            usage: its first word, and a placeholder for each field. Optional ones are in brackets.
+            kind: the command, query or other request that it stands for.
+            summary: what `help` says about it. Requests without one are meant for programs, and aren't listed.
+            once: whether `ONCE_PREFIX` may precede it.
+            flags: whether `FLAGS_PREFIX` may precede it.
+            content_bytes_max: the limit of its content, if that isn't a file.
+            fixed: attributes of ``kind`` that the first word implies.
+            defaults: the values of optional fields for which ``kind`` has no default.
+            fields: the attribute of ``kind`` for each placeholder, in order.
+        """
+        word, *placeholders = usage.split()
+        attributes = attrs.fields_dict(kind)
+        assert len(placeholders) == len(fields), f"each placeholder needs a field: {usage}"
+        self.word: Final = word.encode()
+        self.usage: Final = usage
+        self.kind: Final = kind
+        self.summary: Final = summary
+        self.once: Final = once
+        self.flags: Final = flags
+        self.fixed: Final = fixed or {}
+        self._presets = {**self.fixed, **(defaults or {})}
+        self.fields: Final = tuple(
+            (name, *field, self._presets.get(name, attributes[name].default)) for name, field in fields.items()
+        )
+        """The attribute, parser, encoder and default of each."""
+        self.required: Final = sum(not each.startswith("[") for each in placeholders)
+        self.content_attribute: Final = next((name for name, field in fields.items() if field is NUMBYTES), "")
+        """Empty if no content follows the line."""
+        self._numbytes_at = placeholders.index("<numbytes>") + 1 if self.content_attribute else 0
+        self._content_bytes_max = content_bytes_max
+        self._has_size_max = "size_max" in attributes
+        self._is_command = kind in DECLARATIONS
+
+    def content_bytes(self, prefix: tuple[str, ...], words: list[bytes], max_file_bytes: int) -> int:
+        """Return the size of the content that follows a line. Raises LineError."""
+        at = len(prefix) + self._numbytes_at
+        if len(words) <= at:
+            raise self._misuse("numbytes is missing", prefix, is_end_unknown=True)
+        if not words[at].isdigit():
+            why = "numbytes is not a whole number, or the name contains a space"
+            raise self._misuse(why, prefix, is_end_unknown=True)
+        size_bytes, bytes_max = int(words[at]), self._content_bytes_max or max_file_bytes
+        if size_bytes > bytes_max:
+            raise LineError(f"content is larger than {bytes_max} bytes", is_end_unknown=True)
+        return size_bytes
+
+    def parse(self, prefix: tuple[str, ...], words: list[bytes], max_file_bytes: int) -> dict[str, Any]:
+        """Return the values that a line has for `build`. Raises LineError."""
+        given = words[len(prefix) + 1 :]
+        if len(given) < self.required:
+            raise self._misuse("a field is missing", prefix)
+        if len(given) > len(self.fields):
+            raise self._misuse("too many fields", prefix)
+        values = {**self._presets}
+        for at, word in enumerate(given):
+            name, parse, _, _ = self.fields[at]
+            values[name] = parse(word)
+        if self._has_size_max:
+            values["size_max"] = max_file_bytes
+        if prefix is ONCE_PREFIX:
+            values["once"] = RequestId(CLIENT.parse(words[1]), REQUEST_NUMBER.parse(words[2]))
+        elif prefix is FLAGS_PREFIX:
+            values["attributes"] = with_flags(FLAGS.parse(words[1]))
+        return values
+
+    def build(self, values: dict[str, Any], content: Content = b"") -> Request:
+        """Return the request that consists of a parsed line and its content."""
+        if self.content_attribute == "content":
+            values["content"] = content
+        elif self.content_attribute:
+            values[self.content_attribute] = b"".join(pieces_of(content))
+        if not self._is_command:
+            return self.kind(**values)  # type: ignore[no-any-return]
+        if self.kind is commands.EndImport and (why := why_not_storable(b"".join(pieces_of(content)))):
+            return requests.BadRequest(f"these aren't the users and quotas of a backup: {why}", False)
+        once = values.pop("once", None)
+        return Proposal((self.kind(**values),), once)
+
+    def _misuse(self, why: str, prefix: tuple[str, ...], *, is_end_unknown: bool = False) -> LineError:
+        return LineError(f"{why}; usage: {' '.join((*prefix, self.usage))}", is_end_unknown=is_end_unknown)
+
+
+# fmt: off
+RULES: Final = {rule.word: rule for rule in (
+    Rule("read <name> [<version>]", queries.Read, "read a file, or a version of it",
+         name=NAME, version=VERSION),
+    Rule("range <name> <first> <count> [<version>]", queries.ReadRange, "read some bytes; the first is 0",
+         name=NAME, start=COUNT, length=COUNT, version=VERSION),
+    Rule("write <name> <numbytes> [<exptime>]", commands.Write, "create or replace a file",
+         name=NAME, content=NUMBYTES, exptime=EXPTIME, once=True, flags=True),
+    Rule("cas <name> <version> <numbytes> [<exptime>]", commands.Cas, "replace this version; 0: create",
+         name=NAME, if_version=VERSION_OR_ANY, content=NUMBYTES, exptime=EXPTIME, once=True),
+    Rule("append <name> <numbytes> [<exptime>]", commands.Append, "add to a file, or create it",
+         name=NAME, content=NUMBYTES, exptime=EXPTIME, once=True),
+    Rule("delete <name> [<version>]", commands.Delete, "delete a file, or this version",
+         name=NAME, if_version=VERSION, once=True),
+    Rule("touch <name> <exptime>", commands.Touch, "change when a file expires",
+         name=NAME, exptime=EXPTIME, once=True),
+    Rule("stat <name>", queries.Stat, "show version, size and expiry",
+         name=NAME),
+    Rule("list [<prefix>]", queries.ListFiles, "list files, all or by prefix",
+         prefix=WORD, fixed={"start": b"", "limit": None}),
+    Rule("page <count> [<from> [<prefix>]]", queries.ListFiles, "list some files, from a name on",
+         limit=COUNT, start=WORD, prefix=WORD),
+    Rule("dump [<prefix>]", queries.Dump, "list files with their contents",
+         prefix=WORD, fixed={"with_settings": False}),
+    Rule("log [<from> [<to> [<prefix>]]]", queries.Log, "list changes, all or by version",
+         first=VERSION, last=VERSION, prefix=WORD),
+    Rule("entry <version>", queries.ReadEntry, "show what a change wrote",
+         version=VERSION),
+    Rule("watch [<after> [<prefix>]]", queries.Watch, "show changes as they are made",
+         after=VERSION_OR_NOW, prefix=WORD, fixed={"with_content": True}),
+    Rule("follow [<after> [<prefix>]]", queries.Watch, "watch without the contents",
+         after=VERSION_OR_NOW, prefix=WORD, fixed={"with_content": False}),
+    Rule("unwatch", requests.Unwatch, "stop watching"),
+    Rule("progress", queries.GetProgress, "show how far a watch has come"),
+    Rule("client <name>", requests.Introduce, "say who makes your changes",
+         name=CLIENT),
+    Rule("auth <user> <token>", queries.SignIn, "sign in",
+         name=CLIENT, token=WORD),
+    Rule("users", queries.ListUsers, "list users and permissions"),
+    Rule("begin", requests.Begin, "make the next changes together"),
+    Rule("check <name> <version>", commands.Check, "only if the file has this version",
+         name=NAME, if_version=VERSION_OR_ANY),
+    Rule("commit", requests.Commit, "make them now, all or none", once=True),
+    Rule("abort", requests.Abort, "forget them"),
+    Rule("status", queries.GetStatus, "show server and cluster as JSON"),
+    Rule("help", requests.Help, "show this text"),
+    Rule("quit", requests.Quit, "close the connection"),
+    Rule("stop", queries.Stop, "shut this server down"),
+
+    Rule("backup", queries.Dump, fixed={"prefix": b"", "with_settings": True}),
+    Rule("import <backup> <version>", commands.BeginImport, name=NAME, last_version=VERSION),
+    Rule("import-file <name> <version> <numbytes> [<exptime>]", commands.ImportFile,
+         name=NAME, version=VERSION, content=NUMBYTES, exptime=EXPTIME, flags=True),
+    Rule("import-end <backup> <numbytes>", commands.EndImport,
+         name=NAME, content=NUMBYTES, content_bytes_max=_ALL_SETTINGS_BYTES_MAX),
+    Rule("add-user <name> <numbytes>", commands.SetUser,
+         name=CLIENT, content=NUMBYTES, fixed={"exists": False}, content_bytes_max=SETTINGS_BYTES_MAX, once=True),
+    Rule("change-user <name> <numbytes>", commands.SetUser,
+         name=CLIENT, content=NUMBYTES, fixed={"exists": True}, content_bytes_max=SETTINGS_BYTES_MAX, once=True),
+    Rule("remove-user <name>", commands.RemoveUser, name=USER_OR_ALL, once=True),
+    Rule("quotas", queries.ListQuotas),
+    Rule("set-quota <bytes> <files> [<prefix>]", commands.SetQuota,
+         bytes_max=QUOTA_LIMIT, files_max=QUOTA_LIMIT, name=QUOTA_PREFIX, defaults={"name": b""}, once=True),
+    Rule("members <index> <numbytes>", queries.ChangeMembers,
+         members_index=VERSION, document=NUMBYTES, content_bytes_max=PART_BYTES),
+    Rule("leader <id>", queries.MoveLeader, server_id=SERVER_ID),
+    Rule("checkpoint <name>", commands.Checkpoint, name=CLIENT),
+    Rule("compare <name> <digest>", queries.Compare, name=CLIENT, digest=WORD),
+)}
+# fmt: on
+
+_BEST_KNOWN: Final = (b"read", b"write", b"cas", b"delete", b"append", b"touch", b"stat")
+_LISTED: Final = dict.fromkeys((*_BEST_KNOWN, *(word for word, rule in RULES.items() if rule.summary), b"once"))
+_UNKNOWN: Final = f"unknown command; the commands are {b', '.join(_LISTED).decode()}"
+
+
+def find_rule(words: list[bytes]) -> tuple[tuple[str, ...], Rule]:
+    """Return the prefix of a line, which may be empty, and the rule for the rest. Raises LineError."""
+    if rule := RULES.get(words[0]):
+        return (), rule
+    word = words[0].lower().removeprefix(_BYTE_ORDER_MARK)
+    if word == b"once":
+        return ONCE_PREFIX, _find_rule_after_once(words)
+    if word == b"flags" and len(words) > 2 and (rule := RULES.get(words[2])) and rule.flags:
+        return FLAGS_PREFIX, rule
+    if len(words) == 3 and words[2].startswith(b"HTTP/"):
+        why = "this port doesn't speak HTTP; the HTTP port is 100 higher, unless configured otherwise"
+        raise LineError(why, is_end_unknown=True)
+    if rule := RULES.get(word):
+        return (), rule
+    if words[0].startswith(TLS_HANDSHAKE):
+        raise LineError("this port doesn't speak TLS, nor https", is_end_unknown=True)
+    why = _UNKNOWN
+    if _has_control_character(words[0]):
+        why = f"the line begins with a control character, such as Backspace and arrow keys send; {why}"
+    raise LineError(why, is_end_unknown=_may_announce_content(words[-1]) is not None)
+
+
+def _find_rule_after_once(words: list[bytes]) -> Rule:
+    if len(words) <= len(ONCE_PREFIX):
+        raise LineError("a field is missing; usage: once <client> <number> <change>")
+    rule = RULES.get(words[len(ONCE_PREFIX)].lower())
+    if rule is None or not rule.once:
+        changes = ", ".join(word.decode() for word, each in RULES.items() if each.once)
+        why = f"not a change: after once <client> <number> comes one of {changes}"
+        raise LineError(why, is_end_unknown=_may_announce_content(words[-1]) is not None)
+    return rule

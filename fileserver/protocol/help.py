@@ -1,0 +1,50 @@
+"""The text that `help` shows."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from fileserver.protocol.grammar import RULES
+
+_ONCE: Final = ("once <client> <number> <change>", "make a change once, see below")
+_EXPLANATIONS: Final = """
+After write, cas and append, the content follows on a line of its own.
+For example, type the first two lines, and the server answers with the third:
+  write greeting 5
+  hello
+  OK 1
+
+<numbytes>  size of the content in bytes, without the line end after it
+<exptime>   seconds until the file expires; 0 means never. Without it a file
+            never expires, but append leaves the expiry as it is.
+
+If a reply is lost, the change may have been made or not. To send it again
+safely, begin with a name of your own and a number, one higher each time:
+  once anna 1 delete greeting
+The same request again gets the same reply, and the change is made once.
+
+Replies:
+  OK [<version>]                           the change was made
+  CONTENTS <version> <numbytes> <exptime>  the content is on the next line
+  STAT <version> <numbytes> <exptime>
+  LIST <numbytes>                          a line for each file follows:
+                                           <name> <version> <size> <exptime>
+  LOG <numbytes>                           a line for each change follows:
+                     <version> <what> <name> <numbytes> <seconds ago> <client>
+  ERR_FILE_NOT_FOUND                       there is no such file
+  ERR_GONE <version>                       the history begins with this version
+  ERR_VERSION <version>                    the file has this version, not yours
+  ERR_CMD_ERR <why>                        the request is wrong
+  ERR_DENIED <why>                         you need a permission, or a token
+  ERR_INTERNAL <why>                       the request could not be carried out
+  ERR_BUSY <seconds> <why>                 overloaded: try again later
+  ERR_REDIRECT <host:port>                 ask this server instead
+"""
+
+
+def help_text() -> bytes:
+    """Return the usage and summary of each request, followed by explanations."""
+    rows = [(rule.usage, rule.summary) for rule in RULES.values() if rule.summary]
+    rows.insert(rows.index(("help", RULES[b"help"].summary)), _ONCE)
+    text = "".join(f"{usage:<44} {summary}\n" for usage, summary in rows) + _EXPLANATIONS
+    return text.replace("\n", "\r\n").encode()

@@ -1,0 +1,370 @@
+"""The client's parser: bytes in chunks of any size become the model's results, answers, parts and errors, without I/O.
+
+Feed a :class:`ReplyParser` what has arrived, then take items from it until it needs more.
+
+====================================  ==================================================================================
+reply                                 items
+====================================  ==================================================================================
+``OK``, ``OK <version>``, ``QUEUED``  `Done`, the version, `Queued`
+an error                              an `Error`; `AbortedAt` if it names the file at which a transaction was refused
+``LIST``, ``LOG``                     a `FilePage` or `EventPage` for the lines that have arrived, and so on; then `End`
+``DUMP``                              `DumpHead`, `FilePage` items and `End`; an error may cut it short
+``EVENT``, ``CHANGE``                 an `EventPage` with one event
+any other                             its answer
+====================================  ==================================================================================
+
+Content longer than `PART_BYTES` isn't collected: its item is wrapped in `Streamed`, and ``bytes`` items follow.
+
+Times are relative to the reply, so ``clock_us`` is 0 and past events have negative times. Fields that a reply doesn't
+have are 0 or empty.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Callable, Generator, Iterator
+from functools import partial
+from typing import Any, Final, NamedTuple, TypeAlias, TypeVar
+
+from fileserver.model.answers import (
+    DONE,
+    Answer,
+    Contents,
+    DumpHead,
+    Entry,
+    EventPage,
+    Excerpt,
+    FilePage,
+    Metadata,
+    Part,
+    Progress,
+    Quotas,
+    Status,
+    Users,
+    Watching,
+)
+from fileserver.model.contents import PART_BYTES
+from fileserver.model.errors import Error
+from fileserver.model.events import Event
+from fileserver.model.files import MICROSECONDS, File, Name, with_flags
+from fileserver.model.quotas import Quota
+from fileserver.model.users import LEVELS, REQUESTS, TOKEN, User
+from fileserver.model.values import value
+from fileserver.protocol.error_parser import AbortedAt, parse_error
+from fileserver.protocol.replies import EVENT_WORDS, NO_SETTINGS, NOBODY
+from fileserver.protocol.reply_buffer import LINE_BYTES_MAX, MalformedReplyError, ReplyBuffer, malformed
+
+T = TypeVar("T")
+HIDDEN_TOKEN: Final = b"*"
+"""Stands for the hash of a user's token, which servers don't send."""
+_file: Final[Callable[[tuple[object, ...]], File]] = partial(tuple.__new__, File)
+"""Make a `File` from all of its fields, in half the time that its constructor takes."""
+
+
+@value
+class Queued:
+    """A command has been added to the transaction."""
+
+
+@value
+class HelpText:
+    """The reply to `help`."""
+
+    text: bytes
+
+
+@value
+class End:
+    """A list, log or dump is complete."""
+
+
+@value
+class Streamed:
+    """An item whose content has been left empty. It follows in pieces; the last comes when the reply is complete."""
+
+    item: Contents | Excerpt | Entry | FilePage | EventPage
+    size_bytes: int
+
+
+Item: TypeAlias = int | Answer | Part | Error | AbortedAt | Queued | HelpText | End | Streamed | bytes
+_Steps: TypeAlias = Generator[Item | None, None, T]
+"""Yields items, or None if more has to arrive."""
+
+
+class ReplyParser:
+    """Parses what one server sends, in linear time."""
+
+    __slots__ = ("_buffer", "_items", "feed")
+
+    def __init__(self) -> None:
+        self._buffer: Final = ReplyBuffer()
+        self._items: Final = _items(self._buffer)
+        self.feed: Final[Callable[[bytes], None]] = self._buffer.feed
+        """Take more bytes."""
+
+    @property
+    def is_idle(self) -> bool:
+        """Whether all that was fed has been taken, and no reply is incomplete."""
+        return not (self._buffer.in_reply or self._buffer.unread_bytes)
+
+    def next_item(self) -> Item | None:
+        """Return the next item; None if more has to arrive. Raises MalformedReplyError, and keeps raising it."""
+        for item in self._items:
+            return item
+        raise MalformedReplyError("an earlier reply on this connection was malformed")
+
+
+def _items(buffer: ReplyBuffer) -> Iterator[Item | None]:
+    """Yield the items of all replies. The functions for single replies return their last item instead."""
+    while True:
+        if record := buffer.record(_CONTENTS_LINE):  # A shortcut for the most frequent reply with content.
+            (version, size, exptime, file_size), content = record
+            yield _contents(version, size, exptime, file_size, content)
+            continue
+        if (line := buffer.line()) is None:
+            yield None
+            continue
+        buffer.in_reply = True
+        word = line.partition(b" ")[0]
+        last: Item
+        if form := _FORMS.get(word):
+            fields = form.fields(line)
+            last = form.build(*fields) if form.size_at is None else (yield from _with_content(buffer, form, fields))
+        elif word in _LISTINGS:
+            last = yield from _listing(buffer, _LISTINGS[word], line)
+        elif word in (b"SETTINGS", b"DUMP"):
+            last = yield from _dump(buffer, line)
+        else:
+            last = _error(line)
+        buffer.in_reply = False
+        yield last
+
+
+def _with_content(buffer: ReplyBuffer, form: _Form, fields: tuple[bytes, ...]) -> _Steps[Any]:
+    size_bytes = int(fields[form.size_at or 0])
+    if size_bytes > PART_BYTES and form.is_file:
+        yield Streamed(form.build(*fields, b""), size_bytes)
+        while size_bytes > buffer.unread_bytes or size_bytes > PART_BYTES:
+            piece = buffer.piece(size_bytes - 1)  # The last piece has to wait for the line end.
+            size_bytes -= len(piece)
+            yield piece or None
+        return (yield from _content(buffer, size_bytes))
+    while (content := buffer.content(size_bytes)) is None:
+        yield None
+    return form.build(*fields, content)
+
+
+def _listing(buffer: ReplyBuffer, page_of: Callable[[bytes], Part], line: bytes) -> _Steps[End]:
+    left_bytes, rest = int(_SIZED.fields(line)[0]), b""
+    while left_bytes:
+        piece = buffer.piece(min(left_bytes, PART_BYTES))
+        left_bytes -= len(piece)
+        lines, line_end, rest = (rest + piece).rpartition(b"\n")
+        if len(rest) > LINE_BYTES_MAX or (rest and not left_bytes):
+            raise malformed(rest)
+        if line_end:
+            yield page_of(lines)
+        elif not piece:
+            yield None
+    yield from _content(buffer, 0)
+    return End()
+
+
+def _dump(buffer: ReplyBuffer, line: bytes) -> _Steps[Item]:
+    settings = b""
+    if line.startswith(b"SETTINGS"):
+        settings = yield from _content(buffer, int(_SIZED.fields(line)[0]))
+        line = yield from _line(buffer)
+    version, files = map(int, _DUMP.fields(line))
+    yield DumpHead(version, files, settings)
+    while files:
+        arrived: list[tuple[Name, File]] = []
+        while len(arrived) < files and (record := buffer.record(_FILE_LINE)):
+            arrived.append(_dumped_file(*record))
+        if arrived:
+            yield FilePage(arrived, 0)
+        elif (line := (yield from _line(buffer))).startswith(b"FILE "):
+            yield (yield from _with_content(buffer, _FILE, _FILE.fields(line)))
+        else:
+            return _error(line)
+        files -= len(arrived) or 1
+    line = yield from _line(buffer)
+    return End() if line == b"END" else _error(line)
+
+
+def _line(buffer: ReplyBuffer) -> _Steps[bytes]:
+    while (line := buffer.line()) is None:
+        yield None
+    return line
+
+
+def _content(buffer: ReplyBuffer, size_bytes: int) -> _Steps[bytes]:
+    while (content := buffer.content(size_bytes)) is None:
+        yield None
+    return content
+
+
+def _error(line: bytes) -> Error | AbortedAt:
+    error = parse_error(line)
+    if error is None:
+        raise malformed(line)
+    return error
+
+
+# The forms of lines
+
+
+class _Form(NamedTuple):
+    """A kind of line."""
+
+    pattern: re.Pattern[bytes]
+    build: Callable[..., Any]
+    """Gets the fields, and the content if there is any."""
+    size_at: int | None
+    """Which field is the size of the content that follows the line."""
+    is_file: bool
+    """Whether the content may be streamed."""
+
+    def fields(self, line: bytes) -> tuple[bytes, ...]:
+        """Return the fields of a line; those that are left out are empty."""
+        match = self.pattern.fullmatch(line)
+        if match is None:
+            raise malformed(line)
+        return match.groups(b"")
+
+    def with_line_end(self) -> re.Pattern[bytes]:
+        """Return a pattern for finding the line in a buffer."""
+        return re.compile(self.pattern.pattern[1:-1] + rb"\r\n")
+
+    def rows(self, lines: bytes) -> list[Any]:
+        """Return the fields of each of several lines."""
+        rows = self.pattern.findall(lines)
+        if len(rows) != lines.count(b"\n") + 1:
+            raise malformed(next(line for line in lines.split(b"\n") if not self.pattern.fullmatch(line)))
+        return rows
+
+
+_KINDS: Final = {word: kind for kind, word in EVENT_WORDS.items()}
+_PLACEHOLDERS: Final = {
+    b"<n>": rb"(\d{1,20})",
+    b"<size>": rb"(\d{1,20})",
+    b"<word>": rb"([^ \n]{1,4096})",
+    b"<prefix>": rb"([^ \n]*)",
+    b"<kind>": b"(%b)" % b"|".join(_KINDS),
+    b"[": b"(?:",
+    b"]": b")?",
+}
+_PLACEHOLDER: Final = re.compile(rb"<\w+>")
+
+
+def _form(usage: bytes, build: Callable[..., Any] = tuple, *, is_file: bool = False) -> _Form:
+    """Return the form of lines such as ``OK[ <n>]``. ``<size>`` is a number that announces content."""
+    placeholders = _PLACEHOLDER.findall(usage)
+    pattern = re.sub(rb"<\w+>|\[|]", lambda match: _PLACEHOLDERS[match[0]], usage)
+    size_at = placeholders.index(b"<size>") if b"<size>" in placeholders else None
+    return _Form(re.compile(b"^%b$" % pattern, re.MULTILINE), build, size_at, is_file)
+
+
+def _contents(version: bytes, size: bytes, exptime: bytes, file_size: bytes, content: bytes) -> Contents | Excerpt:
+    if file_size:
+        return Excerpt(File(int(version), int(exptime) * MICROSECONDS, int(file_size), b""), 0, content)
+    return Contents(_file((int(version), int(exptime) * MICROSECONDS, int(size), content, ())), 0)
+
+
+def _metadata(version: bytes, size: bytes, exptime: bytes) -> Metadata:
+    return Metadata(File(int(version), int(exptime) * MICROSECONDS, int(size), b""), 0)
+
+
+def _dumped_file(fields: tuple[bytes, ...], content: bytes) -> tuple[Name, File]:
+    version, size, exptime, name, flags = fields
+    attributes = with_flags(int(flags)) if flags else ()
+    return name, _file((int(version), int(exptime) * MICROSECONDS, int(size), content, attributes))
+
+
+def _file_page(lines: bytes) -> FilePage:
+    files = [
+        (name, _file((int(version), int(exptime) * MICROSECONDS, int(size), b"", ())))
+        for name, version, size, exptime in _LISTED_FILE.rows(lines)
+    ]
+    return FilePage(files, 0)
+
+
+def _logged_event(
+    version: bytes, kind: bytes, name: bytes, size: bytes, age: bytes, client: bytes, exptime: bytes = b"0"
+) -> Event:
+    times_us = int(exptime) * MICROSECONDS, -int(age) * MICROSECONDS
+    return Event(int(version), _KINDS[kind], name, int(size), *times_us, b"" if client == NOBODY else client, None)
+
+
+def _event_page(lines: bytes) -> EventPage:
+    return EventPage([_logged_event(*row) for row in _LOGGED_EVENT.rows(lines)], 0)
+
+
+def _watched_event(
+    version: bytes, kind: bytes, size: bytes, exptime: bytes, client: bytes, name: bytes, content: bytes
+) -> EventPage:
+    client = b"" if client == NOBODY else client
+    event = Event(int(version), _KINDS[kind], name, int(size), int(exptime) * MICROSECONDS, 0, client, content)
+    return EventPage([event], 0)
+
+
+def _entry(version: bytes, kind: bytes, size: bytes, name: bytes, content: bytes) -> Entry:
+    return Entry(Event(int(version), _KINDS[kind], name, int(size), 0, 0, b"", content))
+
+
+def _status(_size: bytes, content: bytes) -> Status:
+    try:
+        values = json.loads(content)
+    except (ValueError, RecursionError):
+        values = None
+    if not isinstance(values, dict):
+        raise MalformedReplyError("the status isn't a JSON object")
+    return Status(values)
+
+
+def _quotas(_size: bytes, content: bytes) -> Quotas:
+    rows = _QUOTA.rows(content.removesuffix(b"\n")) if content else []
+    return Quotas([Quota(prefix, *map(int, numbers)) for *numbers, prefix in rows])
+
+
+def _users(_size: bytes, content: bytes) -> Users:
+    rows_of: dict[bytes, list[list[bytes]]] = {}
+    for name, *row in _SETTING.rows(content.removesuffix(b"\n")) if content else []:
+        rows_of.setdefault(name, []).append(row)
+    return Users([_user(name, rows) for name, rows in rows_of.items()])
+
+
+def _user(name: bytes, rows: list[list[bytes]]) -> User:
+    permissions = tuple((level, prefix) for level, prefix, _, _ in rows if level)
+    requests_per_second = max(int(limit or 0) for _, _, limit, _ in rows)
+    return User(name, 0, HIDDEN_TOKEN if any(token for *_, token in rows) else b"", permissions, requests_per_second)
+
+
+_FORMS: Final = {
+    b"OK": _form(b"OK[ <n>]", lambda version: int(version) if version else DONE),
+    b"QUEUED": _form(b"QUEUED", Queued),
+    b"CONTENTS": _form(b"CONTENTS <n> <size> <n>[ <n>]", _contents, is_file=True),
+    b"STAT": _form(b"STAT <n> <n> <n>", _metadata),
+    b"ENTRY": _form(b"ENTRY <n> <kind> <size> <word>", _entry, is_file=True),
+    b"WATCH": _form(b"WATCH <n>", lambda after: Watching(int(after))),
+    b"PROGRESS": _form(b"PROGRESS <n>", lambda version: Progress(int(version))),
+    b"EVENT": _form(b"EVENT <n> <kind> <size> <n> <word> <word>", _watched_event, is_file=True),
+    b"CHANGE": _form(b"CHANGE <n> <kind> <word> <n> <n> <word> <n>", lambda *row: EventPage([_logged_event(*row)], 0)),
+    b"STATUS": _form(b"STATUS <size>", _status),
+    b"USERS": _form(b"USERS <size>", _users),
+    b"QUOTAS": _form(b"QUOTAS <size>", _quotas),
+    b"HELP": _form(b"HELP <size>", lambda _size, text: HelpText(text)),
+}
+_LISTINGS: Final[dict[bytes, Callable[[bytes], Part]]] = {b"LIST": _file_page, b"LOG": _event_page}
+_SIZED: Final = _form(rb"\w+ <size>")
+_DUMP: Final = _form(b"DUMP <n> <n>")
+_FILE: Final = _form(
+    b"FILE <n> <size> <n> <word>[ <n>]", lambda *row: FilePage([_dumped_file(row[:-1], row[-1])], 0), is_file=True
+)
+_CONTENTS_LINE: Final = _FORMS[b"CONTENTS"].with_line_end()
+_FILE_LINE: Final = _FILE.with_line_end()
+_LISTED_FILE: Final = _form(b"<word> <n> <n> <n>")
+_LOGGED_EVENT: Final = _form(b"<n> <kind> <word> <n> <n> <word>")
+_QUOTA: Final = _form(b"<n> <n> <n> <n> <prefix>")
+_SETTING: Final = _form(b"<word> (?:(%b)[ <word>]|%b <n>|(%b)|%b)" % (b"|".join(LEVELS), REQUESTS, TOKEN, NO_SETTINGS))

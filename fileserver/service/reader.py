@@ -1,0 +1,191 @@
+"""Answers queries from a store that is recent enough."""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import Final, assert_never
+
+from fileserver.model.answers import (
+    DONE,
+    Answer,
+    Contents,
+    Entry,
+    Excerpt,
+    Files,
+    Metadata,
+    Quotas,
+    Status,
+    Users,
+)
+from fileserver.model.contents import part_of
+from fileserver.model.errors import IMPORTING, NOT_FOUND, Error, Gone, Invalid, Reason
+from fileserver.model.events import Event
+from fileserver.model.files import Name
+from fileserver.model.queries import (
+    AdminQuery,
+    ChangeMembers,
+    Compare,
+    GetStatus,
+    ListQuotas,
+    ListUsers,
+    MoveLeader,
+    Read,
+    ReadEntry,
+    ReadMany,
+    ReadRange,
+    SignIn,
+    SimpleQuery,
+    Stat,
+    Stop,
+)
+from fileserver.service.access import AccessControl
+from fileserver.service.backend import Backend
+from fileserver.service.caller import Caller, guarded
+
+_TITLES: Final = {Stop: "stop", ChangeMembers: "members", MoveLeader: "leader", Compare: "compare"}
+
+
+class Reader:
+    """Answers the queries whose answer comes in one piece."""
+
+    def __init__(self, backend: Backend, access: AccessControl, *, may_stop: bool) -> None:
+        """``may_stop`` says whether clients can stop the server."""
+        self._backend: Final = backend
+        self._store: Final = backend.store
+        self._access: Final = access
+        self._may_stop: Final = may_stop
+        self._status: Status | None = None
+
+    def answer(self, caller: Caller, query: SimpleQuery) -> Answer | Error | None:
+        """Answer a query whose barrier has passed.
+
+        None means that it has to wait: the caller then gets ``synchronized`` and asks again, or gets ``failed``.
+        """
+        match query:
+            case Read():
+                return self._read(caller, query.name, query.version, "read")
+            case Stat():
+                found = self._read(caller, query.name, None, "stat")
+                return Metadata(found.file, found.clock_us) if isinstance(found, Contents) else found
+            case ReadMany():
+                return self._read_many(caller, query.names)
+            case ReadRange():
+                found = self._read(caller, query.name, query.version, "read")
+                if not isinstance(found, Contents):
+                    return found
+                content = part_of(found.file.content, query.start, query.start + query.length)
+                return Excerpt(found.file, found.clock_us, content)
+            case ReadEntry():
+                return self._read_entry(caller, query.version)
+            case SignIn():
+                return DONE if self._access.sign_in(caller, query) else None
+            case ListUsers():
+                return self._list_users(caller)
+            case ListQuotas():
+                return self._list_quotas(caller)
+            case GetStatus():
+                self._status = self._status or Status(self._backend.status())
+                return self._status
+            case Stop() | ChangeMembers() | MoveLeader() | Compare():
+                return self._administer(caller, query) or DONE
+            case _:
+                assert_never(query)
+
+    def forget_status(self) -> None:
+        """Compute the status anew for the next query. Those of one barrier share it, since thousands may ask."""
+        self._status = None
+
+    # Files
+
+    def _read(self, caller: Caller, name: Name, version: int | None, title: str) -> Contents | Error | None:
+        store = self._store
+        if store.unfinished_import is not None:
+            return IMPORTING  # Files that haven't been loaded yet would appear to be missing.
+        if store.users.by_name and not name.startswith(store.users.rights(caller.author).read):
+            return self._access.deny(caller, title, name)
+        file = store.lookup(name)
+        if version is not None and (file is None or file.version != version):
+            return self._read_past(name, version)
+        if file is None:
+            return NOT_FOUND
+        if not file.deadline_us:
+            return Contents(file, 0)
+        clock_us = self._backend.clock_us()
+        if file.deadline_us > clock_us:
+            return Contents(file, clock_us)
+        self._wait_for_expiry(caller, file.deadline_us)
+        return None
+
+    def _read_many(self, caller: Caller, names: tuple[Name, ...]) -> Files | Error | None:
+        store = self._store
+        if store.unfinished_import is not None:
+            return IMPORTING
+        if store.users.by_name:
+            readable = self._access.rights(caller).read
+            for name in names:
+                if not name.startswith(readable):
+                    return self._access.deny(caller, "read", name)
+        files, clock_us = [*map(store.lookup, names)], self._backend.clock_us()
+        due = [file.deadline_us for file in files if file is not None and 0 < file.deadline_us <= clock_us]
+        if not due:
+            return Files(files, clock_us)
+        self._wait_for_expiry(caller, max(due))
+        return None
+
+    def _wait_for_expiry(self, caller: Caller, deadline_us: int) -> None:
+        """Wait until the store has removed a file. Only the log decides when it is gone, not this server's clock."""
+        self._backend.wait_for_clock(deadline_us, partial(guarded, caller, _end_wait, caller))
+
+    # The history
+
+    def _read_past(self, name: Name, version: int) -> Contents | Error:
+        event = self._event(version)
+        if not isinstance(event, Event):
+            return event
+        file = self._store.history.file(version) if event.name == name else None
+        return NOT_FOUND if file is None else Contents(file, event.clock_us)
+
+    def _read_entry(self, caller: Caller, version: int) -> Entry | Error:
+        event = IMPORTING if self._store.unfinished_import is not None else self._event(version)
+        if not isinstance(event, Event):
+            return event
+        is_readable = event.name.startswith(self._access.rights(caller).read)
+        return Entry(event) if is_readable else self._access.deny(caller, "entry", event.name)
+
+    def _event(self, version: int) -> Event | Error:
+        history = self._store.history
+        if not 0 < version <= self._store.version:
+            return NOT_FOUND
+        if version < history.first_with_content:
+            return Gone(history.first_with_content)
+        return next(history.changes(version, version + 1))
+
+    # Administration
+
+    def _list_users(self, caller: Caller) -> Users | Error:
+        if self._store.unfinished_import is not None:
+            return IMPORTING
+        rights, own_name = self._access.rights(caller), self._access.user_of(caller)
+        users = [user for _, user in sorted(self._store.users.by_name.items())]
+        visible = [user for user in users if user.name == own_name or rights.cover(user.permissions)]
+        return self._access.deny(caller, "users") if users and not visible else Users(visible)
+
+    def _list_quotas(self, caller: Caller) -> Quotas | Error:
+        if self._store.unfinished_import is not None:
+            return IMPORTING
+        rights = self._access.rights(caller)
+        return Quotas([quota for quota in self._store.quotas if rights.readable(quota.prefix)])
+
+    def _administer(self, caller: Caller, query: AdminQuery) -> Error | None:
+        if isinstance(query, Stop) and not self._may_stop:
+            return Invalid(Reason.MAY_NOT_STOP)
+        if not self._access.rights(caller).has_all:
+            return self._access.deny(caller, _TITLES[type(query)])
+        return None if isinstance(query, Stop) else self._backend.administer(query)
+
+
+def _end_wait(caller: Caller, error: Error | None) -> None:
+    if error is None:
+        caller.synchronized()
+    else:
+        caller.failed(error)

@@ -1,0 +1,152 @@
+"""Lists, dumps and logs, which are produced page by page while the store keeps changing.
+
+A stream is a generator that the connection advances in its turns. It yields a part, or an error as its last item, or
+None when it has to wait for the caller's ``resume``. Closing it releases what it holds.
+
+Lists and dumps show the files as they were at one instant, through a view (:mod:`fileserver.store.views`). An open view
+slows down every change, and needs memory for files that change before it gets to them. So their number is limited.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Generator
+from contextlib import closing
+from itertools import islice
+from typing import Final, TypeAlias, assert_never
+
+from fileserver.model.answers import DumpHead, EventPage, FilePage, Part
+from fileserver.model.errors import IMPORTING, Busy, Error, Gone, Reason
+from fileserver.model.files import Name
+from fileserver.model.queries import Dump, ListFiles, Log, StreamQuery
+from fileserver.model.settings import ClusterSettings
+from fileserver.service.access import AccessControl
+from fileserver.service.backend import Backend
+from fileserver.service.caller import Caller
+from fileserver.service.scheduler import ITEM_COST
+from fileserver.store.views import StoreView
+
+PAGE_ITEMS: Final = 300
+PAGE_BYTES: Final = 256 * 1024
+COLLECTED_MAX: Final = 4
+"""How many lists and logs are produced at a time. Protocols collect them in memory to learn their size."""
+DUMPS_MAX: Final = 4
+SAVED_BYTES_MAX: Final = 1 << 30
+"""How much memory all dumps together may take for old content."""
+_LOG_PAGE_ITEMS: Final = PAGE_ITEMS // 2
+"""An event takes about twice as long as a file."""
+_OPENING_COST: Final = 20 * ITEM_COST
+_RETRY_SECONDS: Final = 10
+_TITLES: Final = {ListFiles: "list", Dump: "dump", Log: "log"}
+
+Stream: TypeAlias = Generator[Part | Error | None, None, None]
+
+
+class Streams:
+    """The streams of one server's clients."""
+
+    def __init__(self, backend: Backend, access: AccessControl) -> None:
+        self._backend: Final = backend
+        self._store: Final = backend.store
+        self._access: Final = access
+        self._queue: Final[list[Caller]] = []  # The first `COLLECTED_MAX` are being served.
+        self._dumps: Final[list[StoreView]] = []
+
+    def open(self, caller: Caller, query: StreamQuery) -> Stream:
+        """Answer a query whose barrier has passed."""
+        caller.account.cost += _OPENING_COST
+        rights = self._access.rights(caller)
+        prefixes = rights.readable(query.prefix)
+        if self._store.unfinished_import is not None:
+            yield IMPORTING
+        elif not prefixes or (isinstance(query, Dump) and query.with_settings and not rights.has_all):
+            yield self._access.deny(caller, _TITLES[type(query)], query.prefix)
+        elif not isinstance(query, Log) and (error := (yield from self._wait_for_expiry(caller, prefixes))):
+            yield error
+        else:
+            match query:
+                case ListFiles():
+                    yield from self._queued(caller, self._list(caller, query, prefixes))
+                case Log():
+                    yield from self._queued(caller, self._log(caller, query, prefixes))
+                case Dump():
+                    yield from self._dump(caller, query, prefixes)
+                case _:
+                    assert_never(query)
+
+    def _wait_for_expiry(self, caller: Caller, prefixes: tuple[Name, ...]) -> Generator[None, None, Error | None]:
+        """Wait until the store has removed the files that are due. Those that fall due later have one second left."""
+        due_us = self._store.last_due_us(prefixes, self._backend.clock_us())
+        if not due_us:
+            return None
+        outcome: list[Error | None] = []
+
+        def end_wait(error: Error | None) -> None:
+            outcome.append(error)
+            caller.resume()
+
+        self._backend.wait_for_clock(due_us, end_wait)
+        while not outcome:
+            yield None
+        return outcome[0]
+
+    def _queued(self, caller: Caller, stream: Stream) -> Stream:
+        queue = self._queue
+        queue.append(caller)
+        try:
+            while caller not in queue[:COLLECTED_MAX]:
+                yield None
+            yield from stream
+        finally:
+            queue.remove(caller)
+            for each in queue[:COLLECTED_MAX]:
+                each.resume()
+
+    def _list(self, caller: Caller, query: ListFiles, prefixes: tuple[Name, ...]) -> Stream:
+        clock_us = self._backend.clock_us()
+        left = self._store.files if query.limit is None else query.limit
+        with closing(self._store.view(prefixes, query.start)) as view:
+            while left and (files := view.next_slice(min(PAGE_ITEMS, left))):
+                left -= len(files)
+                caller.account.cost += ITEM_COST * len(files)
+                yield FilePage(files, clock_us)
+
+    def _log(self, caller: Caller, query: Log, prefixes: tuple[Name, ...]) -> Stream:
+        store, clock_us = self._store, self._backend.clock_us()
+        oldest = store.history.first_version
+        if 0 < query.first < oldest:
+            yield Gone(oldest)
+            return
+        start, end = query.first or oldest, min(query.last or store.version, store.version) + 1
+        # A log of several pages needs a copy, since the history moves on. Most of the copy is shared.
+        events = (store.history if end - start < _LOG_PAGE_ITEMS else store.history.copy()).changes(start, end)
+        while page := [*islice(events, _LOG_PAGE_ITEMS)]:
+            caller.account.cost += 2 * ITEM_COST * len(page)
+            yield EventPage([event for event in page if event.name.startswith(prefixes)], clock_us)
+
+    def _dump(self, caller: Caller, query: Dump, prefixes: tuple[Name, ...]) -> Stream:
+        if len(self._dumps) >= DUMPS_MAX:
+            yield Busy(Reason.TOO_MANY_DUMPS, (DUMPS_MAX,), _RETRY_SECONDS)
+            return
+        store, clock_us = self._store, self._backend.clock_us()
+        settings = ClusterSettings.of(store.users.by_name, store.quotas).encode() if query.with_settings else b""
+        view = store.view(prefixes)
+        self._dumps.append(view)
+        try:
+            yield DumpHead(store.version, sum(map(store.count, prefixes)), settings)
+            while files := view.next_slice(PAGE_ITEMS, PAGE_BYTES):
+                caller.account.cost += ITEM_COST * len(files)
+                yield FilePage(files, clock_us)
+            if view not in self._dumps:
+                yield Busy(Reason.DUMP_TOO_SLOW, retry_seconds=_RETRY_SECONDS)
+        finally:
+            self._end_dump(view)
+
+    def _end_dump(self, view: StoreView) -> None:
+        view.close()
+        if view in self._dumps:
+            self._dumps.remove(view)
+
+    def limit_memory(self) -> None:
+        """End the dumps that take the most memory until the others take little enough. Call this regularly."""
+        while sum(view.saved_bytes for view in self._dumps) > SAVED_BYTES_MAX:
+            self._end_dump(max(self._dumps, key=lambda view: view.saved_bytes))

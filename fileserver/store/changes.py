@@ -1,0 +1,164 @@
+"""What the commands of one proposal can see and do.
+
+Theory of operation
+    A handler (:mod:`fileserver.store.handlers`) reaches the store only through `Changes`, whose methods check the
+    author's permissions. Changes of files go into an overlay, which later commands of the proposal see and nobody else.
+    `Changes.commit` checks the quotas against their net effect, and then updates the table and the history.
+
+    So permissions, quotas and history follow from what a command does, and a refused proposal has nothing to undo.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from heapq import merge
+from typing import TypeAlias
+
+from fileserver.model.contents import Content, join_contents, size_of
+from fileserver.model.errors import DENIED, IMPORTING, OVER_QUOTA, UPLOAD_LOST
+from fileserver.model.events import EventKind
+from fileserver.model.files import Attributes, Exptime, File, Name, deadline_after
+from fileserver.model.users import Rights
+from fileserver.store.checkpoint import CheckpointState
+from fileserver.store.refused import Refused
+from fileserver.store.state import State
+from fileserver.store.uploads import Uploads
+from fileserver.store.users import UserTable
+
+_Effect: TypeAlias = tuple[EventKind | None, Name, File | None, File | None]
+"""The kind of a change, the name, and the file before and after. The kind is None if the file keeps its version."""
+
+
+class Changes:
+    """The uncommitted changes of one proposal. The methods raise `Refused`."""
+
+    __slots__ = ("_client", "_effects", "_is_upload_lost", "_overlay", "_state", "_version", "rights", "session")
+
+    def __init__(self, state: State, session: int, rights: Rights, client: bytes, *, is_upload_lost: bool) -> None:
+        self.session = session
+        self.rights = rights
+        self._state = state
+        self._client = client
+        self._is_upload_lost = is_upload_lost
+        self._version = state.version
+        self._overlay: dict[Name, File | None] = {}
+        self._effects: list[_Effect] = []
+
+    # Files
+
+    def read(self, name: Name) -> File | None:
+        """Return a file that the author may read; None if it doesn't exist."""
+        self._authorize(name, self.rights.read)
+        return self._lookup(name)
+
+    def open(self, name: Name) -> File | None:
+        """Return a file that the author may change; None if it doesn't exist."""
+        self._authorize(name, self.rights.write)
+        return self._lookup(name)
+
+    def scan(self, prefix: Name) -> Iterator[tuple[Name, File]]:
+        """Yield the files with a prefix, in order of name. The author must be allowed to change all such files."""
+        self._authorize(prefix, self.rights.write)
+        table = self._state.table
+        created = sorted(name for name in self._overlay if name.startswith(prefix) and name not in table.files)
+        return ((name, file) for name in merge(table.names_with(prefix), created) if (file := self._lookup(name)))
+
+    def put(self, name: Name, content: Content, deadline_us: int, attributes: Attributes) -> File:
+        """Create or replace a file, and return it."""
+        old = self.open(name)
+        new = File(self._version + 1, deadline_us, size_of(content), content, attributes)
+        self._add(EventKind.WRITE, name, old, new)
+        return new
+
+    def append(self, name: Name, content: Content, deadline_us: int, attributes: Attributes) -> File:
+        """Add content to the end of a file, or create it, and return it."""
+        old = self.open(name)
+        whole = join_contents(old.content if old else b"", content)
+        new = File(self._version + 1, deadline_us, size_of(whole), whole, attributes)
+        self._add(EventKind.APPEND, name, old, new)
+        return new
+
+    def update(self, name: Name, deadline_us: int, attributes: Attributes) -> None:
+        """Change the deadline and attributes of a file, which must exist. It keeps its version."""
+        old = self.open(name)
+        assert old is not None, "the handler has checked this"
+        self._add(None, name, old, File(old.version, deadline_us, old.size, old.content, attributes))
+
+    def delete(self, name: Name) -> None:
+        """Delete a file, which must exist."""
+        old = self.open(name)
+        assert old is not None, "the handler has checked this"
+        self._add(EventKind.DELETE, name, old, None)
+
+    def deadline_us(self, exptime: Exptime) -> int:
+        """Return the deadline of a file that expires in ``exptime`` seconds."""
+        return deadline_after(exptime, self._state.clock_us)
+
+    def _lookup(self, name: Name) -> File | None:
+        return self._overlay[name] if name in self._overlay else self._state.table.get(name)
+
+    def _add(self, kind: EventKind | None, name: Name, old: File | None, new: File | None) -> None:
+        self._effects.append((kind, name, old, new))
+        self._overlay[name] = new
+        if kind is not None:
+            self._version += 1
+
+    def _authorize(self, name: Name, prefixes: tuple[Name, ...]) -> None:
+        if not name.startswith(prefixes):
+            raise Refused(DENIED)
+        self.check_available()
+
+    def check_available(self) -> None:
+        """Refuse the proposal if it can't use files now, whatever its permissions are."""
+        if self._state.unfinished_import is not None:
+            raise Refused(IMPORTING)
+        if self._is_upload_lost:
+            raise Refused(UPLOAD_LOST)
+
+    def commit(self) -> None:
+        """Make the changes of files visible, unless they exceed a quota together."""
+        state = self._state
+        table, history = state.table, state.history
+        if table.quotas:
+            growth = [
+                (name, (new.size if new else 0) - (old.size if old else 0), bool(new) - bool(old))
+                for _, name, old, new in self._effects
+            ]
+            if not all(quota.allows(growth) for quota in table.quotas.values()):
+                raise Refused(OVER_QUOTA)
+        for kind, name, old, new in self._effects:
+            if new is None:
+                table.remove(name)
+                history.add_removal(EventKind.DELETE, name, state.clock_us, self._client)
+            else:
+                table.put(name, new)
+                if kind is EventKind.WRITE:
+                    history.add_write(name, new, state.clock_us, self._client)
+                elif kind is EventKind.APPEND:
+                    history.add_append(name, new, old.size if old else 0, state.clock_us, self._client)
+            state.version += kind is not None
+
+    # Everything else changes at once, so it has no place in a transaction.
+
+    def administer(self) -> State:
+        """Return the whole state to an author who has all permissions."""
+        if not self.rights.has_all:
+            raise Refused(DENIED)
+        if self._is_upload_lost:
+            raise Refused(UPLOAD_LOST)
+        return self._state
+
+    @property
+    def users(self) -> UserTable:
+        """The users. Their table decides which of them may be changed with `rights`."""
+        return self._state.users
+
+    @property
+    def uploads(self) -> Uploads:
+        """The unfinished uploads. They need no permission until a command uses them."""
+        return self._state.uploads
+
+    @property
+    def checkpoint(self) -> CheckpointState | None:
+        """The last checkpoint."""
+        return self._state.checkpoint

@@ -1,0 +1,166 @@
+"""Executing the proposals of a batch.
+
+Theory of operation
+    A proposal takes four steps:
+
+    1. its upload, if it has one, becomes the content of its commands,
+    2. if it was executed before, it gets the same result again (:mod:`fileserver.store.clients`),
+    3. its commands run on one overlay (:mod:`fileserver.store.changes`), which is committed unless one is refused,
+    4. its result is remembered, if it has a request id.
+
+    A run of plain writes takes a shortcut if it is certain that all of them succeed.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from itertools import accumulate, repeat
+
+from fileserver.model.commands import Aborted, Command, Proposal, Result, Upload
+from fileserver.model.contents import Content, part_of, size_of
+from fileserver.model.errors import DENIED, IMPORTING, UPLOAD_LOST
+from fileserver.model.files import File, deadline_after
+from fileserver.model.users import ANONYMOUS, NO_RIGHTS, NOT_SIGNED_IN, Author, Rights
+from fileserver.model.values import replace
+from fileserver.model.versions import EMPTY_TRANSACTIONS_CHECKED_SINCE, TYPED_BATCHES_SINCE
+from fileserver.store.changes import Changes
+from fileserver.store.handlers import handle
+from fileserver.store.refused import Refused
+from fileserver.store.state import State
+from fileserver.store.writes import Writes
+
+
+def execute_batch(state: State, session: int, batch: Sequence[Proposal | Writes]) -> Sequence[Result]:
+    """Execute a batch, and return a result for each proposal."""
+    results: list[Result] = []
+    for item in batch:
+        if isinstance(item, Proposal):
+            results.append(execute(state, session, item))
+        elif (versions := _write_all(state, item)) is None:
+            results += [execute(state, session, proposal) for proposal in item.proposals()]
+        elif len(batch) == 1:
+            return versions
+        else:
+            results += versions
+    return results
+
+
+def execute(state: State, session: int, proposal: Proposal) -> Result:
+    """Execute a proposal, and return its result."""
+    author, once, upload = proposal.author or ANONYMOUS, proposal.once, proposal.upload
+    filled: tuple[Command, ...] | None = proposal.commands
+    if upload is not None:
+        filled = _with_content(proposal.commands, upload, state.uploads.take(session, upload.number))
+    client = b"" if once is None else _client_key(author.name, author.credential, once.client)
+    if once is not None and (known := state.clients.known_result(client, once.number, state.clock_us)) is not None:
+        return known
+    rights = state.users.rights(author)
+    # Where there are users, a name without a credential could be anybody's.
+    recorded_name = author.name if author.credential or not state.users.by_name else b""
+    changes = Changes(state, session, rights, recorded_name, is_upload_lost=filled is None)
+    result: Result
+    try:
+        if proposal.is_transaction:
+            result = _run_transaction(state, filled or proposal.commands, changes)
+        else:
+            result = handle((filled or proposal.commands)[0], changes)
+            changes.commit()
+    except Refused as refused:
+        result = refused.error
+    if once is not None and _is_final(result, rights):
+        state.clients.record(
+            client, once.number, result.version if isinstance(result, File) else result, state.clock_us
+        )
+    return result
+
+
+def _client_key(author: bytes, credential: int, client: bytes) -> bytes:
+    """Return a client's key in the client table. Users have their own keys, so nobody can use up their numbers."""
+    return b"%b %b" % (author, client) if credential else client
+
+
+def _with_content(commands: Sequence[Command], upload: Upload, content: Content | None) -> tuple[Command, ...] | None:
+    """Distribute the content of an upload among commands. Return None if any of it is missing."""
+    if content is None:
+        return None
+    if len(commands) == 1 and not upload.sizes:
+        return (replace(commands[0], content=content),)
+    if size_of(content) != sum(upload.sizes):
+        return None
+    return tuple(
+        replace(command, content=part_of(content, end - size, end)) if size else command
+        for command, size, end in zip(commands, upload.sizes, accumulate(upload.sizes), strict=True)
+    )
+
+
+def _run_transaction(state: State, commands: Sequence[Command], changes: Changes) -> Result:
+    """Execute all commands or none. Raises Refused if the reason is none of them in particular."""
+    if not commands and changes.rights == NO_RIGHTS and state.cluster_version >= EMPTY_TRANSACTIONS_CHECKED_SINCE:
+        raise Refused(DENIED)  # Otherwise the author could fill the client table.
+    aborted = None
+    for position, command in enumerate(commands):
+        try:
+            handle(command, changes)
+        except Refused as refused:
+            if refused.error == DENIED:
+                return Aborted(DENIED, position)
+            aborted = aborted or Aborted(refused.error, position)  # Continue: a denial takes precedence.
+    changes.check_available()
+    if aborted is not None:
+        return aborted
+    try:
+        changes.commit()
+    except Refused as refused:
+        return Aborted(refused.error, len(commands) - 1)
+    return state.version
+
+
+def _is_final(result: Result, rights: Rights) -> bool:
+    """Return whether to remember a result, rather than let the client send its request again.
+
+    A denial is final, because a delayed copy of the request must not succeed once the client has permission. But
+    clients without any rights must not be able to fill the memory.
+    """
+    if isinstance(result, int):
+        return True
+    error = result.error if isinstance(result, Aborted) else result
+    return rights != NO_RIGHTS if error == DENIED else error not in (UPLOAD_LOST, IMPORTING)
+
+
+# The shortcut
+
+
+def _write_all(state: State, writes: Writes) -> range | None:
+    """Execute a run of writes and return their versions. If any might be refused, change nothing and return None."""
+    names, authors, credentials, clock_us = writes.names, writes.authors, writes.credentials, state.clock_us
+    if state.unfinished_import is not None:
+        return None
+    if state.users.by_name or state.table.quotas:
+        # Servers of version 1 keep such writes in separate rows of the history, which is trimmed by row.
+        if state.cluster_version < TYPED_BATCHES_SINCE or not state.table.has_room(names, writes.sizes):
+            return None
+        if state.users.by_name:
+            if not _are_permitted(state, writes):
+                return None
+            if not credentials:
+                authors = ()
+            elif NOT_SIGNED_IN in credentials:
+                authors = tuple(name if proof else b"" for name, proof in zip(authors, credentials, strict=True))
+    versions = range(state.version + 1, state.version + 1 + len(names))
+    if writes.numbers:
+        keys = [*map(_client_key, writes.authors, credentials, writes.clients)] if credentials else writes.clients
+        if not state.clients.record_all(keys, writes.numbers, versions, clock_us):
+            return None
+    deadlines = tuple(map(deadline_after, writes.exptimes, repeat(clock_us))) if writes.exptimes else ()
+    state.version += len(names)
+    state.table.put_all(names, versions, deadlines, writes.contents)
+    state.history.add_writes(names, writes.contents, writes.sizes, clock_us, deadlines, authors)
+    return versions
+
+
+def _are_permitted(state: State, writes: Writes) -> bool:
+    if not writes.credentials:
+        return all(map(bytes.startswith, writes.names, repeat(state.users.rights(None).write)))
+    authors = [*zip(writes.authors, writes.credentials, strict=True)]
+    prefixes = {author: state.users.rights(Author(*author)).write for author in set(authors)}
+    return all(map(bytes.startswith, writes.names, map(prefixes.__getitem__, authors)))

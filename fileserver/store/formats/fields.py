@@ -1,0 +1,99 @@
+"""What the log can hold: the checks for the fields of commands, by their annotations, and for whole proposals.
+
+A server that can't read an entry has to stop. So the same checks run before a proposal is encoded and after it is
+decoded.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Mapping
+from itertools import pairwise
+from typing import Any, Final, get_args
+
+import attrs
+
+from fileserver.model.commands import DECLARATIONS, Proposal, SetUser, StagePiece, TransactionCommand, content_in
+from fileserver.model.files import (
+    ATTRIBUTES_BYTES_MAX,
+    FLAGS_ATTRIBUTE,
+    FLAGS_MAX,
+    MAX_EXPTIME_SECONDS,
+    STORED_NAME_BYTES_MAX,
+)
+
+_INT_LIMIT: Final = 1 << 63
+_IN_TRANSACTIONS: Final = frozenset(get_args(TransactionCommand))
+_TAKE_UPLOADS: Final = {cls for cls in DECLARATIONS if "content" in attrs.fields_dict(cls)} - {SetUser, StagePiece}
+_match_flags: Final = re.compile("[1-9][0-9]{0,10}").fullmatch
+
+
+def _is_int(field: Any) -> bool:
+    return type(field) is int and -_INT_LIMIT <= field < _INT_LIMIT
+
+
+def _is_name(field: Any) -> bool:
+    return type(field) is bytes and len(field) <= STORED_NAME_BYTES_MAX
+
+
+def are_attributes(field: Any) -> bool:
+    """Return whether a value consists of pairs of strings in order of key, and has valid flags or none."""
+    return (
+        type(field) is tuple
+        and all(type(pair) is tuple and [*map(type, pair)] == [str, str] for pair in field)
+        and all(left[0] < right[0] for left, right in pairwise(field))
+        and all(_match_flags(text) and int(text) <= FLAGS_MAX for key, text in field if key == FLAGS_ATTRIBUTE)
+    )
+
+
+def _are_new_attributes(field: Any) -> bool:
+    if field == ():
+        return True
+    return are_attributes(field) and sum(len((key + text).encode()) for key, text in field) <= ATTRIBUTES_BYTES_MAX
+
+
+_CHECKS: Final[Mapping[object, Callable[[Any], bool]]] = {
+    "int": _is_int,
+    "bool": lambda field: type(field) is bool,
+    "bytes": lambda field: type(field) is bytes,
+    "Name": _is_name,
+    "Content": lambda field: type(field) in (bytes, tuple),
+    "Exptime": lambda field: type(field) is int and -_INT_LIMIT <= field <= MAX_EXPTIME_SECONDS,
+    "Attributes": _are_new_attributes,
+}
+"""By annotation. A command with any other annotation makes the import of this module fail."""
+_FIELDS: Final = {cls: [(each.name, _CHECKS[each.type]) for each in attrs.fields(cls)] for cls in DECLARATIONS}
+
+
+def check_proposal(proposal: Proposal, cluster_version: int) -> None:
+    """Raise ValueError unless the log of a cluster with this version can hold a proposal."""
+    commands, once, author = proposal.commands, proposal.once, proposal.author
+    for command in commands:
+        declaration = DECLARATIONS[type(command)]
+        if declaration.since > cluster_version:
+            raise ValueError(f"{declaration.title} needs cluster version {declaration.since}, not {cluster_version}")
+        for name, is_valid in _FIELDS[type(command)]:
+            if not is_valid(getattr(command, name)):
+                raise ValueError(f"invalid {name} in {declaration.title}: {getattr(command, name)!r:.50}")
+    if not proposal.is_transaction:
+        if len(commands) != 1:
+            raise ValueError(f"a proposal that isn't a transaction has {len(commands)} commands")
+    elif not _IN_TRANSACTIONS.issuperset(map(type, commands)):
+        raise ValueError("a transaction has a command that can't be part of one")
+    if once is not None and not (_is_name(once.client) and _is_int(once.number)):
+        raise ValueError(f"invalid request id: {once!r:.80}")
+    if author is not None and not (_is_name(author.name) and _is_int(author.credential)):
+        raise ValueError(f"invalid author: {author!r:.80}")
+    if proposal.upload is not None:
+        _check_upload(proposal, proposal.upload.number, proposal.upload.sizes)
+
+
+def _check_upload(proposal: Proposal, number: int, sizes: tuple[int, ...]) -> None:
+    commands = proposal.commands
+    if not all(_is_int(each) and each >= 0 for each in (number, *sizes)):
+        raise ValueError(f"invalid upload: {proposal.upload!r:.80}")
+    if len(sizes) != len(commands) and (sizes or len(commands) > 1):
+        raise ValueError(f"an upload has {len(sizes)} sizes for {len(commands)} commands")
+    for command, size in zip(commands, sizes or (1,), strict=False):
+        if content_in(command) or (size and type(command) not in _TAKE_UPLOADS):
+            raise ValueError(f"{DECLARATIONS[type(command)].title} can't get its content from an upload")

@@ -1,0 +1,255 @@
+"""What each command does."""
+
+from __future__ import annotations
+
+import re
+from itertools import islice
+from typing import Final, assert_never
+
+from fileserver.model.commands import (
+    ANY_VERSION,
+    EXPIRE_NOW,
+    FLUSHED_AT_ONCE,
+    KEEP_EXPTIME,
+    Append,
+    BeginImport,
+    Cas,
+    Check,
+    Checkpoint,
+    Command,
+    Delete,
+    DropUpload,
+    EndImport,
+    Extend,
+    Fetch,
+    Flush,
+    ImportFile,
+    Increment,
+    Prepend,
+    RemoveUser,
+    ReportDigest,
+    SetQuota,
+    SetUser,
+    StagePiece,
+    Touch,
+    Write,
+)
+from fileserver.model.contents import Content, join_contents, pieces_of, size_of
+from fileserver.model.errors import IMPORTING, NOT_FOUND, TOO_LARGE, Invalid, Reason, WrongVersion
+from fileserver.model.files import FLAGS_MAX, Attributes, Exptime, File, deadline_after, flags_of, with_flags
+from fileserver.model.settings import ClusterSettings
+from fileserver.model.versions import RECENT_IMPORTS_SINCE
+from fileserver.store.changes import Changes
+from fileserver.store.checkpoint import CheckpointState
+from fileserver.store.imports import IMPORTED_VERSION_MAX, SKIPPED_VERSIONS, Import
+from fileserver.store.refused import Refused
+from fileserver.store.state import State
+
+_NUMBERS: Final = 1 << 64
+_match_number: Final = re.compile(rb"([+-]?[0-9]{1,20}) *").fullmatch
+
+
+def handle(command: Command, changes: Changes) -> int | File:  # noqa: C901 - one case for each command
+    """Execute a command and return its result. Raises Refused."""
+    match command:
+        case Cas():
+            _require_version_or_absence(changes.open(command.name), command.if_version)
+            return _write(command, changes)
+        case Write():
+            return _write(command, changes)
+        case Delete():
+            _require_version(changes.open(command.name), command.if_version)
+            changes.delete(command.name)
+        case Append():
+            return _append(command, changes)
+        case Touch():
+            file = _require_version(changes.open(command.name), ANY_VERSION)
+            changes.update(command.name, changes.deadline_us(command.exptime), file.attributes)
+            return file.version
+        case Check():
+            _require_version_or_absence(changes.read(command.name), command.if_version)
+        case StagePiece():
+            changes.uploads.add(changes.session, command.upload, command.content)
+        case DropUpload():
+            changes.uploads.take(changes.session, command.upload)
+        case Extend():
+            return _extend(command, changes)
+        case Prepend():
+            return _prepend(command, changes)
+        case Increment():
+            return _increment(command, changes)
+        case Fetch():
+            return _fetch(command, changes)
+        case Flush():
+            return _flush(command, changes)
+        case SetUser():
+            settings = b"".join(pieces_of(command.content))
+            changes.users.set(changes.rights, command.name, settings, exists=command.exists)
+        case RemoveUser():
+            changes.users.remove(changes.rights, command.name)
+        case SetQuota():
+            changes.administer().table.set_quota(command.name, max(command.bytes_max, 0), max(command.files_max, 0))
+        case BeginImport():
+            return _begin_import(command, changes.administer())
+        case ImportFile():
+            return _import_file(command, changes.administer())
+        case EndImport():
+            _end_import(command, changes.administer())
+        case Checkpoint():
+            _checkpoint(command, changes.administer())
+        case ReportDigest():
+            if changes.checkpoint is not None and changes.checkpoint.name == command.name:
+                changes.checkpoint.digests[command.server_id] = command.digest
+        case _:
+            assert_never(command)
+    return 0
+
+
+# Files
+
+
+def _require_version(file: File | None, version: int) -> File:
+    """Return a file if it exists and has this version."""
+    if file is None:
+        raise Refused(NOT_FOUND)
+    if version not in (file.version, ANY_VERSION):
+        raise Refused(WrongVersion(file.version))
+    return file
+
+
+def _require_version_or_absence(file: File | None, version: int) -> None:
+    """Check a file's version, where 0 means that it must not exist."""
+    if file is not None or version != 0:
+        _require_version(file, version)
+
+
+def _require_room(file: File | None, added: Content, size_max: int) -> None:
+    if (file.size if file else 0) + size_of(added) > size_max:
+        raise Refused(TOO_LARGE)
+
+
+def _new_deadline_us(file: File | None, exptime: Exptime, changes: Changes) -> int:
+    return file.deadline_us if file and exptime == KEEP_EXPTIME else changes.deadline_us(exptime)
+
+
+def _write(command: Write | Cas, changes: Changes) -> int:
+    return changes.put(command.name, command.content, changes.deadline_us(command.exptime), command.attributes).version
+
+
+def _append(command: Append, changes: Changes) -> int:
+    file = changes.open(command.name)
+    _require_room(file, command.content, command.size_max)
+    deadline_us = _new_deadline_us(file, command.exptime, changes)
+    return changes.append(command.name, command.content, deadline_us, file.attributes if file else ()).version
+
+
+# memcached
+
+
+def _new_flags(file: File, keep: int, add: int) -> Attributes:
+    return with_flags((flags_of(file.attributes) & keep | add) & FLAGS_MAX, file.attributes)
+
+
+def _extend(command: Extend, changes: Changes) -> int:
+    file = _require_version(changes.open(command.name), command.if_version)
+    _require_room(file, command.content, command.size_max)
+    attributes = _new_flags(file, command.keep_flags, command.add_flags)
+    return changes.append(command.name, command.content, file.deadline_us, attributes).version
+
+
+def _prepend(command: Prepend, changes: Changes) -> int:
+    file = _require_version(changes.open(command.name), command.if_version)
+    _require_room(file, command.content, command.size_max)
+    content = join_contents(command.content, file.content)
+    return changes.put(command.name, content, file.deadline_us, _new_flags(file, command.keep_flags, 0)).version
+
+
+def _increment(command: Increment, changes: Changes) -> File:
+    file = _require_version(changes.open(command.name), command.if_version)
+    number, amount = _number(file.content), _number(command.amount)
+    if number is None or amount is None or not 0 <= number < _NUMBERS:
+        raise Refused(Invalid(Reason.NOT_A_NUMBER))
+    content = b"%d" % (max(0, number + amount) % _NUMBERS)
+    return changes.put(command.name, content, _new_deadline_us(file, command.exptime, changes), file.attributes)
+
+
+def _number(content: Content) -> int | None:
+    """Return the number that some content consists of, or None. memcached may have padded it with spaces."""
+    match = _match_number(content) if isinstance(content, bytes) else None
+    return None if match is None else int(match[1])
+
+
+def _fetch(command: Fetch, changes: Changes) -> File:
+    file = _require_version(changes.open(command.name), command.if_version)
+    if command.exptime == EXPIRE_NOW:
+        changes.delete(command.name)
+        return file
+    deadline_us = _new_deadline_us(file, command.exptime, changes)
+    changes.update(command.name, deadline_us, _new_flags(file, FLAGS_MAX, command.add_flags))
+    return file._replace(deadline_us=deadline_us)
+
+
+def _flush(command: Flush, changes: Changes) -> int:
+    current = changes.administer().version
+    last = command.last_version or current
+    names = [*islice((name for name, file in changes.scan(b"") if file.version <= last), FLUSHED_AT_ONCE + 1)]
+    for name in names[:FLUSHED_AT_ONCE]:
+        changes.delete(name)
+    return last if len(names) > FLUSHED_AT_ONCE else 0
+
+
+# Administration
+
+
+def _begin_import(command: BeginImport, state: State) -> int:
+    if state.unfinished_import is None:
+        if state.version or not 0 <= command.last_version <= IMPORTED_VERSION_MAX:
+            raise Refused(WrongVersion(state.version))
+        state.version = command.last_version + SKIPPED_VERSIONS
+        state.history.restart(state.version + 1)
+        state.unfinished_import = Import(command.name, state.clock_us)
+    elif state.unfinished_import.backup != command.name:
+        raise Refused(IMPORTING)
+    return state.version
+
+
+def _import_file(command: ImportFile, state: State) -> int:
+    """Create a file, unless that was done before or the file has expired since the import began."""
+    gap = 1 if state.cluster_version >= RECENT_IMPORTS_SINCE else SKIPPED_VERSIONS
+    if state.unfinished_import is None or not 0 < command.version <= state.version - gap:
+        raise Refused(WrongVersion(state.version))
+    file = state.table.get(command.name)
+    if file is None:
+        deadline_us = deadline_after(command.exptime, state.unfinished_import.since_us)
+        if not 0 < deadline_us <= state.clock_us:
+            size = size_of(command.content)
+            state.table.put(command.name, File(command.version, deadline_us, size, command.content, command.attributes))
+    else:
+        _require_version(file, command.version)
+        state.table.put(command.name, file._replace(attributes=command.attributes or file.attributes))
+    return command.version
+
+
+def _end_import(command: EndImport, state: State) -> None:
+    """Accept other changes again. The backup's users and quotas take effect at the same instant."""
+    if state.unfinished_import is None:
+        return
+    if state.unfinished_import.backup != command.name:
+        raise Refused(IMPORTING)
+    try:
+        settings = ClusterSettings.parse(b"".join(pieces_of(command.content)))
+    except ValueError as error:
+        raise Refused(Invalid(Reason.BAD_USER)) from error
+    if settings.users:
+        state.users.replace_all(settings.users)
+    for quota in settings.quotas:
+        state.table.set_quota(quota.prefix, quota.bytes_max, quota.files_max)
+    state.unfinished_import = None
+
+
+def _checkpoint(command: Checkpoint, state: State) -> None:
+    if state.checkpoint is not None:
+        state.checkpoint.view.close()
+    table = state.table
+    summary = f"{state.version} {state.clock_us} {table.digest:x} {state.users.digest:x} {sorted(table.limits())}"
+    state.checkpoint = CheckpointState(command.name, summary.encode(), table.view((b"",), b""))

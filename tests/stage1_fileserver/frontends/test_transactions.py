@@ -1,0 +1,118 @@
+"""Changes between `begin` and `commit` are made together, or not at all."""
+
+from __future__ import annotations
+
+import pytest
+
+from fileserver.frontends.transactions import REQUESTS_MAX
+from fileserver.model.contents import PART_BYTES
+from fileserver.service.upload_memory import UPLOAD_MEMORY_BYTES
+from tests.stage1_fileserver.fake_backend import Client
+
+
+@pytest.fixture
+def client() -> Client:
+    return Client()
+
+
+def asks(client: Client, *lines: bytes) -> list[bytes]:
+    client.sends(b"".join(line + b"\r\n" for line in lines))
+    return client.takes_all().splitlines()
+
+
+def test_all_changes_are_made_with_consecutive_versions(client: Client) -> None:
+    asks(client, b"write from 2", b"70", b"write to 2", b"30")
+    moves = b"check from 1", b"cas from 1 2", b"60", b"cas to 2 2", b"40"
+    assert asks(client, b"begin", *moves, b"commit") == [b"OK", *[b"QUEUED"] * 3, b"OK 4"]
+    assert asks(client, b"read from", b"read to") == [b"CONTENTS 3 2 0", b"60", b"CONTENTS 4 2 0", b"40"]
+
+
+def test_nothing_is_visible_before_the_commit(client: Client) -> None:
+    assert asks(client, b"begin", b"write x 1", b"1") == [b"OK", b"QUEUED"]
+    other = Client(client.server)
+    assert asks(other, b"read x") == [b"ERR_FILE_NOT_FOUND"]
+    assert asks(client, b"abort", b"read x") == [b"OK", b"ERR_FILE_NOT_FOUND"]
+
+
+def test_the_first_condition_that_fails_is_named(client: Client) -> None:
+    asks(client, b"write x 1", b"1")
+    assert asks(client, b"begin", b"write y 0", b"", b"cas x 7 1", b"2", b"commit")[-1] == b"ERR_VERSION 1 x"
+    assert asks(client, b"begin", b"write y 0", b"", b"delete none", b"commit")[-1] == b"ERR_FILE_NOT_FOUND none"
+    assert asks(client, b"stat y") == [b"ERR_FILE_NOT_FOUND"]
+
+
+def test_reads_are_refused_without_ending_it(client: Client) -> None:
+    *_, read, listed, version = asks(client, b"begin", b"write x 0", b"", b"read x", b"list", b"commit")
+    assert read.startswith(b"ERR_CMD_ERR")
+    assert listed.startswith(b"ERR_CMD_ERR")
+    assert version == b"OK 1"
+
+
+@pytest.mark.parametrize(
+    "change",
+    [
+        b"write y 0 never\r\n",
+        b"once me 1 write y 0\r\n",
+        b"flags 5 write y 0\r\n",
+        b"set-quota 1 1 y",
+        b"remove-user anna",
+        b"import-file y 1 0\r\n",
+    ],
+)
+def test_half_a_transaction_is_never_committed(client: Client, change: bytes) -> None:
+    """A client that doesn't wait for replies must not lose one of its changes."""
+    *_, refused, commit = asks(client, b"begin", b"write x 0", b"", change, b"commit")
+    assert refused.startswith(b"ERR_CMD_ERR")
+    assert commit.startswith(b"ERR_CMD_ERR nothing was changed")
+    assert asks(client, b"stat x") == [b"ERR_FILE_NOT_FOUND"]
+
+
+def test_large_contents(client: Client) -> None:
+    big = b"x" * (3 * PART_BYTES)
+    size = b"%d" % len(big)
+    assert asks(client, b"begin", b"write a " + size, big, b"append b 1", b"y", b"write c " + size, big, b"commit")[
+        -1
+    ] == (b"OK 3")
+    assert asks(client, b"read a", b"read b") == [b"CONTENTS 1 %b 0" % size, big, b"CONTENTS 2 1 0", b"y"]
+
+
+def test_limits(client: Client) -> None:
+    *_, last_queued, refused, commit = asks(client, b"begin", *[b"delete x"] * (REQUESTS_MAX + 1), b"commit")
+    assert last_queued == b"QUEUED"
+    assert refused.startswith(b"ERR_CMD_ERR a transaction has at most")
+    assert commit.startswith(b"ERR_CMD_ERR")
+    half = b"x" * (2**19 + 1)
+    write = b"write x %d" % len(half), half
+    assert asks(client, b"begin", *write, *write, b"abort")[2].startswith(b"ERR_CMD_ERR the contents")
+
+
+def test_a_commit_can_be_sent_again(client: Client) -> None:
+    for _ in range(2):
+        changes = b"begin", b"append x 1", b"1", b"append y 1", b"2"
+        assert asks(client, *changes, b"once anna 1 commit")[-1] == b"OK 2"
+    assert asks(client, b"stat x") == [b"STAT 1 1 0"]
+
+
+@pytest.mark.parametrize("request_line", [b"commit", b"abort", b"check x 1"])
+def test_without_a_transaction(client: Client, request_line: bytes) -> None:
+    assert asks(client, request_line)[0].startswith(b"ERR_CMD_ERR there is no transaction")
+
+
+def test_an_empty_transaction(client: Client) -> None:
+    asks(client, b"write x 0", b"")
+    assert asks(client, b"begin", b"commit") == [b"OK", b"OK 1"]
+
+
+def test_a_number_that_was_used_for_a_longer_transaction_gets_its_result(client: Client) -> None:
+    first = asks(client, b"begin", b"check x 0", b"delete y", b"once anna 1 commit")
+    assert first[-1] == b"ERR_FILE_NOT_FOUND y"
+    assert asks(client, b"begin", b"check x 0", b"once anna 1 commit")[-1] == b"ERR_FILE_NOT_FOUND"
+
+
+def test_open_transactions_share_the_memory_for_uploads(client: Client) -> None:
+    client.service.upload_memory.take(UPLOAD_MEMORY_BYTES)
+    *_, refused, commit = asks(client, b"begin", b"check y 0", b"write x 1", b"1", b"commit")
+    assert refused.startswith(b"ERR_BUSY")
+    assert commit == refused
+    client.service.upload_memory.release(1)
+    assert asks(client, b"begin", b"write x 1", b"1", b"commit")[-1] == b"OK 1"

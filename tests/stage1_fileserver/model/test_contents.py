@@ -1,0 +1,68 @@
+"""Contents and ropes."""
+
+from __future__ import annotations
+
+from itertools import pairwise
+
+from hypothesis import given
+from hypothesis import strategies as st
+
+from fileserver.model.contents import (
+    PART_BYTES,
+    Content,
+    add_piece,
+    as_content,
+    content_of,
+    cut,
+    join_contents,
+    part_of,
+    pieces_of,
+    size_of,
+)
+
+LENGTHS = st.sampled_from([0, 1, 2, 1000, PART_BYTES // 2, PART_BYTES - 1, PART_BYTES])
+
+
+def check_content(content: Content) -> bytes:
+    """Check the invariants and return the content in one piece."""
+    pieces = pieces_of(content)
+    assert isinstance(content, bytes) == (len(pieces) == 1)
+    assert all(len(piece) <= PART_BYTES for piece in pieces)
+    for left, right in pairwise(pieces):
+        assert len(left) + len(right) > PART_BYTES
+    return b"".join(pieces)
+
+
+@given(st.lists(LENGTHS, max_size=6))
+def test_pieces_of_any_length_make_a_rope_without_small_neighbours(lengths: list[int]) -> None:
+    pieces: list[bytes] = []
+    for number, length in enumerate(lengths):
+        add_piece(pieces, bytes([number]) * length)
+    whole = b"".join(bytes([number]) * length for number, length in enumerate(lengths))
+    assert check_content(content_of(pieces)) == whole
+
+
+@given(st.integers(0, 3 * PART_BYTES), st.integers(0, 3 * PART_BYTES))
+def test_joined_contents_keep_the_invariants(left_size: int, right_size: int) -> None:
+    left, right = content_of(cut(b"l" * left_size)), content_of(cut(b"r" * right_size))
+    joined = join_contents(left, right)
+    assert check_content(joined) == b"l" * left_size + b"r" * right_size
+
+
+def test_joining_shares_the_pieces() -> None:
+    left, right = content_of(cut(b"l" * 2 * PART_BYTES)), content_of(cut(b"r" * 2 * PART_BYTES))
+    joined = join_contents(left, right)
+    assert [id(piece) for piece in joined] == [id(piece) for piece in (*left, *right)]
+
+
+def test_an_empty_content_has_one_empty_piece() -> None:
+    assert cut(b"") == (b"",)
+    assert content_of([]) == b""
+
+
+@given(st.integers(0, 3 * PART_BYTES), st.integers(0, 3 * PART_BYTES), st.integers(0, 3 * PART_BYTES))
+def test_a_part_is_like_a_slice(size: int, start: int, end: int) -> None:
+    data = (bytes(range(251)) * 2000)[:size]
+    content = as_content(data)
+    assert (check_content(content), size_of(content)) == (data, size)
+    assert check_content(part_of(content, start, end)) == data[start:end]

@@ -1,0 +1,130 @@
+"""Encoded requests are parsed as what they were."""
+
+from __future__ import annotations
+
+from typing import Any, get_args
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from fileserver.model import commands, queries
+from fileserver.model.commands import Cas, Check, Delete, Proposal, RequestId, Write
+from fileserver.model.contents import PART_BYTES
+from fileserver.model.files import (
+    FLAGS_MAX,
+    MAX_EXPTIME_SECONDS,
+    MAX_FILE_BYTES_DEFAULT,
+    VERSION_MAX,
+    with_flags,
+)
+from fileserver.model.queries import ListFiles, Read
+from fileserver.protocol import fields
+from fileserver.protocol.encoder import encode_line, encode_request
+from fileserver.protocol.grammar import RULES, Rule
+from fileserver.protocol.parser import RequestParser
+from fileserver.protocol.requests import Begin, Commit, Control, Request
+
+ONCE = RequestId(b"me", 7)
+_NAMES = st.text("aZ09/%.é日", min_size=1, max_size=20).map(str.encode)
+_NUMBERS = st.integers(0, VERSION_MAX)
+_VALUES: dict[fields.Field, st.SearchStrategy[Any]] = {
+    **dict.fromkeys((fields.NAME, fields.CLIENT, fields.WORD, fields.QUOTA_PREFIX), _NAMES),
+    **dict.fromkeys((fields.VERSION, fields.COUNT, fields.SERVER_ID), _NUMBERS),
+    **dict.fromkeys((fields.EXPTIME, fields.QUOTA_LIMIT), st.integers(0, MAX_EXPTIME_SECONDS)),
+    fields.USER_OR_ALL: _NAMES | st.just(b""),
+    fields.VERSION_OR_ANY: _NUMBERS | st.just(commands.ANY_VERSION),
+    fields.VERSION_OR_NOW: _NUMBERS | st.none(),
+    fields.NUMBYTES: st.binary(max_size=20),
+}
+
+
+@st.composite
+def requests(draw: st.DrawFn, rule: Rule) -> Request:
+    """Draw a request that a rule describes."""
+    count = draw(st.integers(rule.required, len(rule.fields)))
+    values = dict(rule.fixed)
+    for at, (name, parse, encode, default) in enumerate(rule.fields):
+        values[name] = draw(_VALUES[fields.Field(parse, encode)]) if at < count else default
+    once = draw(st.none() | st.builds(RequestId, _NAMES, st.integers(1, VERSION_MAX))) if rule.once else None
+    if rule.flags and once is None:
+        values["attributes"] = with_flags(draw(st.integers(0, FLAGS_MAX)))
+    if rule.kind is commands.Append:
+        values["size_max"] = MAX_FILE_BYTES_DEFAULT
+    if rule.kind is commands.EndImport:
+        values["content"] = b"quota 1 2 p\n"
+    request: Any = Commit(once) if rule.kind is Commit else rule.kind(**values)
+    return Proposal((request,), once) if rule.kind in commands.DECLARATIONS else request
+
+
+def parsed(pieces: list[bytes]) -> list[Request]:
+    parser = RequestParser()
+    parser.feed(b"".join(pieces))
+    found = parser.next_requests(100)
+    assert not parser.in_request
+    return found
+
+
+@given(st.tuples(*map(requests, RULES.values())))
+def test_every_request_survives_the_round_trip(sent: tuple[Request, ...]) -> None:
+    assert parsed([piece for request in sent for piece in encode_request(request)]) == [*sent]
+
+
+def test_every_query_has_a_rule() -> None:
+    assert {*get_args(queries.Query), *get_args(Control)} - {rule.kind for rule in RULES.values()} == {queries.ReadMany}
+
+
+@pytest.mark.parametrize(
+    ("request_", "data"),
+    [
+        (Read(b"a"), b"read a\r\n"),
+        (Proposal((Write(b"a", b"x"),), ONCE), b"once me 7 write a 1\r\nx\r\n"),
+        (Proposal((Write(b"a", b"", 5, with_flags(3)),)), b"flags 3 write a 0 5\r\n\r\n"),
+        (queries.Watch(None, b"p", with_content=False), b"follow * p\r\n"),
+        (ListFiles(b"p", limit=5), b"page 5 p p\r\n"),
+        (ListFiles(limit=5), b"page 5\r\n"),
+        (ListFiles(start=b"s"), b"page %d s\r\n" % VERSION_MAX),
+    ],
+)
+def test_a_small_request_is_one_piece(request_: Request, data: bytes) -> None:
+    assert encode_request(request_) == [data]
+
+
+def test_a_transaction_is_several_requests() -> None:
+    steps = (Check(b"a", 3), Write(b"b", b"x"))
+    pieces = encode_request(Proposal(steps, ONCE, is_transaction=True))
+    assert parsed(pieces) == [Begin(), *(Proposal((each,)) for each in steps), Commit(ONCE)]
+
+
+def test_large_content_is_not_copied() -> None:
+    rope = (b"a" * PART_BYTES,) * 3
+    pieces = encode_request(Proposal((Write(b"a", rope),)))
+    assert [piece is rope[0] for piece in pieces] == [False, True, True, True, False]
+    assert parsed(pieces) == [Proposal((Write(b"a", rope),))]
+
+
+def test_content_can_be_streamed_after_its_line() -> None:
+    assert encode_line(Proposal((Cas(b"a", b"", 3, 9),), ONCE), 1000) == b"once me 7 cas a 3 1000 9\r\n"
+    with pytest.raises(ValueError, match="has content"):
+        encode_line(Proposal((Delete(b"a"),)), 1000)
+
+
+@pytest.mark.parametrize(
+    ("request_", "why"),
+    [
+        *((Read(name), "white space") for name in (b"", b"a 7", b"a\nstop", b"a\r", b"\ta", b"a\xff\xf1")),
+        (Proposal((Delete(b"a"),), RequestId(b"m e", 1)), "white space"),
+        (Proposal((Write(b"a", b""),), RequestId(b"m e", 1)), "white space"),
+        (Proposal((Write(b"a 0\n\nstop", b""),)), "white space"),
+        (queries.ReadMany((b"a",)), "no form"),
+        (queries.Dump(b"p", with_settings=True), "no form"),
+        (Proposal((commands.Flush(),)), "no form"),
+        (Proposal((Check(b"a", 1),), ONCE), "once"),
+        (Proposal((Write(b"a", b"", 0, with_flags(1)),), ONCE), "attributes"),
+        (Proposal((Write(b"a", b"", 0, (("type", "text"),)),)), "attributes"),
+        (Proposal((Cas(b"a", b"", 1, 0, with_flags(1)),)), "attributes"),
+    ],
+)
+def test_what_the_server_would_misunderstand_is_refused(request_: Request, why: str) -> None:
+    with pytest.raises(ValueError, match=why):
+        encode_request(request_)

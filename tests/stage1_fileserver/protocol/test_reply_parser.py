@@ -1,0 +1,259 @@
+"""Encoded replies are parsed as what they were, in any chunks."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from contextlib import suppress
+from itertools import pairwise
+from typing import Any
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from fileserver.model import answers, errors
+from fileserver.model.answers import Contents, DumpHead, EventPage, FilePage
+from fileserver.model.commands import Aborted, Delete, Proposal
+from fileserver.model.contents import PART_BYTES
+from fileserver.model.errors import Reason
+from fileserver.model.events import Event, EventKind
+from fileserver.model.files import FLAGS_MAX, MAX_EXPTIME_SECONDS, MICROSECONDS, VERSION_MAX, File, with_flags
+from fileserver.model.queries import Dump, ListFiles, Log, StreamQuery
+from fileserver.model.quotas import Quota
+from fileserver.model.users import LEVELS, User
+from fileserver.protocol.error_parser import AbortedAt
+from fileserver.protocol.replies import (
+    HELP_REPLY,
+    QUEUED,
+    encode_answer,
+    encode_error,
+    encode_events,
+    encode_results,
+    encode_stream,
+)
+from fileserver.protocol.reply_buffer import MalformedReplyError
+from fileserver.protocol.reply_parser import HIDDEN_TOKEN, End, HelpText, Item, Queued, ReplyParser, Streamed
+
+NAMES = st.text("aZ09/%.é日", min_size=1, max_size=8).map(str.encode)
+OPTIONAL_NAMES = NAMES | st.just(b"")
+NUMBERS = st.integers(0, VERSION_MAX)
+TIMES = st.integers(0, MAX_EXPTIME_SECONDS).map(lambda seconds: seconds * MICROSECONDS)
+CONTENT = st.binary(max_size=20) | st.sampled_from([b"\r\n", b"\r", b"END\r\n"])
+KINDS = st.sampled_from(EventKind)
+CUTS = st.lists(st.integers(0, 200), max_size=10) | st.just(range(200))
+ZERO, EMPTY = st.just(0), st.just(b"")
+
+BARE_FILES = st.builds(File, NUMBERS, TIMES, NUMBERS, EMPTY, st.just(()))
+FILES = CONTENT.flatmap(lambda data: st.builds(File, NUMBERS, TIMES, st.just(len(data)), st.just(data), st.just(())))
+FLAGGED_FILES = st.builds(
+    lambda file, flags: file._replace(attributes=with_flags(flags)), FILES, st.integers(0, FLAGS_MAX)
+)
+EVENTS = CONTENT.flatmap(
+    lambda data: st.builds(Event, NUMBERS, KINDS, NAMES, st.just(len(data)), TIMES, ZERO, OPTIONAL_NAMES, st.just(data))
+)
+PAST_EVENTS = st.builds(lambda event, age_us: event._replace(clock_us=-age_us, content=None), EVENTS, TIMES)
+PERMISSIONS = st.lists(st.tuples(st.sampled_from(LEVELS), OPTIONAL_NAMES), max_size=3).map(tuple)
+USERS = st.builds(User, NAMES, ZERO, st.sampled_from([b"", HIDDEN_TOKEN]), PERMISSIONS, st.integers(0, 9))
+ANSWERS = st.one_of(
+    st.just(answers.DONE),
+    st.builds(Contents, FILES, ZERO),
+    st.builds(answers.Excerpt, BARE_FILES, ZERO, CONTENT),
+    st.builds(answers.Metadata, BARE_FILES, ZERO),
+    EVENTS.map(lambda event: answers.Entry(event._replace(deadline_us=0, client=b""))),
+    st.builds(answers.Users, st.lists(USERS, max_size=3, unique_by=lambda user: user.name)),
+    st.builds(answers.Quotas, st.lists(st.builds(Quota, OPTIONAL_NAMES, *[NUMBERS] * 4), max_size=3)),
+    st.builds(answers.Status, st.dictionaries(st.text(max_size=5), NUMBERS | st.none(), max_size=3)),
+    st.builds(answers.Watching, NUMBERS),
+    st.builds(answers.Progress, NUMBERS),
+)
+
+
+def parse(chunks: Iterable[bytes], *, is_complete: bool = True) -> list[Item]:
+    parser = ReplyParser()
+    items: list[Item] = []
+    for chunk in chunks:
+        parser.feed(chunk)
+        items += iter(parser.next_item, None)
+    assert parser.is_idle or not is_complete
+    return items
+
+
+def split(encoded: bytes | Sequence[bytes], cuts: Iterable[int]) -> list[bytes]:
+    data = encoded if isinstance(encoded, bytes) else b"".join(encoded)
+    return [data[start:end] for start, end in pairwise([0, *sorted(cuts), None])]
+
+
+def stream(query: StreamQuery, *parts: answers.Part | errors.Error) -> bytes:
+    return b"".join(piece for pieces in encode_stream(query, iter(parts)) for piece in pieces or ())
+
+
+def rows(items: Sequence[Item]) -> list[Any]:
+    """Replace pages by what they contain, since chunks decide where a page ends."""
+    found: list[Any] = []
+    for item in items:
+        found += item.files if isinstance(item, FilePage) else item.events if isinstance(item, EventPage) else [item]
+    return found
+
+
+@given(st.lists(ANSWERS, max_size=4), CUTS)
+def test_answers(sent: list[answers.Answer], cuts: Iterable[int]) -> None:
+    assert parse(split([b"".join(split(encode_answer(each), ())) for each in sent], cuts)) == sent
+
+
+def test_results_and_other_replies() -> None:
+    *items, text = parse([b"OK 7\r\nOK 0\r\nOK\r\n" + QUEUED + HELP_REPLY])
+    assert items == [7, 0, answers.DONE, Queued()]
+    assert isinstance(text, HelpText)
+    assert text.text.startswith(b"read <name>")
+
+
+@given(st.lists(EVENTS, max_size=3), st.lists(PAST_EVENTS, max_size=3), CUTS)
+def test_watches(events: list[Event], changes: list[Event], cuts: Iterable[int]) -> None:
+    assert rows(parse(split(encode_events(EventPage(events, 0), with_content=True), cuts))) == events
+    assert rows(parse(split(encode_events(EventPage(changes, 0), with_content=False), cuts))) == changes
+
+
+@given(st.lists(st.tuples(NAMES, BARE_FILES), max_size=5), CUTS)
+def test_lists(files: list[tuple[bytes, File]], cuts: Iterable[int]) -> None:
+    assert rows(parse(split(stream(ListFiles(), FilePage(files, 0)), cuts))) == [*files, End()]
+
+
+@given(st.lists(PAST_EVENTS.map(lambda event: event._replace(deadline_us=0)), max_size=5), CUTS)
+def test_logs(events: list[Event], cuts: Iterable[int]) -> None:
+    assert rows(parse(split(stream(Log(), EventPage(events, 0)), cuts))) == [*events, End()]
+
+
+@given(st.lists(st.tuples(NAMES, FLAGGED_FILES), max_size=4), CONTENT, CUTS)
+def test_dumps(files: list[tuple[bytes, File]], settings: bytes, cuts: Iterable[int]) -> None:
+    head = DumpHead(9, len(files), settings)
+    assert rows(parse(split(stream(Dump(), head, FilePage(files, 0)), cuts))) == [head, *files, End()]
+
+
+@pytest.mark.parametrize("files", [0, 5])
+def test_an_error_ends_a_dump(files: int) -> None:
+    head, error = DumpHead(9, files), errors.Busy(Reason.DUMP_TOO_SLOW, retry_seconds=10)
+    assert parse([stream(Dump(), head, error), b"OK 1\r\n"]) == [head, error, 1]
+
+
+@pytest.mark.parametrize("reason", Reason, ids=lambda reason: reason.name)
+@pytest.mark.parametrize("detail", [12, "servers 2 and 3"])
+def test_every_reason_is_recognised(reason: Reason, detail: int | str) -> None:
+    details = ("something new",) if reason is Reason.OTHER else (detail,) * reason.value.count("{}")
+    sent: list[errors.Error] = [
+        errors.Invalid(reason, details),
+        errors.Denied(reason, details),
+        errors.Busy(reason, details, 5),
+        errors.NotApplied(reason, details, 0.25),
+        errors.OutcomeUnknown(reason, details, 15),
+        errors.NotApplied(reason, details),
+    ]
+    assert parse(map(encode_error, sent)) == sent
+
+
+def test_errors_without_a_reason() -> None:
+    sent = [
+        errors.NOT_FOUND,
+        errors.WrongVersion(3),
+        errors.Gone(4),
+        errors.Redirect("[::1]:80"),
+        errors.WatchTooSlow(9),
+    ]
+    assert parse(map(encode_error, sent)) == sent  # type: ignore[arg-type]
+
+
+@pytest.mark.parametrize("error", [errors.NOT_FOUND, errors.WrongVersion(3), errors.TOO_LARGE, errors.DENIED])
+def test_a_refused_transaction_names_a_file(error: errors.Error) -> None:
+    reply = encode_results([Aborted(error, 0)], [Proposal((Delete("é".encode()),), is_transaction=True)])
+    assert parse([reply]) == [AbortedAt(error, "é".encode())]
+
+
+def test_unknown_explanations_are_kept_and_never_promise_too_much() -> None:
+    assert parse([b"ERR_INTERNAL not applied: the batch could not be read\r\nERR_INTERNAL oops\r\nERR_DENIED\n"]) == [
+        errors.NotApplied(Reason.OTHER, ("the batch could not be read",)),
+        errors.OutcomeUnknown(Reason.OTHER, ("oops",)),
+        errors.Denied(Reason.OTHER, ("",)),
+    ]
+
+
+@pytest.mark.parametrize("size", [PART_BYTES + 1, 3 * PART_BYTES])
+@pytest.mark.parametrize("chunk_bytes", [1000, PART_BYTES, 10 * PART_BYTES])
+def test_large_content_comes_in_pieces(size: int, chunk_bytes: int) -> None:
+    content = (bytes(range(251)) * (size // 251 + 1))[:size]
+    data = b"CONTENTS 3 %d 0\r\n%b\r\nOK 4\r\n" % (size, content)
+    head, *pieces, follower = parse(split(data, range(0, len(data), chunk_bytes)))
+    assert (head, follower) == (Streamed(Contents(File(3, 0, size, b""), 0), size), 4)
+    assert all(pieces)
+    assert b"".join(pieces) == content  # type: ignore[arg-type]
+
+
+def test_pieces_come_as_they_arrive_but_the_last_one_waits_for_the_line_end() -> None:
+    parser = ReplyParser()
+    parser.feed(b"DUMP 1 1\r\nFILE 1 %d 0 a\r\n" % (PART_BYTES + 2))
+    assert [*iter(parser.next_item, None)][-1] == Streamed(
+        FilePage([(b"a", File(1, 0, PART_BYTES + 2, b""))], 0), PART_BYTES + 2
+    )
+    for chunk, items in ((bytes(PART_BYTES), [bytes(PART_BYTES)]), (b"xy\r", []), (b"\n", [b"xy"])):
+        parser.feed(chunk)
+        assert [*iter(parser.next_item, None)] == items
+        assert not parser.is_idle
+
+
+def test_chunks_can_be_fed_ahead() -> None:
+    parser = ReplyParser()
+    for byte in b"CONTENTS 1 2 0\r\nab\r\nOK 2\r\n":
+        parser.feed(bytes([byte]))
+    assert parser.next_item() == Contents(File(1, 0, 2, b"ab"), 0)
+    assert not parser.is_idle
+    assert parser.next_item() == 2
+    assert parser.is_idle
+
+
+@pytest.mark.parametrize(
+    "data",
+    [
+        b"\r\n",
+        b"HTTP/1.1 400 Bad Request\r\n",
+        b"OK x\r\n",
+        b"OK -1\r\n",
+        b"OK " + b"9" * 5000 + b"\r\n",
+        b"x" * 8192,
+        b"ERR_NEW\r\n",
+        b"ERR_VERSION\r\n",
+        b"CONTENTS 1 2\r\n",
+        b"CONTENTS 1 2 0\r\nabc\r\n",
+        b"CONTENTS 1 200000 0\r\n" + bytes(200_002),
+        b"EVENT 1 rename 0 0 - a\r\n",
+        b"STATUS 1\r\n{\r\n",
+        b"STATUS 2\r\n[]\r\n",
+        b"STATUS 9999\r\n" + b"[" * 9999 + b"\r\n",
+        b"LIST 7\r\na 1 2 3\r\n",
+        b"LIST 14\r\na 1 2 3\nb 1 2\n\r\n",
+        b"LIST 99999\r\n" + b"x" * 9000,
+        b"USERS 7\r\na boss\n\r\n",
+        b"FILE 1 0 0 a\r\n",
+        b"DUMP 1 1\r\nEND\r\n",
+        b"DUMP 1 0\r\nFILE 1 0 0 a\r\n",
+        b"SETTINGS 0\r\n\r\nOK\r\n",
+    ],
+    ids=lambda data: repr(data[:24]),
+)
+def test_a_malformed_reply_ends_the_conversation(data: bytes) -> None:
+    parser = ReplyParser()
+    parser.feed(data)
+    with pytest.raises(MalformedReplyError):
+        [*iter(parser.next_item, None)]
+    parser.feed(b"OK\r\n")
+    with pytest.raises(MalformedReplyError, match="earlier"):
+        parser.next_item()
+    assert not parser.is_idle
+
+
+_WORDS = b"OK CONTENTS STAT LIST LOG DUMP FILE END SETTINGS EVENT CHANGE USERS QUOTAS STATUS ERR_BUSY write token 0 1 9"
+_LINES = st.lists(st.sampled_from(_WORDS.split()) | st.binary(max_size=3), min_size=1, max_size=7).map(b" ".join)
+
+
+@given(st.lists(_LINES, max_size=4).map(b"\r\n".join), CUTS)
+def test_any_bytes_raise_no_other_exception(data: bytes, cuts: Iterable[int]) -> None:
+    with suppress(MalformedReplyError):
+        whole = parse([data], is_complete=False)
+        assert rows(parse(split(data, cuts), is_complete=False)) == rows(whole)

@@ -1,0 +1,95 @@
+"""Runs of plain writes have the same effect on the shortcut as one by one."""
+
+from __future__ import annotations
+
+from io import BytesIO
+
+import pytest
+from hypothesis import given, settings
+from hypothesis import strategies as st
+
+from fileserver.model.commands import Proposal, RemoveUser, SetUser
+from fileserver.model.users import BY_CERTIFICATE, BY_SERVER, Author
+from fileserver.store.executor import execute
+from fileserver.store.store import Store
+from tests.stage1_fileserver.store.store_commands import (
+    SECOND_US,
+    append,
+    begin_import,
+    by,
+    encode,
+    new_store,
+    once,
+    propose,
+    quota,
+    run,
+    write,
+)
+
+OPERATOR = Author(b"operator", BY_SERVER)
+ANNA = Author(b"anna", 1)
+ADD_ANNA = propose(SetUser(b"anna", b"admin \ntoken salt hash", exists=False))
+NAMES = st.sampled_from([b"a/1", b"a/2", b"a/3", b"b"])
+AUTHORS = st.sampled_from([None, Author(b"tom"), ANNA, ANNA, Author(b"anna", 9), Author(b"bob", BY_CERTIFICATE)])
+OTHERS = st.one_of(
+    st.sampled_from(
+        [
+            ADD_ANNA,
+            propose(SetUser(b"bob", b"write a/", exists=False)),
+            propose(RemoveUser(b"anyone")),
+            begin_import(b"backup", 1),
+        ]
+    ),
+    st.builds(quota, st.sampled_from([b"", b"a/"]), st.sampled_from([0, 5, 999]), st.sampled_from([0, 2, 99])),
+    st.builds(write, NAMES, flags=st.just(7)),
+    st.builds(append, NAMES, st.just(b"line")),
+)
+WRITES = st.builds(by, AUTHORS, st.builds(write, NAMES, st.binary(max_size=4), st.sampled_from([0, 0, 0, 1, -1])))
+REQUEST_IDS = st.none() | st.tuples(st.sampled_from([b"x", b"y", b"z"]), st.sampled_from([1, 1, 1, 1, 1, 0, -1]))
+"""A client, and what it adds to its last number."""
+STEPS = st.tuples(
+    st.lists(OTHERS, max_size=2),
+    st.lists(st.tuples(WRITES, REQUEST_IDS), min_size=1, max_size=5),
+    st.sampled_from([0, 0, 1, 1800, 3600]),
+)
+
+
+def everything_in(store: Store) -> object:
+    history = [*store.history.changes(1, store.version + 1)], store.history.kept_bytes
+    return store.state_hash(), store.view().next_slice(9), [*store.quotas], [*store.clients.items()], history
+
+
+@settings(max_examples=200, deadline=None)
+@given(st.sampled_from([1, 2, 2, 2]), st.booleans(), st.lists(STEPS, max_size=6))
+def test_the_shortcut_has_the_effect_of_the_general_path(cluster_version: int, has_users: bool, steps: list) -> None:
+    fast, general = new_store(cluster_version=cluster_version), new_store(cluster_version=cluster_version)
+    numbers: dict[tuple[bytes, bytes], int] = {}
+    for others, writes, seconds in steps:
+        for store in (fast, general):
+            preparation = [by(OPERATOR, each) for each in [ADD_ANNA] * has_users + others]
+            run(store, *preparation, clock_us=store.clock_us + seconds * SECOND_US)
+        proposals = []
+        for proposal, request_id in writes:
+            if request_id is not None:
+                client, step = request_id
+                key = proposal.author.name if proposal.author and proposal.author.credential else b"", client
+                numbers[key] = numbers.get(key, 0) + step
+                proposal = once(client, numbers[key], proposal)
+            proposals.append(proposal)
+        assert run(fast, *proposals) == [execute(general, 1, proposal) for proposal in proposals]
+        assert everything_in(fast) == everything_in(general)
+
+
+@pytest.mark.parametrize(
+    "proposals",
+    [
+        pytest.param([write(b"a"), write(b"a", b"longer", exptime=5)], id="anonymous"),
+        pytest.param([by(Author(b"tom"), once(b"job", 1, write(b"a"))), write(b"b")], id="named"),
+        pytest.param([by(ANNA, once(b"job", 1, write(b"a"))), by(Author(b"tom"), write(b"b"))], id="signed in"),
+    ],
+)
+def test_what_programs_send_takes_the_shortcut(proposals: list[Proposal]) -> None:
+    """Only the shortcut returns a range. A full quota for other files doesn't matter."""
+    store = new_store()
+    run(store, quota(b"", 999, 9), quota(b"full/", 0, 1), write(b"full/1"), ADD_ANNA)
+    assert store.apply(0, 1, BytesIO(encode(*proposals))) == range(2, 4)
