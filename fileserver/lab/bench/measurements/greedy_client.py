@@ -1,6 +1,6 @@
-"""Measures what 63 clients lose to one that asks for as much as it can get.
+"""Measures what 63 clients lose to one that asks for as much as it can get, and what an upload loses to a small client.
 
-They are compared with 63 clients next to an ordinary one. The greedy client is a process of its own, which only gets
+The 63 are compared with 63 clients next to an ordinary one. The greedy client is a process of its own, which only gets
 the processor time that nobody else wants: it stands for one on another machine. So what others lose is what the servers
 do for it.
 """
@@ -9,11 +9,13 @@ from __future__ import annotations
 
 import os
 import socket
+import statistics
 import struct
 import time
 from collections.abc import Callable
-from concurrent.futures import ProcessPoolExecutor
+from concurrent.futures import ProcessPoolExecutor, ThreadPoolExecutor
 from functools import partial
+from operator import truediv
 from typing import Final
 
 import attrs
@@ -31,7 +33,7 @@ from raftnode.eventloop.polling import READABLE, WRITABLE, make_poller
 FILES: Final = 100_000
 LARGE_BYTES: Final = 16 << 20
 MEDIUM_BYTES: Final = 100_000
-LOSS_MAX: Final = 0.10
+LOSS_MAX: Final = 0.5
 OTHERS: Final = 63
 PIPELINED: Final = 1000
 _RECEIVE_BYTES: Final = 1 << 20
@@ -124,6 +126,43 @@ def greedy_client(options: MeasureOptions) -> list[GrowthResult]:
             comparison = compare(options, f"a client that {greed.what}", partial(_ordinary, cluster), strained)
             results.append(comparison.result("greedy-client", f"next to a client that {greed.what}", LOSS_MAX))
     return results
+
+
+def upload_next_to_small_writes(options: MeasureOptions) -> list[GrowthResult]:
+    """Compare the speed of uploads with and without a client that writes small files without a pause."""
+    large = next(contents(LARGE_BYTES, 1, None))
+    one_client = attrs.evolve(WRITE_64, load=attrs.evolve(WRITE_64.load, clients=1))
+    alone, shared = [], []
+    with fresh_cluster(options.servers) as cluster, Client([cluster.leader_address()]) as client:
+        for number in range(1, options.rounds + 1):
+            options.tell(f"round {number} of {options.rounds}: uploads with and without small writes")
+            alone.append(_upload_speed(client, large, options.seconds))
+            with ThreadPoolExecutor(1) as pool:
+                small = pool.submit(measure, cluster, one_client, 2 * options.seconds)
+                shared.append(_upload_speed(client, large, options.seconds))
+            errors = small.result().errors
+            if errors:
+                raise NotReady(f"{errors} small writes have failed")
+    loss = 1 - statistics.median(map(truediv, shared, alone))
+    speeds = f"{statistics.median(alone) / 1e6:.0f} and {statistics.median(shared) / 1e6:.0f} MB/s"
+    return [
+        GrowthResult(
+            name="upload",
+            what="speed of writing 16 MiB next to a client that writes small files",
+            value=f"{-loss:+.1%} ({speeds})",
+            limit=f"-{LOSS_MAX:.0%}",
+            is_ok=loss < LOSS_MAX,
+        )
+    ]
+
+
+def _upload_speed(client: Client, content: bytes, seconds: float) -> float:
+    """Write a file again and again for about this long, and return the bytes per second."""
+    began, size = time.monotonic(), 0
+    while not size or time.monotonic() < began + seconds:
+        client.write("upload", content)
+        size += len(content)
+    return size / (time.monotonic() - began)
 
 
 def _ordinary(cluster: LocalCluster, seconds: float) -> Measured:

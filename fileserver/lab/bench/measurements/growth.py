@@ -17,7 +17,7 @@ from fileserver.lab.bench.cpu import CpuMeter
 from fileserver.lab.bench.load import generator
 from fileserver.lab.bench.load.clients import connect_all
 from fileserver.lab.bench.local import LocalCluster, wait_until
-from fileserver.lab.bench.measurements.greedy_client import greedy_client
+from fileserver.lab.bench.measurements.greedy_client import greedy_client, upload_next_to_small_writes
 from fileserver.lab.bench.measurements.once import once
 from fileserver.lab.bench.measurements.rounds import MeasureOptions, compare, fill, fresh_cluster, measure
 from fileserver.lab.bench.results import GrowthResult
@@ -287,6 +287,7 @@ GROWTH: Final[dict[str, Callable[[MeasureOptions], list[GrowthResult]]]] = {
     "watches": watches,
     "once": once,
     "greedy-client": greedy_client,
+    "upload": upload_next_to_small_writes,
     "idle-cpu": idle_cpu,
     "memory": memory,
     "failover": failover,
