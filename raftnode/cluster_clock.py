@@ -46,13 +46,14 @@ _OF_VOTERS = (RequestVote, RequestVoteResult)
 class ClusterClock:
     """One server's reading of cluster time."""
 
-    __slots__ = ("_heard_us", "_monotonic_us", "_offset_us", "missed_us")
+    __slots__ = ("_gained_us", "_heard_us", "_monotonic_us", "_offset_us", "missed_us")
 
     def __init__(self, monotonic_us: Callable[[], int], start_us: int = 0) -> None:
         """Begin at ``start_us``; ``monotonic_us`` reads the server's own clock, which never goes back."""
         self._monotonic_us = monotonic_us
         self._offset_us = start_us - monotonic_us()
         self._heard_us = _NEVER_US  # When a leader last told the time of this line, or this server began to lead.
+        self._gained_us = 0  # How far readings have recently jumped ahead, less the time that has passed.
         self.missed_us = 0
         """How long the server's own clock has stood still in all, as far as that is known."""
 
@@ -76,8 +77,12 @@ class ClusterClock:
 
     def _set(self, offset_us: int) -> None:
         ahead_us = offset_us - self._offset_us
-        if ahead_us > MISSED_US_MIN and self._heard_us != _NEVER_US:
-            self.missed_us += ahead_us
+        if ahead_us > 0 and self._heard_us != _NEVER_US:
+            # Heartbeats that have queued up during a pause move the reading in many small steps.
+            self._gained_us = max(self._gained_us - (self._monotonic_us() - self._heard_us), 0) + ahead_us
+            if self._gained_us > MISSED_US_MIN:
+                self.missed_us += self._gained_us
+                self._gained_us = 0
         self._offset_us = offset_us
 
     def hear_leader(

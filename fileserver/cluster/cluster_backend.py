@@ -114,12 +114,16 @@ class ClusterBackend:
         """Read the clock that tells how old requests are. It counts the time for which this server stood still."""
         return self._own_now_us() + self._node.clock.missed_us
 
+    def _was_suspended(self) -> bool:
+        missed_us = self._node.clock.missed_us
+        return self._suspension.look(self._own_now_us() + missed_us, missed_us)
+
     # For whoever runs it
 
     def turn(self) -> None:
         """Let the node take a turn. The replies that it leads to are ready to be sent afterwards."""
         self._node.disk_space.is_memory_full = self.memory.refusal is not None
-        if self._suspension.look(self._now_us()):
+        if self._was_suspended():
             self._give_up_late_requests()
         self._node.turn(self)
         if self._clock_waiters:
@@ -252,7 +256,7 @@ class ClusterBackend:
     def refusal(self) -> Error | None:
         """Return why no change can be accepted now, if so."""
         node = self._node
-        if self._suspension.look(self._now_us()):
+        if self._was_suspended():
             return NotApplied(Reason.SUSPENDED)
         if node.refuses_changes:
             return NotApplied(Reason.DISK_FULL)
@@ -313,7 +317,7 @@ class ClusterBackend:
         if self._next_batch is not None and (self._waiting_since_us <= oldest_us or unavailable):
             waiting, self._next_batch = self._next_batch, None
             waiting.failed(self._timed_out())
-        uploads_progress = self._bulk_progress_us > oldest_us and not self._suspension.look(now_us)
+        uploads_progress = self._bulk_progress_us > oldest_us and not self._was_suspended()
         for batch, changes in [*self._changes.items()]:
             is_late = changes.since_us <= oldest_us and not (uploads_progress and changes.submission.lane is Lane.BULK)
             if batch.is_awaited and (is_late or (unavailable and not changes.submission.proposed)):

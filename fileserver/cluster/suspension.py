@@ -25,11 +25,12 @@ class Suspension:
     _longest_us: int
     """A server that runs looks at its clock more often than this."""
     _looked_us: int
+    _missed_us: int = attrs.field(default=0, init=False)
     _refuses_until_us: int = attrs.field(default=0, init=False)
 
-    def look(self, now_us: int) -> bool:
-        """Return whether requests that arrive now may be old."""
-        if now_us > self._looked_us + self._longest_us:
+    def look(self, now_us: int, missed_us: int = 0) -> bool:
+        """Return whether requests that arrive now may be old. ``missed_us`` is how long the clock has stood still."""
+        if now_us > self._looked_us + self._longest_us or missed_us != self._missed_us:
             self._refuses_until_us = now_us + REFUSAL_US
-        self._looked_us = now_us
+        self._looked_us, self._missed_us = now_us, missed_us
         return now_us < self._refuses_until_us

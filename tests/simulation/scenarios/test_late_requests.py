@@ -128,3 +128,9 @@ def test_a_server_that_stood_still_does_not_come_out_with_what_was_asked_of_it(c
 def test_nor_does_one_whose_clock_stood_still_too(cluster: Cluster) -> None:
     """As in a virtual machine that was paused."""
     stand_still(cluster, with_clock=True)
+
+
+@scenario(Settings(servers=3))
+def test_nor_does_one_that_would_propose_them_again_before_they_time_out(cluster: Cluster) -> None:
+    """The heartbeats that have waited for it tell it the time in small steps."""
+    stand_still(cluster, with_clock=True)

@@ -18,3 +18,10 @@ def test_one_that_stood_still_does_so_for_a_moment() -> None:
     assert suspension.look(resumed_us)
     assert suspension.look(resumed_us + REFUSAL_US - 1)
     assert not suspension.look(resumed_us + REFUSAL_US)
+
+
+def test_so_does_one_that_learns_in_steps_how_long_its_clock_stood_still() -> None:
+    suspension = Suspension(LONGEST_US, 0)
+    missed_us = LONGEST_US - 1
+    assert suspension.look(missed_us, missed_us)
+    assert not suspension.look(missed_us + REFUSAL_US, missed_us)

@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from raftnode.cluster_clock import DRIFT_US, ClusterClock
+from raftnode.cluster_clock import DRIFT_US, MISSED_US_MIN, ClusterClock
 from raftnode.disk_tasks.kept_clock import latest_time_us
 from raftnode.sessions.entries import encode_tick
 from raftnode.sessions.replica import Replica
@@ -244,3 +244,14 @@ def test_clocks_that_influence_each_other_are_never_fast(
         readings = [clock.now_us() for clock in clocks]
         assert all(before <= reading <= elapsed_us for before, reading in zip(last, readings, strict=True))
         last = readings
+
+
+@pytest.mark.parametrize(("own_step_us", "has_stood_still"), [(0, True), (60_000, False)], ids=["paused", "slow"])
+def test_many_small_steps_at_once_show_that_it_stood_still(own_step_us: int, has_stood_still: bool) -> None:
+    own = Monotonic()
+    clock = ClusterClock(own)
+    clock.lead()
+    for reading_us in range(0, 10 * MISSED_US_MIN, 100_000):
+        own.now_us += own_step_us
+        clock.observe(reading_us, own.now_us)
+    assert clock.missed_us >= 8 * MISSED_US_MIN if has_stood_still else clock.missed_us == 0
