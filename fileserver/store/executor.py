@@ -135,6 +135,8 @@ def _write_all(state: State, writes: Writes) -> range | None:
     names, authors, credentials, clock_us = writes.names, writes.authors, writes.credentials, state.clock_us
     if state.unfinished_import is not None:
         return None
+    if writes.if_versions and not state.table.has_versions(names, writes.if_versions):
+        return None
     if state.users.by_name or state.table.quotas:
         # Servers of version 1 keep such writes in separate rows of the history, which is trimmed by row.
         if state.cluster_version < TYPED_BATCHES_SINCE or not state.table.has_room(names, writes.sizes):

@@ -80,6 +80,11 @@ class FileTable:
         """Count the files whose names start with ``prefix``."""
         return int(self.names.bisect_right(prefix + _LAST_SUFFIX) - self.names.bisect_left(prefix))
 
+    def has_versions(self, names: Sequence[Name], versions: Sequence[int]) -> bool:
+        """Return whether these are different files, and each has its version; 0 means that it doesn't exist."""
+        current = [self.files.get(name, NO_FILE)[0] for name in names]
+        return current == [*versions] and len(set(names)) == len(names)
+
     # Changes
 
     def put(self, name: Name, file: StoredFile) -> None:

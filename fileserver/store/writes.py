@@ -1,34 +1,35 @@
 """Runs of plain writes, which are encoded and executed by column.
 
-Most proposals consist of one small `Write`, and every server executes every one of them. Without an object for each,
-that takes a fraction of the time.
+Most proposals consist of one small `Write` or `Cas`, and every server executes every one of them. Without an
+object for each, that takes a fraction of the time.
 """
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from itertools import repeat
 
 import attrs
 
-from fileserver.model.commands import Proposal, RequestId, Write
+from fileserver.model.commands import Cas, Proposal, RequestId, Write
 from fileserver.model.contents import PART_BYTES
 from fileserver.model.files import Exptime, Name
 from fileserver.model.users import Author
 
 
-def is_plain_write(proposal: Proposal) -> bool:
-    """Return whether a proposal can be part of `Writes`."""
+def run_type(proposal: Proposal) -> type[Write | Cas] | None:
+    """Return the type of the commands in the `Writes` that a proposal can be part of; None if it isn't plain."""
     if proposal.is_transaction or proposal.upload is not None or len(proposal.commands) != 1:
-        return False
+        return None
     command = proposal.commands[0]
-    return (
-        type(command) is Write
+    is_plain = (
+        (type(command) is Write or type(command) is Cas)
         and not command.attributes
         and type(command.content) is bytes
         and len(command.content) <= PART_BYTES
         and (proposal.once is None or proposal.once.number != 0)
     )
+    return type(command) if is_plain else None  # type: ignore[return-value]
 
 
 @attrs.define(weakref_slot=False)
@@ -45,10 +46,15 @@ class Writes:
     clients: Sequence[bytes] = ()
     numbers: Sequence[int] = ()
     """With ``clients``, the request ids; 0 for a write that has none."""
+    if_versions: Sequence[int] = ()
+    """If not empty, all commands are `Cas`."""
 
     def proposals(self) -> list[Proposal]:
         """Return a proposal for each write."""
-        commands = map(Write, self.names, self.contents, self.exptimes or repeat(0))
+        exptimes = self.exptimes or repeat(0)
+        commands: Iterator[Write | Cas] = map(Write, self.names, self.contents, exptimes)
+        if self.if_versions:
+            commands = map(Cas, self.names, self.contents, self.if_versions, exptimes)
         authors = map(Author, self.authors or repeat(b""), self.credentials or repeat(0))
         ids = map(RequestId, self.clients or repeat(b""), self.numbers or repeat(0))
         return [

@@ -4,7 +4,7 @@ Theory of operation
     A batch is the byte 2, any number of sections, and the byte 255. If it has much content that compresses well, it is
     the byte 3, the size of the rest (4 bytes), and the rest as an LZ4 block. Numbers are little-endian.
 
-    A section starts with its kind (1 byte) and a count (4 bytes). Kinds below 16 are runs of that many plain writes
+    A section starts with its kind (1 byte) and a count (4 bytes). Kinds below 32 are runs of that many plain writes
     (:mod:`fileserver.store.writes`), by column. Each bit of the kind adds columns::
 
         always   names, content
@@ -12,6 +12,7 @@ Theory of operation
         2        authors
         4        credentials
         8        clients, request numbers
+        16       required versions, which make each write a cas
 
     A column of numbers has 8 bytes for each. A column of strings has all their sizes (4 bytes for content, otherwise 1)
     and then all their bytes.
@@ -40,7 +41,7 @@ from typing import Any, Final, TypeAlias
 import attrs
 import cbor2
 
-from fileserver.model.commands import DECLARATIONS, Command, Proposal, RequestId, Upload
+from fileserver.model.commands import DECLARATIONS, Cas, Command, Proposal, RequestId, Upload
 from fileserver.model.contents import PART_BYTES, as_content, pieces_of, size_of
 from fileserver.model.files import MAX_EXPTIME_SECONDS
 from fileserver.model.users import ANONYMOUS, Author
@@ -49,7 +50,7 @@ from fileserver.store.formats import legacy
 from fileserver.store.formats.columns import numbers_column, sizes_column
 from fileserver.store.formats.compression import CONTENT_BYTES_MIN, compress_block, decompress_block
 from fileserver.store.formats.fields import check_proposal
-from fileserver.store.writes import Writes, is_plain_write
+from fileserver.store.writes import Writes, run_type
 
 __all__ = ["BadBatch", "Payload", "Writes", "decode_batch", "encode_batch"]
 
@@ -62,8 +63,8 @@ _COMPRESSED: Final = b"\3"
 _END: Final = b"\xff"
 _SIZE: Final = struct.Struct("<I")
 _SECTION: Final = struct.Struct("<BI")
-_EXPTIMES, _AUTHORS, _CREDENTIALS, _ONCE = 1, 2, 4, 8
-_RUN_KINDS: Final = frozenset(kind for kind in range(16) if kind & (_AUTHORS | _CREDENTIALS) != _CREDENTIALS)
+_EXPTIMES, _AUTHORS, _CREDENTIALS, _ONCE, _CAS = 1, 2, 4, 8, 16
+_RUN_KINDS: Final = frozenset(kind for kind in range(32) if kind & (_AUTHORS | _CREDENTIALS) != _CREDENTIALS)
 _ROWS: Final = 128
 _ROWS_DEPTH: Final = 7
 """The section, a proposal, its commands, a command, its attributes, an attribute, and a string."""
@@ -90,9 +91,9 @@ def encode_batch(proposals: Sequence[Proposal], cluster_version: int, *, compres
     parts = [_PLAIN]
     content_bytes = 0
     try:
-        for are_plain, group in groupby(proposals, is_plain_write):
-            if are_plain:
-                content_bytes += _encode_run(group, parts)
+        for command_type, group in groupby(proposals, run_type):
+            if command_type is not None:
+                content_bytes += _encode_run([*group], parts)
             else:
                 content_bytes += _encode_rows(group, parts, cluster_version)
     except struct.error as error:
@@ -104,7 +105,7 @@ def encode_batch(proposals: Sequence[Proposal], cluster_version: int, *, compres
     return plain
 
 
-def _encode_run(proposals: Iterable[Proposal], parts: list[bytes]) -> int:
+def _encode_run(proposals: Sequence[Proposal], parts: list[bytes]) -> int:
     """Add a section of plain writes to ``parts``, and return the size of their content."""
     names, contents, exptimes, authors, credentials, clients, numbers = [], [], [], [], [], [], []
     for proposal in proposals:
@@ -133,6 +134,9 @@ def _encode_run(proposals: Iterable[Proposal], parts: list[bytes]) -> int:
     if any(numbers):
         kind |= _ONCE
         parts += bytes(map(len, clients)), *clients, numbers_column(count).pack(*numbers)
+    if type(proposals[0].commands[0]) is Cas:
+        kind |= _CAS
+        parts.append(numbers_column(count).pack(*[each.commands[0].if_version for each in proposals]))  # type: ignore[union-attr]
     parts[head] = _SECTION.pack(kind, count)
     return sum(sizes)
 
@@ -214,6 +218,8 @@ def _decode_run(kind: int, count: int, read: _Read) -> Writes:
     if kind & _ONCE:
         writes.clients = tuple(map(read, read(count)))
         writes.numbers = numbers_column(count).unpack(read(8 * count))
+    if kind & _CAS:
+        writes.if_versions = numbers_column(count).unpack(read(8 * count))
     return writes
 
 

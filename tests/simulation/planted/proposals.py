@@ -47,6 +47,16 @@ class FastPathIgnoresQuotas(BuggyServer):
         return patch.object(FileTable, "has_room", lambda *_: True)
 
 
+class FastPathIgnoresVersions(BuggyServer):
+    """Two clients replace the same version of a file, and both are told that they have succeeded."""
+
+    conditions = "faults=none think-us=100000"
+
+    def patched(self) -> AbstractContextManager[object]:
+        """Find the required versions for every run of cas."""
+        return patch.object(FileTable, "has_versions", lambda *_: True)
+
+
 class FastPathIgnoresRequestIds(BuggyServer):
     """A write that is sent again overwrites what another client has written in between."""
 

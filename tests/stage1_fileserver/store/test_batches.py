@@ -111,7 +111,7 @@ def test_the_format_does_not_change() -> None:
 
 
 def test_other_proposals_only_interrupt_a_run_of_writes() -> None:
-    payload = encode(*[write(b"a")] * 30, cas(b"a", 0), *[SAMPLE[0]] * 33)
+    payload = encode(*[write(b"a")] * 30, delete(b"a"), *[SAMPLE[0]] * 33)
     assert [*map(type, decode_batch(BytesIO(payload), 2))] == [Writes, Proposal, Writes]
 
 
@@ -219,7 +219,7 @@ def legacy(*rows: tuple[int, int, int, bytes]) -> bytes:
     [
         (b"", "no batches that start"),
         (cbor2.dumps([1, b"name", 0, 0, b""]), "no batches that start with 0x85"),
-        (section(16, 1, bytes(5)), "unknown kind 16"),
+        (section(32, 1, bytes(5)), "unknown kind 32"),
         (section(4, 1, bytes(13)), "unknown kind 4"),
         (section(0, 0, b""), "empty"),
         (section(0, 2**32 - 1, b""), "truncated"),

@@ -8,7 +8,8 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from fileserver.model.commands import Proposal, RemoveUser, SetUser
+from fileserver.model.commands import Cas, Proposal, RemoveUser, SetUser
+from fileserver.model.errors import WrongVersion
 from fileserver.model.users import BY_CERTIFICATE, BY_SERVER, Author
 from fileserver.store.executor import execute
 from fileserver.store.store import Store
@@ -44,7 +45,9 @@ OTHERS = st.one_of(
     st.builds(write, NAMES, flags=st.just(7)),
     st.builds(append, NAMES, st.just(b"line")),
 )
-WRITES = st.builds(by, AUTHORS, st.builds(write, NAMES, st.binary(max_size=4), st.sampled_from([0, 0, 0, 1, -1])))
+EXPTIMES = st.sampled_from([0, 0, 0, 1, -1])
+CAS = st.builds(Cas, NAMES, st.binary(max_size=4), st.sampled_from([0, 0, 0, 1, 2, 3, -1]), EXPTIMES).map(propose)
+WRITES = st.builds(by, AUTHORS, st.builds(write, NAMES, st.binary(max_size=4), EXPTIMES) | CAS)
 REQUEST_IDS = st.none() | st.tuples(st.sampled_from([b"x", b"y", b"z"]), st.sampled_from([1, 1, 1, 1, 1, 0, -1]))
 """A client, and what it adds to its last number."""
 STEPS = st.tuples(
@@ -59,7 +62,7 @@ def everything_in(store: Store) -> object:
     return store.state_hash(), store.view().next_slice(9), [*store.quotas], [*store.clients.items()], history
 
 
-@settings(max_examples=200, deadline=None)
+@settings(max_examples=400, deadline=None)
 @given(st.sampled_from([1, 2, 2, 2]), st.booleans(), st.lists(STEPS, max_size=6))
 def test_the_shortcut_has_the_effect_of_the_general_path(cluster_version: int, has_users: bool, steps: list) -> None:
     fast, general = new_store(cluster_version=cluster_version), new_store(cluster_version=cluster_version)
@@ -84,6 +87,7 @@ def test_the_shortcut_has_the_effect_of_the_general_path(cluster_version: int, h
     "proposals",
     [
         pytest.param([write(b"a"), write(b"a", b"longer", exptime=5)], id="anonymous"),
+        pytest.param([propose(Cas(b"a", b"", 0)), once(b"job", 1, propose(Cas(b"b", b"", 0)))], id="cas"),
         pytest.param([by(Author(b"tom"), once(b"job", 1, write(b"a"))), write(b"b")], id="named"),
         pytest.param([by(ANNA, once(b"job", 1, write(b"a"))), by(Author(b"tom"), write(b"b"))], id="signed in"),
     ],
@@ -93,3 +97,8 @@ def test_what_programs_send_takes_the_shortcut(proposals: list[Proposal]) -> Non
     store = new_store()
     run(store, quota(b"", 999, 9), quota(b"full/", 0, 1), write(b"full/1"), ADD_ANNA)
     assert store.apply(0, 1, BytesIO(encode(*proposals))) == range(2, 4)
+
+
+def test_only_one_of_two_equal_cas_in_a_run_succeeds() -> None:
+    create = propose(Cas(b"a", b"", 0))
+    assert run(new_store(), create, create) == [1, WrongVersion(1)]
