@@ -39,6 +39,7 @@ _RETRY_SECONDS: Final = 10
 _TITLES: Final = {ListFiles: "list", Dump: "dump", Log: "log"}
 
 Stream: TypeAlias = Generator[Part | Error | None, None, None]
+_Pages: TypeAlias = Generator[Part | None, None, Error | None]
 
 
 class Streams:
@@ -67,7 +68,8 @@ class Streams:
                 case ListFiles():
                     yield from self._queued(caller, self._list(caller, query, prefixes))
                 case Log():
-                    yield from self._queued(caller, self._log(caller, query, prefixes))
+                    if error := (yield from self._queued(caller, self._log(caller, query, prefixes))):
+                        yield error  # Only after leaving the queue: the client may not read it for a long time.
                 case Dump():
                     yield from self._dump(caller, query, prefixes)
                 case _:
@@ -89,19 +91,19 @@ class Streams:
             yield None
         return outcome[0]
 
-    def _queued(self, caller: Caller, stream: Stream) -> Stream:
+    def _queued(self, caller: Caller, stream: _Pages) -> _Pages:
         queue = self._queue
         queue.append(caller)
         try:
             while caller not in queue[:COLLECTED_MAX]:
                 yield None
-            yield from stream
+            return (yield from stream)
         finally:
             queue.remove(caller)
             for each in queue[:COLLECTED_MAX]:
                 each.resume()
 
-    def _list(self, caller: Caller, query: ListFiles, prefixes: tuple[Name, ...]) -> Stream:
+    def _list(self, caller: Caller, query: ListFiles, prefixes: tuple[Name, ...]) -> _Pages:
         clock_us = self._backend.clock_us()
         left = self._store.files if query.limit is None else query.limit
         with closing(self._store.view(prefixes, query.start)) as view:
@@ -109,19 +111,20 @@ class Streams:
                 left -= len(files)
                 caller.account.cost += ITEM_COST * len(files)
                 yield FilePage(files, clock_us)
+        return None
 
-    def _log(self, caller: Caller, query: Log, prefixes: tuple[Name, ...]) -> Stream:
+    def _log(self, caller: Caller, query: Log, prefixes: tuple[Name, ...]) -> _Pages:
         store, clock_us = self._store, self._backend.clock_us()
         oldest = store.history.first_version
         if 0 < query.first < oldest:
-            yield Gone(oldest)
-            return
+            return Gone(oldest)
         start, end = query.first or oldest, min(query.last or store.version, store.version) + 1
         # A log of several pages needs a copy, since the history moves on. Most of the copy is shared.
         events = (store.history if end - start < _LOG_PAGE_ITEMS else store.history.copy()).changes(start, end)
         while page := [*islice(events, _LOG_PAGE_ITEMS)]:
             caller.account.cost += 2 * ITEM_COST * len(page)
             yield EventPage([event for event in page if event.name.startswith(prefixes)], clock_us)
+        return None
 
     def _dump(self, caller: Caller, query: Dump, prefixes: tuple[Name, ...]) -> Stream:
         if len(self._dumps) >= DUMPS_MAX:

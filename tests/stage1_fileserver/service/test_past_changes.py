@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import pytest
 
+from fileserver.frontends.conversation import OUTPUT_BYTES_MAX
 from fileserver.model.commands import Append, Delete, Write
 from fileserver.model.contents import PART_BYTES
+from fileserver.service.streams import COLLECTED_MAX
 from fileserver.store.history import History
 from tests.stage1_fileserver.fake_backend import SECOND_US, Client
 
@@ -102,3 +104,16 @@ def test_a_long_log_takes_several_turns() -> None:
     reply = client.takes_all()
     assert reply.count(b"\n") == 6000 + 2
     assert b"late" not in reply
+
+
+def test_refused_logs_that_nobody_reads_do_not_hold_up_lists() -> None:
+    client = Client()
+    client.backend.store.skip_versions()
+    size = OUTPUT_BYTES_MAX - len(b"CONTENTS 1000000000001 1048576 0\r\n\r\n")
+    assert client.asks(b"write x %d\r\n%b\r\n" % (size, bytes(size))).startswith(b"OK")
+    for _ in range(COLLECTED_MAX):
+        deaf = Client(client.server)
+        deaf.sends(b"read x\r\nlog 1\r\n")
+        client.server.complete_all()
+        assert deaf.conversation.output[-1].startswith(b"ERR_GONE")
+    assert client.asks(b"list\r\n").startswith(b"LIST")
