@@ -388,7 +388,7 @@ class Conversation(Generic[RequestT]):
         return buffers
 
     def sent(self, size: int) -> None:
-        """Remove so many bytes from the output."""
+        """Remove ``size`` bytes from the start of the output."""
         self.unsent_bytes -= size
         if self._awaits_room and self.unsent_bytes <= OUTPUT_BYTES_MAX:
             self._awaits_room = False

@@ -64,7 +64,7 @@ class Transaction:
         return invalid(why)
 
     def commit(self, once: RequestId | None) -> Proposal | Error:
-        """Return the proposal that executes everything, or why there is none."""
+        """Return the proposal that executes everything, or the error that prevents it."""
         return self._error or Proposal(tuple(self._commands), once, is_transaction=True)
 
     def close(self) -> None:

@@ -51,7 +51,7 @@ class Author:
     """Who makes a request."""
 
     name: bytes
-    """The user who has signed in, or else the name that the client has given itself."""
+    """The signed-in user, or else the name that the client has given itself."""
     credential: int = NOT_SIGNED_IN
     """How the client has proved that it is this user."""
 

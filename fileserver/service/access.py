@@ -34,7 +34,7 @@ class AccessControl:
     """Knows what the clients of one server may do."""
 
     def __init__(self, store: Store, operator_token: bytes = b"", audit_log: AuditLog | None = None) -> None:
-        """``operator_token`` is known only to those who can read this server's files."""
+        """``operator_token`` is in a file of this server, which only its operator can read."""
         self._store: Final = store
         self._operator_token: Final = operator_token
         self._audit_log: Final = audit_log
@@ -88,7 +88,7 @@ class AccessControl:
         return bool(credential)
 
     def answer_failed_sign_ins(self) -> None:
-        """Answer those who have waited since before the last call. Call this once a second, to slow down guessing."""
+        """Answer the sign-ins that failed before the last call. Call this once a second, to slow down guessing."""
         due, self._older_failed_sign_ins, self._failed_sign_ins = self._older_failed_sign_ins, self._failed_sign_ins, []
         for caller in due:
             guarded(caller, caller.failed, _WRONG_TOKEN)

@@ -34,7 +34,7 @@ class ChangeBatch:
         return bool(self._groups)
 
     def add(self, recipient: Recipient, proposals: Sequence[Proposal], commands: int, content_bytes: int) -> None:
-        """Add the proposals of one client, which have so many commands and so much content."""
+        """Add the proposals of one client, with their number of commands and size of content."""
         self.proposals += proposals
         self.commands += commands
         self.content_bytes += content_bytes

@@ -154,7 +154,7 @@ class Service:
             caller.account.cost += commands * CHANGE_COST + size // REPLICATED_BYTES_PER_COST
 
     def synchronize(self, caller: Caller, count: int) -> None:
-        """Wait until the store has every acknowledged change, for so many queries about files, users or quotas."""
+        """Wait until the store has every acknowledged change, for ``count`` queries about files, users or quotas."""
         batch = self._reads
         batch.callers.append(caller)
         batch.queries += count
