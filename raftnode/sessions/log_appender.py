@@ -33,7 +33,7 @@ RETURNING: Final = 0.95
 WAIT_FRACTION: Final = 3
 WAIT_US_MAX: Final = 2_000
 """A round waits for them for a third of the time that the last one took, and at most this long."""
-FORWARDED_FACTOR: Final = 4
+FORWARDED_FACTOR: Final = 3
 """Both limits are this much higher after a round with batches of other servers, whose clients are two hops further."""
 
 
@@ -59,6 +59,7 @@ class LogAppender:
         self._gathered_bytes = 0
         """The size of the next round so far, including changes that the application still holds."""
         self._expected_bytes = 0.0
+        self._wait_us = 0
         self._wait_until_us = 0
         self._is_contended = False
         """Whether changes have arrived while a round was in flight, since the last wait that timed out."""
@@ -73,7 +74,7 @@ class LogAppender:
         """Forget the last term: what its leader has appended isn't known here."""
         self.clear()
         self._appended.clear()
-        self._round_index = self._gathered_bytes = self._wait_until_us = 0
+        self._round_index = self._gathered_bytes = self._wait_us = self._wait_until_us = 0
         self._round_begun_us = None
         self._last_stamp_us = self._replica.clock_us
 
@@ -127,10 +128,13 @@ class LogAppender:
             return True
         clock_us = self._clock.now_us()
         if self._round_begun_us is not None:
-            wait_us = min((clock_us - self._round_begun_us) // WAIT_FRACTION, WAIT_US_MAX)
-            self._wait_until_us = clock_us + self._wait_factor * wait_us
+            self._wait_us = self._wait_factor * min((clock_us - self._round_begun_us) // WAIT_FRACTION, WAIT_US_MAX)
+            self._wait_until_us = clock_us + self._wait_us
             self._expected_bytes = earlier_bytes + RETURNING * self._round_bytes
             self._round_begun_us = None
+        elif self._wait_us and self._gathered_bytes > earlier_bytes:
+            # Replying to many clients takes longer than the wait, so it starts again when the first one returns.
+            self._wait_until_us, self._wait_us = clock_us + self._wait_us, 0
         if self._gathered_bytes >= self._expected_bytes:
             return True
         self._is_contended = clock_us < self._wait_until_us

@@ -134,7 +134,7 @@ def test_a_round_waits_for_the_clients_of_the_last_one_to_join_those_that_came_m
 
 @pytest.mark.parametrize(
     ("round_us", "forwarded", "wait_us"),
-    [(900, False, 300), (900, True, 1_200), (90_000, False, 2_000), (90_000, True, 8_000)],
+    [(900, False, 300), (900, True, 900), (90_000, False, 2_000), (90_000, True, 6_000)],
 )
 def test_a_round_waits_only_briefly(round_us: int, forwarded: bool, wait_us: int) -> None:
     server = contended(round_us, forwarded=forwarded)
@@ -142,6 +142,16 @@ def test_a_round_waits_only_briefly(round_us: int, forwarded: bool, wait_us: int
     server.raft.now_us += wait_us
     server.propose()
     assert len(server.raft.take()) == 1
+
+
+def test_the_wait_starts_again_when_the_first_client_returns() -> None:
+    server = contended(900)
+    server.raft.now_us = 5_000  # The replies took long to send.
+    for payload in (b"a", b"b"):
+        server.submit(payload)
+        server.propose()
+        assert server.deadline_us() == 5_300
+        server.raft.now_us += 100
 
 
 def test_a_client_that_is_left_alone_never_waits_again_whatever_it_writes() -> None:
