@@ -295,11 +295,17 @@ class Conversation(Generic[RequestT]):
         self._fail(error, self._in_flight)
 
     def _fail(self, error: Error, replies: int) -> None:
-        self._service.failures[type(error)] += self._in_flight
-        if isinstance(error, Failure) and error.waited_seconds:
-            self._follows_timeout = bool(self.has_input or self._requests)
         self._queries.clear()
+        self._note_failure(error, self._in_flight)
         self._complete(self._encode_error(error) * replies)
+
+    def _note_failure(self, error: Error, requests: int) -> None:
+        """Count requests that got no result. After a timeout, refuse those that have been waiting behind them."""
+        self._service.failures[type(error)] += requests
+        if isinstance(error, Failure) and error.waited_seconds:
+            self._requests[:0] = self._queries
+            self._queries.clear()
+            self._follows_timeout = bool(self.has_input or self._requests)
 
     def crashed(self, error: Exception) -> None:
         """Log a bug, and close this connection. Nobody knows which of its requests have had an effect."""

@@ -9,10 +9,10 @@ from typing import Final, cast
 
 from fileserver.frontends.conversation import OUTPUT_BYTES_MAX, SIGN_IN_FIRST, Conversation, LongReply, Reply
 from fileserver.frontends.transactions import Transaction
-from fileserver.model.answers import Answer, Done, EventPage, Watching
+from fileserver.model.answers import Answer, Done, EventPage, Part, Watching
 from fileserver.model.commands import Check, Proposal, Result
 from fileserver.model.contents import PART_BYTES
-from fileserver.model.errors import Error, WatchTooSlow, invalid
+from fileserver.model.errors import IMPORTING, Error, WatchTooSlow, invalid
 from fileserver.model.queries import (
     AdminQuery,
     Dump,
@@ -228,7 +228,12 @@ class LineConversation(Conversation[Request]):
 
     def _stream(self, query: StreamQuery) -> LongReply:
         with closing(self._service.stream(self, query)) as parts:
-            yield from encode_stream(query, parts)
+            yield from encode_stream(query, map(self._inspect_part, parts))
+
+    def _inspect_part(self, part: Part | Error | None) -> Part | Error | None:
+        if isinstance(part, Error) and part != IMPORTING:  # As for a read, that is an answer and not a failure.
+            self._note_failure(part, 1)
+        return part
 
     # Watches
 

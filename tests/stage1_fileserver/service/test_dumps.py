@@ -7,7 +7,8 @@ import pytest
 from fileserver.frontends.conversation import OUTPUT_BYTES_MAX
 from fileserver.model.commands import Delete, Write
 from fileserver.model.contents import PART_BYTES, as_content
-from fileserver.model.errors import NotApplied, Reason
+from fileserver.model.errors import Busy, NotApplied, Reason
+from fileserver.protocol.replies import encode_error
 from fileserver.service.streams import DUMPS_MAX, PAGE_BYTES, PAGE_ITEMS
 from tests.stage1_fileserver.fake_backend import SECOND_US, Client, ManualBackend, Server
 
@@ -130,6 +131,7 @@ def test_few_dumps_are_read_at_the_same_time() -> None:
         each.sends(b"dump\r\n")
     server.complete_all()
     assert clients[-1].takes() == b"ERR_BUSY 10 4 other clients are reading dumps from this server\r\n"
+    assert server.service.failures == {Busy: 1}
     assert clients[0].takes_all() == b"DUMP 1 1\r\n" + file(b"a", 1, large) + b"END\r\n"
     clients[-1].sends(b"dump\r\n")
     assert clients[-1].takes_all().startswith(b"DUMP")
@@ -152,6 +154,7 @@ def test_a_dump_that_takes_too_much_memory_ends(client: Client, monkeypatch: pyt
     client.service.tick()
     received += client.takes_all()
     assert received.endswith(b"x\r\nERR_BUSY 10 the files change faster than the client reads them\r\n")
+    assert client.service.failures == {Busy: 1}
     assert other.takes_all().endswith(b"END\r\n")
 
 
@@ -162,3 +165,16 @@ def test_a_dump_fails_with_the_wait_for_expired_files(client: Client) -> None:
     client.server.complete_all()
     client.backend.tick(NotApplied(Reason.OTHER, ("no leader",)))
     assert client.takes_all() == b"ERR_INTERNAL not applied: no leader\r\n"
+
+
+@pytest.mark.parametrize("request_line", [b"dump\r\n", b"list\r\n"])
+def test_a_timeout_is_counted_and_fails_the_requests_behind_it(client: Client, request_line: bytes) -> None:
+    """Otherwise each pipelined request would wait for a timeout of its own."""
+    client.backend.apply(Write(b"a", b"x", 10))
+    client.backend.now_us = 10 * SECOND_US
+    client.sends(request_line + b"list\r\nwrite b 1\r\nx\r\n")
+    client.server.complete_all()
+    timeout = NotApplied(Reason.OTHER, ("no leader",), waited_seconds=15)
+    client.backend.tick(timeout)
+    assert client.takes_all() == encode_error(timeout) + 2 * encode_error(NotApplied(Reason.EARLIER_TIMEOUT))
+    assert client.service.failures == {NotApplied: 3}
