@@ -77,16 +77,16 @@ CASES = {
     "one write": Case(write, 1, Limits(1_000, 3, 3, 3, 3, 1), Limits(430, 1, 1, 1, 1, 1)),
     "one read": Case(read, 1, Limits(680, 3, 3, 3, 3, 0), Limits(200, 1, 1, 1, 1, 0)),
     "64 writes": Case(write, 64, Limits(5_700, 3, 3, 66, 66, 1), Limits(600, 1, 1, 1, 1, 1)),
-    "64 reads": Case(read, 64, Limits(5_400, 3, 3, 66, 66, 0), Limits(200, 1, 1, 1, 1, 0)),
+    "64 reads": Case(read, 64, Limits(4_450, 3, 3, 66, 66, 0), Limits(200, 1, 1, 1, 1, 0)),
     "64 writes through a follower": Case(
         write, 64, Limits(5_600, 3, 3, 66, 66, 1), Limits(1_150, 3, 3, 3, 3, 1), at_follower=True
     ),
     "64 reads through a follower": Case(
-        read, 64, Limits(5_400, 3, 3, 66, 66, 0), Limits(640, 3, 3, 3, 3, 0), at_follower=True
+        read, 64, Limits(4_450, 3, 3, 66, 66, 0), Limits(640, 3, 3, 3, 3, 0), at_follower=True
     ),
-    "64 named writes": Case(named_write, 64, Limits(8_300, 3, 3, 66, 66, 1), Limits(3_100, 1, 1, 1, 1, 1)),
+    "64 named writes": Case(named_write, 64, Limits(5_900, 3, 3, 66, 66, 1), Limits(950, 1, 1, 1, 1, 1)),
     "64 named writes of a user": Case(
-        named_write, 64, Limits(10_000, 3, 3, 66, 66, 1), Limits(3_500, 1, 1, 1, 1, 1), is_signed_in=True
+        named_write, 64, Limits(6_000, 3, 3, 66, 66, 1), Limits(1_000, 1, 1, 1, 1, 1), is_signed_in=True
     ),
 }
 
