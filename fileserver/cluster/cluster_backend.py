@@ -126,6 +126,7 @@ class ClusterBackend:
         if self._was_suspended():
             self._give_up_late_requests()
         self._node.turn(self)
+        self.comparison.notice_checkpoint()
         if self._clock_waiters:
             self._clock_waiters.tell(self.store.clock_us)
 

@@ -23,7 +23,6 @@ from raftnode.node.node import Node
 from raftnode.runtime import Runtime
 from raftnode.sessions.submissions import Submission
 
-LOOK_US: Final = 100_000
 SLICE_FILES: Final = 500
 SLICE_BYTES: Final = 4 << 20
 DIGEST_BYTES: Final = 16
@@ -43,6 +42,8 @@ class Comparison:
         """The digest; None until all files are hashed, and the other servers can know it."""
         self.differs = runtime.signal()
         """Set when this server turns out to have something else than most servers."""
+        self._noticed: CheckpointState | None = None
+        self._has_checkpoint = runtime.signal()
         self._store = store
         self._node = node
         self._runtime = runtime
@@ -68,14 +69,19 @@ class Comparison:
             return None
         return {"name": self.checkpoint.decode("utf-8", "replace"), "files": self.files, "digest": self.digest}
 
+    def notice_checkpoint(self) -> None:
+        """Wake `run` if the store has a new checkpoint. Call this after entries were applied."""
+        if self._store.checkpoint is not self._noticed:
+            self._noticed = self._store.checkpoint
+            self._has_checkpoint.set()
+
     async def run(self) -> None:
         """Hash the files at each checkpoint, until cancelled."""
-        last: CheckpointState | None = None
         while True:
-            if self._store.checkpoint is not last and self._store.checkpoint is not None:
-                last = self._store.checkpoint
-                await self._hash(last)
-            await self._runtime.sleep(LOOK_US)
+            await self._has_checkpoint.wait()
+            self._has_checkpoint = self._runtime.signal()
+            if self._noticed is not None:
+                await self._hash(self._noticed)
 
     async def _hash(self, checkpoint: CheckpointState) -> None:
         self.checkpoint, self.digest, self.files = checkpoint.name, None, 0
