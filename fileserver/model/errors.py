@@ -75,7 +75,9 @@ class Reason(Enum):
     MAY_NOT_STOP = (
         'this server can\'t be stopped by clients: set "allow_stop": true in its configuration, or send it SIGTERM'
     )
-    ALONE = "this server runs with --alone, so there are no other servers"
+    ALONE_NO_MEMBERS = "this server runs with --alone and can't have other members"
+    ALONE_NO_LEADER = "this server runs with --alone: there is no other that could lead"
+    ALONE_NO_COMPARISON = "this server runs with --alone: there is no other to compare it with"
     BAD_MEMBERS = "the members can't be read: {}"
     NO_CHECKPOINT = "this server has no digest of that checkpoint: run bin/fs verify again"
     DIGEST_UNCONFIRMED = "no majority of the servers has reported that digest: run bin/fs verify again"

@@ -102,9 +102,11 @@ class AloneBackend:
         """Return an error that never occurs, since this server uses the highest version."""
         return Invalid(Reason.UPGRADING, (cluster_version, SUPPORTED_VERSION))
 
-    def administer(self, _query: ChangeMembers | MoveLeader | Compare) -> Error:
+    def administer(self, query: ChangeMembers | MoveLeader | Compare) -> Error:
         """Refuse requests that need other servers."""
-        return Invalid(Reason.ALONE)
+        if isinstance(query, ChangeMembers):
+            return Invalid(Reason.ALONE_NO_MEMBERS)
+        return Invalid(Reason.ALONE_NO_LEADER if isinstance(query, MoveLeader) else Reason.ALONE_NO_COMPARISON)
 
     def status(self) -> Mapping[str, object]:
         """Return the `status` reply: that of a leader without followers and without a log."""
