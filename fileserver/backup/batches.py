@@ -6,27 +6,33 @@ from collections.abc import Iterable, Iterator
 from typing import Final
 
 from fileserver.backup.progress import Progress
-from fileserver.client.bulk import BulkClient, Change
+from fileserver.client.bulk import BulkClient
+from fileserver.model.commands import ImportFile, Write
+from fileserver.model.contents import size_of
 
 BATCH_FILES: Final = 2000
 BATCH_BYTES: Final = 1024 * 1024
 
 
-def send_all(client: BulkClient, changes: Iterable[Change], progress: Progress) -> Iterator[bytes]:
-    """Send changes of any number and yield the lines of their replies."""
+def send_all(client: BulkClient, changes: Iterable[Write | ImportFile], progress: Progress) -> int | None:
+    """Send changes of any number and return that number; None as soon as one finds another version than it requires."""
+    count = 0
     for batch in _batches(changes):
-        yield from client.change(batch)
-        for size_bytes in [sum(map(len, each.request[1:-1])) for each in batch]:
+        if not client.change(batch):
+            return None
+        count += len(batch)
+        for size_bytes in [size_of(each.content) for each in batch]:
             progress.add(size_bytes)
+    return count
 
 
-def _batches(changes: Iterable[Change]) -> Iterator[list[Change]]:
+def _batches(changes: Iterable[Write | ImportFile]) -> Iterator[list[Write | ImportFile]]:
     """Put changes together. The same list is used again, so that a large content is dropped before the next is read."""
-    batch: list[Change] = []
+    batch: list[Write | ImportFile] = []
     batch_bytes = 0
     for change in changes:
         batch.append(change)
-        batch_bytes += sum(map(len, change.request))
+        batch_bytes += len(change.name) + size_of(change.content)
         del change
         if len(batch) == BATCH_FILES or batch_bytes >= BATCH_BYTES:
             yield batch

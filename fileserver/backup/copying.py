@@ -4,13 +4,12 @@ from __future__ import annotations
 
 import math
 import time
-from collections import deque
 from collections.abc import Iterator
 
 from fileserver.backup.batches import send_all
 from fileserver.backup.progress import Progress
-from fileserver.client.bulk import BulkClient, Change
-from fileserver.client.dumps import Dump
+from fileserver.client.bulk import BulkClient, Dump
+from fileserver.model.commands import Write
 
 
 def copy(source: BulkClient, target: BulkClient, prefix: bytes, progress: Progress) -> int:
@@ -19,18 +18,13 @@ def copy(source: BulkClient, target: BulkClient, prefix: bytes, progress: Progre
     They expire there when they do in the source. Those that expire in the meantime are left out.
     """
     dump = source.dump(prefix)
-    progress.start(dump.files)
-    return sum(1 for _ in send_all(target, _writes(dump, time.monotonic()), progress))
+    progress.start(dump.head.files)
+    return send_all(target, _writes(dump, time.monotonic()), progress) or 0
 
 
-def _writes(dump: Dump, started_at: float) -> Iterator[Change]:
-    for file in dump:
-        content = dump.pieces(file)
-        left_seconds = file.expires_in_seconds
-        if left_seconds:
-            left_seconds = math.ceil(left_seconds - (time.monotonic() - started_at))
-            if left_seconds <= 0:
-                deque(content, 0)
-                continue
-        line = b"write %b %d %d\r\n" % (file.name, file.size_bytes, left_seconds)
-        yield Change(file.name, [file.prefix + line, *content, b"\r\n"])
+def _writes(dump: Dump, started_at: float) -> Iterator[Write]:
+    for name, file in dump:
+        left_seconds = math.ceil(file.exptime(0) - (time.monotonic() - started_at)) if file.deadline_us else 0
+        if left_seconds > 0 or not file.deadline_us:
+            yield Write(name, file.content, left_seconds, file.attributes)
+        del file  # Large content is dropped before the next is received.

@@ -8,29 +8,32 @@ undo an import, so nothing is sent until the backup is known to be complete.
 
 from __future__ import annotations
 
-import io
 import shutil
 import tempfile
 import time
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
-from typing import BinaryIO, Final, cast
+from functools import partial
+from itertools import starmap
+from typing import BinaryIO, Final
 
 import attrs
 
 from fileserver.backup.archive import ArchiveReader, BadBackup
 from fileserver.backup.batches import send_all
 from fileserver.backup.progress import Progress
-from fileserver.client.bulk import BulkClient, Change
-from fileserver.client.dumps import Dump
+from fileserver.client.bulk import BulkClient, Dump
 from fileserver.client.errors import DeniedError, ProtocolError
+from fileserver.client.transport.messages import next_item
+from fileserver.model.commands import BeginImport, EndImport, ImportFile
+from fileserver.model.contents import PART_BYTES
+from fileserver.model.files import File, Name
 from fileserver.model.settings import ClusterSettings
 from fileserver.model.versions import RECENT_IMPORTS_SINCE
+from fileserver.protocol.reply_parser import ReplyParser
 from fileserver.store.imports import SKIPPED_VERSIONS, last_skipped_version
 
 _BUFFER_BYTES: Final = 1024 * 1024
-_WHAT: Final = b"restore"
-"""What errors name for requests that aren't about a file."""
 
 
 class NotEmpty(Exception):
@@ -52,18 +55,17 @@ class Backup:
 def check(file: BinaryIO) -> Backup:
     """Read the whole file. Raises BadBackup if it is damaged or isn't a backup."""
     archive = ArchiveReader(file)
-    source = cast("BinaryIO", io.BufferedReader(archive, _BUFFER_BYTES))
     try:
-        dump = Dump(source)
+        head = _dump_in(archive).head
     except ProtocolError as error:
         raise BadBackup("it has no files") from error
     try:
-        settings = ClusterSettings.parse(dump.settings)
+        settings = ClusterSettings.parse(head.settings)
     except ValueError as error:
         raise BadBackup("its users or quotas are malformed") from error
-    while source.read(_BUFFER_BYTES):
+    while archive.read(_BUFFER_BYTES):
         pass
-    return Backup(dump.version, dump.files, settings, archive.checksum.hex())
+    return Backup(head.version, head.files, settings, archive.checksum.hex())
 
 
 def restore(
@@ -87,14 +89,15 @@ def restore(
     base = last_skipped_version(backup.version, time.time_ns() // 1000) - SKIPPED_VERSIONS
     if base < backup.version and cluster_version() < RECENT_IMPORTS_SINCE:
         base = backup.version
-    _require_ok(client.change([Change(_WHAT, [b"import %b %d\r\n" % (name, base)])]))
-    dump = Dump(cast("BinaryIO", io.BufferedReader(ArchiveReader(file), _BUFFER_BYTES)))
-    progress.start(dump.files)
-    _require_ok(send_all(client, _imports(dump), progress))
+    if not client.change([BeginImport(name, base)]):
+        raise NotEmpty
+    progress.start(backup.files)
+    if send_all(client, starmap(_import, _dump_in(ArchiveReader(file))), progress) is None:
+        raise NotEmpty
     settings = backup.settings.encode()  # In today's form, whichever release has made the backup.
-    end = Change(_WHAT, [b"import-end %b %d\r\n" % (name, len(settings)), settings, b"\r\n"])
     try:
-        _require_ok(client.change([end]))
+        if not client.change([EndImport(name, settings)]):
+            raise NotEmpty
     except DeniedError:
         # Everything else was allowed. So the users took effect, but the reply was lost, and the request was sent again.
         if not backup.settings.users:
@@ -117,13 +120,14 @@ def _spooled(pipe: BinaryIO) -> Iterator[BinaryIO]:
         yield copy
 
 
-def _require_ok(replies: Iterable[bytes]) -> None:
-    for line in replies:
-        if not line.startswith(b"OK"):
-            raise NotEmpty
+def _dump_in(archive: ArchiveReader) -> Dump:
+    def read() -> bytes:
+        if not (data := archive.read(PART_BYTES)):
+            raise ProtocolError("not a dump: it ends too early")
+        return data
+
+    return Dump(partial(next_item, ReplyParser(), read))
 
 
-def _imports(dump: Dump) -> Iterator[Change]:
-    for file in dump:
-        line = b"import-file %b %d %d %d\r\n" % (file.name, file.version, file.size_bytes, file.expires_in_seconds)
-        yield Change(file.name, [file.prefix + line, *dump.pieces(file), b"\r\n"])
+def _import(name: Name, file: File) -> ImportFile:
+    return ImportFile(name, file.content, file.version, file.exptime(0), file.attributes)

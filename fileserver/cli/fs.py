@@ -46,6 +46,7 @@ from fileserver.cli.fs_commands.verify import verify
 from fileserver.cli.terminal import is_terminal, visible
 from fileserver.config import Address
 from fileserver.local_cluster.registry import default_servers
+from fileserver.protocol.replies import encode_listed_files
 from raftnode.network.tls.files import TlsFiles
 
 
@@ -305,17 +306,16 @@ def list_files(context: click.Context, prefix: str) -> None:
     a terminal there are headings, and the name comes last.
     """
     with explained_errors(), bulk_client(context) as client:
-        lines = client.listing(os.fsencode(prefix))
+        pages = client.listing(os.fsencode(prefix))
         if not is_terminal(sys.stdout):
-            for line in lines:
-                sys.stdout.buffer.write(line)
+            for page in pages:
+                sys.stdout.buffer.write(encode_listed_files(page))
             sys.stdout.buffer.flush()
             return
         click.secho(f"{'version':>12}  {'bytes':>13}  {'expires':>10}  name", bold=True)
-        for line in lines:
-            name, version, size_bytes, seconds = line.decode("utf-8", "replace").split()
-            expires = f"in {seconds} s" if seconds != "0" else "never"
-            print(f"{version:>12}  {int(size_bytes):>13,}  {expires:>10}  {visible(name)}")
+        for name, file in (each for page in pages for each in page.files):
+            expires = f"in {file.exptime(0)} s" if file.deadline_us else "never"
+            print(f"{file.version:>12}  {file.size:>13,}  {expires:>10}  {visible(name.decode('utf-8', 'replace'))}")
 
 
 @main.command(cls=click.Command)

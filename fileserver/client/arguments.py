@@ -1,4 +1,4 @@
-"""Turns what callers pass into the fields of requests, and explains a wrong type in one line."""
+"""Turns what callers pass into commands and their fields, and explains a wrong type in one line."""
 
 from __future__ import annotations
 
@@ -9,14 +9,17 @@ from typing import TypeAlias
 
 from fileserver.client.errors import BadRequestError
 from fileserver.config import Address
+from fileserver.model.commands import ANY_VERSION, KEEP_EXPTIME, Append, Cas, Delete, Touch, Write
+from fileserver.model.files import NAME_BYTES_MAX
 from fileserver.model.names import is_forbidden
+from fileserver.model.users import USER_BYTES_MAX
+from fileserver.protocol.fields import EXPTIME, VERSION, Field, LineError
+from fileserver.protocol.telnet import ESCAPE
 
 ServerList: TypeAlias = str | Address | Iterable[str | Address]
 """Text can list several addresses, separated by commas or spaces."""
 Content: TypeAlias = bytes | bytearray | memoryview | str
 
-_NAME_BYTES_MAX = 250
-CLIENT_BYTES_MAX = 64
 _breaks_the_line = re.compile(rb"[\x00-\x20\x7f]").search
 
 
@@ -57,18 +60,25 @@ def encode_name(name: bytes | str) -> bytes:
         encoded = name.encode() if isinstance(name, str) else bytes(name)
     except UnicodeEncodeError:
         raise BadRequestError(f"a name must be valid UTF-8: {name!a}") from None
-    if not 1 <= len(encoded) <= _NAME_BYTES_MAX:
-        raise BadRequestError(f"a name must have 1 to {_NAME_BYTES_MAX} bytes, not {len(encoded)}")
+    if not 1 <= len(encoded) <= NAME_BYTES_MAX:
+        raise BadRequestError(f"a name must have 1 to {NAME_BYTES_MAX} bytes, not {len(encoded)}")
     if _breaks_the_line(encoded):
         raise BadRequestError(f"a name can't have white space or control characters: {encoded!r}")
+    if ESCAPE in encoded:
+        raise BadRequestError("the name is not valid UTF-8")
     return encoded
+
+
+def encode_prefix(prefix: bytes | str) -> bytes:
+    """Encode the start of names, which may be empty."""
+    return encode_name(prefix) if prefix else b""
 
 
 def encode_client(name: bytes | str) -> bytes:
     """Encode the name of a client. It is checked here, because it is sent together with the first change."""
     encoded = encode_name(name)
-    if len(encoded) > CLIENT_BYTES_MAX or any(map(is_forbidden, encoded.decode("utf-8", "surrogateescape"))):
-        raise BadRequestError(f"a client's name must have 1 to {CLIENT_BYTES_MAX} bytes of printable UTF-8: {name!r}")
+    if len(encoded) > USER_BYTES_MAX or any(map(is_forbidden, encoded.decode("utf-8", "surrogateescape"))):
+        raise BadRequestError(f"a client's name must have 1 to {USER_BYTES_MAX} bytes of printable UTF-8: {name!r}")
     return encoded
 
 
@@ -84,18 +94,57 @@ def encode_content(content: Content) -> bytes:
         raise TypeError(f"content must be str or bytes, not {type(content).__name__}") from None
 
 
-def encode_version(version: int) -> bytes:
-    """Encode a version."""
-    return _whole_number("the version", version)
+def check_version(version: int) -> int:
+    """Return a version if it is one."""
+    return _not_negative(VERSION, whole_number("the version", version))
 
 
-def encode_seconds(seconds: int) -> bytes:
-    """Encode the time until a file expires. Rounded down, half a second would be 0, which means never."""
-    return _whole_number("expires_in_seconds", seconds)
+def check_seconds(seconds: int) -> int:
+    """Return the time until a file expires if it is valid. Rounded down, half a second would be 0, or never."""
+    return _not_negative(EXPTIME, whole_number("expires_in_seconds", seconds))
 
 
-def _whole_number(meaning: str, number: int) -> bytes:
+def whole_number(meaning: str, number: int) -> int:
+    """Return a number as an int. Raises TypeError if it isn't a whole one."""
     try:
-        return b"%d" % operator.index(number)
+        return operator.index(number)
     except TypeError:
         raise TypeError(f"{meaning} must be a whole number, not {number!r}") from None
+
+
+def _not_negative(field: Field, number: int) -> int:
+    """Refuse a negative number as a server would. In a command it could stand for any version, or the same expiry."""
+    try:
+        return number if number >= 0 else field.parse(field.encode(number))
+    except LineError as error:
+        raise BadRequestError(str(error)) from None
+
+
+# Commands, for clients and transactions
+
+
+def write_command(name: bytes | str, content: Content, expires_in_seconds: int) -> Write:
+    """Return the command that creates or replaces a file."""
+    return Write(encode_name(name), encode_content(content), check_seconds(expires_in_seconds or 0))
+
+
+def cas_command(name: bytes | str, version: int, content: Content, expires_in_seconds: int) -> Cas:
+    """Return the command that replaces a version of a file."""
+    encoded, if_version = encode_name(name), check_version(version)
+    return Cas(encoded, encode_content(content), if_version, check_seconds(expires_in_seconds or 0))
+
+
+def append_command(name: bytes | str, content: Content, expires_in_seconds: int | None) -> Append:
+    """Return the command that adds to a file. The server fills in the size limit."""
+    exptime = KEEP_EXPTIME if expires_in_seconds is None else check_seconds(expires_in_seconds)
+    return Append(encode_name(name), encode_content(content), 0, exptime)
+
+
+def delete_command(name: bytes | str, version: int | None) -> Delete:
+    """Return the command that deletes a file, or a version of it."""
+    return Delete(encode_name(name), ANY_VERSION if version is None else check_version(version))
+
+
+def touch_command(name: bytes | str, expires_in_seconds: int) -> Touch:
+    """Return the command that sets when a file expires."""
+    return Touch(encode_name(name), check_seconds(expires_in_seconds))

@@ -5,39 +5,47 @@ Its memory doesn't depend on how many files there are. `bin/fs` uses it to back 
 
 from __future__ import annotations
 
-import io
-import socket
-from collections.abc import Callable, Iterable, Iterator, Sequence
-from itertools import chain
-from typing import TYPE_CHECKING, Any, BinaryIO, Final, NamedTuple, TypeVar, cast
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import suppress
+from itertools import chain, islice
+from operator import attrgetter
+from typing import TYPE_CHECKING, Final, TypeVar
 
-from fileserver.client.arguments import ServerList, check_timeout, encode_name, parse_servers
-from fileserver.client.dumps import Dump
-from fileserver.client.errors import BadRequestError, NotAppliedError
+from fileserver.client.arguments import ServerList, check_timeout, encode_prefix, parse_servers
+from fileserver.client.errors import BadRequestError, NoSuchFileError, NotAppliedError, VersionError
+from fileserver.client.transport.connection import Connection
 from fileserver.client.transport.failures import AttemptError
-from fileserver.client.transport.messages import Request, content_size, error_of
+from fileserver.client.transport.messages import encode, expect, successful
 from fileserver.client.transport.retries import Patience, Retries
 from fileserver.client.transport.servers import Auth, Servers
 from fileserver.config import Address
+from fileserver.model import queries
+from fileserver.model.answers import Done, DumpHead, FilePage
+from fileserver.model.commands import BeginImport, Command, EndImport, Proposal, name_in
+from fileserver.model.files import File, Name
+from fileserver.protocol.reply_parser import End, Item
+from fileserver.protocol.requests import Request
 
 if TYPE_CHECKING:
     from fileserver.client.transport.encryption import Tls
 
 _REPLICATED_BYTES_PER_SECOND: Final = 2 << 20
 """How fast a slow cluster replicates large content."""
-_BUFFER_BYTES: Final = 256 * 1024
-_LINE_BYTES_MAX: Final = 8192
-_ANSWERS: Final = (b"OK", b"ERR_VERSION", b"ERR_FILE_NOT_FOUND")
 
 Result = TypeVar("Result")
 
 
-class Change(NamedTuple):
-    """A change of a file."""
+class Dump:
+    """The files of a cluster as they were at one version. Their deadlines count from the start of the dump."""
 
-    name: bytes
-    request: Sequence[bytes]
-    """The request line and the content, in pieces."""
+    def __init__(self, receive: Callable[[], Item]) -> None:
+        """Read the head. ``receive`` returns the next item from a server or a backup; its errors are passed on."""
+        self.head: Final = expect(DumpHead, receive())
+        self.pages: Final = _pages(receive)
+
+    def __iter__(self) -> Iterator[tuple[Name, File]]:
+        """Yield the files in order of name."""
+        return chain.from_iterable(map(attrgetter("files"), self.pages))
 
 
 class Interrupted(AttemptError, NotAppliedError):
@@ -72,31 +80,33 @@ class BulkClient:
 
         Reading them raises Interrupted if the server stops before the end.
         """
-        words = [b"dump", encode_name(prefix)] if prefix else [b"dump"]
-        return self._call(Request([b"dump"]), lambda conversation: conversation.dump(words))
+        return self._dump(queries.Dump(encode_prefix(prefix)))
 
     def backup(self) -> Dump:
         """Return all files together with the users and quotas. Only admins of all files may do this."""
-        return self._call(Request([b"dump"]), lambda conversation: conversation.dump([b"backup"]))
+        return self._dump(queries.Dump(with_settings=True))
 
-    def listing(self, prefix: bytes = b"") -> Iterator[bytes]:
-        """Yield the lines about the files whose names begin with ``prefix``, as in the protocol, while they arrive.
+    def listing(self, prefix: bytes = b"") -> Iterator[FilePage]:
+        """Yield the files whose names begin with ``prefix``, without their content, while they arrive.
 
         As with `dump`, read all of them before the next request.
         """
-        prefixes = [encode_name(prefix)] if prefix else []
-        return self._call(Request([b"list"]), lambda conversation: conversation.listing(prefixes))
+        query = queries.ListFiles(encode_prefix(prefix))
+        return self._call(query, lambda conversation: conversation.listing(query))
 
-    def change(self, changes: Sequence[Change]) -> list[bytes]:
-        """Send changes together and return the lines of their replies: OK, ERR_VERSION or ERR_FILE_NOT_FOUND.
+    def change(self, commands: Sequence[Command]) -> bool:
+        """Send one or more commands together, and return whether all found the versions that they require.
 
-        If some get no reply, all are sent again. So each must have the same effect if it is made twice.
+        If some get no reply, all are sent again. So each must have the same effect if it is executed twice.
         """
-        return self._call(Request([b"write"], changes=True), lambda conversation: conversation.change(changes))
+        return self._call(Proposal((commands[0],)), lambda conversation: conversation.change(commands))
+
+    def _dump(self, query: queries.Dump) -> Dump:
+        return self._call(query, lambda conversation: conversation.dump(query))
 
     def _call(self, example: Request, ask: Callable[[_Conversation], Result]) -> Result:
         """Ask one server after the other. ``example`` tells what a server has to be able to do."""
-        retries = Retries(Request([b"status"]), self._addresses, self._timeout_seconds, Patience())
+        retries = Retries(self._addresses, self._timeout_seconds, Patience())
         redirect: Address | None = None
         while True:
             try:
@@ -117,114 +127,67 @@ class BulkClient:
             self._servers.avoid(connection)
             connection.close()
             raise
-        return _Conversation(connection.detach(), connection.server, self._timeout_seconds)
+        return _Conversation(connection, self._timeout_seconds)
 
 
 class _Conversation:
     """A connection to one server."""
 
-    def __init__(self, connected: socket.socket, server: Address, timeout_seconds: float) -> None:
-        self._socket = connected
-        self._timeout_seconds = timeout_seconds
-        self._server = server
-        self._received = cast("BinaryIO", io.BufferedReader(_Received(connected, server), _BUFFER_BYTES))
+    def __init__(self, connection: Connection, timeout_seconds: float) -> None:
+        self._stream = connection.detach()
+        self._server = connection.server
+        self._timeout_seconds = self._reply_seconds = timeout_seconds
 
     def close(self) -> None:
         """Close the connection."""
-        self._socket.close()
+        self._stream.close()
 
-    def dump(self, words: Sequence[bytes]) -> Dump:
-        """Send a request whose reply is a dump."""
-        self._send([b" ".join(words), b"\r\n"])
-        return Dump(self._received, self._error_of)
+    def dump(self, query: queries.Dump) -> Dump:
+        """Ask for a dump, and wait for its head."""
+        self._send(encode(query))
+        return Dump(self._receive)
 
-    def listing(self, prefixes: Sequence[bytes]) -> Iterator[bytes]:
-        """Ask for a list, with one prefix or none."""
-        self._send([b" ".join([b"list", *prefixes]), b"\r\n"])
-        line = self._received.readline(_LINE_BYTES_MAX)
-        word, *fields = line.split() or [line]
-        if word != b"LIST":
-            raise self._error_of(line)
-        return self._lines(content_size(word, fields) or 0)
+    def listing(self, query: queries.ListFiles) -> Iterator[FilePage]:
+        """Ask for a list, and wait for its first page."""
+        self._send(encode(query))
+        pages = _pages(self._receive)
+        return chain([*islice(pages, 1)], pages)
 
-    def _lines(self, size_bytes: int) -> Iterator[bytes]:
-        while size_bytes > 0:
-            line = self._received.readline(_LINE_BYTES_MAX)
-            size_bytes -= len(line)
-            yield line
-        self._received.readline(_LINE_BYTES_MAX)
+    def change(self, commands: Sequence[Command]) -> bool:
+        """Send commands, and return whether all found the versions that they require."""
+        self._send([piece for each in commands for piece in encode(Proposal((each,)))])
+        all_found = True
+        for command in commands:
+            try:
+                if not isinstance(reply := self._receive(), Done):
+                    expect(int, reply)
+            except (NoSuchFileError, VersionError):
+                all_found = False
+            except BadRequestError as error:
+                subject = b"restore" if isinstance(command, BeginImport | EndImport) else name_in(command)
+                raise type(error)(f"{subject.decode('utf-8', 'replace')}: {error}") from None
+        return all_found
 
-    def change(self, changes: Sequence[Change]) -> list[bytes]:
-        """Send changes and return the lines of their replies."""
-        self._send(chain.from_iterable(each.request for each in changes))
-        lines = []
-        for change in changes:
-            line = self._received.readline(_LINE_BYTES_MAX)
-            if not line.startswith(_ANSWERS):
-                error = self._error_of(line)
-                if isinstance(error, BadRequestError):
-                    raise type(error)(f"{change.name.decode('utf-8', 'replace')}: {error}")
-                raise error
-            lines.append(line)
-        return lines
-
-    def _send(self, pieces: Iterable[bytes]) -> None:
+    def _send(self, pieces: Sequence[bytes]) -> None:
         """Send all pieces. If the server doesn't take them, its reply or the lack of one tells why.
 
         The cluster may need some time for large content before it replies.
         """
-        sent_bytes = 0
-        self._socket.settimeout(self._timeout_seconds)
+        self._reply_seconds = self._timeout_seconds
+        with suppress(OSError):
+            self._stream.send(pieces, self._timeout_seconds)
+            self._reply_seconds += sum(map(len, pieces)) / _REPLICATED_BYTES_PER_SECOND
+
+    def _receive(self) -> Item:
         try:
-            for buffer in _joined(pieces):
-                left = memoryview(buffer)
-                while left:
-                    left = left[self._socket.send(left) :]
-                sent_bytes += len(buffer)
-        except OSError:
-            pass
-        self._socket.settimeout(self._timeout_seconds + sent_bytes / _REPLICATED_BYTES_PER_SECOND)
-
-    def _error_of(self, line: bytes) -> Exception:
-        """Return the exception for a line that isn't a successful reply."""
-        word, *fields = line.split() or [line]
-        error = error_of(word, fields, self._server)
-        if isinstance(error, AttemptError):
-            return Interrupted(str(error), pause_seconds=error.pause_seconds, redirect=error.redirect)
-        return error
-
-
-class _Received(io.RawIOBase):
-    """What a server sends, as a file that never ends: if the connection does, Interrupted is raised."""
-
-    def __init__(self, connected: socket.socket, server: Address) -> None:
-        self._socket = connected
-        self._server = server
-
-    def readable(self) -> bool:
-        """Return True; the buffer asks for it."""
-        return True
-
-    def readinto(self, buffer: Any) -> int:
-        """Receive what has arrived, at least one byte."""
-        try:
-            received_bytes = self._socket.recv_into(buffer)
+            return successful(self._stream.receive(self._reply_seconds), self._server)
         except OSError as error:
             raise Interrupted(f"{self._server}: {error.strerror or error}") from error
-        if not received_bytes:
-            raise Interrupted(f"{self._server}: the server closed the connection")
-        return received_bytes
+        except AttemptError as error:
+            raise Interrupted(str(error), pause_seconds=error.pause_seconds, redirect=error.redirect) from None
 
 
-def _joined(pieces: Iterable[bytes]) -> Iterator[bytes]:
-    """Join small pieces, since each call of the system takes time. Large ones aren't copied."""
-    small: list[bytes] = []
-    small_bytes = 0
-    for piece in pieces:
-        small.append(piece)
-        small_bytes += len(piece)
-        if small_bytes >= _BUFFER_BYTES:
-            yield b"".join(small[:-1])
-            yield piece
-            small, small_bytes = [], 0
-    yield b"".join(small)
+def _pages(receive: Callable[[], Item]) -> Iterator[FilePage]:
+    while not isinstance(item := receive(), End):
+        yield expect(FilePage, item)
+        del item  # Large content is dropped before the next is received.

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-
 import attrs
 
-from fileserver.client.errors import ProtocolError
+from fileserver.model.contents import bytes_of
+from fileserver.model.events import Event, EventKind
+from fileserver.model.files import MICROSECONDS
+
+_WHAT = {kind: kind.name.lower() for kind in EventKind}
 
 
 @attrs.frozen(slots=True)
@@ -50,19 +52,13 @@ class LoggedChange:
         return self.name.decode()
 
 
-def parse_log(content: bytes) -> tuple[LoggedChange, ...]:
-    """Return the changes in the reply to a `log`."""
-    try:
-        return tuple(_logged(line.split(b" ")) for line in content.splitlines())
-    except ValueError as error:
-        raise ProtocolError("the log has a malformed line") from error
+def watched(event: Event) -> Change:
+    """Return the change for an event in the reply to a watch."""
+    version, kind, name, _, deadline_us, _, client, content = event
+    return Change(version, _WHAT[kind], name, bytes_of(content or b""), deadline_us // MICROSECONDS, client.decode())
 
 
-def _logged(fields: Sequence[bytes]) -> LoggedChange:
-    version, what, name, size_bytes, age_seconds, client = fields
-    return LoggedChange(int(version), what.decode(), name, int(size_bytes), int(age_seconds), client_name(client))
-
-
-def client_name(field: bytes) -> str:
-    """Return who made a change."""
-    return "" if field == b"-" else field.decode()
+def logged(event: Event) -> LoggedChange:
+    """Return the change for an event in the reply to a `log`."""
+    version, kind, name, size_bytes, _, clock_us, client, _ = event
+    return LoggedChange(version, _WHAT[kind], name, size_bytes, -clock_us // MICROSECONDS, client.decode())

@@ -14,9 +14,8 @@ each.
 
 from __future__ import annotations
 
-import json
 import math
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
 from types import TracebackType
@@ -27,25 +26,37 @@ import attrs
 from fileserver.client.arguments import (
     Content,
     ServerList,
+    append_command,
+    cas_command,
     check_timeout,
+    check_version,
+    delete_command,
     encode_client,
-    encode_content,
     encode_name,
-    encode_seconds,
-    encode_version,
+    encode_prefix,
     parse_servers,
+    touch_command,
+    whole_number,
+    write_command,
 )
-from fileserver.client.changes import LoggedChange, parse_log
-from fileserver.client.errors import ClientError, NoSuchFileError, ProtocolError, VersionError
+from fileserver.client.changes import LoggedChange, logged
+from fileserver.client.errors import ClientError, NoSuchFileError, VersionError
 from fileserver.client.lock import Lock, LockClient
-from fileserver.client.transactions import Commit, Transaction
+from fileserver.client.transactions import Transaction
 from fileserver.client.transport.connection import Connection
 from fileserver.client.transport.failures import AttemptError, NoConnectionError, NoReplyError
-from fileserver.client.transport.messages import Reply, Request
+from fileserver.client.transport.messages import Reply, expect, is_change, is_long
 from fileserver.client.transport.retries import Patience, Retries
 from fileserver.client.transport.servers import Auth, Servers
 from fileserver.client.watch import Watch
 from fileserver.config import Address
+from fileserver.model.answers import Contents, EventPage, FilePage, Metadata, Status
+from fileserver.model.commands import Checkpoint, Command, Proposal
+from fileserver.model.contents import bytes_of
+from fileserver.model.files import MICROSECONDS
+from fileserver.model.queries import ChangeMembers, Compare, GetStatus, ListFiles, Log, MoveLeader, Read, Stat
+from fileserver.model.users import Author
+from fileserver.protocol.requests import Request
 
 if TYPE_CHECKING:
     from fileserver.client.transport.encryption import Tls
@@ -116,6 +127,7 @@ class Client:
         self._addresses = parse_servers(servers)
         self._timeout_seconds = check_timeout(timeout_seconds)
         self._name = encode_client(name) if name else b""
+        self._author = Author(self._name) if name else None
         self._tls = tls
         self._auth = auth
         self._servers = Servers(self._addresses, tls, auth)
@@ -152,20 +164,18 @@ class Client:
             NoSuchFileError: there is no such file, or that change belongs to another file or deleted this one.
             GoneError: the cluster no longer remembers that version.
         """
-        reply = self._call(
-            Request([b"read", encode_name(name), *([] if version is None else [encode_version(version)])])
-        )
-        version, size_bytes, expires_in_seconds = reply.numbers(3)
-        return File(version, size_bytes, expires_in_seconds, reply.content)
+        query = Read(encode_name(name), None if version is None else check_version(version))
+        file = expect(Contents, self._call(query)).file
+        return File(file.version, file.size, file.deadline_us // MICROSECONDS, bytes_of(file.content))
 
     def stat(self, name: bytes | str) -> File:
         """Return a file without its content. Raises NoSuchFileError."""
-        version, size_bytes, expires_in_seconds = self._call(Request([b"stat", encode_name(name)])).numbers(3)
-        return File(version, size_bytes, expires_in_seconds)
+        file = expect(Metadata, self._call(Stat(encode_name(name)))).file
+        return File(file.version, file.size, file.deadline_us // MICROSECONDS)
 
     def write(self, name: bytes | str, content: Content, *, expires_in_seconds: int = 0) -> int:
         """Create or replace a file and return its version."""
-        return self._change([b"write", encode_name(name)], content, expires_in_seconds or None)
+        return self._change(write_command(name, content, expires_in_seconds))
 
     def cas(self, name: bytes | str, version: int, content: Content, *, expires_in_seconds: int = 0) -> int:
         """Replace a file if it has the given version, and return the new one. Version 0 means: if there is no file.
@@ -174,14 +184,14 @@ class Client:
             VersionError: the file has another version.
             NoSuchFileError: there is no file, and ``version`` isn't 0.
         """
-        return self._change([b"cas", encode_name(name), encode_version(version)], content, expires_in_seconds or None)
+        return self._change(cas_command(name, version, content, expires_in_seconds))
 
     def append(self, name: bytes | str, content: Content, *, expires_in_seconds: int | None = None) -> int:
         """Add to the end of a file, creating it if necessary, and return its version.
 
         Without ``expires_in_seconds`` the file's expiry stays the same; 0 means never.
         """
-        return self._change([b"append", encode_name(name)], content, expires_in_seconds)
+        return self._change(append_command(name, content, expires_in_seconds))
 
     def delete(self, name: bytes | str, version: int | None = None) -> None:
         """Delete a file; with ``version``, only if the file has it.
@@ -190,22 +200,19 @@ class Client:
             VersionError: the file has another version.
             NoSuchFileError: there is no such file.
         """
-        fields = [b"delete", encode_name(name), *([] if version is None else [encode_version(version)])]
-        self._call(Request(fields, changes=True))
+        self._call(Proposal((delete_command(name, version),)))
 
     def touch(self, name: bytes | str, expires_in_seconds: int) -> int:
         """Set when a file expires, 0 for never, and return its version. Raises NoSuchFileError."""
-        request = Request([b"touch", encode_name(name), encode_seconds(expires_in_seconds)], changes=True)
-        return self._call(request).numbers(1)[0]
+        return self._change(touch_command(name, expires_in_seconds))
 
     def list(self, prefix: bytes | str = b"") -> tuple[ListedFile, ...]:
         """Return the files whose names start with a prefix, sorted by name."""
-        reply = self._call(Request([b"list", *([encode_name(prefix)] if prefix else [])]))
-        lines = (line.split(b" ") for line in reply.content.splitlines())
-        try:
-            return tuple(ListedFile(name, *map(int, numbers)) for name, *numbers in lines)
-        except (TypeError, ValueError) as error:
-            raise ProtocolError("the list has a malformed line") from error
+        return tuple(
+            ListedFile(name, version, size_bytes, deadline_us // MICROSECONDS)
+            for page in expect(list, self._call(ListFiles(encode_prefix(prefix))))
+            for name, (version, deadline_us, size_bytes, _, _) in expect(FilePage, page).files
+        )
 
     def update(self, name: bytes | str, function: Callable[[bytes], Content]) -> int:
         """Replace a file's content with the function's result for it, and return the new version.
@@ -239,9 +246,10 @@ class Client:
         These are all that the cluster remembers, or those from version ``since`` to ``until``. Raises GoneError if it
         has forgotten some of those.
         """
-        versions = encode_version(since or 0), encode_version(until or 0)
-        fields = [b"log", *versions, *([encode_name(prefix)] if prefix else [])]
-        return parse_log(self._call(Request(fields)).content)
+        pages = expect(
+            list, self._call(Log(check_version(since or 0), check_version(until or 0), encode_prefix(prefix)))
+        )
+        return tuple(logged(event) for page in pages for event in expect(EventPage, page).events)
 
     def watch(self, prefix: bytes | str = b"", *, after: int | None = None) -> Watch:
         """Return an iterator over the changes of files whose names start with a prefix: none missing, none repeated.
@@ -252,8 +260,8 @@ class Client:
         If the cluster no longer remembers what comes next, there is a change ``reset``, which means: forget what you
         know. The files as they are now follow, each as a ``write``, and then new changes.
         """
-        encoded = encode_name(prefix) if prefix else b""
-        start = None if after is None else int(encode_version(after))
+        encoded = encode_prefix(prefix)
+        start = None if after is None else check_version(after)
         return Watch(self._addresses, self._servers, self._timeout_seconds, encoded, start, self._tls, self._auth)
 
     def lock(self, name: bytes | str, *, lease_seconds: int = 10, wait_seconds: float | None = None) -> Lock:
@@ -265,7 +273,7 @@ class Client:
         Raises:
             LockLostError: at the end, the lock wasn't held any more.
         """
-        if int(encode_seconds(lease_seconds)) < 1:
+        if whole_number("expires_in_seconds", lease_seconds) < 1:
             raise ValueError(f"lease_seconds must be 1 or more, not {lease_seconds}")
         if wait_seconds is not None and math.isnan(wait_seconds):
             raise ValueError("wait_seconds must be a number or None, not nan")
@@ -287,14 +295,7 @@ class Client:
 
     def status(self) -> dict[str, Any]:
         """Return the status of any one of the servers."""
-        reply = self._call(Request([b"status"]), needs_leader=False)
-        try:
-            status = json.loads(reply.content)
-        except ValueError as error:
-            raise ProtocolError("the status isn't JSON") from error
-        if not isinstance(status, dict):
-            raise ProtocolError("the status isn't a JSON object")
-        return status
+        return dict(expect(Status, self._call(GetStatus(), needs_leader=False)).values)
 
     def change_members(self, members_index: int, document: str) -> None:
         """Begin to change the servers of the cluster; `bin/fs members` does this.
@@ -306,32 +307,29 @@ class Client:
         Raises:
             VersionError: the members have changed meanwhile.
         """
-        content = document.encode()
-        self._call(Request([b"members", b"%d" % members_index, b"%d" % len(content)], content))
+        self._call(ChangeMembers(members_index, document.encode()))
 
     def move_leader(self, server_id: int) -> None:
         """Begin to let this server lead; `bin/fs leader --to` does this. The status tells when it does."""
-        self._call(Request([b"leader", b"%d" % server_id]))
+        self._call(MoveLeader(server_id))
 
     def checkpoint(self, name: str) -> None:
         """Let all servers hash what they have now; `bin/fs verify` does this. Their status has the digests."""
-        self._call(Request([b"checkpoint", encode_client(name)]))
+        self._call(Proposal((Checkpoint(encode_client(name)),)))
 
     def compare(self, checkpoint: str, digest: str) -> None:
         """Tell a server the digest of most servers. If its own is another one, it stops."""
-        self._call(Request([b"compare", encode_client(checkpoint), digest.encode()]))
+        self._call(Compare(encode_client(checkpoint), digest.encode()))
 
-    def _change(self, fields: Sequence[bytes], content: Content, expires_in_seconds: int | None) -> int:
-        """Send a change that has content, and return the file's new version."""
-        expiry = [] if expires_in_seconds is None else [encode_seconds(expires_in_seconds)]
-        encoded = encode_content(content)
-        request = Request([*fields, b"%d" % len(encoded), *expiry], encoded, changes=True)
-        return self._call(request).numbers(1)[0]
+    def _change(self, command: Command) -> int:
+        """Send a command whose result is the file's version."""
+        return expect(int, self._call(Proposal((command,))))
 
     def _call(self, request: Request, *, needs_leader: bool = True) -> Reply:
         """Send a request to one server after the other, until one of them replies."""
-        request.author = self._name if request.changes else b""
-        retries = Retries(request, self._addresses, self._timeout_seconds, self._patience)
+        if self._author is not None and type(request) is Proposal and is_change(request):
+            request.author = self._author
+        retries = Retries(self._addresses, self._timeout_seconds, self._patience, is_long=is_long(request))
         redirect: Address | None = None
         while True:
             try:
@@ -344,9 +342,10 @@ class Client:
                 if redirect is not None and redirect not in self._addresses:
                     self._learn_servers(redirect)
             except NoSuchFileError as error:
-                if isinstance(request, Commit):
+                if isinstance(request, Proposal) and request.is_transaction:
                     raise
-                raise NoSuchFileError(f"{error}: {request.fields[1].decode('utf-8', 'replace')}") from None
+                name = getattr(request.commands[0] if isinstance(request, Proposal) else request, "name", b"")
+                raise NoSuchFileError(f"{error}: {name.decode('utf-8', 'replace')}") from None
 
     def _learn_servers(self, server: Address) -> None:
         """Add the servers of the cluster that one knows. A server that leaves the cluster redirects to another."""
@@ -376,7 +375,7 @@ class Client:
             raise
         finally:
             if is_reusable:
-                if not request.is_long:
+                if not retries.is_long:
                     self._patience.learn(connection.reply_seconds)
                 self._idle.append(connection)
             else:

@@ -11,8 +11,7 @@ from __future__ import annotations
 import math
 from typing import Final
 
-from fileserver.client.transactions import Commit
-from fileserver.client.transport.messages import Reply, Request
+from fileserver.model.commands import Cas, Check, Delete, Proposal, Touch
 
 RENEWALS: Final = 5
 """How often a lease is renewed in the time that it lasts."""
@@ -39,21 +38,19 @@ class Lease:
         """Return when to send the next renewal; 0 if it is due."""
         return max(self._ends_at - self.seconds + self.seconds / RENEWALS - now, 0.0)
 
-    def request(self, now: float) -> Request:
+    def request(self, now: float) -> Proposal:
         """Return the request that acquires the lock, or renews it once it is acquired. Send one at a time."""
         self._requested_at = now
-        seconds = b"%d" % self.seconds
         if not self.version:
-            return Request([b"cas", self.name, b"0", b"%d" % len(self._holder), seconds], self._holder, changes=True)
-        requests = Request([b"check", self.name, b"%d" % self.version]), Request([b"touch", self.name, seconds])
-        return Commit([b"commit"], changes=True, requests=requests)
+            return Proposal((Cas(self.name, self._holder, 0, self.seconds),))
+        return Proposal((Check(self.name, self.version), Touch(self.name, self.seconds)), is_transaction=True)
 
-    def granted(self, reply: Reply) -> None:
-        """Begin or extend the lease, since the last request has succeeded."""
-        self.version = self.version or reply.numbers(1)[0]
+    def granted(self, result: int) -> None:
+        """Begin or extend the lease, since the last request has succeeded with this result."""
+        self.version = self.version or result
         self._ends_at = self._requested_at + self.seconds
 
-    def end(self) -> Request:
+    def end(self) -> Proposal:
         """End the lease, and return the request that lets others have the lock at once."""
         self._ends_at = -math.inf
-        return Request([b"delete", self.name, b"%d" % self.version], changes=True)
+        return Proposal((Delete(self.name, self.version),))

@@ -23,8 +23,12 @@ from fileserver.client.errors import (
     VersionError,
 )
 from fileserver.client.lease import Lease
-from fileserver.client.transport.messages import Reply, Request
+from fileserver.client.transport.messages import Reply, expect
 from fileserver.client.watch import Watch
+from fileserver.model.answers import Contents
+from fileserver.model.contents import bytes_of
+from fileserver.model.queries import Read
+from fileserver.protocol.requests import Request
 
 _ATTEMPTS: Final = 3
 """How many renewals can time out in the time that a lease lasts."""
@@ -99,14 +103,14 @@ class HeldLock:
         lease = self._lease
         while not self._is_released.wait(max(lease.seconds_until_renewal(_now()), _RETRY_SECONDS)) and self.is_held:
             try:
-                reply = self._client.call(lease.request(_now()))
+                result = expect(int, self._client.call(lease.request(_now())))
             except (NoSuchFileError, VersionError) as error:
                 self._lose(error)
             except ClientError as error:
                 self._why_lost = f"it couldn't be renewed in time: {error}"
             else:
                 if self.is_held:  # A lock that was reported as lost stays lost.
-                    lease.granted(reply)
+                    lease.granted(result)
 
     def _lose(self, error: ClientError) -> None:
         self._why_lost = str(error)
@@ -142,9 +146,9 @@ class Lock:
         """Acquire the lock if nobody has it."""
         lease = Lease(self._name, self._lease_seconds, os.fsencode(f"process {os.getpid()} on {socket.gethostname()}"))
         with suppress(VersionError, NoSuchFileError):
-            lease.granted(self._call(lease.request(_now()), until))
+            lease.granted(expect(int, self._call(lease.request(_now()), until)))
             if not lease.seconds_until_renewal(_now()):  # The reply was slow, so little of the lease may be left.
-                lease.granted(self._call(lease.request(_now()), until))
+                lease.granted(expect(int, self._call(lease.request(_now()), until)))
         return lease if lease.seconds_left(_now()) else None
 
     def _wait(self, until: float) -> Lease:
@@ -173,13 +177,12 @@ class Lock:
 
     def _find_holder(self, until: float) -> str:
         try:
-            file = self._call(Request([b"read", self._name]), until)
+            file = expect(Contents, self._call(Read(self._name), until)).file
         except NoSuchFileError:
             return "another client"
-        _version, _size_bytes, expires_in_seconds = file.numbers(3)
-        if not expires_in_seconds:
+        if not file.deadline_us:
             raise BadRequestError(f"{self._name.decode()} isn't a lock but a file that never expires: use another name")
-        return file.content.decode("utf-8", "replace")
+        return bytes_of(file.content).decode("utf-8", "replace")
 
     def _client(self, until: float) -> LockClient:
         return self._connect(max(until - _now(), _REPLY_SECONDS))

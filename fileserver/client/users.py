@@ -11,10 +11,14 @@ from collections.abc import Callable, Iterable, Sequence
 
 import attrs
 
-from fileserver.client.arguments import encode_client, encode_name
-from fileserver.client.errors import BadRequestError, ProtocolError
-from fileserver.client.transport.messages import Reply, Request
+from fileserver.client.arguments import encode_client, encode_prefix
+from fileserver.client.errors import BadRequestError
+from fileserver.client.transport.messages import Reply, expect
+from fileserver.model import answers, users
+from fileserver.model.commands import Proposal, RemoveUser, SetQuota, SetUser
+from fileserver.model.queries import ListQuotas, ListUsers
 from fileserver.model.users import LEVELS, REQUESTS, TOKEN, hash_token
+from fileserver.protocol.requests import Request
 
 Prefixes = Iterable[bytes | str]
 _TOKEN_BYTES = 24
@@ -55,14 +59,7 @@ class Users:
 
     def list(self) -> Sequence[User]:
         """Return the users whose permissions the caller could change, and the caller itself."""
-        settings: dict[bytes, list[tuple[bytes, bytes]]] = {}
-        try:
-            for line in self._call(Request([b"users"])).content.splitlines():
-                name, word, *values = line.split(b" ")
-                settings.setdefault(name, []).append((word, b" ".join(values)))
-        except ValueError as error:
-            raise ProtocolError("the list of users has a malformed line") from error
-        return [_user(name, lines) for name, lines in settings.items()]
+        return [_user(each) for each in expect(answers.Users, self._call(ListUsers())).users]
 
     def add(
         self,
@@ -79,7 +76,7 @@ class Users:
         settings = [*_permissions(read, write, admin), _token_setting(token)]
         if requests_per_second:
             settings.append(b"%b %d" % (REQUESTS, requests_per_second))
-        self._set(b"add-user", name, settings)
+        self._set(name, settings, exists=False)
         return token
 
     def change(
@@ -95,48 +92,43 @@ class Users:
         settings = _permissions(read, write, admin)
         if requests_per_second is not None:
             settings.append(b"%b %d" % (REQUESTS, requests_per_second))
-        self._set(b"change-user", name, settings)
+        self._set(name, settings, exists=True)
 
     def new_token(self, name: str) -> str:
         """Replace a user's token and return the new one. Whoever has signed in with the old one is signed out."""
         token = secrets.token_urlsafe(_TOKEN_BYTES)
-        self._set(b"change-user", name, [_token_setting(token)])
+        self._set(name, [_token_setting(token)], exists=True)
         return token
 
     def remove(self, name: str) -> None:
         """Remove a user."""
         if name == "*":
             raise BadRequestError("* stands for all users: use remove_all, or users remove --all, if you mean that")
-        self._call(Request([b"remove-user", encode_client(name)], changes=True))
+        self._call(Proposal((RemoveUser(encode_client(name)),)))
 
     def remove_all(self) -> None:
         """Remove all users, so that everything is allowed to everybody."""
-        self._call(Request([b"remove-user", b"*"], changes=True))
+        self._call(Proposal((RemoveUser(b""),)))
 
-    def _set(self, command: bytes, name: str, settings: Sequence[bytes]) -> None:
-        content = b"\n".join(settings)
-        self._call(Request([command, encode_client(name), b"%d" % len(content)], content, changes=True))
+    def _set(self, name: str, settings: Sequence[bytes], *, exists: bool) -> None:
+        self._call(Proposal((SetUser(encode_client(name), b"\n".join(settings), exists),)))
 
     # Quotas
 
     def quotas(self) -> Sequence[Quota]:
         """Return all quotas."""
-        quotas = []
-        for line in self._call(Request([b"quotas"])).content.splitlines():
-            bytes_max, files_max, used_bytes, used_files, prefix = line.split(b" ")
-            quotas.append(Quota(prefix, int(bytes_max), int(files_max), int(used_bytes), int(used_files)))
-        return quotas
+        quotas = expect(answers.Quotas, self._call(ListQuotas())).quotas
+        return [Quota(each.prefix, each.bytes_max, each.files_max, each.used_bytes, each.used_files) for each in quotas]
 
     def set_quota(self, prefix: bytes | str, *, bytes_max: int = 0, files_max: int = 0) -> None:
         """Limit all files whose names begin with a prefix. 0 means any number; with both, there is no quota."""
-        fields = [b"set-quota", b"%d" % bytes_max, b"%d" % files_max, *([encode_name(prefix)] if prefix else [])]
-        self._call(Request(fields, changes=True))
+        self._call(Proposal((SetQuota(encode_prefix(prefix), bytes_max, files_max),)))
 
 
 def _permissions(*levels: Prefixes) -> list[bytes]:
     """Return the settings for the prefixes of each level."""
     return [
-        b"%b %b" % (level, encode_name(prefix) if prefix else b"")
+        b"%b %b" % (level, encode_prefix(prefix))
         for level, prefixes in zip(LEVELS, levels, strict=True)
         for prefix in _checked(prefixes)
     ]
@@ -153,7 +145,6 @@ def _token_setting(token: str) -> bytes:
     return b"%b %b %b" % (TOKEN, salt, hash_token(salt, token.encode())) if token else b"%b " % TOKEN
 
 
-def _user(name: bytes, settings: Sequence[tuple[bytes, bytes]]) -> User:
-    read, write, admin = (tuple(value for word, value in settings if word == level) for level in LEVELS)
-    limit = next((int(value) for word, value in settings if word == REQUESTS), 0)
-    return User(name.decode("utf-8", "replace"), read, write, admin, (TOKEN, b"") in settings, limit)
+def _user(user: users.User) -> User:
+    read, write, admin = (tuple(prefix for each, prefix in user.permissions if each == level) for level in LEVELS)
+    return User(user.name.decode("utf-8", "replace"), read, write, admin, bool(user.token), user.requests_per_second)

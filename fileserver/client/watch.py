@@ -10,24 +10,26 @@ from __future__ import annotations
 
 import math
 import os
-import socket
 import time
 from collections import deque
 from collections.abc import Iterator, Sequence
-from contextlib import suppress
 from types import TracebackType
 from typing import TYPE_CHECKING
 
 from fileserver.client.bulk import BulkClient
-from fileserver.client.changes import Change, client_name
-from fileserver.client.errors import GoneError, NotAppliedError, ProtocolError
+from fileserver.client.changes import Change, watched
+from fileserver.client.errors import GoneError, NotAppliedError
 from fileserver.client.transport.connection import Connection
 from fileserver.client.transport.failures import AttemptError, LateReplyError, NoReplyError
-from fileserver.client.transport.messages import Request, error_of
+from fileserver.client.transport.messages import encode, expect, successful
 from fileserver.client.transport.retries import Patience, Retries
 from fileserver.client.transport.servers import Auth, Servers
-from fileserver.client.transport.stream import Stream
 from fileserver.config import Address
+from fileserver.model import queries
+from fileserver.model.answers import EventPage, Progress, Watching
+from fileserver.model.contents import bytes_of
+from fileserver.protocol.reply_parser import Item
+from fileserver.protocol.requests import Request, Unwatch
 
 if TYPE_CHECKING:
     from fileserver.client.transport.encryption import Tls
@@ -40,7 +42,6 @@ _PATIENCE_SECONDS_MAX = 20.0
 _RECONNECT_SECONDS_MIN = 2.0
 """Try for at least this time to reach a server, even if the caller wants to wait less."""
 _PAUSE_SECONDS = 0.5
-_LINE_BYTES_MAX = 8192
 
 
 class Watch(Iterator[Change]):
@@ -149,14 +150,13 @@ class Watch(Iterator[Change]):
 
     def _connect(self, timeout_seconds: float) -> None:
         """Begin the watch on any server."""
-        request = Request([b"watch"])
-        retries = Retries(request, self._addresses, timeout_seconds, Patience())
+        retries = Retries(self._addresses, timeout_seconds, Patience())
         redirect: Address | None = None
         while self._conversation is None and not self._is_closed:
             try:
                 connection = self._servers.connect(redirect, retries.check_until)
                 try:
-                    connection.check_server(request, retries.check_until)
+                    connection.check_server(queries.Watch(), retries.check_until)
                     conversation = _Conversation(connection, self._patience_seconds)
                     if self._after is None:
                         self._after = conversation.latest_version()
@@ -188,11 +188,11 @@ class Watch(Iterator[Change]):
         with BulkClient(self._addresses, self._timeout_seconds, self._tls, self._auth) as client:
             dump = client.dump(self._prefix)
             files = [
-                Change(file.version, "write", file.name, dump.content(file), file.expires_in_seconds) for file in dump
+                Change(file.version, "write", name, bytes_of(file.content), file.exptime(0)) for name, file in dump
             ]
         files.sort(key=lambda file: file.version)
         self._received.extend([Change(0, "reset", b""), *files])
-        self._after = dump.version
+        self._after = dump.head.version
 
 
 class _Conversation:
@@ -202,8 +202,7 @@ class _Conversation:
         self.heard_at = time.monotonic()
         """When the server last sent something."""
         self._server = connection.server
-        self._socket = connection.detach()
-        self._stream = Stream(self._socket)
+        self._stream = connection.detach()
         self._patience_seconds = patience_seconds
         self._process_id = os.getpid()
 
@@ -215,79 +214,50 @@ class _Conversation:
     def close(self) -> None:
         """Close the connection. This also wakes a thread that is waiting for the server."""
         if self.is_ours:
-            with suppress(OSError):
-                self._socket.shutdown(socket.SHUT_RDWR)
+            self._stream.shut_down()
         self._stream.close()
 
     def watch(self, after: int, prefix: bytes) -> None:
         """Begin a watch. Raises GoneError."""
-        self._send(b" ".join([b"watch", b"%d" % after, prefix]).rstrip() + b"\r\n")
-        self._expect(b"WATCH")
+        self._send(queries.Watch(after, prefix))
+        expect(Watching, self._receive(self._patience_seconds))
 
     def next_change(self, seconds: float) -> Change | None:
         """Return the next change; None if none begins to arrive within this time."""
         try:
-            reply = self._receive(seconds)
+            return watched(expect(EventPage, self._receive(seconds)).events[0])
         except LateReplyError:
             return None
-        if not isinstance(reply, Change):
-            raise ProtocolError(f"not an event: {reply[0][:80]!r}")
-        return reply
 
     def progress(self) -> tuple[list[Change], int]:
-        """Return the changes that were on their way, and the version up to which nothing was missed."""
-        self._send(b"progress\r\n")
-        changes = []
-        while isinstance(reply := self._receive(self._patience_seconds), Change):
-            changes.append(reply)
-        if reply[0] != b"PROGRESS":
-            raise ProtocolError(f"not a PROGRESS reply: {reply}")
-        return changes, int(reply[1])
+        """Return the changes that were in flight, and the version up to which nothing was missed."""
+        self._send(queries.GetProgress())
+        changes: list[Change] = []
+        while isinstance(reply := self._receive(self._patience_seconds), EventPage):
+            changes += map(watched, reply.events)
+        return changes, expect(Progress, reply).version
 
     def latest_version(self) -> int:
         """Return the last version that the cluster has given out."""
-        self._send(b"watch\r\nunwatch\r\n")
-        (version,) = self._expect(b"WATCH")
-        while isinstance(self._receive(self._patience_seconds), Change):
+        self._send(queries.Watch(), Unwatch())
+        version = expect(Watching, self._receive(self._patience_seconds)).after
+        while isinstance(self._receive(self._patience_seconds), EventPage):
             pass
-        return int(version)
+        return version
 
-    def _send(self, request: bytes) -> None:
+    def _send(self, *requests: Request) -> None:
         try:
-            self._stream.send(request, self._patience_seconds)
+            self._stream.send([piece for each in requests for piece in encode(each)], self._patience_seconds)
         except OSError as error:
             raise NoReplyError(f"{self._server}: {error.strerror or error}") from error
 
-    def _expect(self, word: bytes) -> Sequence[bytes]:
-        """Return the fields of a reply that must begin with this word."""
-        reply = self._receive(self._patience_seconds)
-        if isinstance(reply, Change) or reply[0] != word:
-            raise ProtocolError(f"not a {word.decode()} reply: {reply}")
-        return reply[1:]
-
-    def _receive(self, seconds: float) -> Change | Sequence[bytes]:
-        """Return the next event, or else the words of the next reply."""
+    def _receive(self, seconds: float) -> Item:
+        """Return the next event or reply. Raises LateReplyError if none begins within this time."""
+        has_begun = False
         try:
-            line = self._stream.receive_line(_LINE_BYTES_MAX, seconds)
+            self._stream.wait_for_reply(seconds)
+            has_begun, self.heard_at = True, time.monotonic()
+            return successful(self._stream.receive(_PATIENCE_SECONDS_MAX), self._server)
         except OSError as error:
-            kind = LateReplyError if isinstance(error, TimeoutError) else NoReplyError
+            kind = LateReplyError if isinstance(error, TimeoutError) and not has_begun else NoReplyError
             raise kind(f"{self._server}: {error.strerror or error}") from error
-        self.heard_at = time.monotonic()
-        word, *fields = line.split() or [line]
-        if word != b"EVENT":
-            if word.startswith(b"ERR_"):
-                raise error_of(word, fields, self._server)
-            return [word, *fields]
-        try:
-            version, what, size_bytes, seconds_to_live, client, name = fields
-            content = self._content(int(size_bytes))
-            return Change(int(version), what.decode(), name, content, int(seconds_to_live), client_name(client))
-        except ValueError as error:
-            raise ProtocolError(f"a malformed event: {line[:80]!r}") from error
-
-    def _content(self, size_bytes: int) -> bytes:
-        try:
-            content = self._stream.receive_content(size_bytes + len(b"\r\n"), _PATIENCE_SECONDS_MAX)
-        except OSError as error:
-            raise NoReplyError(f"{self._server}: {error.strerror or error}") from error
-        return content[:size_bytes]

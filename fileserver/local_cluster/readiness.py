@@ -8,11 +8,11 @@ a long log can take minutes.
 
 from __future__ import annotations
 
-import json
 import math
 import os
 import ssl
 from collections.abc import Callable, Mapping
+from contextlib import suppress
 from typing import Any, Final
 
 import attrs
@@ -20,6 +20,12 @@ import trio
 
 from fileserver.config import Address, ClusterConfig, ServerConfig
 from fileserver.local_cluster.certificates import client_files
+from fileserver.model.answers import Status
+from fileserver.model.queries import GetStatus
+from fileserver.protocol.encoder import encode_request
+from fileserver.protocol.reply_buffer import MalformedReplyError
+from fileserver.protocol.reply_parser import ReplyParser
+from fileserver.protocol.requests import Quit
 from fileserver.server.exposure import SILENCE, why_exposed
 from raftnode.network.sockets.tcp import is_self_connection
 from raftnode.network.tls.certificates import client_context
@@ -128,25 +134,17 @@ async def _ask_all(config: ClusterConfig, tls: ssl.SSLContext | None) -> dict[in
 
 async def ask_status(address: Address, tls: ssl.SSLContext | None = None) -> dict[str, Any]:
     """Ask a server for its status over its client port; return an empty dictionary if it doesn't send one."""
-    with trio.move_on_after(PROBE_SECONDS):
-        try:
-            async with await _connect(address, tls) as stream:
-                await stream.send_all(b"status\r\nquit\r\n")
-                received = bytearray()
-                async for chunk in stream:
-                    received += chunk
-                    if len(received) > _STATUS_BYTES_MAX:
-                        return {}
-        except (OSError, trio.BrokenResourceError):
-            return {}
-        head, _, rest = bytes(received).partition(b"\r\n")
-        word, _, size = head.partition(b" ")
-        if word == b"STATUS" and size.isdigit():
-            try:
-                status = json.loads(rest[: int(size)])
-            except ValueError:
-                return {}
-            return status if isinstance(status, dict) else {}
+    parser, received_bytes = ReplyParser(), 0
+    with trio.move_on_after(PROBE_SECONDS), suppress(OSError, trio.BrokenResourceError, MalformedReplyError):
+        async with await _connect(address, tls) as stream:
+            await stream.send_all(b"".join([*encode_request(GetStatus()), *encode_request(Quit())]))
+            async for chunk in stream:
+                parser.feed(bytes(chunk))
+                received_bytes += len(chunk)
+                if received_bytes > _STATUS_BYTES_MAX:
+                    return {}
+        if isinstance(status := parser.next_item(), Status):
+            return dict(status.values)
     return {}
 
 

@@ -35,6 +35,11 @@ def content_of(pieces: Sequence[bytes]) -> Content:
     return pieces[0] if pieces else b""
 
 
+def bytes_of(content: Content) -> bytes:
+    """Return content in one piece, which copies a rope."""
+    return content if isinstance(content, bytes) else b"".join(content)
+
+
 def size_of(content: Content) -> int:
     """Return the length of a content in bytes."""
     return len(content) if isinstance(content, bytes) else sum(map(len, content))

@@ -51,6 +51,7 @@ from fileserver.model.users import TOKEN, User
 from fileserver.protocol.help import help_text
 
 OK: Final = b"OK\r\n"
+END: Final = b"END\r\n"
 QUEUED: Final = b"QUEUED\r\n"
 EVENT_WORDS: Final = {kind: kind.name.lower().encode() for kind in EventKind}
 NOBODY: Final = b"-"
@@ -185,9 +186,9 @@ def encode_stream(
                 yield encode_dump_head(part)
             case FilePage():
                 if is_dump:
-                    yield _dumped_files(part)
+                    yield encode_dumped_files(part)
                 else:
-                    collected.append(_list_lines(part))
+                    collected.append(encode_listed_files(part))
                     yield ()
             case EventPage(events, clock_us):
                 collected.append(b"".join([_log_line(event, clock_us) for event in events]))
@@ -195,7 +196,7 @@ def encode_stream(
             case _:
                 yield (encode_error(part),)
                 return
-    yield (b"END\r\n",) if is_dump else _sized(b"LIST" if isinstance(query, ListFiles) else b"LOG", collected)
+    yield (END,) if is_dump else _sized(b"LIST" if isinstance(query, ListFiles) else b"LOG", collected)
 
 
 def encode_dump_head(head: DumpHead) -> Sequence[bytes]:
@@ -204,7 +205,8 @@ def encode_dump_head(head: DumpHead) -> Sequence[bytes]:
     return [*settings, b"DUMP %d %d\r\n" % (head.version, head.files)]
 
 
-def _list_lines(page: FilePage) -> bytes:
+def encode_listed_files(page: FilePage) -> bytes:
+    """Return the lines of a list for these files."""
     clock_us = page.clock_us
     return b"".join(
         [
@@ -214,7 +216,8 @@ def _list_lines(page: FilePage) -> bytes:
     )
 
 
-def _dumped_files(page: FilePage) -> list[bytes]:
+def encode_dumped_files(page: FilePage) -> list[bytes]:
+    """Return the part of a dump that has these files."""
     pieces: list[bytes] = []
     joined: list[bytes] = []
     for name, (version, deadline_us, size, content, attributes) in page.files:

@@ -16,10 +16,15 @@ _SHOWN_BYTES_MAX: Final = 80
 class MalformedReplyError(ValueError):
     """The bytes aren't a reply of the line protocol."""
 
+    def __init__(self, why: str, line: bytes | None = None) -> None:
+        super().__init__(why)
+        self.line: Final = line
+        """The line that isn't valid where it is, if that is the cause."""
+
 
 def malformed(line: bytes) -> MalformedReplyError:
     """Return the exception for a line that isn't valid where it is."""
-    return MalformedReplyError(f"unexpected line in a reply: {_shown(line)}")
+    return MalformedReplyError(f"unexpected line in a reply: {_shown(line)}", line)
 
 
 def _shown(data: bytes) -> str:

@@ -60,6 +60,7 @@ HIDDEN_TOKEN: Final = b"*"
 """Stands for the hash of a user's token, which servers don't send."""
 _file: Final[Callable[[tuple[object, ...]], File]] = partial(tuple.__new__, File)
 """Make a `File` from all of its fields, in half the time that its constructor takes."""
+_event: Final[Callable[[tuple[object, ...]], Event]] = partial(tuple.__new__, Event)
 
 
 @value
@@ -164,7 +165,11 @@ def _listing(buffer: ReplyBuffer, page_of: Callable[[bytes], Part], line: bytes)
         if len(rest) > LINE_BYTES_MAX or (rest and not left_bytes):
             raise malformed(rest)
         if line_end:
-            yield page_of(lines)
+            try:
+                page = page_of(lines)
+            except MalformedReplyError as error:
+                raise MalformedReplyError(f"the {line.split()[0].decode().lower()} has a malformed line") from error
+            yield page
         elif not piece:
             yield None
     yield from _content(buffer, 0)
@@ -291,10 +296,11 @@ def _file_page(lines: bytes) -> FilePage:
 
 
 def _logged_event(
-    version: bytes, kind: bytes, name: bytes, size: bytes, age: bytes, client: bytes, exptime: bytes = b"0"
+    version: bytes, kind: bytes, name: bytes, size: bytes, age: bytes, client: bytes, exptime: bytes = b""
 ) -> Event:
-    times_us = int(exptime) * MICROSECONDS, -int(age) * MICROSECONDS
-    return Event(int(version), _KINDS[kind], name, int(size), *times_us, b"" if client == NOBODY else client, None)
+    deadline_us, clock_us = int(exptime) * MICROSECONDS if exptime else 0, -int(age) * MICROSECONDS
+    client = b"" if client == NOBODY else client
+    return _event((int(version), _KINDS[kind], name, int(size), deadline_us, clock_us, client, None))
 
 
 def _event_page(lines: bytes) -> EventPage:

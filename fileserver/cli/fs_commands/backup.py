@@ -111,17 +111,17 @@ def backup(context: click.Context, file: str, overwrite: bool) -> None:
             bulk_client(context) as client,
             _output_stream(file) if is_stream else new_file(Path(file), replace=overwrite) as output,
         ):
-            dump = save(client, output, bar, is_stream=is_stream)
+            head = save(client, output, bar, is_stream=is_stream)
     except FileExistsError as error:
         fail(f"{error}: choose another name, or use --overwrite" if os.path.isfile(file) else str(error))
     except OSError as error:
         if file in _STANDARD_OUTPUT:
             discard_output()
         fail(f"{name}: {error.strerror}", EXIT_UNWRITABLE)
-    settings = _counted(ClusterSettings.parse(dump.settings))
-    size = f"{_count(dump.files, 'file')} ({bar.size_bytes:,} bytes){settings}"
+    settings = _counted(ClusterSettings.parse(head.settings))
+    size = f"{_count(head.files, 'file')} ({bar.size_bytes:,} bytes){settings}"
     summary = sys.stderr if is_stream else sys.stdout
-    print(one_line(f"{name}: {size} at version {dump.version}", summary), file=summary)
+    print(one_line(f"{name}: {size} at version {head.version}", summary), file=summary)
 
 
 @contextmanager

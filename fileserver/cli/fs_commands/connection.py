@@ -18,12 +18,12 @@ from fileserver.cli.fs_commands import first_run
 from fileserver.cli.fs_commands.errors import explained_errors
 from fileserver.cli.terminal import is_terminal
 from fileserver.client import Client, ClientError, DeniedError
-from fileserver.client.arguments import CLIENT_BYTES_MAX
 from fileserver.client.bulk import BulkClient
 from fileserver.client.transport.servers import Auth
 from fileserver.config import Address
 from fileserver.config.loading import read_text
 from fileserver.local_cluster.registry import DIRECTORY_VARIABLE, default_servers, operator_token_of, tls_of
+from fileserver.model.users import USER_BYTES_MAX
 from raftnode.network.tls.files import TlsFiles
 
 OPERATOR_NAME = "operator"
@@ -148,5 +148,5 @@ def _client(servers: Sequence[Address], timeout_seconds: float, tls: TlsFiles | 
             user = getpass.getuser()
         except (OSError, KeyError):  # The user has an id, but no name.
             user = str(os.getuid())
-        name = "".join(each for each in f"{user}@{socket.gethostname()}" if "!" <= each <= "~")[:CLIENT_BYTES_MAX]
+        name = "".join(each for each in f"{user}@{socket.gethostname()}" if "!" <= each <= "~")[:USER_BYTES_MAX]
     return Client(servers, timeout_seconds=timeout_seconds, name=os.fsencode(name), tls=tls, auth=auth)

@@ -18,10 +18,10 @@ from fileserver.cli.fs_commands.errors import explained_errors
 from fileserver.cli.fs_commands.status_table import Row
 from fileserver.client import ClientError, DeniedError, NotAppliedError, UnreachableError
 from fileserver.client.transport.failures import AttemptError
-from fileserver.client.transport.messages import Request
 from fileserver.client.transport.servers import Auth, Servers
 from fileserver.config import Address
 from fileserver.local_cluster.registry import operator_token_of, running_servers
+from fileserver.model.queries import Stop
 from fileserver.server.programs import as_typed
 from raftnode.network.tls.files import TlsFiles
 
@@ -76,7 +76,7 @@ def _stop(row: Row, tls: TlsFiles | None, auth: Auth | None) -> ClientError | No
     connection = None
     try:
         connection = Servers([row.address], tls, auth).connect(None, time.monotonic() + _REPLY_SECONDS)
-        connection.request(Request([b"stop"]), _REPLY_SECONDS, _REPLY_SECONDS)
+        connection.request(Stop(), _REPLY_SECONDS, _REPLY_SECONDS)
     except AttemptError as error:
         return NotAppliedError(str(error))
     except ClientError as error:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import math
 import os
 import socket
@@ -19,9 +18,23 @@ from fileserver.client.transport.failures import (
     OutOfSpaceError,
 )
 from fileserver.client.transport.identities import Identities
-from fileserver.client.transport.messages import Reply, Request, content_size, error_of
+from fileserver.client.transport.messages import (
+    Reply,
+    earlier_replies,
+    encode,
+    expect,
+    is_change,
+    is_long,
+    needs_memory,
+    successful,
+)
 from fileserver.client.transport.stream import Stream, socket_timeout
 from fileserver.config import Address
+from fileserver.model.answers import EventPage, FilePage, Status
+from fileserver.model.commands import Proposal
+from fileserver.model.queries import GetStatus, SignIn
+from fileserver.protocol.reply_parser import End, Item
+from fileserver.protocol.requests import Request
 from raftnode.network.sockets.tcp import refuse_self_connection
 
 if TYPE_CHECKING:
@@ -35,7 +48,7 @@ _ELECTION_SECONDS = 3.0
 """A server that knows no leader for longer is cut off from the others."""
 _SIGN_IN_SECONDS = 5.0
 """How long a server may take to refuse a token. It waits on purpose."""
-_LINE_BYTES_MAX = 8192
+_PARTS_OF_LISTINGS = (FilePage, EventPage, End)
 
 
 class Connection:
@@ -65,18 +78,18 @@ class Connection:
 
     def sign_in(self, user: str, token: str, until: float) -> None:
         """Make the requests that follow as this user. Raises AttemptError, DeniedError."""
-        credentials = f"{user} {token}".encode()
-        if credentials.count(b" ") != 1 or len(credentials.split()) != len((user, token)):
+        credentials = [f"{each}".encode() for each in (user, token)]
+        if any(each.split() != [each] for each in credentials):
             raise DeniedError("the user and the token can't be empty or contain white space")
-        self.request(Request([b"auth", credentials]), until - time.monotonic(), _SIGN_IN_SECONDS)
+        self.request(SignIn(*credentials), until - time.monotonic(), _SIGN_IN_SECONDS)
 
     def close(self) -> None:
         """Close the connection."""
         self._stream.close()
 
-    def detach(self) -> socket.socket:
-        """Return the socket, which is the caller's from now on. Nothing that was received may be unread."""
-        return self._socket
+    def detach(self) -> Stream:
+        """Return the stream, which is the caller's from now on."""
+        return self._stream
 
     @property
     def flow_seconds(self) -> float:
@@ -101,22 +114,22 @@ class Connection:
             ClientError: the server replied with an error.
         """
         self._stream.flow_seconds = 0
-        if request.changes and not request.identity:
-            request.identity = self._identities.next()
+        changes = is_change(request)
+        if changes and type(request) is Proposal and request.once is None:
+            request.once = self._identities.next()
         try:
-            for part in request.encode():
-                self._stream.send(part, silence_seconds)
+            self._stream.send(encode(request), silence_seconds)
         except OSError as error:  # the server can't carry out an incomplete request
             raise self._why_sending_failed(request, error) from error
         try:
-            for _ in range(request.earlier_replies):
+            for _ in range(earlier_replies(request)):
                 self._receive_reply(reply_seconds, silence_seconds)
             return self._receive_reply(reply_seconds, silence_seconds)
         except OSError as error:
             kind = LateReplyError if isinstance(error, TimeoutError) else NoReplyError
-            raise kind(f"{self.server}: {error.strerror or error}", maybe_applied=request.changes) from error
+            raise kind(f"{self.server}: {error.strerror or error}", maybe_applied=changes) from error
         except AttemptError as refusal:
-            refusal.maybe_applied &= request.changes
+            refusal.maybe_applied &= changes
             raise
 
     def check_server(self, request: Request, until: float) -> None:
@@ -128,31 +141,29 @@ class Connection:
         Raises:
             AttemptError: it can't, or it doesn't reply in time.
         """
-        if time.monotonic() < self._last_reply_at + RECENT_SECONDS and not request.is_long:
+        if time.monotonic() < self._last_reply_at + RECENT_SECONDS and not is_long(request):
             return
         seconds = until - time.monotonic()
         try:
-            status = json.loads(self.request(Request([b"status"]), seconds, seconds).content)
+            status = expect(Status, self.request(GetStatus(), seconds, seconds)).values
         except LateReplyError as error:
             raise NoReplyError(str(error)) from error
         except BadRequestError as error:  # The server has explained what is wrong.
             raise NotAServerError(f"{self.server}: {error}") from error
-        except (ValueError, ClientError) as error:
+        except ClientError as error:
             raise NotAServerError(f"{self.server} isn't the client port of a server: {error}") from error
-        if not isinstance(status, dict):
-            raise NotAServerError(f"{self.server} isn't the client port of a server: its status isn't a JSON object")
         if "leader" in status and status["leader"] is None:
             why = status.get("failure") or "no leader is known: is a majority of the servers running?"
             raise AttemptError(f"{self.server}: {why}")
-        if request.changes and status.get("read_only"):
+        if is_change(request) and status.get("read_only"):
             raise OutOfSpaceError(f"{self.server}: not applied: disks are full; make room, and try again")
-        if request.needs_memory and status.get("memory_full"):
+        if needs_memory(request) and status.get("memory_full"):
             raise OutOfSpaceError(f"{self.server}: not applied: memory is nearly full: delete files, or add memory")
 
     def _why_sending_failed(self, request: Request, error: OSError) -> Exception:
         """Return the server's reason for closing the connection, if it gave one."""
         try:
-            for _ in range(request.earlier_replies + 1):
+            for _ in range(earlier_replies(request) + 1):
                 self._receive_reply(_REFUSAL_SECONDS, _REFUSAL_SECONDS)
         except (OSError, ProtocolError):
             return NoReplyError(f"{self.server}: {error.strerror or error}")
@@ -166,27 +177,24 @@ class Connection:
     def _receive_reply(self, reply_seconds: float, silence_seconds: float) -> Reply:
         """Receive one reply. An error reply is raised as an exception."""
         sent_at = time.monotonic()
-        line = self._receive_line(reply_seconds, silence_seconds)
+        self._wait_for_reply(reply_seconds, silence_seconds)
         self._last_reply_at = time.monotonic()
         self.reply_seconds = self._last_reply_at - sent_at
-        if len(line) > _LINE_BYTES_MAX:
-            raise ProtocolError(f"the line of a reply is longer than {_LINE_BYTES_MAX} bytes")
-        word, *fields = line.removesuffix(b"\n").removesuffix(b"\r").split(b" ")
-        if word.startswith(b"ERR_"):
-            raise error_of(word, fields, self.server)
-        size_bytes = content_size(word, fields)
-        if size_bytes is None:
-            return Reply(tuple(fields))
-        content = self._stream.receive_content(size_bytes, silence_seconds)
-        self._stream.receive_content(len(b"\r\n"), silence_seconds)
-        return Reply(tuple(fields), content)
+        item = successful(self._stream.receive(silence_seconds), self.server)
+        if not isinstance(item, _PARTS_OF_LISTINGS):
+            return item
+        pages: list[Item] = []
+        while not isinstance(item, End):
+            pages.append(item)
+            item = self._stream.receive(silence_seconds)
+        return pages
 
-    def _receive_line(self, reply_seconds: float, silence_seconds: float) -> bytes:
-        """Receive the line of a reply. While it is late, look whether the server still works."""
+    def _wait_for_reply(self, reply_seconds: float, silence_seconds: float) -> None:
+        """Wait until a reply begins. While it is late, look whether the server still works."""
         sent_at = led_at = time.monotonic()
         while True:
             try:
-                return self._stream.receive_line(_LINE_BYTES_MAX, silence_seconds)
+                return self._stream.wait_for_reply(silence_seconds)
             except TimeoutError:
                 if time.monotonic() >= sent_at + reply_seconds:
                     raise
@@ -205,7 +213,7 @@ class Connection:
         try:
             other = Connection(self.server, self.endpoint, until, self._encryption)
             try:
-                other.check_server(Request([b"status"]), until)
+                other.check_server(GetStatus(), until)
             finally:
                 other.close()
         except (NoConnectionError, NoReplyError) as error:

@@ -12,6 +12,8 @@ import os
 import time
 from base64 import urlsafe_b64encode
 
+from fileserver.model.commands import RequestId
+
 _RENEWED_SECONDS = 600.0
 """When to take another name. The cluster forgets a client after an hour, and then refuses its next number."""
 _RANDOM_BYTES = 9
@@ -26,12 +28,12 @@ class Identities:
         self._number = 0
         self._last_at = (0.0, 0.0)
 
-    def next(self) -> bytes:
+    def next(self) -> RequestId:
         """Return the client and the number of the next change."""
         # The first clock stands still while the computer sleeps, and the second one can be set back.
         now = (time.monotonic(), time.time())
-        if any(each > last + _RENEWED_SECONDS for each, last in zip(now, self._last_at, strict=True)):
+        if max(now[0] - self._last_at[0], now[1] - self._last_at[1]) > _RENEWED_SECONDS:
             self._client, self._number = urlsafe_b64encode(os.urandom(_RANDOM_BYTES)), 0
         self._last_at = now
         self._number += 1
-        return b"%b %d" % (self._client, self._number)
+        return RequestId(self._client, self._number)

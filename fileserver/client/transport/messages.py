@@ -1,10 +1,10 @@
-"""Requests and replies of the line protocol, as a client sees them."""
+"""What a client has to know about the requests and replies of :mod:`fileserver.protocol`."""
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-
-import attrs
+from collections.abc import Callable, Iterable, Iterator
+from functools import lru_cache
+from typing import Final, TypeAlias, TypeVar, assert_never, get_args
 
 from fileserver.client.errors import (
     BadRequestError,
@@ -16,105 +16,154 @@ from fileserver.client.errors import (
 )
 from fileserver.client.transport.failures import AttemptError
 from fileserver.config import Address
+from fileserver.model import errors
+from fileserver.model.answers import Contents, EventPage, FilePage
+from fileserver.model.commands import DECLARATIONS, Checkpoint, Proposal, content_in
+from fileserver.model.contents import size_of
+from fileserver.model.queries import ListFiles
+from fileserver.protocol.encoder import encode_request
+from fileserver.protocol.error_parser import AbortedAt
+from fileserver.protocol.reply_buffer import MalformedReplyError
+from fileserver.protocol.reply_parser import Item, ReplyParser, Streamed
+from fileserver.protocol.requests import Introduce, Request
 
-_LONG_BYTES = 1 << 20
-_JOINED_BYTES_MAX = 256 * 1024
-"""Contents up to this size are copied, so that one call sends the request."""
+T = TypeVar("T")
+Reply: TypeAlias = Item | list[Item]
+"""A successful reply. That to `ListFiles` or `Log` is the list of its pages."""
 
-
-@attrs.define(slots=True)
-class Request:
-    """A request."""
-
-    fields: Sequence[bytes]
-    """The words of the request line."""
-    content: bytes | None = None
-    changes: bool = False
-    """Whether it can change files."""
-    identity: bytes = b""
-    """The client and the number of a change once it has been sent; see ``identities``."""
-    author: bytes = b""
-    """The name under which a change is recorded, if any."""
-
-    @property
-    def earlier_replies(self) -> int:
-        """How many replies come before the one that counts."""
-        return 1 if self.author else 0
-
-    @property
-    def needs_memory(self) -> bool:
-        """Whether a server refuses it when memory is nearly full."""
-        return self.changes and self.fields[0] not in {b"delete", b"touch"}
-
-    @property
-    def is_long(self) -> bool:
-        """Whether it can take the servers seconds, and would be expensive to repeat."""
-        return self.fields[0] == b"list" or len(self.content or b"") > _LONG_BYTES
-
-    @property
-    def introduction(self) -> bytes:
-        """What to send first."""
-        return b"client %b\r\n" % self.author if self.author else b""
-
-    def encode(self) -> list[bytes]:
-        """Return what to send, without copying large content."""
-        prefix = [b"once", self.identity] if self.identity else []
-        line = self.introduction + b" ".join([*prefix, *self.fields]) + b"\r\n"
-        if self.content is None:
-            return [line]
-        if len(self.content) > _JOINED_BYTES_MAX:
-            return [line, self.content, b"\r\n"]
-        return [line + self.content + b"\r\n"]
+_ERRORS: Final = frozenset((*get_args(errors.Error), AbortedAt))
+_LONG_BYTES: Final = 1 << 20
+_JOINED_BYTES_MAX: Final = 256 * 1024
 
 
-@attrs.frozen(slots=True)
-class Reply:
-    """A successful reply."""
-
-    fields: tuple[bytes, ...]
-    """The words of its line, without the first."""
-    content: bytes = b""
-
-    def numbers(self, count: int) -> list[int]:
-        """Return the fields, which must be ``count`` numbers."""
-        if len(self.fields) != count or not all(field.isdigit() for field in self.fields):
-            raise ProtocolError(f"the reply should have {count} numbers: {self.fields!r}")
-        return [int(field) for field in self.fields]
+def is_change(request: Request) -> bool:
+    """Return whether it can change files, users or quotas."""
+    return type(request) is Proposal and type(request.commands[0]) is not Checkpoint
 
 
-def content_size(word: bytes, fields: Sequence[bytes]) -> int | None:
-    """Return the size of the content that follows the line of a successful reply; None if there is none."""
-    if word in {b"OK", b"QUEUED", b"STAT"}:
-        return None
-    if word not in {b"CONTENTS", b"LIST", b"LOG", b"QUOTAS", b"STATUS", b"USERS"}:
-        raise ProtocolError(f"not a reply: {word[:80]!r}")
-    size = b"".join(fields[1:2] if word == b"CONTENTS" else fields[:1])
-    if not (size.isdigit() and len(size) <= 12):
-        raise ProtocolError(f"a {word.decode()} reply without a valid size: {size[:80]!r}")
-    return int(size)
+def needs_memory(request: Request) -> bool:
+    """Return whether a server refuses it when memory is nearly full."""
+    commands = request.commands if type(request) is Proposal and is_change(request) else ()
+    return any(DECLARATIONS[type(each)].needs_memory for each in commands)
 
 
-def error_of(word: bytes, fields: Sequence[bytes], server: Address) -> Exception:
-    """Return the exception for an error reply: an AttemptError if another server may do better."""
-    text = b" ".join(fields).decode("utf-8", "replace")
-    if word == b"ERR_FILE_NOT_FOUND":
-        return NoSuchFileError(": ".join(["there is no such file", *([text] if text else [])]))
-    if word == b"ERR_VERSION" and len(fields) in (1, 2) and fields[0].isdigit():
-        return VersionError(int(fields[0]), *(name.decode("utf-8", "replace") for name in fields[1:]))
-    if word == b"ERR_GONE" and len(fields) == 1 and fields[0].isdigit():
-        return GoneError(int(fields[0]))
-    if word == b"ERR_CMD_ERR":
-        return BadRequestError(text)
-    if word == b"ERR_DENIED":
-        return DeniedError(text)
-    if word == b"ERR_BUSY" and fields and fields[0].isdigit():
-        return AttemptError(f"{server}: busy: {text}", pause_seconds=float(fields[0]))
-    if word == b"ERR_REDIRECT" and fields:
-        try:
-            return AttemptError(f"{server}: redirected to {text}", redirect=Address.parse(text))
-        except ValueError as error:
-            return AttemptError(f"{server}: invalid redirect: {error}")
-    if word == b"ERR_INTERNAL":
-        is_certain = "not applied" in text and "outcome unknown" not in text
-        return AttemptError(f"{server}: {text}", maybe_applied=not is_certain)
-    return ProtocolError(f"not a reply: {word[:80]!r} {text[:200]!r}")
+def is_long(request: Request) -> bool:
+    """Return whether it can take the servers seconds, and would be expensive to repeat."""
+    if type(request) is not Proposal:
+        return type(request) is ListFiles
+    # The sum is faster to get, and rules out most proposals.
+    return request.content_bytes > _LONG_BYTES and any(
+        size_of(content_in(each)) > _LONG_BYTES for each in request.commands
+    )
+
+
+def earlier_replies(request: Request) -> int:
+    """Return how many replies come before the one that counts."""
+    if type(request) is not Proposal:
+        return 0
+    return (request.author is not None) + (1 + len(request.commands) if request.is_transaction else 0)
+
+
+def encode(request: Request) -> list[bytes]:
+    """Return the pieces of a request, after those that name its author. Raises BadRequestError."""
+    try:
+        pieces = encode_request(request)
+    except ValueError as error:
+        raise BadRequestError(str(error)) from None
+    if type(request) is Proposal and request.author is not None:
+        pieces[0] = _introduction(request.author.name) + pieces[0]
+    return pieces
+
+
+@lru_cache
+def _introduction(name: bytes) -> bytes:
+    return b"".join(encode_request(Introduce(name)))
+
+
+def joined(pieces: Iterable[bytes]) -> Iterator[bytes]:
+    """Join small pieces, since each system call takes time. Large ones aren't copied."""
+    small: list[bytes] = []
+    small_bytes = 0
+    for piece in pieces:
+        small.append(piece)
+        small_bytes += len(piece)
+        if small_bytes >= _JOINED_BYTES_MAX:
+            yield b"".join(small[:-1])
+            yield piece
+            small, small_bytes = [], 0
+    yield b"".join(small)
+
+
+def next_item(parser: ReplyParser, receive: Callable[[], bytes]) -> Item:
+    """Return the parser's next item with all of its content, feeding it as much as that takes. Raises ProtocolError."""
+    try:
+        while (item := parser.next_item()) is None:
+            parser.feed(receive())
+    except MalformedReplyError as error:
+        raise ProtocolError(_complaint(error)) from error
+    if type(item) is not Streamed:
+        return item
+    pieces: list[bytes] = []
+    left_bytes = item.size_bytes
+    while left_bytes:
+        pieces.append(expect(bytes, next_item(parser, receive)))
+        left_bytes -= len(pieces[-1])
+    match item.item:
+        case Contents(file, clock_us):
+            return Contents(file._replace(content=tuple(pieces)), clock_us)
+        case FilePage([(name, file)], clock_us):
+            return FilePage([(name, file._replace(content=tuple(pieces)))], clock_us)
+        case EventPage([event], clock_us):
+            return EventPage([event._replace(content=tuple(pieces))], clock_us)
+    return item  # No request of this client gets such a reply.
+
+
+def _complaint(error: MalformedReplyError) -> str:
+    return str(error) if error.line is None else f"not a reply: {error.line.partition(b' ')[0][:80]!r}"
+
+
+def expect(kind: type[T], reply: Reply) -> T:
+    """Return a reply if it has this type. Raises ProtocolError."""
+    if not isinstance(reply, kind):
+        raise ProtocolError(f"expected {kind.__name__} as the reply, got {type(reply).__name__}")
+    return reply
+
+
+def successful(item: Item, server: Address) -> Item:
+    """Return an item unless it is an error, which is raised: as an AttemptError if another server may do better."""
+    if type(item) not in _ERRORS:
+        return item
+    if isinstance(item, AbortedAt):
+        raise _exception_for(item.error, item.name.decode("utf-8", "replace"), server)
+    raise _exception_for(item, "", server)  # type: ignore[arg-type]
+
+
+def _exception_for(error: errors.Error, name: str, server: Address) -> Exception:
+    """``name`` is the file at which a transaction was refused, if any."""
+    text = f"{error.message} {name}".rstrip(" ") if isinstance(error, errors.Explained) else ""
+    match error:
+        case errors.NotFound():
+            return NoSuchFileError(f"there is no such file: {name}" if name else "there is no such file")
+        case errors.WrongVersion():
+            return VersionError(error.current, name)
+        case errors.Gone():
+            return GoneError(error.oldest)
+        case errors.Invalid():
+            return BadRequestError(text)
+        case errors.Denied():
+            return DeniedError(text)
+        case errors.Busy():
+            return AttemptError(f"{server}: busy: {error.retry_seconds} {text}", pause_seconds=error.retry_seconds)
+        case errors.WatchTooSlow():
+            return AttemptError(f"{server}: busy: the watch has fallen behind")
+        case errors.Redirect(address):
+            try:
+                return AttemptError(f"{server}: redirected to {address}", redirect=Address.parse(address))
+            except ValueError as why:
+                return AttemptError(f"{server}: invalid redirect: {why}")
+        case errors.NotApplied():
+            return AttemptError(f"{server}: not applied: {text}")
+        case errors.OutcomeUnknown():
+            return AttemptError(f"{server}: outcome unknown: {text}", maybe_applied=True)
+        case _:
+            assert_never(error)

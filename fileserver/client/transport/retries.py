@@ -16,7 +16,6 @@ from collections.abc import Sequence
 
 from fileserver.client.errors import ClientError, NotAppliedError, OutcomeUnknownError, UnreachableError
 from fileserver.client.transport.failures import AttemptError, LateReplyError, NoConnectionError
-from fileserver.client.transport.messages import Request
 from fileserver.config import Address
 
 PATIENCE_SECONDS = 0.8
@@ -27,6 +26,7 @@ _PAUSE_SECONDS_MAX = 1.0
 _LAST_ATTEMPT_SECONDS = 1.0
 _LAST_ATTEMPT_FRACTION = 0.1
 """No attempt begins with less time left than this, or than this fraction of the timeout."""
+_NO_ATTEMPT = NoConnectionError("")
 
 
 class Patience:
@@ -44,9 +44,10 @@ class Retries:
     """The attempts at one request."""
 
     def __init__(
-        self, request: Request, servers: Sequence[Address], timeout_seconds: float, patience: Patience
+        self, servers: Sequence[Address], timeout_seconds: float, patience: Patience, *, is_long: bool = False
     ) -> None:
-        self._request = request
+        self.is_long = is_long
+        """Whether the request can take the servers seconds."""
         self._servers = servers
         self._patience = patience
         self._started_at = time.monotonic()
@@ -58,7 +59,7 @@ class Retries:
         self._late_replies = 0
         self._asked_pauses: list[float] = []
         """How long the servers of this round have asked to be left alone."""
-        self._reported: AttemptError = NoConnectionError("")
+        self._reported: AttemptError = _NO_ATTEMPT
         """The error to raise in the end."""
         self._unsettled: AttemptError | None = None
         """Set once a server may have made the change."""
@@ -78,7 +79,7 @@ class Retries:
     @property
     def reply_seconds(self) -> float:
         """How long the reply may take, as long as the server works."""
-        return self._deadline - time.monotonic() if self._request.is_long else self.silence_seconds
+        return self._deadline - time.monotonic() if self.is_long else self.silence_seconds
 
     def extend(self, flow_seconds: float) -> None:
         """Don't count the time in which content flowed: the timeout is for the time without progress."""

@@ -2,21 +2,26 @@
 
 from __future__ import annotations
 
+import select
 import socket
 import struct
 import sys
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import partial
 from typing import TypeVar
+
+from fileserver.client.transport.messages import joined, next_item
+from fileserver.protocol.reply_parser import Item, ReplyParser
 
 if sys.platform == "linux":
     import fcntl
     import termios
 
 T = TypeVar("T")
-_RECEIVE_BYTES = 256 * 1024
+_RECEIVE_BYTES = 120 * 1024
+"""From 128 KiB on, malloc maps and unmaps memory for each reply."""
 _DROPPED_BYTES_MIN = 256 * 1024
 _LOOK_SECONDS = 0.1
 """How often to look whether sent data still arrives."""
@@ -33,14 +38,19 @@ class Stream:
         self.flow_seconds = 0.0
         """How long content has flowed in either direction."""
         self._socket = connected
-        self._received = bytearray()
+        self._parser = ReplyParser()
+        self._readable = select.poll() if hasattr(select, "poll") else None  # Eventlet removes it.
+        if self._readable is not None:
+            self._readable.register(connected, select.POLLIN)
 
     @property
     def is_quiet(self) -> bool:
         """Whether the connection is open, and all that was received has been read."""
-        if self._received:
+        if not self._parser.is_idle:
             return False
-        self._socket.settimeout(0)
+        if self._readable is not None and not self._readable.poll(0):  # This saves two system calls.
+            return True
+        self._socket.settimeout(0)  # What has arrived may concern only TLS.
         try:
             self._socket.recv(1)  # the end of the connection, or data that nobody asked for
         except BlockingIOError:
@@ -56,38 +66,36 @@ class Stream:
                 self._socket.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
         self._socket.close()
 
-    def send(self, data: bytes, silence_seconds: float) -> None:
-        """Send all of the data."""
-        left = memoryview(data)
-        while left:
-            count, seconds = self._wait(partial(self._socket.send, left), silence_seconds)
-            self.flow_seconds += seconds
-            left = left[count:]
+    def shut_down(self) -> None:
+        """End the connection for all threads and processes that have it, and wake those that wait for the server."""
+        with suppress(OSError):
+            self._socket.shutdown(socket.SHUT_RDWR)
 
-    def receive_line(self, bytes_max: int, silence_seconds: float) -> bytes:
-        """Return the next line, with its end; or what there is of it, if that is longer than ``bytes_max``."""
-        while (end := self._received.find(b"\n")) < 0 and len(self._received) <= bytes_max:
-            self._receive(silence_seconds)
-        return self._take(end + 1 or len(self._received))
+    def send(self, pieces: Sequence[bytes], silence_seconds: float) -> None:
+        """Send all of the pieces."""
+        for data in pieces if len(pieces) == 1 else joined(pieces):
+            left = memoryview(data)
+            while left:
+                count, seconds = self._wait(partial(self._socket.send, left), silence_seconds)
+                self.flow_seconds += seconds
+                left = left[count:]
 
-    def receive_content(self, size_bytes: int, silence_seconds: float) -> bytes:
-        """Return this many bytes."""
-        while len(self._received) < size_bytes:
-            self.flow_seconds += self._receive(silence_seconds)
-        return self._take(size_bytes)
+    def wait_for_reply(self, silence_seconds: float) -> None:
+        """Return when the next reply has begun to arrive."""
+        if self._parser.is_idle:
+            self._parser.feed(self._receive(silence_seconds, is_flowing=False))
 
-    def _take(self, size_bytes: int) -> bytes:
-        taken = bytes(memoryview(self._received)[:size_bytes])
-        del self._received[:size_bytes]
-        return taken
+    def receive(self, silence_seconds: float) -> Item:
+        """Return the next item of a reply with all of its content. Raises ProtocolError."""
+        return next_item(self._parser, lambda: self._receive(silence_seconds, is_flowing=True))
 
-    def _receive(self, silence_seconds: float) -> float:
-        """Receive some data, and return how long that took."""
+    def _receive(self, silence_seconds: float, *, is_flowing: bool) -> bytes:
         chunk, seconds = self._wait(partial(self._socket.recv, _RECEIVE_BYTES), silence_seconds)
         if not chunk:
             raise ConnectionResetError("the server closed the connection")
-        self._received += chunk
-        return seconds
+        if is_flowing:
+            self.flow_seconds += seconds
+        return chunk
 
     def _wait(self, operation: Callable[[], T], silence_seconds: float) -> tuple[T, float]:
         """Carry out an operation, and return how long the server was silent. What it acknowledges is a sign of life."""
@@ -95,9 +103,10 @@ class Stream:
         on_its_way: int | None = None  # It isn't looked up for every reply.
         while True:
             left_seconds = heard_at + silence_seconds - time.monotonic()
-            self._socket.settimeout(
-                socket_timeout(left_seconds if on_its_way == 0 else min(left_seconds, _LOOK_SECONDS))
-            )
+            is_soon = on_its_way != 0 and left_seconds > _LOOK_SECONDS
+            timeout_seconds = _LOOK_SECONDS if is_soon else socket_timeout(left_seconds)
+            if timeout_seconds != self._socket.gettimeout():  # Setting it takes a system call.
+                self._socket.settimeout(timeout_seconds)
             try:
                 return operation(), time.monotonic() - heard_at
             except TimeoutError:

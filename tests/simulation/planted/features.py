@@ -10,14 +10,13 @@ from unittest.mock import patch
 import cbor2
 
 from fileserver.client.lease import Lease
-from fileserver.client.transport.messages import Reply, Request
 from fileserver.cluster import comparison
 from fileserver.cluster.machine import SUPPORTED
 from fileserver.frontends.transactions import Transaction
 from fileserver.lab.simulation.checks.model import proposals_in
 from fileserver.lab.simulation.cluster import lock_client
 from fileserver.lab.simulation.cluster.server import AnyConnection
-from fileserver.model.commands import Checkpoint, Result
+from fileserver.model.commands import Checkpoint, Proposal, Result, Touch
 from fileserver.model.contents import PART_BYTES, pieces_of
 from fileserver.model.errors import invalid
 from fileserver.model.files import File
@@ -49,9 +48,9 @@ class LeaseCountedFromReply(BuggyServer):
         loop = self.environment.loop
 
         class Late(Lease):
-            def granted(self, reply: Reply) -> None:
+            def granted(self, result: int) -> None:
                 self.request(loop.now_us / 1e6)
-                super().granted(reply)
+                super().granted(result)
 
         return patch.object(lock_client, "Lease", Late)
 
@@ -66,13 +65,13 @@ class RenewalWithoutVersion(BuggyServer):
         """Renew with a plain touch, and only then compare the versions."""
 
         class Unconditional(Lease):
-            def request(self, now: float) -> Request:
+            def request(self, now: float) -> Proposal:
                 request = super().request(now)
-                return Request([b"touch", self.name, b"%d" % self.seconds]) if self.version else request
+                return Proposal((Touch(self.name, self.seconds),)) if self.version else request
 
-            def granted(self, reply: Reply) -> None:
-                if self.version in (0, *reply.numbers(1)):
-                    super().granted(reply)
+            def granted(self, result: int) -> None:
+                if self.version in (0, result):
+                    super().granted(result)
                 else:
                     self.end()
 

@@ -2,15 +2,18 @@
 
 from __future__ import annotations
 
-from io import BytesIO
+from functools import partial
 from types import SimpleNamespace
 from typing import cast
 
 import pytest
 
 from fileserver.backup.copying import copy
-from fileserver.client.bulk import BulkClient, Change
-from fileserver.client.dumps import Dump
+from fileserver.client.bulk import BulkClient, Dump
+from fileserver.client.transport.messages import next_item
+from fileserver.model.commands import Write
+from fileserver.model.files import with_flags
+from fileserver.protocol.reply_parser import ReplyParser
 from tests.stage1_fileserver.backup.test_saving import Count
 
 DUMP = b"DUMP 9 4\r\n%bEND\r\n" % b"".join(
@@ -24,21 +27,21 @@ class SlowCluster:
 
     def __init__(self, monkeypatch: pytest.MonkeyPatch) -> None:
         self.now = 100.0
-        self.lines: list[bytes] = []
+        self.writes: list[Write] = []
         monkeypatch.setattr("fileserver.backup.batches.BATCH_FILES", 1)
         monkeypatch.setattr("fileserver.backup.copying.time", SimpleNamespace(monotonic=lambda: self.now))
 
     def dump(self, _prefix: bytes) -> Dump:
-        return Dump(BytesIO(DUMP))
+        return Dump(partial(next_item, ReplyParser(), lambda: DUMP))
 
-    def change(self, changes: list[Change]) -> list[bytes]:
+    def change(self, changes: list[Write]) -> bool:
         self.now += 1.5
-        self.lines += [line.strip() for _, (line, *_) in changes]
-        return [b"OK 1\r\n"] * len(changes)
+        self.writes += changes
+        return True
 
 
 def test_files_that_expire_during_a_copy_are_left_out(monkeypatch: pytest.MonkeyPatch) -> None:
     cluster = SlowCluster(monkeypatch)
     client = cast("BulkClient", cluster)
     assert copy(client, client, b"", Count()) == 3
-    assert cluster.lines == [b"write a 1 0", b"write b 1 2", b"flags 5 write d 1 597"]
+    assert cluster.writes == [Write(b"a", b"x", 0), Write(b"b", b"x", 2), Write(b"d", b"x", 597, with_flags(5))]

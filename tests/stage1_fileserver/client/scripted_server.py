@@ -44,7 +44,7 @@ class Script:
                 if reply is None:
                     return
                 await stream.send_all(reply)
-                if reply.endswith(b"closes\r\n"):
+                if reply.endswith((b"closes\r\n", b"closes")):
                     return
 
     def _reply_to(self, request: bytes) -> bytes | None:

@@ -103,6 +103,20 @@ def test_arguments_of_a_wrong_type(call, why: str) -> None:
         call()
 
 
+@pytest.mark.parametrize(
+    ("call", "why"),
+    [
+        (partial(CLIENT.delete, "a", -1), "the version is not a whole number"),
+        (partial(CLIENT.cas, "a", -1, b""), "the version is not a whole number"),
+        (partial(CLIENT.transaction().check, "a", -1), "the version is not a whole number"),
+        (partial(CLIENT.append, "a", b"", expires_in_seconds=-1), "the exptime is not a whole number of seconds"),
+    ],
+)
+def test_a_negative_number_does_not_stand_for_any(call, why: str) -> None:
+    with pytest.raises(library.BadRequestError, match=why):
+        call()
+
+
 def test_a_name_that_is_not_text() -> None:
     """As file names on a disk can be."""
     with pytest.raises(library.BadRequestError, match="valid UTF-8"):

@@ -8,12 +8,13 @@ from functools import partial
 import pytest
 
 from fileserver.client import BadRequestError, NotAppliedError, ProtocolError, UnreachableError
-from fileserver.client.bulk import BulkClient, Change, Interrupted
-from fileserver.client.dumps import DumpedFile
+from fileserver.client.bulk import BulkClient, Interrupted
 from fileserver.config import Address
+from fileserver.model.commands import Write
+from fileserver.model.files import MICROSECONDS, File
 from tests.stage1_fileserver.client.scripted_server import Script, in_thread, scripted
 
-CHANGES = [Change(name, [b"write %b 1\r\n" % name, b"x", b"\r\n"]) for name in (b"a", b"b")]
+CHANGES = [Write(name, b"x") for name in (b"a", b"b")]
 SENT = b"write a 1\r\nx\r\nwrite b 1\r\nx\r\n"
 
 
@@ -22,8 +23,15 @@ async def test_changes_are_sent_again(failure: bytes | None) -> None:
     failing, working = Script(failure), Script(b"OK 2\r\nOK 3\r\n")
     async with scripted(failing, working) as servers:
         with BulkClient(servers, 10) as client:
-            assert await in_thread(partial(client.change, CHANGES)) == [b"OK 2\r\n", b"OK 3\r\n"]
+            assert await in_thread(partial(client.change, CHANGES))
     assert failing.requests == working.requests == [SENT]
+
+
+@pytest.mark.parametrize("refusal", [b"ERR_VERSION 5\r\n", b"ERR_FILE_NOT_FOUND\r\n"])
+async def test_a_change_that_finds_another_version(refusal: bytes) -> None:
+    async with scripted(Script(refusal + b"OK 3\r\n")) as servers:
+        with BulkClient(servers, 10) as client:
+            assert not await in_thread(partial(client.change, CHANGES))
 
 
 async def test_redirects_are_followed() -> None:
@@ -32,7 +40,7 @@ async def test_redirects_are_followed() -> None:
         follower = Script(b"ERR_REDIRECT %b\r\n" % str(address).encode())
         async with scripted(follower) as (first,):
             with BulkClient([first, unused], 10) as client:
-                assert await in_thread(partial(client.change, CHANGES[:1])) == [b"OK 1\r\n"]
+                assert await in_thread(partial(client.change, CHANGES[:1]))
 
 
 @pytest.mark.parametrize(
@@ -58,13 +66,12 @@ def test_servers_that_are_down() -> None:
 
 async def test_a_list_arrives_line_by_line() -> None:
     lines = [b"a 1 2 0\n", b"b 3 4 0\n"]
-    async with scripted(
-        Script(b"LIST 16\r\n" + b"".join(lines) + b"\r\n", b"LIST 16\r\na 1 2 0\ncloses\r\n")
-    ) as servers:
+    files = [(b"a", File(1, 0, 2, b"")), (b"b", File(3, 0, 4, b""))]
+    async with scripted(Script(b"LIST 16\r\n" + b"".join(lines) + b"\r\n", b"LIST 16\r\na 1 2 0\ncloses")) as servers:
         with BulkClient(servers, 10) as client:
-            assert await in_thread(lambda: [*client.listing()]) == lines
+            assert await in_thread(lambda: [each for page in client.listing() for each in page.files]) == files
             half = await in_thread(lambda: client.listing(b"a"))
-            assert await in_thread(lambda: next(half)) == lines[0]
+            assert await in_thread(lambda: next(half).files) == files[:1]
             with pytest.raises(Interrupted):
                 await in_thread(lambda: [*half, *half])
 
@@ -84,9 +91,9 @@ async def test_a_dump() -> None:
     async with scripted(Script(b"DUMP 7 2\r\n" + FILE_A + b"FILE 7 2 60 b\r\n\r\n\r\nEND\r\n")) as servers:
         with BulkClient(servers, 10) as client:
             dump = await in_thread(partial(client.dump, b"a"))
-            files = await in_thread(lambda: [(file, b"".join(dump.pieces(file))) for file in dump])
-    assert (dump.version, dump.files) == (7, 2)
-    assert files == [(DumpedFile(1, 3, 0, b"a"), b"abc"), (DumpedFile(7, 2, 60, b"b"), b"\r\n")]
+            files = await in_thread(lambda: [*dump])
+    assert (dump.head.version, dump.head.files) == (7, 2)
+    assert files == [(b"a", File(1, 0, 3, b"abc")), (b"b", File(7, 60 * MICROSECONDS, 2, b"\r\n"))]
 
 
 @pytest.mark.parametrize(
@@ -105,4 +112,4 @@ async def test_a_dump_that_stops_or_is_wrong(rest: bytes, error: type[Exception]
         with BulkClient(servers, 10) as client:
             dump = await in_thread(client.dump)
             with pytest.raises(error):
-                await in_thread(lambda: [b"".join(dump.pieces(file)) for file in dump])
+                await in_thread(lambda: [*dump])

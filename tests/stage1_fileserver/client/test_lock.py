@@ -22,7 +22,6 @@ from fileserver.client import (
     NotAppliedError,
 )
 from fileserver.client.lease import Lease
-from fileserver.client.transport.messages import Reply
 from fileserver.config import Address
 from fileserver.server.alone import serve_alone
 from tests.stage1_fileserver.client.scripted_server import Script, in_thread, scripted
@@ -107,7 +106,7 @@ def test_a_lease_counts_from_the_request() -> None:
     lease = Lease(b"x", 10, b"me")
     for requested_at in 100, 105:
         lease.request(requested_at)
-        lease.granted(Reply((b"7",)))
+        lease.granted(7)
         assert [lease.seconds_left(requested_at + seconds) for seconds in (4, 10)] == [6, 0]
 
 

@@ -10,11 +10,12 @@ from collections.abc import Mapping
 from typing import Final
 
 from fileserver.client.lease import Lease
-from fileserver.client.transport.messages import Reply, Request
+from fileserver.client.transport.messages import earlier_replies, encode
 from fileserver.lab.simulation.checks.requests import LOCK, Violation
 from fileserver.lab.simulation.cluster.scripted_client import Script, ScriptedClient
 from fileserver.lab.simulation.cluster.server import SimulatedServer
 from fileserver.lab.simulation.environment import Cluster, Environment
+from fileserver.model.commands import Proposal, RequestId
 
 LEASE_SECONDS: Final = (1, 1, 2, 8)
 STALLS: Final = 0.15
@@ -64,18 +65,18 @@ class LockClient(ScriptedClient):
         if self._rng.random() < 0.8:
             yield from self._call(lease.end())
 
-    def _call(self, request: Request) -> Script[Reply | bytes | None]:
-        """Return the reply to a request, the line that refuses it, or None if the outcome is unknown."""
+    def _call(self, request: Proposal) -> Script[int | bytes | None]:
+        """Return the result of a request, the line that refuses it, or None if the outcome is unknown."""
         self._number += 1
-        request.identity = b"%b/%d %d" % (self._name.encode(), self._attempts, self._number)
+        request.once = RequestId(b"%b/%d" % (self._name.encode(), self._attempts), self._number)
         yield self._stall_us()
         for _ in range(ATTEMPTS):
-            reply = yield from self._ask(b"".join(request.encode()), request.earlier_replies + 1)
+            reply = yield from self._ask(b"".join(encode(request)), earlier_replies(request) + 1)
             if reply is not None:
                 if reply.word not in (b"OK", b"ERR_VERSION", b"ERR_FILE_NOT_FOUND"):
                     raise Violation(f"{self._name} is told {reply.line!r} after {request}")
                 yield self._stall_us()
-                return Reply(tuple(reply.fields)) if reply.word == b"OK" else reply.line
+                return int(b"".join(reply.fields) or 0) if reply.word == b"OK" else reply.line
         return None
 
     def _stall_us(self) -> int:
