@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from contextlib import closing
 from itertools import islice
-from typing import Final, cast
+from typing import Final
 
 from fileserver.frontends.conversation import OUTPUT_BYTES_MAX, SIGN_IN_FIRST, Conversation, LongReply, Reply
 from fileserver.frontends.transactions import Transaction
@@ -205,7 +205,7 @@ class LineConversation(Conversation[Request]):
         self._complete(encode_results(results, proposals))
 
     def _answer(self, request: Request) -> Reply | None:
-        query = cast("Query", request)
+        query: Query = request  # type: ignore[assignment]  # only queries get here, and `cast` would cost a call
         if type(query) is not Read:  # The most frequent query skips these comparisons.
             match query:
                 case ListFiles() | Log() | Dump():
