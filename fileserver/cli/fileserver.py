@@ -25,7 +25,7 @@ import trio
 
 from fileserver import __version__
 from fileserver.cli.common import CONTEXT_SETTINGS, EXIT_UNUSABLE, PathOption, ProgramGroup, fail
-from fileserver.cli.fileserver_check import check
+from fileserver.cli.fileserver_check import EXIT_DAMAGED, check
 from fileserver.cli.fileserver_recover import recover
 from fileserver.cli.joining import with_server
 from fileserver.config import Address, ClusterConfig, ConfigError, load_config
@@ -44,7 +44,6 @@ from raftnode.sessions.entries import BadEntry
 from raftnode.storage.errors import DirectoryInUse, StorageError, WrongDirectory
 from raftnode.versions import ReleaseTooOld
 
-EXIT_DAMAGED: Final = 1
 ALONE_AT: Final = Address("127.0.0.1", 8080)
 Serve = Callable[..., Awaitable[object]]
 log = logging.getLogger(__name__)

@@ -9,6 +9,8 @@ import attrs
 LAST_PORT = 65535
 PORTS = ("client", "http", "peer", "memcached")
 """The keys of a server's addresses."""
+ALL_INTERFACES = frozenset({"0.0.0.0", "::"})
+"""The hosts that stand for every address of a machine."""
 _LONGEST_HOST = 253
 _DIGITS_AND_DOTS = frozenset("0123456789.")
 

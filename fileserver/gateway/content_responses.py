@@ -9,7 +9,7 @@ from starlette.responses import Response, StreamingResponse
 
 from fileserver.gateway import content_types
 from fileserver.gateway.line_client import LineConnection
-from fileserver.model.contents import Content, pieces_of
+from fileserver.model.contents import Content, bytes_of
 
 
 def headers_of(version: int, expires_in: int = 0) -> dict[str, str]:
@@ -30,7 +30,7 @@ async def content_response(
 
     Without ``media_type``, the beginning of the content decides.
     """
-    beginning, chunks = b"".join(pieces_of(content or b"")), server.chunks()
+    beginning, chunks = bytes_of(content or b""), server.chunks()
     while len(beginning) < min(size, content_types.BEGINNING_BYTES):
         beginning += await anext(chunks)
     headers["Content-Type"] = media_type or content_types.type_of(beginning[: content_types.BEGINNING_BYTES])

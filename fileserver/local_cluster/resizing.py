@@ -13,10 +13,10 @@ from fileserver.client import BadRequestError, Client, VersionError
 from fileserver.config import Address, ClusterConfig, ServerConfig, server_at
 from fileserver.local_cluster.certificates import client_files
 from fileserver.local_cluster.registry import operator_token_of
+from fileserver.model.users import OPERATOR
 from fileserver.server.directory.members_file import Members, members_of_status
 
 LEADER_SECONDS: Final = 30.0
-OPERATOR_NAME: Final = "operator"
 PATIENCE_SECONDS: Final = 10.0
 """How long to repeat a change that is refused."""
 POLL_SECONDS: Final = 0.05
@@ -37,7 +37,7 @@ def resized(config: ClusterConfig, nodes: int) -> ClusterConfig:
 
 
 def _as_operator(server: Address) -> tuple[str, str]:
-    return OPERATOR_NAME, operator_token_of(server) or ""
+    return OPERATOR.decode(), operator_token_of(server) or ""
 
 
 def change_members(config: ClusterConfig, servers: Sequence[ServerConfig]) -> Members:

@@ -10,7 +10,7 @@ import attrs
 
 from fileserver.model import commands, queries
 from fileserver.model.commands import DECLARATIONS, Proposal, RequestId
-from fileserver.model.contents import PART_BYTES, Content, pieces_of
+from fileserver.model.contents import PART_BYTES, Content, bytes_of
 from fileserver.model.files import with_flags
 from fileserver.model.settings import why_not_storable
 from fileserver.model.users import SETTINGS_BYTES_MAX
@@ -139,10 +139,10 @@ class Rule:
         if self.content_attribute == "content":
             values["content"] = content
         elif self.content_attribute:
-            values[self.content_attribute] = b"".join(pieces_of(content))
+            values[self.content_attribute] = bytes_of(content)
         if not self._is_command:
             return self.kind(**values)  # type: ignore[no-any-return]
-        if self.kind is commands.EndImport and (why := why_not_storable(b"".join(pieces_of(content)))):
+        if self.kind is commands.EndImport and (why := why_not_storable(bytes_of(content))):
             return requests.BadRequest(f"these aren't the users and quotas of a backup: {why}", False)
         once = values.pop("once", None)
         return Proposal((self.kind(**values),), once)

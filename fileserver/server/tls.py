@@ -20,6 +20,7 @@ from typing import Final, TypeAlias
 import trio
 
 from fileserver.config import ClusterConfig, ConfigError
+from fileserver.config.addresses import ALL_INTERFACES
 from fileserver.frontends.tls_acceptor import TlsPort
 from raftnode.network.sockets.tls_network import PeerTls
 from raftnode.network.tls.certificates import AlertingObject, ReplaceableContext, client_context, server_context
@@ -31,7 +32,6 @@ CHECK_SECONDS: Final = 2.0
 InUse: TypeAlias = Mapping[str, tuple[str, str, str]]
 """The text of ``cert``, ``key`` and ``ca`` for each port."""
 _VERIFY_MODES: Final = {"none": ssl.CERT_NONE, "optional": ssl.CERT_OPTIONAL, "required": ssl.CERT_REQUIRED}
-_ALL_INTERFACES: Final = frozenset({"0.0.0.0", "::"})
 
 _log: Final = logging.getLogger(__name__)
 
@@ -205,4 +205,4 @@ class _Certificates:
     def _try(self, contents: TlsContents) -> dict[str, Trial]:
         """Try the files for each of the hosts."""
         hosts = dict.fromkeys(self.hosts.values())
-        return {host: try_certificate(contents, None if host in _ALL_INTERFACES else host) for host in hosts}
+        return {host: try_certificate(contents, None if host in ALL_INTERFACES else host) for host in hosts}

@@ -34,7 +34,7 @@ from fileserver.model.commands import (
     Touch,
     Write,
 )
-from fileserver.model.contents import Content, join_contents, pieces_of, size_of
+from fileserver.model.contents import Content, bytes_of, join_contents, size_of
 from fileserver.model.errors import IMPORTING, NOT_FOUND, TOO_LARGE, Invalid, Reason, WrongVersion
 from fileserver.model.files import FLAGS_MAX, Attributes, Exptime, File, deadline_after, flags_of, with_flags
 from fileserver.model.settings import ClusterSettings
@@ -83,7 +83,7 @@ def handle(command: Command, changes: Changes) -> int | File:  # noqa: C901 - on
         case Flush():
             return _flush(command, changes)
         case SetUser():
-            settings = b"".join(pieces_of(command.content))
+            settings = bytes_of(command.content)
             changes.users.set(changes.rights, command.name, settings, exists=command.exists)
         case RemoveUser():
             changes.users.remove(changes.rights, command.name)
@@ -237,7 +237,7 @@ def _end_import(command: EndImport, state: State) -> None:
     if state.unfinished_import.backup != command.name:
         raise Refused(IMPORTING)
     try:
-        settings = ClusterSettings.parse(b"".join(pieces_of(command.content)))
+        settings = ClusterSettings.parse(bytes_of(command.content))
     except ValueError as error:
         raise Refused(Invalid(Reason.BAD_USER)) from error
     if settings.users:

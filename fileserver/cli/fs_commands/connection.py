@@ -23,11 +23,10 @@ from fileserver.client.transport.servers import Auth
 from fileserver.config import Address
 from fileserver.config.loading import read_text
 from fileserver.local_cluster.registry import DIRECTORY_VARIABLE, default_servers, operator_token_of, tls_of
-from fileserver.model.users import USER_BYTES_MAX
+from fileserver.model.users import OPERATOR, USER_BYTES_MAX
 from raftnode.network.tls.files import TlsFiles
 
-OPERATOR_NAME = "operator"
-"""Whoever can read the files of a server."""
+OPERATOR_NAME = OPERATOR.decode()
 _STATUS_SECONDS = 2.0
 
 

@@ -21,6 +21,7 @@ from fileserver.client import Client
 from fileserver.client.transport.failures import NoConnectionError
 from fileserver.client.transport.lookups import Lookups
 from fileserver.config import Address
+from fileserver.config.addresses import ALL_INTERFACES
 from raftnode.network.tls.files import TlsFiles
 
 COLUMNS = ("server", "id", "role", "leader", "term", "commit", "applied", "version", "files", "bytes")
@@ -32,7 +33,6 @@ _TEXT_COLUMNS = frozenset({"server", "role"})
 _GAP = "  "
 _LOOKUP_SECONDS = 1.0
 _lookups = Lookups()
-_ALL_INTERFACES = frozenset({"0.0.0.0", "::"})
 
 
 @attrs.frozen(slots=True)
@@ -95,7 +95,7 @@ def _configured_servers(row: Row) -> dict[int, Address]:
         return {}
     servers = {each["id"]: Address.parse(each["client"]) for each in row.status.get("servers", ()) if each["client"]}
     return {
-        server_id: Address(row.address.host, address.port) if address.host in _ALL_INTERFACES else address
+        server_id: Address(row.address.host, address.port) if address.host in ALL_INTERFACES else address
         for server_id, address in servers.items()
     }
 

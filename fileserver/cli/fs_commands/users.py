@@ -15,9 +15,10 @@ from fileserver.cli.common import PlainNumber, fail
 from fileserver.cli.fs_commands.connection import administrator, connected
 from fileserver.cli.terminal import is_terminal, visible
 from fileserver.client import BadRequestError, Client
+from fileserver.model.users import ANYONE
 from fileserver.server.programs import as_typed
 
-_ANYONE = "anyone"
+_ANYONE = ANYONE.decode()
 _UNITS = {"": 1, "K": 1 << 10, "M": 1 << 20, "G": 1 << 30, "T": 1 << 40}
 
 

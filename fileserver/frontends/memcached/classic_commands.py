@@ -12,7 +12,7 @@ from fileserver.frontends.memcached.calls import Call, Change, Immediate, Lookup
 from fileserver.frontends.memcached.fields import BadLine, check_keys, name_of, number_of, seconds_to_live, version_of
 from fileserver.frontends.memcached.replies import CLIENT_FLAGS, ERROR, Reply, encode_error, pieces_of_all, with_value
 from fileserver.model.commands import Delete, Fetch, Flush, Increment, Proposal, Write
-from fileserver.model.contents import Content, pieces_of
+from fileserver.model.contents import Content, bytes_of
 from fileserver.model.errors import NotFound, WrongVersion
 from fileserver.model.files import File, Name, flags_of
 
@@ -169,7 +169,7 @@ def _count(sign: bytes, words: Words, _: float) -> Call:
     amount = b"%b%d" % (sign, number_of(words[2], "invalid numeric delta argument: it"))
 
     def reply(outcome: Outcome, clock_us: int) -> bytes:
-        number = b"".join(pieces_of(outcome.content)) if isinstance(outcome, File) else b""
+        number = bytes_of(outcome.content) if isinstance(outcome, File) else b""
         return _reply(number + b"\r\n", outcome, clock_us)
 
     return change(Increment(name_of(words[1]), amount), reply, is_silent=_is_silent(words, 3))

@@ -18,7 +18,7 @@ from fileserver.gateway.preconditions import CONDITIONAL, Preconditions, request
 from fileserver.gateway.problems import Problem
 from fileserver.model.answers import Contents, Done, Excerpt, Metadata
 from fileserver.model.commands import ANY_VERSION, KEEP_EXPTIME, Append, Cas, Check, Delete, Touch, Write
-from fileserver.model.contents import pieces_of
+from fileserver.model.contents import bytes_of
 from fileserver.model.errors import Gone, NotFound, WrongVersion
 from fileserver.model.queries import Read, ReadRange, Stat
 from fileserver.protocol.requests import Begin, Commit
@@ -49,7 +49,7 @@ async def _read_conditionally(request: Request, server: LineConnection, name: by
     """Look at the file first, and then read what is wanted of that version."""
     conditions = Preconditions.parse(request.headers)
     beginning = await server.ask(ReadRange(name, 0, content_types.BEGINNING_BYTES, version), Excerpt)
-    media_type = content_types.type_of(b"".join(pieces_of(beginning.content)))
+    media_type = content_types.type_of(bytes_of(beginning.content))
     current, size, headers = beginning.file.version, beginning.file.size, _headers(beginning, version)
     conditions.check_match(current)
     if conditions.is_known(current):

@@ -27,9 +27,9 @@ from typing import Any, Final
 from urllib.parse import urlsplit
 
 from fileserver.config import Address, ClusterConfig
+from fileserver.config.addresses import ALL_INTERFACES
 
 _LOOPBACK: Final = frozenset({"localhost", "127.0.0.1", "::1"})
-_ALL_INTERFACES: Final = frozenset({"0.0.0.0", "::"})
 _CHANGING_GETS: Final = frozenset({"/set", "/delete"})
 _match_host: Final = re.compile(r"(?:\[([^\]]*)\]|([^:]*))(?::[0-9]*)?").fullmatch
 _find_forwarded_host: Final = re.compile(r'(?:^|;) ?host="?([^";]*)', re.IGNORECASE).search
@@ -131,7 +131,7 @@ class Origins:
         name = _as_sent(http.host)
         if name in _LOOPBACK:
             return self._aliases | _LOOPBACK
-        return self._aliases | {_host_name(host) if name in _ALL_INTERFACES else name}
+        return self._aliases | {_host_name(host) if name in ALL_INTERFACES else name}
 
 
 def _as_sent(name: str) -> str:

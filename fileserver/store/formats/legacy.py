@@ -36,7 +36,7 @@ from typing import Any, Final, NamedTuple, TypeAlias
 
 from fileserver.model import commands as c
 from fileserver.model.commands import ANY_VERSION, Command, Proposal, RequestId, Upload, content_in
-from fileserver.model.contents import PART_BYTES, as_content, pieces_of, size_of
+from fileserver.model.contents import PART_BYTES, as_content, bytes_of, pieces_of, size_of
 from fileserver.model.files import FLAGS_MAX, MAX_EXPTIME_SECONDS, flags_of, with_flags
 from fileserver.model.users import Author
 from fileserver.model.values import replace
@@ -137,7 +137,7 @@ def _rows_of(proposal: Proposal) -> Iterator[_Row]:
         raise ValueError("cluster version 1 has checks only in transactions")
     else:
         content = getattr(commands[0], _LAYOUTS[type(commands[0])].content, b"")
-        yield _row_of(commands[0], b"".join(pieces_of(content)) if upload is None else upload.number)
+        yield _row_of(commands[0], bytes_of(content) if upload is None else upload.number)
         yield from flags
 
 
