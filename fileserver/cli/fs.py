@@ -17,7 +17,6 @@ from typing import Any
 
 import click
 from click.core import ParameterSource
-from rich.console import Console
 
 from fileserver import client as library
 from fileserver.cli.common import (
@@ -58,14 +57,6 @@ def reader_may_exit() -> Iterator[None]:
     except BrokenPipeError:
         discard_output()
         sys.exit(0)
-
-
-class TableOutput(Console):
-    """Standard output for tables."""
-
-    def on_broken_pipe(self) -> None:
-        """Let `reader_may_exit` handle it. Rich would end the program with status 1."""
-        raise BrokenPipeError
 
 
 class FileCommand(click.Command):
@@ -334,6 +325,13 @@ def status(context: click.Context, as_json: bool) -> None:
         return
     is_guess = context.find_root().get_parameter_source("servers") is ParameterSource.DEFAULT
     rows = status_table.ask_all(context.obj["servers"], is_guess=is_guess, tls=tls_for(context, context.obj["servers"]))
+    from rich.console import Console  # noqa: PLC0415 - it takes time, and few commands need it
+
+    class TableOutput(Console):
+        def on_broken_pipe(self) -> None:
+            """Let `reader_may_exit` handle it. Rich would end the program with status 1."""
+            raise BrokenPipeError
+
     output = TableOutput()
     # Only a terminal has a width that matters.
     for line in status_table.table(rows, output.width if is_terminal(sys.stdout) else math.inf):

@@ -12,9 +12,6 @@ from pathlib import Path
 from typing import BinaryIO, Final
 
 import click
-from rich.console import Console
-from rich.progress import BarColumn, TextColumn, TimeRemainingColumn
-from rich.progress import Progress as Bars
 
 from fileserver.backup.archive import BadBackup
 from fileserver.backup.copying import copy as copy_files
@@ -45,13 +42,16 @@ class Bar:
     """A progress bar on standard error, if that is a terminal."""
 
     def __init__(self, what: str) -> None:
+        from rich.console import Console  # noqa: PLC0415 - it takes time, and few commands need it
+        from rich.progress import BarColumn, Progress, TextColumn, TimeRemainingColumn  # noqa: PLC0415
+
         columns = (
             TextColumn("{task.description}"),
             BarColumn(),
             TextColumn("{task.fields[done]}"),
             TimeRemainingColumn(),
         )
-        self._bars: Final = Bars(*columns, console=Console(stderr=True), transient=True)
+        self._bars: Final = Progress(*columns, console=Console(stderr=True), transient=True)
         self._bars.disable = not self._bars.console.is_terminal
         self._task: Final = self._bars.add_task(what, total=None, done="")
         self.files = 0

@@ -10,10 +10,9 @@ import time
 from collections.abc import Iterable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import attrs
-from rich.text import Text
 
 from fileserver import client as library
 from fileserver.cli.terminal import visible
@@ -23,6 +22,9 @@ from fileserver.client.transport.lookups import Lookups
 from fileserver.config import Address
 from fileserver.config.addresses import ALL_INTERFACES
 from raftnode.network.tls.files import TlsFiles
+
+if TYPE_CHECKING:
+    from rich.text import Text
 
 COLUMNS = ("server", "id", "role", "leader", "term", "commit", "applied", "version", "files", "bytes")
 LEFT_OUT_FIRST = ("commit", "leader", "term", "version", "bytes", "files", "applied")
@@ -124,6 +126,8 @@ def _hosts_of(address: Address) -> set[str]:
 
 def table(rows: Iterable[Row], width: float) -> list[Text]:
     """Format the rows with as many columns as fit into the width. The reasons of silent servers are never cut."""
+    from rich.text import Text  # noqa: PLC0415 - it takes time, and few commands need it
+
     rows = list(rows)
     cells = [dict(zip(COLUMNS, COLUMNS, strict=True)), *map(_cells, rows)]
     widths = {name: max(len(each.get(name, "")) for each in cells) for name in COLUMNS}
