@@ -12,6 +12,7 @@ from fileserver.model.contents import (
     Content,
     add_piece,
     as_content,
+    bytes_of,
     content_of,
     cut,
     join_contents,
@@ -66,3 +67,9 @@ def test_a_part_is_like_a_slice(size: int, start: int, end: int) -> None:
     content = as_content(data)
     assert (check_content(content), size_of(content)) == (data, size)
     assert check_content(part_of(content, start, end)) == data[start:end]
+
+
+def test_content_in_one_piece() -> None:
+    data = bytes(range(256)) * 1000
+    assert bytes_of(data) is data
+    assert bytes_of(cut(data)) == data
