@@ -9,7 +9,7 @@ from __future__ import annotations
 import re
 from typing import Any, Final
 
-from fileserver.model.commands import Proposal, RequestId, Write
+from fileserver.model.commands import Command, ImportFile, Proposal, RequestId, Write
 from fileserver.model.contents import pieces_of
 from fileserver.model.files import VERSION_MAX, flags_of, with_flags
 from fileserver.model.queries import ListFiles, Read
@@ -37,7 +37,7 @@ def encode_request(request: Request) -> list[bytes]:
         return _encode(request, request.once if type(request) is Commit else None)
     if not request.is_transaction:
         (command,) = request.commands
-        return (type(command) is Write and _plain_write(command, request.once)) or _encode(command, request.once)
+        return _plain_write(command, request.once) or _encode(command, request.once)
     pieces = _encode(Begin(), None)
     for command in request.commands:
         pieces += _encode(command, None)
@@ -53,12 +53,16 @@ def encode_line(proposal: Proposal, content_bytes: int) -> bytes:
     return _line(rule, command, proposal.once, content_bytes)
 
 
-def _plain_write(write: Write, once: RequestId | None) -> list[bytes] | None:
+def _plain_write(write: Command, once: RequestId | None) -> list[bytes] | None:
+    if not (type(write) is Write or (type(write) is ImportFile and once is None)):
+        return None
     name, content = write.name, write.content
     if write.exptime or write.attributes or type(content) is not bytes or len(content) > _JOINED_BYTES_MAX:
         return None
     if not _is_plain(name) or (once is not None and not _is_plain(once.client)):
         return None
+    if type(write) is ImportFile:  # A restore sends one for each file.
+        return [b"import-file %b %d %d\r\n%b\r\n" % (name, write.version, len(content), content)]
     prefix = b"" if once is None else b"once %b %d " % (once.client, once.number)
     return [b"%bwrite %b %d\r\n%b\r\n" % (prefix, name, len(content), content)]
 

@@ -128,3 +128,8 @@ def test_content_can_be_streamed_after_its_line() -> None:
 def test_what_the_server_would_misunderstand_is_refused(request_: Request, why: str) -> None:
     with pytest.raises(ValueError, match=why):
         encode_request(request_)
+
+
+def test_a_plain_file_of_a_backup() -> None:
+    proposal = Proposal((commands.ImportFile(b"a", b"xy", 7),))
+    assert encode_request(proposal) == [b"import-file a 7 2\r\nxy\r\n"]
