@@ -98,8 +98,7 @@ def handle(command: Command, changes: Changes) -> int | File:  # noqa: C901 - on
         case Checkpoint():
             _checkpoint(command, changes.administer())
         case ReportDigest():
-            if changes.checkpoint is not None and changes.checkpoint.name == command.name:
-                changes.checkpoint.digests[command.server_id] = command.digest
+            _report_digest(command, changes.checkpoint)
         case _:
             assert_never(command)
     return 0
@@ -253,3 +252,9 @@ def _checkpoint(command: Checkpoint, state: State) -> None:
     table = state.table
     summary = f"{state.version} {state.clock_us} {table.digest:x} {state.users.digest:x} {sorted(table.limits())}"
     state.checkpoint = CheckpointState(command.name, summary.encode(), table.view((b"",), b""))
+
+
+def _report_digest(command: ReportDigest, checkpoint: CheckpointState | None) -> None:
+    """Note a server's digest, unless a later checkpoint has replaced the one that it belongs to."""
+    if checkpoint is not None and checkpoint.name == command.name:
+        checkpoint.digests[command.server_id] = command.digest
