@@ -7,8 +7,10 @@ from typing import BinaryIO, Final
 from fileserver.backup.archive import ArchiveWriter
 from fileserver.backup.progress import Progress
 from fileserver.client.bulk import BulkClient, Dump, Interrupted
-from fileserver.model.answers import DumpHead
+from fileserver.client.transport.messages import expect
+from fileserver.model.answers import DumpHead, FilePage
 from fileserver.protocol.replies import END, encode_dump_head, encode_dumped_files
+from fileserver.protocol.reply_parser import End, Streamed
 
 ATTEMPTS: Final = 3
 """How often to begin. If a server stops in the middle, the backup starts again with another one."""
@@ -40,11 +42,18 @@ def _write(dump: Dump, archive: ArchiveWriter, progress: Progress) -> None:
     write = archive.write
     for piece in encode_dump_head(dump.head):
         write(piece)
-    for page in dump.pages:
-        for piece in encode_dumped_files(page):
+    while not isinstance(item := dump.receive(), End):
+        page = expect(FilePage, item.item if isinstance(item, Streamed) else item)
+        *pieces, last_piece = encode_dumped_files(page)
+        for piece in pieces:
             write(piece)
-        for size_bytes in [file.size for _, file in page.files]:
-            progress.add(size_bytes)
-        del page  # Large content is dropped before the next is received.
+        left_bytes = item.size_bytes if isinstance(item, Streamed) else 0
+        while left_bytes:  # The content of a large file belongs in front of the last line end.
+            piece = expect(bytes, dump.receive())
+            write(piece)
+            left_bytes -= len(piece)
+        write(last_piece)
+        for _, file in page.files:
+            progress.add(file.size)
     write(END)
     archive.finish()

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
+from functools import partial
 from itertools import chain, islice
 from operator import attrgetter
 from typing import TYPE_CHECKING, Final, TypeVar
@@ -41,11 +42,11 @@ class Dump:
     def __init__(self, receive: Callable[[], Item]) -> None:
         """Read the head. ``receive`` returns the next item from a server or a backup; its errors are passed on."""
         self.head: Final = expect(DumpHead, receive())
-        self.pages: Final = _pages(receive)
+        self.receive: Final = receive
 
     def __iter__(self) -> Iterator[tuple[Name, File]]:
         """Yield the files in order of name."""
-        return chain.from_iterable(map(attrgetter("files"), self.pages))
+        return chain.from_iterable(map(attrgetter("files"), _pages(self.receive)))
 
 
 class Interrupted(AttemptError, NotAppliedError):
@@ -83,7 +84,10 @@ class BulkClient:
         return self._dump(queries.Dump(encode_prefix(prefix)))
 
     def backup(self) -> Dump:
-        """Return all files together with the users and quotas. Only admins of all files may do this."""
+        """Return all files together with the users and quotas. Only admins of all files may do this.
+
+        Read the dump with its ``receive``: large content comes in pieces, so that memory doesn't depend on its size.
+        """
         return self._dump(queries.Dump(with_settings=True))
 
     def listing(self, prefix: bytes = b"") -> Iterator[FilePage]:
@@ -145,7 +149,7 @@ class _Conversation:
     def dump(self, query: queries.Dump) -> Dump:
         """Ask for a dump, and wait for its head."""
         self._send(encode(query))
-        return Dump(self._receive)
+        return Dump(partial(self._receive, whole=not query.with_settings))
 
     def listing(self, query: queries.ListFiles) -> Iterator[FilePage]:
         """Ask for a list, and wait for its first page."""
@@ -178,9 +182,9 @@ class _Conversation:
             self._stream.send(pieces, self._timeout_seconds)
             self._reply_seconds += sum(map(len, pieces)) / _REPLICATED_BYTES_PER_SECOND
 
-    def _receive(self) -> Item:
+    def _receive(self, *, whole: bool = True) -> Item:
         try:
-            return successful(self._stream.receive(self._reply_seconds), self._server)
+            return successful(self._stream.receive(self._reply_seconds, whole=whole), self._server)
         except OSError as error:
             raise Interrupted(f"{self._server}: {error.strerror or error}") from error
         except AttemptError as error:

@@ -94,14 +94,17 @@ def joined(pieces: Iterable[bytes]) -> Iterator[bytes]:
     yield b"".join(small)
 
 
-def next_item(parser: ReplyParser, receive: Callable[[], bytes]) -> Item:
-    """Return the parser's next item with all of its content, feeding it as much as that takes. Raises ProtocolError."""
+def next_item(parser: ReplyParser, receive: Callable[[], bytes], *, whole: bool = True) -> Item:
+    """Return the parser's next item, feeding it as much as that takes. Raises ProtocolError.
+
+    Unless ``whole`` is false, large content is collected instead of following a `Streamed` item in pieces.
+    """
     try:
         while (item := parser.next_item()) is None:
             parser.feed(receive())
     except MalformedReplyError as error:
         raise ProtocolError(_complaint(error)) from error
-    if type(item) is not Streamed:
+    if type(item) is not Streamed or not whole:
         return item
     pieces: list[bytes] = []
     left_bytes = item.size_bytes

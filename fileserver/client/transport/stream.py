@@ -85,9 +85,9 @@ class Stream:
         if self._parser.is_idle:
             self._parser.feed(self._receive(silence_seconds, is_flowing=False))
 
-    def receive(self, silence_seconds: float) -> Item:
-        """Return the next item of a reply with all of its content. Raises ProtocolError."""
-        return next_item(self._parser, lambda: self._receive(silence_seconds, is_flowing=True))
+    def receive(self, silence_seconds: float, *, whole: bool = True) -> Item:
+        """Return the next item of a reply, as `next_item` does. Raises ProtocolError."""
+        return next_item(self._parser, lambda: self._receive(silence_seconds, is_flowing=True), whole=whole)
 
     def _receive(self, silence_seconds: float, *, is_flowing: bool) -> bytes:
         chunk, seconds = self._wait(partial(self._socket.recv, _RECEIVE_BYTES), silence_seconds)

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import tracemalloc
 from io import BufferedReader, BytesIO
+from pathlib import Path
 
 import pytest
 
@@ -42,3 +44,18 @@ async def test_a_backup_gives_up_in_the_end() -> None:
     async with scripted(Script(*[STOPPED] * ATTEMPTS)) as servers:
         with BulkClient(servers, 10) as client, pytest.raises(Interrupted):
             await in_thread(lambda: save(client, BytesIO(), Count()))
+
+
+async def test_a_large_file_is_saved_without_holding_it_in_memory(tmp_path: Path) -> None:
+    content = bytes(range(256)) * (1 << 17)
+    dump = b"DUMP 2 2\r\n" + FILE + b"FILE 2 %d 0 b\r\n%b\r\nEND\r\n" % (len(content), content)
+    async with scripted(Script(dump)) as servers:
+        with BulkClient(servers, 10) as client, (tmp_path / "backup").open("wb") as file:
+            tracemalloc.start()
+            try:
+                await in_thread(lambda: save(client, file, Count()))
+                _, peak_bytes = tracemalloc.get_traced_memory()
+            finally:
+                tracemalloc.stop()
+    assert peak_bytes < len(content) // 2
+    assert BufferedReader(ArchiveReader(BytesIO((tmp_path / "backup").read_bytes()))).read() == dump
