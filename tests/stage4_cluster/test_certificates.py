@@ -125,9 +125,20 @@ async def test_usual_certificates_work(make_cluster: MakeCluster, pki: Pki, prep
         with Client(f"{host}:{cluster.port(2)}", tls=context) as client:
             assert client.read("a").content == b"content"
         assert get(cluster, "/files/a", context) == "content"
-    only_x25519 = unverifying()
-    only_x25519.set_ecdh_curve("X25519")
-    assert [server["status"]["id"] for server in json.loads(get(cluster, "/cluster", only_x25519))["servers"]] == [1, 2]
+    assert [server["status"]["id"] for server in json.loads(get(cluster, "/cluster"))["servers"]] == [1, 2]
+    # Early releases of Python 3.11 can't limit a client to this curve.
+    only_x25519 = [
+        "openssl",
+        "s_client",
+        "-quiet",
+        "-groups",
+        "X25519",
+        "-connect",
+        f"127.0.0.1:{cluster.port(1) + HTTP}",
+    ]
+    request = b"GET /files/a HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n"
+    done = await trio.run_process(only_x25519, stdin=request, capture_stdout=True, capture_stderr=True, check=False)
+    assert done.stdout.endswith(b"\r\n\r\ncontent"), done.stderr
 
 
 async def test_a_user_named_like_a_host_is_not_a_server(make_cluster: MakeCluster, pki: Pki) -> None:
