@@ -148,6 +148,7 @@ class LogAppender:
         stamp_us = max(clock_us, self._last_stamp_us)
         queue, size_bytes = self._queue, self._gathered_bytes
         self._queue, self._queued_bytes, self._gathered_bytes = [], 0, 0
+        self._wait_until_us = 0  # Also if there is nothing to append: a deadline in the past would make the loop spin.
         batch = []
         senders = set()
         for sender, proposal in queue:
@@ -164,7 +165,6 @@ class LogAppender:
             self._round_bytes, self._round_begun_us = size_bytes, clock_us
             others = frozenset(senders - {self._raft.server_id})
             self._wait_factor = FORWARDED_FACTOR if others else 1
-            self._wait_until_us = 0
             self._raft.step(Submit(tuple(batch), others), now_us)
 
     def append_upgrade(self, version: ClusterVersion, now_us: int) -> None:
