@@ -42,9 +42,11 @@ def succeeds(*command: str | Path) -> bool:
 
 
 def pip(environment: Path, *arguments: str | Path) -> None:
-    """Run our own pip for another environment, since installing one there takes seconds."""
-    options = ("--quiet", "--disable-pip-version-check", "--python", environment / "bin" / "python")
-    run(sys.executable, "-m", "pip", *options, *arguments)
+    """Run an environment's pip, or else our own for it, since installing one there takes seconds."""
+    target = environment / "bin" / "python"
+    has_pip = (environment / "bin" / "pip").exists()
+    command = (target, "-m", "pip") if has_pip else (sys.executable, "-m", "pip", "--python", target)
+    run(*command, "--quiet", "--disable-pip-version-check", *arguments)
 
 
 def python(version: str, directory: Path) -> str | Path:
@@ -94,7 +96,7 @@ def test_a_wheel_and_python_statemachine_work_together(wheel: Path, tmp_path: Pa
     environment = tmp_path / "environment"
     imports_quintet = "import raftnode.node.node, fileserver.server.server"
     imports_the_other = "from statemachine import StateMachine"
-    run(python(NEWEST, tmp_path / "python"), "-m", "venv", "--without-pip", environment)
+    run(python(NEWEST, tmp_path / "python"), "-m", "venv", environment)  # Our pip may be too old for that Python.
     pip(environment, "install", THE_OTHER)
     pip(environment, "install", wheel)
     check_use(environment, tmp_path / "data")
