@@ -170,7 +170,7 @@ async def _serve(
                 nursery.start_soon(clients.run_loop, backend.turn, node.deadline_us)
                 nursery.start_soon(watch_members, directory, config, node, transport, stop_requested)
                 nursery.start_soon(stop_if_different, directory, backend.comparison)
-                nursery.start_soon(stop_if_superseded, directory, transport, store)
+                nursery.start_soon(stop_if_superseded, directory, transport, node, store)
                 nursery.start_soon(backend.memory.watch, store)
                 nursery.start_soon(backend.disk.watch, directory)
                 for task in (backend.watch, web.run, encryption.follow_files):

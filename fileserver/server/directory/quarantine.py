@@ -18,11 +18,11 @@ from fileserver.server.directory.durable_file import write_durably
 from fileserver.store.imports import SKIPPED_VERSIONS
 from fileserver.store.store import Store
 from raftnode.network.transport import Transport
+from raftnode.node.node import Node
 from raftnode.storage.errors import StorageError
 
 MARK_NAME: Final = "differs"
 SUPERSEDED_NAME: Final = "superseded"
-RESTORED_NAME: Final = "restored"
 
 
 class FilesDiffer(StorageError):
@@ -54,21 +54,18 @@ def require_sound(directory: Path) -> None:
         raise Superseded(directory)
 
 
-async def stop_if_superseded(directory: Path, transport: Transport, store: Store) -> None:
+async def stop_if_superseded(directory: Path, transport: Transport, node: Node, store: Store) -> None:
     """Wait until an older cluster claims this server, and raise Superseded.
 
-    A cluster into which a backup was restored is meant to replace the older one, so it never gives way. That is noted
-    in the directory, because the store doesn't show it after a restart until the log is applied.
+    A cluster into which a backup was restored is meant to replace the older one, so it never gives way. After a
+    restart the store may not show that until the log is applied. Until then the server can't serve, so it may wait.
     """
-    if (directory / RESTORED_NAME).exists():
-        return
-    while not store.version and not transport.superseded.is_set():  # noqa: ASYNC110 - only until the first change
+    saved_index = node.raft.log.last_index
+    await transport.superseded.wait()
+    while not store.version and node.replica.applied_index < min(saved_index, node.raft.log.last_index):  # noqa: ASYNC110 - there is no event for this
         await trio.sleep(0.1)
     if store.version >= SKIPPED_VERSIONS:
-        with suppress(OSError):
-            await trio.to_thread.run_sync(write_durably, directory / RESTORED_NAME, "")
         return
-    await transport.superseded.wait()
     with suppress(OSError):
         await trio.to_thread.run_sync(write_durably, directory / SUPERSEDED_NAME, "see server.log\n")
     raise Superseded(directory)
