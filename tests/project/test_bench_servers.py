@@ -9,7 +9,8 @@ from pathlib import Path
 import pytest
 
 from fileserver.client import Client
-from fileserver.lab.bench.local import LocalCluster, free_cluster, local_servers
+from fileserver.lab.bench.local import free_cluster, local_servers
+from fileserver.local_cluster.processes import LocalCluster
 from tests.processes import Process
 from tests.project.running import awaited, is_running
 

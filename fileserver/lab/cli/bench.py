@@ -30,7 +30,7 @@ from fileserver.lab.bench.load.clients import connect_all
 from fileserver.lab.bench.load.contents import EmptySample, read_sample
 from fileserver.lab.bench.load.load import READ_PERCENT_MIXED, Load
 from fileserver.lab.bench.load.outcome import Outcome
-from fileserver.lab.bench.local import NotReady, local_servers, temporary_directory
+from fileserver.lab.bench.local import local_servers, temporary_directory
 from fileserver.lab.bench.measurements.profiling import CannotSample
 from fileserver.lab.cli.bench_disk import disk
 from fileserver.lab.cli.bench_output import ProgressLine, describe, messages, show, tell, to_json
@@ -38,6 +38,7 @@ from fileserver.lab.cli.bench_profile import profile
 from fileserver.lab.cli.bench_redis import redis
 from fileserver.lab.cli.bench_steps import steps
 from fileserver.lab.cli.bench_suite import suite
+from fileserver.local_cluster.processes import NotReady
 from fileserver.server.programs import as_typed
 
 PROGRAM = "bin/bench"

@@ -11,7 +11,8 @@ from fileserver.config import Address
 from fileserver.lab.bench.cases import CASES, Case, CaseResult, Measured
 from fileserver.lab.bench.load import generator
 from fileserver.lab.bench.load.clients import connect_all
-from fileserver.lab.bench.local import NotReady, free_cluster, wait_until
+from fileserver.lab.bench.local import free_cluster, wait_until
+from fileserver.local_cluster.processes import NotReady
 from fileserver.server.programs import module_command
 
 START_SECONDS: Final = 20.0

@@ -24,10 +24,10 @@ from fileserver.client import Client
 from fileserver.config import Address
 from fileserver.lab.bench.cases import WARM_SECONDS, WRITE_64, Measured
 from fileserver.lab.bench.load.contents import contents
-from fileserver.lab.bench.local import LocalCluster, NotReady
 from fileserver.lab.bench.measurements.rounds import MeasureOptions, compare, fill, fresh_cluster, measure
 from fileserver.lab.bench.results import GrowthResult
 from fileserver.lab.workers import workers
+from fileserver.local_cluster.processes import LocalCluster, NotReady
 from raftnode.eventloop.polling import READABLE, WRITABLE, make_poller
 
 FILES: Final = 100_000

@@ -16,11 +16,12 @@ from fileserver.lab.bench.cases import WRITE_64, Measured, median_of
 from fileserver.lab.bench.cpu import CpuMeter
 from fileserver.lab.bench.load import generator
 from fileserver.lab.bench.load.clients import connect_all
-from fileserver.lab.bench.local import LocalCluster, wait_until
+from fileserver.lab.bench.local import wait_until
 from fileserver.lab.bench.measurements.greedy_client import greedy_client, upload_next_to_small_writes
 from fileserver.lab.bench.measurements.once import once
 from fileserver.lab.bench.measurements.rounds import MeasureOptions, compare, fill, fresh_cluster, measure
 from fileserver.lab.bench.results import GrowthResult
+from fileserver.local_cluster.processes import LocalCluster
 
 FEW_FILES: Final = 10_000
 MANY_FILES: Final = 1_000_000

@@ -18,7 +18,8 @@ from fileserver.config import Address
 from fileserver.lab.bench.cases import CASES, Case, CaseResult, Measured
 from fileserver.lab.bench.cpu import CpuMeter
 from fileserver.lab.bench.load.load import Load
-from fileserver.lab.bench.local import NotReady, free_cluster, temporary_directory, wait_until
+from fileserver.lab.bench.local import free_cluster, temporary_directory, wait_until
+from fileserver.local_cluster.processes import NotReady
 
 CASES_OF_REDIS: Final = tuple(case for case in CASES if not case.any_server and case.load.sample is None)
 """The cases that make sense with a single server."""
