@@ -27,6 +27,8 @@ FOLDERS = {
         "server",
         "gateway",
         "local_cluster",
+        "testing",
+        "pytest_plugin",
         "cli",
         "lab",
     ),
