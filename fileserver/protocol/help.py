@@ -36,7 +36,7 @@ Replies:
   ERR_VERSION <version>                    the file has this version, not yours
   ERR_CMD_ERR <why>                        the request is wrong
   ERR_DENIED <why>                         you need a permission, or a token
-  ERR_INTERNAL <why>                       the request could not be carried out
+  ERR_INTERNAL <why>                       the request could not be executed
   ERR_BUSY <seconds> <why>                 overloaded: try again later
   ERR_REDIRECT <host:port>                 ask this server instead
 """

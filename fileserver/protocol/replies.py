@@ -57,7 +57,7 @@ EVENT_WORDS: Final = {kind: kind.name.lower().encode() for kind in EventKind}
 NOBODY: Final = b"-"
 """Stands for the client of an event if that is unknown."""
 NO_SETTINGS: Final = b"none"
-"""Stands for the settings of a user who has none."""
+"""The placeholder line for a user without any settings."""
 JOINED_BYTES_MAX: Final = 16 * 1024
 """Content up to this size is copied into the reply, which is cheaper than sending pieces."""
 _WATCH_RETRY_SECONDS: Final = 1

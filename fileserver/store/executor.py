@@ -94,7 +94,7 @@ def _with_content(commands: Sequence[Command], upload: Upload, content: Content 
 
 
 def _run_transaction(state: State, commands: Sequence[Command], changes: Changes) -> Result:
-    """Execute all commands or none. Raises Refused if the reason is none of them in particular."""
+    """Execute all commands or none. Raises Refused if the failure isn't caused by a specific command."""
     if not commands and changes.rights == NO_RIGHTS and state.cluster_version >= EMPTY_TRANSACTIONS_CHECKED_SINCE:
         raise Refused(DENIED)  # Otherwise the author could fill the client table.
     aborted = None

@@ -69,7 +69,7 @@ OPERATOR_TOKEN = b"operators-token"
 AS_OPERATOR = b"auth operator %b\r\n" % OPERATOR_TOKEN
 TICK_US = 1_000_000
 STARVED_TICKS = 5
-"""Simulated clients never have so much work that the scheduler stays busy for this long."""
+"""A scheduler that stays busy for longer is starving a client: no simulated workload takes this long."""
 AnyConnection: TypeAlias = Conversation[Any]
 
 
