@@ -215,8 +215,7 @@ class LineConversation(Conversation[Request]):
                 case Watch():
                     return self._begin_watch(query)
                 case GetProgress():
-                    watch = self._watch
-                    return _NOT_WATCHING if watch is None else encode_answer(self._service.watches.progress(watch))
+                    return _NOT_WATCHING if self._watch is None else self._report_progress(self._watch)
         self._was_collected = False
         answer = self._service.answer(self, query)
         if answer is None:
@@ -244,6 +243,13 @@ class LineConversation(Conversation[Request]):
         self._watch = watch
         return encode_answer(Watching(watch.last_sent))
 
+    def _report_progress(self, watch: Subscription) -> Reply | None:
+        progress = self._service.watches.progress(watch)
+        if isinstance(progress, Error):
+            self.end_with(progress)
+            return b""
+        return None if progress is None else encode_answer(progress)
+
     def _send_events(self) -> None:
         watch = self._watch
         if watch is None:
@@ -256,8 +262,20 @@ class LineConversation(Conversation[Request]):
             cost = self.account.cost
             self._send(encode_events(page, with_content=watch.with_content))
             self.account.cost = cost  # Watches aren't charged.
+            if watch.awaited is not None:
+                self.synchronized()
         else:
             self.end_with(page)
+
+    def end_with(self, error: Error) -> None:
+        """End the conversation with an error. A watcher gets it at once, also as the reply to a `progress` in flight.
+
+        On a server that has left the cluster, that request would never pass its barrier.
+        """
+        if self._watch is None:
+            super().end_with(error)
+        else:
+            self._close_after(encode_error(error))
 
     def resume(self) -> None:
         """Schedule a turn, also for the watch."""

@@ -127,6 +127,8 @@ class EventPage:
 
     events: Sequence[Event]
     clock_us: int
+    commits: Sequence[int] = ()
+    """For a watch ``with_commits``: the last versions of the transactions that are complete with this page."""
 
 
 Part: TypeAlias = FilePage | DumpHead | EventPage

@@ -146,6 +146,8 @@ class Watch:
     """None to start now."""
     prefix: Name = b""
     with_content: bool = True
+    with_commits: bool = False
+    """Whether to mark where transactions end. Such a watch also answers `GetProgress` only once it has caught up."""
 
 
 @value

@@ -8,7 +8,8 @@ version  what is new
 =======  ==========================================================================================================
 1        everything in release 0.2.0
 2        batches of typed proposals; the command `ReportDigest`; clients without any permission can't commit empty
-         transactions; an import accepts files with any version below the store's
+         transactions; an import accepts files with any version below the store's; the history records
+         where transactions end, for `subscribe`
 =======  ==========================================================================================================
 """
 
@@ -22,5 +23,6 @@ SUPPORTED_VERSION: Final = max(FIRST_RELEASES)
 
 TYPED_BATCHES_SINCE: Final = 2
 EMPTY_TRANSACTIONS_CHECKED_SINCE: Final = 2
+SUBSCRIPTIONS_SINCE: Final = 2
 RECENT_IMPORTS_SINCE: Final = 2
 """An import accepts files with any version below the store's, as a backup of a recently restored cluster has them."""

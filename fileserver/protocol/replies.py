@@ -61,6 +61,7 @@ NO_SETTINGS: Final = b"none"
 JOINED_BYTES_MAX: Final = 16 * 1024
 """Content up to this size is copied into the reply, which is cheaper than sending pieces."""
 _WATCH_RETRY_SECONDS: Final = 1
+_COMMIT: Final = b"COMMIT %d\r\n"
 
 
 def encode_error(error: Error) -> bytes:
@@ -158,7 +159,10 @@ def _encode_other_answer(
 def encode_events(page: EventPage, *, with_content: bool) -> Sequence[bytes]:
     """Return what a watching client is sent for these events."""
     pieces: list[bytes] = []
+    commits = [*reversed(page.commits)]
     for event in page.events:
+        if commits and commits[-1] < event.version:
+            pieces.append(_COMMIT % commits.pop())
         if with_content:
             version, kind, name, size, deadline_us, clock_us, client, content = event
             fields = version, EVENT_WORDS[kind], size, remaining_seconds(deadline_us, clock_us), client or NOBODY, name
@@ -166,6 +170,7 @@ def encode_events(page: EventPage, *, with_content: bool) -> Sequence[bytes]:
         else:
             exptime = remaining_seconds(event.deadline_us, page.clock_us)
             pieces.append(b"CHANGE %b %d\r\n" % (_log_line(event, page.clock_us)[:-1], exptime))
+    pieces += [_COMMIT % version for version in reversed(commits)]
     return pieces
 
 

@@ -10,6 +10,7 @@ an error                              an `Error`; `AbortedAt` if it names the fi
 ``LIST``, ``LOG``                     a `FilePage` or `EventPage` for the lines that have arrived, and so on; then `End`
 ``DUMP``                              `DumpHead`, `FilePage` items and `End`; an error may cut it short
 ``EVENT``, ``CHANGE``                 an `EventPage` with one event
+``COMMIT``                            an `EventPage` with one commit and no event
 any other                             its answer
 ====================================  ==================================================================================
 
@@ -357,6 +358,7 @@ _FORMS: Final = {
     b"PROGRESS": _form(b"PROGRESS <n>", lambda version: Progress(int(version))),
     b"EVENT": _form(b"EVENT <n> <kind> <size> <n> <word> <word>", _watched_event, is_file=True),
     b"CHANGE": _form(b"CHANGE <n> <kind> <word> <n> <n> <word> <n>", lambda *row: EventPage([_logged_event(*row)], 0)),
+    b"COMMIT": _form(b"COMMIT <n>", lambda version: EventPage([], 0, (int(version),))),
     b"STATUS": _form(b"STATUS <size>", _status),
     b"USERS": _form(b"USERS <size>", _users),
     b"QUOTAS": _form(b"QUOTAS <size>", _quotas),

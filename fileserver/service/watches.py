@@ -6,6 +6,10 @@ that reads slowly holds up nobody. If it falls so far behind that the history la
 All watches of one prefix share a :class:`_Topic`, which knows its latest events. Each new event is looked up in an
 index of the topics. So the work grows with the events that are sent: thousands of watches that wait for other files
 cost nothing. For the same reason watches are never throttled: the clients that make the changes have been charged.
+
+A watch ``with_commits`` is told when it has all events of a transaction that it can see. The others may be for other
+files, so it keeps taking turns until the index has got that far. It does the same to catch up before it reports its
+progress.
 """
 
 from __future__ import annotations
@@ -23,6 +27,7 @@ from fileserver.model.errors import DENIED, IMPORTING, Error, Gone, Invalid, Rea
 from fileserver.model.events import Event
 from fileserver.model.files import Name
 from fileserver.model.queries import Watch
+from fileserver.model.versions import SUBSCRIPTIONS_SINCE
 from fileserver.service.access import AccessControl
 from fileserver.service.backend import Backend
 from fileserver.service.caller import Caller, guarded
@@ -60,6 +65,13 @@ class Subscription:
     next_version: int
     """Everything before this was fetched, or is of no interest."""
     last_sent: int
+    with_commits: bool
+    readable: tuple[Name, ...]
+    """The prefixes that the client was allowed to read when the watch began."""
+    open_commit: int = 0
+    """The last version of the transaction that it is in the middle of; 0 if there is none."""
+    awaited: int | None = None
+    """The version that it has to reach before `Watches.progress` answers."""
 
     @property
     def has_everything(self) -> bool:
@@ -91,14 +103,21 @@ class Watches:
         store = self._store
         if store.unfinished_import is not None:
             return IMPORTING
-        if not self._access.rights(caller).readable(query.prefix):
+        readable = self._access.rights(caller).readable(query.prefix)
+        if not readable:
             return self._access.deny(caller, "watch", query.prefix)
+        if query.with_commits and store.cluster_version < SUBSCRIPTIONS_SINCE:
+            return self._backend.upgrade_needed(SUBSCRIPTIONS_SINCE)
         if not store.history.limit_bytes:
             return Invalid(Reason.NO_HISTORY)
         after = store.version if query.after is None else query.after
-        if after + 1 < (oldest := self._oldest(query.with_content)):
+        oldest = self._oldest(query.with_content)
+        if after + 1 < oldest or (query.with_commits and after > store.version):
             return Gone(oldest)
-        watch = Subscription(caller, deliver, query.with_content, self._join(query.prefix), after + 1, after)
+        topic = self._join(query.prefix)
+        watch = Subscription(caller, deliver, query.with_content, topic, after + 1, after, query.with_commits, readable)
+        if query.with_commits and (end := self._end_of(after)) > after:
+            watch.open_commit = end
         self.resume(watch)
         return watch
 
@@ -117,37 +136,77 @@ class Watches:
 
     def resume(self, watch: Subscription) -> None:
         """Have ``deliver`` called as soon as there are events."""
-        if watch.has_everything:
+        if watch.has_everything and not watch.open_commit and watch.awaited is None:
             watch.topic.waiting[watch] = None
         else:
             self._scheduler.schedule(self._account, watch.take_turn)
 
-    def progress(self, watch: Subscription) -> Progress:
-        """Return up to which version a watch has fetched everything."""
-        return Progress(max(watch.next_version - 1, self._indexed_version if watch in watch.topic.waiting else 0))
+    def progress(self, watch: Subscription) -> Progress | Error | None:
+        """Return up to which version a watch has fetched everything, once a barrier has passed.
+
+        For a watch ``with_commits`` that is the store's version at the first call. None means that it isn't there yet:
+        ask again after the next `fetch`. After an error, the watch can't continue.
+        """
+        if not watch.with_commits:
+            return Progress(max(watch.next_version - 1, self._indexed_version if watch in watch.topic.waiting else 0))
+        if isinstance(readable := self._readable(watch), Error):
+            return readable
+        version = self._store.version if watch.awaited is None else watch.awaited
+        if self._position(watch) >= version and not 0 < watch.open_commit <= version:
+            watch.awaited = None
+            return Progress(version)
+        watch.awaited = version
+        self.resume(watch)
+        return None
 
     def fetch(self, watch: Subscription) -> EventPage | Error:
         """Return the next events, if any. After an error, the watch can't continue."""
         events: list[Event] = []
+        commits: list[int] = []
         size = 0
         if not watch.has_everything:
             candidates = self._candidates(watch)
             if watch.next_version < self._oldest(watch.with_content):
                 return WatchTooSlow(watch.last_sent)
-            prefixes = self._access.rights(watch.caller).readable(watch.topic.prefix)
-            if not prefixes:
-                return DENIED  # The client has lost its permission since the watch began.
+            prefixes = self._readable(watch)
+            if isinstance(prefixes, Error):
+                return prefixes
             for event in candidates:
                 watch.next_version = event.version + 1
                 if event.name.startswith(prefixes):
+                    if watch.with_commits and event.version > watch.open_commit:
+                        if watch.open_commit:
+                            commits.append(watch.open_commit)
+                        watch.open_commit = self._end_of(event.version)
                     events.append(event)
                     watch.last_sent = event.version
                     size += event.size if watch.with_content else 0
                     if size >= PAGE_BYTES:
                         break
+        if watch.open_commit and watch.open_commit <= self._position(watch):
+            commits.append(watch.open_commit)
+            watch.open_commit = 0
         self._scheduler.spend(CHANGE_COST + ITEM_COST * len(events) + size // SENT_BYTES_PER_COST)
         self.resume(watch)
-        return EventPage(events, 0 if watch.with_content else self._backend.clock_us())
+        return EventPage(events, 0 if watch.with_content else self._backend.clock_us(), commits)
+
+    def _readable(self, watch: Subscription) -> tuple[Name, ...] | Error:
+        """Return the prefixes whose events a watch gets. Permissions may have changed since it began."""
+        prefixes = self._access.rights(watch.caller).readable(watch.topic.prefix)
+        if not prefixes:
+            return DENIED
+        if watch.with_commits and prefixes != watch.readable:  # Files have appeared or vanished without an event.
+            return Gone(self._store.version + 1)
+        return prefixes
+
+    def _position(self, watch: Subscription) -> int:
+        """Return up to which version a watch has fetched all events."""
+        return max(watch.next_version - 1, self._indexed_version if watch.has_everything else 0)
+
+    def _end_of(self, version: int) -> int:
+        transactions = self._store.history.transactions
+        assert transactions is not None, "the cluster version was checked"
+        return transactions.end_of(version)
 
     def _oldest(self, with_content: bool) -> int:
         history = self._store.history

@@ -126,6 +126,8 @@ class Changes:
             ]
             if not all(quota.allows(growth) for quota in table.quotas.values()):
                 raise Refused(OVER_QUOTA)
+        if self._version > state.version + 1 and history.transactions is not None:
+            history.transactions.add(state.version + 1, self._version)
         for kind, name, old, new in self._effects:
             if new is None:
                 table.remove(name)

@@ -31,6 +31,7 @@ import attrs
 from fileserver.model.contents import PART_BYTES, Content, part_of
 from fileserver.model.events import Event, EventKind
 from fileserver.model.files import File, Name
+from fileserver.store.transaction_spans import TransactionSpans
 
 HISTORY_BYTES_DEFAULT: Final = 64 << 20
 CHANGES_MIN: Final = 1000
@@ -96,6 +97,8 @@ class History:
     """By the version of the first append."""
     run_of: dict[Name, int] = attrs.field(factory=dict, init=False)
     """The current run of each file that has one."""
+    transactions: TransactionSpans | None = attrs.field(default=None, init=False)
+    """None until `record_transactions`."""
 
     # Recording. Each method gives the change the next version.
 
@@ -108,6 +111,13 @@ class History:
         self.run_of.clear()
         self.kept_bytes = 0
         self.first_version = self.first_with_content = self.next_version = version
+        self._trim_transactions()
+
+    def record_transactions(self) -> None:
+        """Record transactions from now on, unless that is done already. All earlier changes count as one."""
+        if self.transactions is None:
+            self.transactions = TransactionSpans()
+            self.transactions.add(self.first_version, self.next_version - 1)
 
     def add_writes(
         self,
@@ -182,6 +192,11 @@ class History:
             del self.rows[:known], self._starts[:known]
             self._gone -= known
             self.first_version = self._start(0)
+            self._trim_transactions()
+
+    def _trim_transactions(self) -> None:
+        if self.transactions is not None:
+            self.transactions.drop_before(self.first_version)
 
     def _start(self, row: int) -> int:
         return self._starts[row] if row < len(self._starts) else self.next_version
@@ -255,6 +270,7 @@ class History:
         copy.rows, copy._starts, copy._gone = self.rows.copy(), self._starts.copy(), self._gone
         copy.runs, copy.run_of = self.runs.copy(), self.run_of.copy()
         copy.kept_bytes = self.kept_bytes
+        copy.transactions = self.transactions and self.transactions.copy()
         return copy
 
     def numbered_rows(self) -> Iterator[tuple[int, Row]]:

@@ -34,6 +34,7 @@ from fileserver.model.commands import Result
 from fileserver.model.events import EventKind
 from fileserver.model.files import File, Name
 from fileserver.model.quotas import Quota
+from fileserver.model.versions import SUBSCRIPTIONS_SINCE
 from fileserver.store.executor import execute_batch
 from fileserver.store.formats.batches import Payload, decode_batch
 from fileserver.store.formats.snapshot import StoreRestore, StoreSnapshot
@@ -101,6 +102,8 @@ class Store(State):
     def upgrade(self, cluster_version: int) -> None:
         """Use a higher cluster version from now on. Snapshots of the store neither contain nor change it."""
         self.cluster_version = cluster_version
+        if cluster_version >= SUBSCRIPTIONS_SINCE:
+            self.history.record_transactions()
 
     def end_session(self, session: int) -> None:
         """Drop the unfinished uploads of a session that has ended."""
@@ -203,6 +206,7 @@ class Store(State):
         state.cluster_version, state.checkpoint = self.cluster_version, self.checkpoint
         for field in attrs.fields(State):
             setattr(self, field.name, getattr(state, field.name))
+        self.upgrade(self.cluster_version)
         self._totals_before_expiry = None
 
     # This is the last method, because it hides the built-in `bytes` in the rest of the class.

@@ -80,6 +80,7 @@ def parser_examples() -> list[bytes]:
         b"once me 1 write file 3\r\nabc\r\nonce me 2 delete file 7\r\n",
         b"stat file\r\nlist\r\nlist pre\r\nstatus\r\nhelp\r\nquit\r\n",
         b"range file 2 3\r\nrange file 0 9 7\r\npage 5\r\npage 5 a pre\r\nfollow * pre\r\nunwatch\r\n",
+        b"subscribe 3 pre\r\nprogress\r\nunwatch\r\ntrack\r\n",
         "write Grüße 2\r\nhi\r\n".encode(),
         b"write " + b"n" * 250 + b" 0\r\n\r\n",
         b"\r\nwrong\r\n",

@@ -4,12 +4,14 @@ Theory of operation
     The chunks are CBOR arrays like all others:
 
     ===========  =====================================================================================================
-    ``HISTORY``  next version, first version, first version with content, number of runs
+    ``HISTORY``  next version, first version, first version with content, number of runs; since cluster version 2
+                 also the number of transactions
     ``RUN``      number, start, end, last version; then the name of the file if it still has this content. Otherwise the
                  content is in the pieces before
     ``CHANGES``  rows of the history (:data:`fileserver.store.history.Row`). A row of writes lacks its deadlines and
                  clients if both are empty
     ``WRITES``   the same, if any row of writes has all six fields; since cluster version 2
+    ``SPANS``    the first and last versions of transactions, in turn
     ===========  =====================================================================================================
 
     What the files have isn't repeated: instead of a content that a file still has there is `SHARED`. A content in
@@ -19,6 +21,7 @@ Theory of operation
 from __future__ import annotations
 
 from collections.abc import Callable, Container, Iterator, Sequence
+from itertools import pairwise
 from typing import Any, Final, cast
 
 import cbor2
@@ -31,24 +34,32 @@ from fileserver.store.formats.snapshot_chunks import (
     IN_PIECES,
     RUN,
     SHARED,
+    SPANS,
     WRITES,
     BadSnapshot,
     piece_chunks,
     require_numbers,
 )
 from fileserver.store.history import WRITES_FIELDS, History, Row, Run
+from fileserver.store.transaction_spans import TransactionSpans
 
 RUN_FIELDS: Final = 4
 """The number of fields of a ``RUN``, without the name."""
+_BOUNDS_PER_CHUNK: Final = 4096
 _ROW_BYTES: Final = 60
 """The most that a change takes besides its name and content."""
 
 
 def history_chunks(history: History, current_versions: Container[int]) -> Iterator[bytes]:
     """Encode a history. The changes with ``current_versions`` share their contents with files."""
-    yield cbor2.dumps(
-        (HISTORY, history.next_version, history.first_version, history.first_with_content, len(history.runs))
-    )
+    head = HISTORY, history.next_version, history.first_version, history.first_with_content, len(history.runs)
+    if history.transactions is None:
+        yield cbor2.dumps(head)
+    else:
+        bounds = history.transactions.bounds
+        yield cbor2.dumps((*head, len(bounds) // 2))
+        for start in range(0, len(bounds), _BOUNDS_PER_CHUNK):
+            yield cbor2.dumps((SPANS, *bounds[start : start + _BOUNDS_PER_CHUNK]))
     names = {number: name for name, number in history.run_of.items()}
     for number, run in history.runs.items():
         fields = RUN, number, run.start, run.end, run.last_version
@@ -99,15 +110,27 @@ def _encode_row(version: int, row: Row, current_versions: Container[int]) -> tup
     return (what, name, field, *others), len(name) + size_bytes + _ROW_BYTES, pieces
 
 
-def begin_history(history: History, fields: Sequence[Any]) -> int:
-    """Decode a ``HISTORY`` for a new history, and return the number of runs to come."""
-    next_version, first_version, first_with_content, runs = fields
+def begin_history(history: History, fields: Sequence[Any]) -> tuple[int, int]:
+    """Decode a ``HISTORY`` for a new history, and return the numbers of runs and transactions to come."""
+    next_version, first_version, first_with_content, runs, *optional = fields
+    (transactions,) = optional or (0,)
     require_numbers(*fields)
     if not 0 < first_version <= first_with_content <= next_version:
         raise BadSnapshot("the versions of the history are out of order")
     history.begin_loading(next_version, first_version, first_with_content)
-    assert isinstance(runs, int), "it was checked"
-    return runs
+    history.transactions = TransactionSpans() if optional else None
+    return runs, transactions
+
+
+def load_spans(history: History, fields: Sequence[Any]) -> None:
+    """Add the transactions of a ``SPANS`` to a history."""
+    spans = history.transactions
+    require_numbers(*fields)
+    if spans is None or len(fields) % 2:
+        raise BadSnapshot("the history has unexpected or incomplete transactions")
+    if any(a >= b for a, b in pairwise((*spans.bounds[-1:], *fields, history.next_version))):
+        raise BadSnapshot("the transactions of the history are out of order")
+    spans.bounds.extend(fields)
 
 
 def decode_run(fields: Sequence[Any], content: Content) -> tuple[int, Run]:

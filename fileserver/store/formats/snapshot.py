@@ -26,7 +26,14 @@ from fileserver.model.files import Attributes, File, with_flags
 from fileserver.store.formats import legacy
 from fileserver.store.formats.columns import unpack_numbers
 from fileserver.store.formats.fields import are_attributes
-from fileserver.store.formats.history_chunks import RUN_FIELDS, begin_history, decode_row, decode_run, history_chunks
+from fileserver.store.formats.history_chunks import (
+    RUN_FIELDS,
+    begin_history,
+    decode_row,
+    decode_run,
+    history_chunks,
+    load_spans,
+)
 from fileserver.store.formats.snapshot_chunks import (
     ATTRIBUTES,
     CHANGES,
@@ -42,6 +49,7 @@ from fileserver.store.formats.snapshot_chunks import (
     PIECES,
     QUOTAS,
     RUN,
+    SPANS,
     UPLOAD,
     USERS,
     WRITES,
@@ -164,6 +172,7 @@ class StoreRestore:
     _has_history: bool = attrs.field(default=False, init=False)
     _quotas: list[tuple[bytes, int, int]] = attrs.field(factory=list, init=False)
     _runs_left: int = attrs.field(default=0, init=False)
+    _transactions_left: int = attrs.field(default=0, init=False)
     _pieces: list[bytes] = attrs.field(factory=list, init=False, repr=False)
     """Pieces of the next file or upload."""
     _last_name: bytes | None = attrs.field(default=None, init=False)
@@ -197,7 +206,7 @@ class StoreRestore:
         state = self._state
         if not self._ended:
             raise BadSnapshot("the snapshot is incomplete")
-        if _Totals.of(state) != self._totals or self._runs_left or self._pieces:
+        if _Totals.of(state) != self._totals or self._runs_left or self._transactions_left or self._pieces:
             raise BadSnapshot("the totals in the header don't match the files")
         if not self._has_history:
             state.history.restart(state.version + 1)
@@ -278,7 +287,7 @@ class StoreRestore:
         if self._has_history:
             raise BadSnapshot("the history begins twice")
         self._has_history = True
-        self._runs_left = begin_history(self._state.history, fields)
+        self._runs_left, self._transactions_left = begin_history(self._state.history, fields)
 
     def _read_run(self, fields: list[Any]) -> None:
         history = self._begun_history()
@@ -298,6 +307,10 @@ class StoreRestore:
         if not legacy.is_stale(history):
             for row in rows:
                 history.load_row(row)
+
+    def _read_spans(self, fields: list[Any]) -> None:
+        load_spans(self._begun_history(), fields)
+        self._transactions_left -= len(fields) // 2
 
     def _content_of_file(self, name: bytes) -> Content:
         file = self._state.table.get(name)
@@ -338,6 +351,7 @@ class StoreRestore:
         RUN: _read_run,
         CHANGES: _read_changes,
         WRITES: _read_changes,
+        SPANS: _read_spans,
         END: _read_end,
     }
     """The method for each kind of chunk."""

@@ -53,6 +53,7 @@ USERS: Final = 11
 QUOTAS: Final = 12
 WRITES: Final = 13
 ATTRIBUTES: Final = 14
+SPANS: Final = 15
 IN_PIECES: Final = -1
 """Replaces the first content of a chunk if that is in the pieces before it."""
 

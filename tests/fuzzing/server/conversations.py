@@ -103,6 +103,7 @@ def _in_context(request: bytes, random: Random, version: int) -> bytes:
             b"begin\r\nwrite a/1 1\r\nx\r\n%bcommit\r\n" % request,
             b"begin\r\n%b%bcommit\r\n" % (request, once),
             b"watch\r\n%bunwatch\r\n%b" % (request, request),
+            b"subscribe 0\r\nprogress\r\n%bunwatch\r\n%b" % (request, request),
         )
     )
 

@@ -113,6 +113,13 @@ def test_watches(events: list[Event], changes: list[Event], cuts: Iterable[int])
     assert rows(parse(split(encode_events(EventPage(changes, 0), with_content=False), cuts))) == changes
 
 
+@given(EVENTS, CUTS)
+def test_commits(event: Event, cuts: Iterable[int]) -> None:
+    first, second = event._replace(version=1), event._replace(version=4)
+    items = parse(split(encode_events(EventPage([first, second], 0, [2, 4]), with_content=True), cuts))
+    assert items == [EventPage([first], 0), EventPage([], 0, (2,)), EventPage([second], 0), EventPage([], 0, (4,))]
+
+
 @given(st.lists(st.tuples(NAMES, BARE_FILES), max_size=5), CUTS)
 def test_lists(files: list[tuple[bytes, File]], cuts: Iterable[int]) -> None:
     assert rows(parse(split(stream(ListFiles(), FilePage(files, 0)), cuts))) == [*files, End()]

@@ -75,6 +75,8 @@ REQUESTS = {
     b"entry": b"entry 5",
     b"watch": b"watch 0 other",
     b"follow": b"follow 0 other",
+    b"subscribe": b"subscribe 0 other",
+    b"track": b"track 0 other",
     b"users": b"users",
     b"add-user": user(b"add-user", b"eve", b"read"),
     b"change-user": user(b"change-user", b"root", b"read"),
@@ -151,6 +153,14 @@ def test_watches_show_what_may_be_read_and_end_with_the_permission(anna: Client,
     assert ask(root, b"remove-user anna") == OK
     ask(root, b"write conf/a 6\r\nsecret\r\n")
     assert anna.takes_all() == DENIED
+    assert anna.conversation.closing
+
+
+@pytest.mark.parametrize("root", [2], indirect=True)
+def test_a_subscription_ends_when_other_files_become_readable(anna: Client, root: Client) -> None:
+    assert ask(anna, b"subscribe") == b"WATCH 5\r\n"
+    assert ask(root, b"add-user anyone 10\r\nread other") == OK
+    assert ask(anna, b"progress") == b"ERR_GONE 6\r\n"
     assert anna.conversation.closing
 
 

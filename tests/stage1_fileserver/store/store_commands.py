@@ -138,9 +138,9 @@ def run(store: Store, *proposals: Proposal, clock_us: int = 0, session: int = 1)
     return list(store.apply(clock_us, session, BytesIO(encode_batch(proposals, store.cluster_version))))
 
 
-def restored(chunks: Iterable[bytes]) -> Store:
+def restored(chunks: Iterable[bytes], cluster_version: int = SUPPORTED_VERSION) -> Store:
     """Return a new store, restored from a snapshot."""
-    store = new_store()
+    store = new_store(cluster_version=cluster_version)
     restore = store.begin_restore()
     for chunk in chunks:
         restore.feed(chunk)

@@ -7,6 +7,7 @@ from typing import Any
 import cbor2
 import pytest
 
+from fileserver.model.commands import Proposal, Write
 from fileserver.model.users import Author
 from fileserver.store.formats.snapshot_chunks import (
     ATTRIBUTES,
@@ -15,6 +16,7 @@ from fileserver.store.formats.snapshot_chunks import (
     FLAGGED,
     HISTORY,
     RUN,
+    SPANS,
     WRITES,
     BadSnapshot,
 )
@@ -123,3 +125,43 @@ def test_changes_that_release_0_2_left_in_an_empty_history_are_dropped() -> None
     store.history.begin_loading(6, 6, 6)  # As after history_bytes was set to 0.
     copy = restored(store.snapshot())
     assert (copy.state_hash(), list(copy.history.changes(1, 9))) == (store.state_hash(), [])
+
+
+def pair() -> Proposal:
+    return Proposal((Write(b"a", b""), Write(b"b", b"")), is_transaction=True)
+
+
+def test_transactions_are_kept_as_long_as_their_changes() -> None:
+    store = new_store(History(1_100_000))
+    for _ in range(3000):
+        run(store, pair(), write(b"c", b""))
+    history = restored(store.snapshot()).history
+    assert history.transactions is not None
+    assert history.transactions == store.history.transactions
+    assert 1 < history.first_version <= history.transactions.bounds[1]
+    assert [*map(history.transactions.end_of, range(8995, 9001))] == [8996, 8996, 8997, 8999, 8999, 9000]
+
+
+def test_cluster_version_1_saves_no_transactions() -> None:
+    old = new_store(cluster_version=1)
+    run(old, pair(), pair())
+    assert SPANS not in [cbor2.loads(chunk)[0] for chunk in old.snapshot()]
+    upgraded = restored(old.snapshot())
+    old.upgrade(2)
+    assert list(upgraded.snapshot()) == list(old.snapshot())
+
+
+@pytest.mark.parametrize("bounds", [[], [1], [2, 1], [1, 3], [1, "2"]])
+def test_damaged_transactions(bounds: list[Any]) -> None:
+    store = new_store()
+    run(store, pair())
+    *chunks, _, rows, end = store.snapshot()
+    damaged = [cbor2.dumps((SPANS, *bounds))] if bounds else []
+    with pytest.raises(BadSnapshot):
+        restored([*chunks, *damaged, rows, end])
+
+
+def test_transactions_that_the_history_does_not_announce() -> None:
+    *chunks, end = new_store(cluster_version=1).snapshot()
+    with pytest.raises(BadSnapshot, match="unexpected"):
+        restored([*chunks, cbor2.dumps((SPANS, 1, 2)), end])

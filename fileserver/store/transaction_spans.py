@@ -1,0 +1,41 @@
+"""Which versions of the history were made at one instant: by a transaction, or by a command with several events.
+
+Only spans of two or more versions are recorded, so plain writes cost nothing. Each expiry stands alone.
+
+Cluster version 1 records nothing. When the version rises, all earlier changes become one span: that may join
+transactions, but never splits one.
+"""
+
+from __future__ import annotations
+
+from array import array
+from bisect import bisect_left
+
+import attrs
+
+
+@attrs.define
+class TransactionSpans:
+    """The first and last versions of transactions."""
+
+    bounds: array[int] = attrs.field(factory=lambda: array("Q"))
+    """First, last, first, last and so on, in ascending order."""
+
+    def add(self, first: int, last: int) -> None:
+        """Record the latest transaction."""
+        if first < last:
+            self.bounds.extend((first, last))
+
+    def end_of(self, version: int) -> int:
+        """Return the last version of the transaction that a version belongs to."""
+        bounds = self.bounds
+        place = bisect_left(bounds, version)
+        return bounds[place | 1] if place < len(bounds) and bounds[place & ~1] <= version else version
+
+    def drop_before(self, version: int) -> None:
+        """Forget the transactions that end before a version."""
+        del self.bounds[: bisect_left(self.bounds, version) & ~1]
+
+    def copy(self) -> TransactionSpans:
+        """Return a copy."""
+        return TransactionSpans(self.bounds[:])
