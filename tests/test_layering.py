@@ -42,7 +42,7 @@ FOLDERS = {
         "list_format",
         "loading",
     ),
-    "fileserver.client": ("errors", "transport", "client"),
+    "fileserver.client": ("errors", "core", "drivers", "operations", "client"),
     "fileserver.server": (
         "shutdown",
         "malloc_arenas",

@@ -23,14 +23,13 @@ from fileserver.backup.archive import ArchiveReader, BadBackup
 from fileserver.backup.batches import send_all
 from fileserver.backup.progress import Progress
 from fileserver.client.bulk import BulkClient, Dump
+from fileserver.client.core.replies import ReplyReader
 from fileserver.client.errors import DeniedError, ProtocolError
-from fileserver.client.transport.messages import next_item
 from fileserver.model.commands import BeginImport, EndImport, ImportFile
 from fileserver.model.contents import PART_BYTES
 from fileserver.model.files import File, Name
 from fileserver.model.settings import ClusterSettings
 from fileserver.model.versions import RECENT_IMPORTS_SINCE
-from fileserver.protocol.reply_parser import ReplyParser
 from fileserver.store.imports import SKIPPED_VERSIONS, last_skipped_version
 
 _BUFFER_BYTES: Final = 1024 * 1024
@@ -126,7 +125,7 @@ def _dump_in(archive: ArchiveReader) -> Dump:
             raise ProtocolError("not a dump: it ends too early")
         return data
 
-    return Dump(partial(next_item, ReplyParser(), read))
+    return Dump(partial(ReplyReader().pull, read))
 
 
 def _import(name: Name, file: File) -> ImportFile:

@@ -7,7 +7,7 @@ from typing import BinaryIO, Final
 from fileserver.backup.archive import ArchiveWriter
 from fileserver.backup.progress import Progress
 from fileserver.client.bulk import BulkClient, Dump, Interrupted
-from fileserver.client.transport.messages import expect
+from fileserver.client.core.messages import expect
 from fileserver.model.answers import DumpHead, FilePage
 from fileserver.protocol.replies import END, encode_dump_head, encode_dumped_files
 from fileserver.protocol.reply_parser import End, Streamed

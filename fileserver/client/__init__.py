@@ -1,12 +1,11 @@
-"""A blocking client for Python programs: ``from fileserver.client import Client``.
+"""Clients for Python programs: `Client` blocks, and `AsyncClient` is for Trio and asyncio.
 
-:mod:`~fileserver.client.client` has the methods, and :mod:`fileserver.client.transport` sends their requests.
-``watch`` has a connection of its own, on which changes arrive, and ``lock`` waits with it. ``bulk`` is a client for
-whole clusters.
+Both get their methods from :mod:`~fileserver.client.operations`. :mod:`fileserver.client.core` sends the requests, and
+one of the :mod:`~fileserver.client.drivers` does the I/O. ``bulk`` is a client for whole clusters.
 """
 
-from fileserver.client.changes import Change, LoggedChange
-from fileserver.client.client import DEFAULT_TIMEOUT_SECONDS, Client, File, ListedFile
+from fileserver.client.async_client import AsyncClient
+from fileserver.client.client import Client
 from fileserver.client.errors import (
     BadRequestError,
     ClientError,
@@ -22,14 +21,19 @@ from fileserver.client.errors import (
     VersionError,
 )
 from fileserver.client.lock import HeldLock, Lock
-from fileserver.client.transactions import Transaction
-from fileserver.client.watch import Watch
+from fileserver.client.operations import DEFAULT_TIMEOUT_SECONDS
+from fileserver.client.results import Change, File, ListedFile, LoggedChange
+from fileserver.client.transactions import AsyncTransaction, Transaction
+from fileserver.client.watch import AsyncWatch, Watch
 from fileserver.config import Address
 from raftnode.network.tls.files import TlsFiles
 
 __all__ = [
     "DEFAULT_TIMEOUT_SECONDS",
     "Address",
+    "AsyncClient",
+    "AsyncTransaction",
+    "AsyncWatch",
     "BadRequestError",
     "Change",
     "Client",

@@ -13,13 +13,13 @@ from operator import attrgetter
 from typing import TYPE_CHECKING, Final, TypeVar
 
 from fileserver.client.arguments import ServerList, check_timeout, encode_prefix, parse_servers
+from fileserver.client.core.connection import Connection
+from fileserver.client.core.failures import AttemptError, NoReplyError
+from fileserver.client.core.messages import encode, expect, successful
+from fileserver.client.core.servers import Auth
+from fileserver.client.core.session import Session
+from fileserver.client.drivers.blocking import BlockingDriver, run
 from fileserver.client.errors import BadRequestError, NoSuchFileError, NotAppliedError, VersionError
-from fileserver.client.transport.connection import Connection
-from fileserver.client.transport.failures import AttemptError
-from fileserver.client.transport.messages import encode, expect, successful
-from fileserver.client.transport.retries import Patience, Retries
-from fileserver.client.transport.servers import Auth, Servers
-from fileserver.config import Address
 from fileserver.model import queries
 from fileserver.model.answers import Done, DumpHead, FilePage
 from fileserver.model.commands import BeginImport, Command, EndImport, Proposal, name_in
@@ -28,7 +28,7 @@ from fileserver.protocol.reply_parser import End, Item
 from fileserver.protocol.requests import Request
 
 if TYPE_CHECKING:
-    from fileserver.client.transport.encryption import Tls
+    from fileserver.client.drivers.encryption import Tls
 
 _REPLICATED_BYTES_PER_SECOND: Final = 2 << 20
 """How fast a slow cluster replicates large content."""
@@ -59,10 +59,9 @@ class BulkClient:
     def __init__(
         self, servers: ServerList, timeout_seconds: float, tls: Tls | None = None, auth: Auth | None = None
     ) -> None:
-        self._addresses = parse_servers(servers)
-        self._timeout_seconds = check_timeout(timeout_seconds)
-        self._servers = Servers(self._addresses, tls, auth)
-        self._conversation: _Conversation | None = None
+        addresses, seconds = parse_servers(servers), check_timeout(timeout_seconds)
+        self._session = Session(BlockingDriver(tls), addresses, seconds, auth=auth)
+        self._connection: Connection | None = None
 
     def __enter__(self) -> BulkClient:
         return self
@@ -72,9 +71,9 @@ class BulkClient:
 
     def close(self) -> None:
         """Close the connection. A later request opens a new one."""
-        if self._conversation is not None:
-            self._conversation.close()
-            self._conversation = None
+        if self._connection is not None:
+            self._connection.close()
+            self._connection = None
 
     def dump(self, prefix: bytes = b"") -> Dump:
         """Return the files whose names begin with ``prefix``. Read all of them before the next request.
@@ -110,41 +109,23 @@ class BulkClient:
 
     def _call(self, example: Request, ask: Callable[[_Conversation], Result]) -> Result:
         """Ask one server after the other. ``example`` tells what a server has to be able to do."""
-        retries = Retries(self._addresses, self._timeout_seconds, Patience())
-        redirect: Address | None = None
-        while True:
-            try:
-                if self._conversation is None:
-                    self._conversation = self._connect(example, redirect, retries.check_until)
-                return ask(self._conversation)
-            except AttemptError as failure:
-                self.close()
-                failure.maybe_applied = False  # It makes no difference.
-                retries.pause_after(failure)
-                redirect = failure.redirect
 
-    def _connect(self, example: Request, redirect: Address | None, until: float) -> _Conversation:
-        connection = self._servers.connect(redirect, until)
-        try:
-            connection.check_server(example, until)
-        except AttemptError:
-            self._servers.avoid(connection)
-            connection.close()
-            raise
-        return _Conversation(connection, self._timeout_seconds)
+        async def begin(connection: Connection) -> Result:
+            result = ask(_Conversation(connection, self._session.timeout_seconds))
+            self._connection = connection
+            return result
+
+        connection, self._connection = self._connection, None
+        return run(self._session.open(example, begin, connection=connection))
 
 
 class _Conversation:
     """A connection to one server."""
 
     def __init__(self, connection: Connection, timeout_seconds: float) -> None:
-        self._stream = connection.detach()
+        self._stream = connection.stream
         self._server = connection.server
         self._timeout_seconds = self._reply_seconds = timeout_seconds
-
-    def close(self) -> None:
-        """Close the connection."""
-        self._stream.close()
 
     def dump(self, query: queries.Dump) -> Dump:
         """Ask for a dump, and wait for its head."""
@@ -178,15 +159,15 @@ class _Conversation:
         The cluster may need some time for large content before it replies.
         """
         self._reply_seconds = self._timeout_seconds
-        with suppress(OSError):
-            self._stream.send(pieces, self._timeout_seconds)
+        with suppress(NoReplyError):
+            run(self._stream.send(pieces, self._timeout_seconds))
             self._reply_seconds += sum(map(len, pieces)) / _REPLICATED_BYTES_PER_SECOND
 
     def _receive(self, *, whole: bool = True) -> Item:
         try:
-            return successful(self._stream.receive(self._reply_seconds, whole=whole), self._server)
-        except OSError as error:
-            raise Interrupted(f"{self._server}: {error.strerror or error}") from error
+            if (item := self._stream.reader.next_item(whole)) is None:
+                item = run(self._stream.receive(self._reply_seconds, whole))
+            return successful(item, self._server)
         except AttemptError as error:
             raise Interrupted(str(error), pause_seconds=error.pause_seconds, redirect=error.redirect) from None
 

@@ -12,6 +12,7 @@ from contextlib import ExitStack, suppress
 from types import TracebackType
 from typing import Final, NamedTuple, TypeAlias
 
+from fileserver.client.core.messages import Reply, expect
 from fileserver.client.errors import (
     BadRequestError,
     ClientError,
@@ -23,7 +24,6 @@ from fileserver.client.errors import (
     VersionError,
 )
 from fileserver.client.lease import Lease
-from fileserver.client.transport.messages import Reply, expect
 from fileserver.client.watch import Watch
 from fileserver.model.answers import Contents
 from fileserver.model.contents import bytes_of

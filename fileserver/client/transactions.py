@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from types import TracebackType
 
 from fileserver.client.arguments import (
@@ -15,27 +14,24 @@ from fileserver.client.arguments import (
     touch_command,
     write_command,
 )
-from fileserver.client.transport.messages import Reply, expect
+from fileserver.client.core.messages import expect
+from fileserver.client.core.session import Session
+from fileserver.client.drivers.blocking import run
 from fileserver.model.commands import Check, Proposal, TransactionCommand
 
 
-class Transaction:
-    """The changes of a ``with`` statement, which are made when it ends without an exception."""
+class _Changes:
+    """The changes of a transaction."""
 
-    def __init__(self, call: Callable[[Proposal], Reply]) -> None:
+    def __init__(self, session: Session) -> None:
         self.version = 0
         """That of the last change, once all have been made. The others have the versions before it."""
-        self._call = call
+        self._session = session
         self._commands: list[TransactionCommand] = []
 
-    def __enter__(self) -> Transaction:
-        return self
-
-    def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
-        if error is None and self._commands:
-            self.version = expect(int, self._call(Proposal(tuple(self._commands), is_transaction=True)))
+    async def _commit(self) -> None:
+        if self._commands:
+            self.version = expect(int, await self._session.call(Proposal(tuple(self._commands), is_transaction=True)))
 
     def check(self, name: bytes | str, version: int) -> None:
         """Require that a file has this version; 0 means that there is none."""
@@ -60,3 +56,29 @@ class Transaction:
     def touch(self, name: bytes | str, expires_in_seconds: int) -> None:
         """Set when a file expires, 0 for never, and require that it exists."""
         self._commands.append(touch_command(name, expires_in_seconds))
+
+
+class Transaction(_Changes):
+    """The changes of a ``with`` statement, which are made when it ends without an exception."""
+
+    def __enter__(self) -> Transaction:
+        return self
+
+    def __exit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+    ) -> None:
+        if error is None:
+            run(self._commit())
+
+
+class AsyncTransaction(_Changes):
+    """The changes of an ``async with`` statement, which are made when it ends without an exception."""
+
+    async def __aenter__(self) -> AsyncTransaction:
+        return self
+
+    async def __aexit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+    ) -> None:
+        if error is None:
+            await self._commit()

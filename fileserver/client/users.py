@@ -7,18 +7,19 @@ print(client.users.add("anna", read=["conf/"], write=["conf/app/"]))
 from __future__ import annotations
 
 import secrets
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Iterable, Sequence
 
 import attrs
 
 from fileserver.client.arguments import encode_client, encode_prefix
+from fileserver.client.core.messages import expect
+from fileserver.client.core.session import Session
+from fileserver.client.drivers.blocking import blocking
 from fileserver.client.errors import BadRequestError
-from fileserver.client.transport.messages import Reply, expect
 from fileserver.model import answers, users
 from fileserver.model.commands import Proposal, RemoveUser, SetQuota, SetUser
 from fileserver.model.queries import ListQuotas, ListUsers
 from fileserver.model.users import LEVELS, REQUESTS, TOKEN, hash_token
-from fileserver.protocol.requests import Request
 
 Prefixes = Iterable[bytes | str]
 _TOKEN_BYTES = 24
@@ -51,17 +52,17 @@ class Quota:
     used_files: int
 
 
-class Users:
+class AsyncUsers:
     """The users of a cluster. All methods can raise DeniedError, and BadRequestError for wrong names."""
 
-    def __init__(self, call: Callable[[Request], Reply]) -> None:
-        self._call = call
+    def __init__(self, session: Session) -> None:
+        self._session = session
 
-    def list(self) -> Sequence[User]:
+    async def list(self) -> Sequence[User]:
         """Return the users whose permissions the caller could change, and the caller itself."""
-        return [_user(each) for each in expect(answers.Users, self._call(ListUsers())).users]
+        return [_user(each) for each in expect(answers.Users, await self._session.call(ListUsers())).users]
 
-    def add(
+    async def add(
         self,
         name: str,
         *,
@@ -76,10 +77,10 @@ class Users:
         settings = [*_permissions(read, write, admin), _token_setting(token)]
         if requests_per_second:
             settings.append(b"%b %d" % (REQUESTS, requests_per_second))
-        self._set(name, settings, exists=False)
+        await self._set(name, settings, exists=False)
         return token
 
-    def change(
+    async def change(
         self,
         name: str,
         *,
@@ -92,37 +93,53 @@ class Users:
         settings = _permissions(read, write, admin)
         if requests_per_second is not None:
             settings.append(b"%b %d" % (REQUESTS, requests_per_second))
-        self._set(name, settings, exists=True)
+        await self._set(name, settings, exists=True)
 
-    def new_token(self, name: str) -> str:
+    async def new_token(self, name: str) -> str:
         """Replace a user's token and return the new one. Whoever has signed in with the old one is signed out."""
         token = secrets.token_urlsafe(_TOKEN_BYTES)
-        self._set(name, [_token_setting(token)], exists=True)
+        await self._set(name, [_token_setting(token)], exists=True)
         return token
 
-    def remove(self, name: str) -> None:
+    async def remove(self, name: str) -> None:
         """Remove a user."""
         if name == "*":
             raise BadRequestError("* stands for all users: use remove_all, or users remove --all, if you mean that")
-        self._call(Proposal((RemoveUser(encode_client(name)),)))
+        await self._session.call(Proposal((RemoveUser(encode_client(name)),)))
 
-    def remove_all(self) -> None:
+    async def remove_all(self) -> None:
         """Remove all users, so that everything is allowed to everybody."""
-        self._call(Proposal((RemoveUser(b""),)))
+        await self._session.call(Proposal((RemoveUser(b""),)))
 
-    def _set(self, name: str, settings: Sequence[bytes], *, exists: bool) -> None:
-        self._call(Proposal((SetUser(encode_client(name), b"\n".join(settings), exists),)))
+    async def _set(self, name: str, settings: Sequence[bytes], *, exists: bool) -> None:
+        await self._session.call(Proposal((SetUser(encode_client(name), b"\n".join(settings), exists),)))
 
     # Quotas
 
-    def quotas(self) -> Sequence[Quota]:
+    async def quotas(self) -> Sequence[Quota]:
         """Return all quotas."""
-        quotas = expect(answers.Quotas, self._call(ListQuotas())).quotas
+        quotas = expect(answers.Quotas, await self._session.call(ListQuotas())).quotas
         return [Quota(each.prefix, each.bytes_max, each.files_max, each.used_bytes, each.used_files) for each in quotas]
 
-    def set_quota(self, prefix: bytes | str, *, bytes_max: int = 0, files_max: int = 0) -> None:
+    async def set_quota(self, prefix: bytes | str, *, bytes_max: int = 0, files_max: int = 0) -> None:
         """Limit all files whose names begin with a prefix. 0 means any number; with both, there is no quota."""
-        self._call(Proposal((SetQuota(encode_prefix(prefix), bytes_max, files_max),)))
+        await self._session.call(Proposal((SetQuota(encode_prefix(prefix), bytes_max, files_max),)))
+
+
+class Users:
+    """The users of a cluster, for blocking programs."""
+
+    def __init__(self, session: Session) -> None:
+        self._core = AsyncUsers(session)
+
+    list = blocking(AsyncUsers.list)
+    add = blocking(AsyncUsers.add)
+    change = blocking(AsyncUsers.change)
+    new_token = blocking(AsyncUsers.new_token)
+    remove = blocking(AsyncUsers.remove)
+    remove_all = blocking(AsyncUsers.remove_all)
+    quotas = blocking(AsyncUsers.quotas)
+    set_quota = blocking(AsyncUsers.set_quota)
 
 
 def _permissions(*levels: Prefixes) -> list[bytes]:

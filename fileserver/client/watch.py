@@ -9,30 +9,23 @@ the watch has come. Otherwise the history could also forget what comes after the
 from __future__ import annotations
 
 import math
-import os
-import time
 from collections import deque
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator
 from types import TracebackType
-from typing import TYPE_CHECKING
 
-from fileserver.client.bulk import BulkClient
-from fileserver.client.changes import Change, watched
+from fileserver.client.arguments import check_version, encode_prefix
+from fileserver.client.core.connection import Connection
+from fileserver.client.core.failures import AttemptError, LateReplyError, NoReplyError
+from fileserver.client.core.messages import encode, expect, successful
+from fileserver.client.core.session import Session
+from fileserver.client.drivers.blocking import blocking, run
 from fileserver.client.errors import GoneError, NotAppliedError
-from fileserver.client.transport.connection import Connection
-from fileserver.client.transport.failures import AttemptError, LateReplyError, NoReplyError
-from fileserver.client.transport.messages import encode, expect, successful
-from fileserver.client.transport.retries import Patience, Retries
-from fileserver.client.transport.servers import Auth, Servers
-from fileserver.config import Address
+from fileserver.client.results import Change, watched
 from fileserver.model import queries
-from fileserver.model.answers import EventPage, Progress, Watching
+from fileserver.model.answers import DumpHead, EventPage, FilePage, Progress, Watching
 from fileserver.model.contents import bytes_of
 from fileserver.protocol.reply_parser import Item
 from fileserver.protocol.requests import Request, Unwatch
-
-if TYPE_CHECKING:
-    from fileserver.client.transport.encryption import Tls
 
 SILENCE_SECONDS = 3.0
 """After this time without a change, find out whether the server still works."""
@@ -44,36 +37,121 @@ _RECONNECT_SECONDS_MIN = 2.0
 _PAUSE_SECONDS = 0.5
 
 
-class Watch(Iterator[Change]):
-    """An iterator that waits for the next change. It ends when it is closed, which another thread may do."""
+class Watcher:
+    """The changes of the files with one prefix."""
 
-    def __init__(
-        self,
-        addresses: Sequence[Address],
-        servers: Servers,
-        timeout_seconds: float,
-        prefix: bytes,
-        after: int | None,
-        tls: Tls | None = None,
-        auth: Auth | None = None,
-    ) -> None:
-        """Begin to watch. Raises NotAppliedError if no server can be reached, and BadRequestError."""
+    def __init__(self, session: Session, prefix: bytes | str, after: int | None) -> None:
         self._conversation: _Conversation | None = None
         self._is_closed = False
-        self._addresses = addresses
-        self._servers = servers
-        self._tls = tls
-        self._auth = auth
-        self._timeout_seconds = timeout_seconds
-        self._prefix = prefix
-        self._after = after
+        self._session = session
+        self._now = session.driver.now
+        self._prefix = encode_prefix(prefix)
+        self._after = None if after is None else check_version(after)
         """Nothing up to this version was missed; None until the latest one is known."""
         self._received: deque[Change] = deque()
         self._patience_seconds = _PATIENCE_SECONDS
+
+    async def start(self, timeout_seconds: float | None = None) -> None:
+        """Begin to watch. Raises NotAppliedError if no server can be reached, and BadRequestError."""
         try:
-            self._connect(timeout_seconds)
+            await self._connect(timeout_seconds)
         except GoneError:
-            self._load_files()
+            await self._load_files()
+
+    def close(self) -> None:
+        """End the watch. If a thread or task waits for the next change, it gets none."""
+        self._is_closed = True
+        self._disconnect()
+
+    async def wait(self, seconds: float = math.inf) -> Change | None:
+        """Return the next change; None if there is none within this time, or if the watch was closed.
+
+        While no server can be reached, this goes on trying.
+        """
+        until = self._now() + seconds
+        while not self._received and not self._is_closed:
+            try:
+                try:
+                    if not await self._receive(until):
+                        return None
+                except GoneError:
+                    self._disconnect()
+                    await self._load_files()
+            except AttemptError as failure:
+                if isinstance(failure, LateReplyError):
+                    self._patience_seconds = min(2 * self._patience_seconds, _PATIENCE_SECONDS_MAX)
+                self._disconnect()
+            except NotAppliedError:
+                if self._now() >= until:
+                    return None
+                await self._session.driver.sleep(_PAUSE_SECONDS)
+            except BaseException:  # An interrupted conversation can't go on.
+                self._disconnect()
+                raise
+        return None if self._is_closed else self._received.popleft()
+
+    async def _receive(self, until: float) -> bool:
+        """Receive a change, or make sure that the server works. Return False if the time is up."""
+        conversation = self._conversation
+        if conversation is None or not conversation.connection.is_ours:
+            self._disconnect()
+            await self._connect(max(until - self._now(), _RECONNECT_SECONDS_MIN))
+            return True
+        check_at = conversation.heard_at + SILENCE_SECONDS
+        change = await conversation.next_change(min(until, check_at) - self._now())
+        if change is not None:
+            self._received.append(change)
+            self._after = change.version
+        elif self._now() >= check_at:
+            changes, self._after = await conversation.progress()
+            self._received.extend(changes)
+            self._patience_seconds = max(self._patience_seconds / 2, _PATIENCE_SECONDS)
+        else:
+            return False
+        return True
+
+    async def _connect(self, timeout_seconds: float | None) -> None:
+        """Begin the watch on any server."""
+        self._conversation = await self._session.open(queries.Watch(), self._begin, timeout_seconds)
+        if self._is_closed:
+            self._disconnect()
+
+    async def _begin(self, connection: Connection) -> _Conversation:
+        conversation = _Conversation(connection, self._now, self._patience_seconds)
+        if self._after is None:
+            self._after = await conversation.latest_version()
+        await conversation.watch(self._after, self._prefix)
+        return conversation
+
+    def _disconnect(self) -> None:
+        conversation, self._conversation = self._conversation, None
+        if conversation is not None:
+            conversation.close()
+
+    async def _load_files(self) -> None:
+        """Start with the files as they are now, because the history has forgotten what comes next.
+
+        They are sorted by version. So if the caller stops in the middle and continues after the last version that it
+        has seen, it misses nothing.
+        """
+        head, *pages = expect(list, await self._session.call(queries.Dump(self._prefix)))
+        files = [
+            Change(file.version, "write", name, bytes_of(file.content), file.exptime(0))
+            for page in pages
+            for name, file in expect(FilePage, page).files
+        ]
+        files.sort(key=lambda file: file.version)
+        self._received.extend([Change(0, "reset", b""), *files])
+        self._after = expect(DumpHead, head).version
+
+
+class Watch(Iterator[Change]):
+    """An iterator that waits for the next change. It ends when it is closed, which another thread may do."""
+
+    def __init__(self, watcher: Watcher, timeout_seconds: float | None = None) -> None:
+        """Begin to watch. Raises NotAppliedError if no server can be reached, and BadRequestError."""
+        self._core = watcher
+        run(watcher.start(timeout_seconds))
 
     def __enter__(self) -> Watch:
         return self
@@ -94,170 +172,99 @@ class Watch(Iterator[Change]):
 
     def close(self) -> None:
         """End the watch. If a thread waits for the next change, it gets none."""
-        self._is_closed = True
-        self._disconnect()
+        self._core.close()
 
-    def wait(self, seconds: float = math.inf) -> Change | None:
-        """Return the next change; None if there is none within this time, or if the watch was closed.
+    wait = blocking(Watcher.wait)
 
-        While no server can be reached, this goes on trying.
-        """
-        until = time.monotonic() + seconds
-        while not self._received and not self._is_closed:
-            try:
-                if not self._receive(until):
-                    return None
-            except GoneError:
-                self._disconnect()
-                self._load_files()
-            except AttemptError as failure:
-                if isinstance(failure, LateReplyError):
-                    self._patience_seconds = min(2 * self._patience_seconds, _PATIENCE_SECONDS_MAX)
-                self._disconnect()
-            except NotAppliedError:
-                if time.monotonic() >= until:
-                    return None
-                time.sleep(_PAUSE_SECONDS)
-            except BaseException:  # An interrupted conversation can't go on.
-                self._disconnect()
-                raise
-        return None if self._is_closed else self._received.popleft()
 
-    def _receive(self, until: float) -> bool:
-        """Receive a change, or make sure that the server works. Return False if the time is up."""
-        conversation = self._conversation
-        if conversation is None or not conversation.is_ours:
-            self._disconnect()
-            self._connect(min(max(until - time.monotonic(), _RECONNECT_SECONDS_MIN), self._timeout_seconds))
-            return True
-        check_at = conversation.heard_at + SILENCE_SECONDS
-        change = conversation.next_change(min(until, check_at) - time.monotonic())
-        if change is not None:
-            self._received.append(change)
-            self._after = change.version
-        elif time.monotonic() >= check_at:
-            self._check(conversation)
-        else:
-            return False
-        return True
+class AsyncWatch:
+    """An async iterator that waits for the next change. It ends when it is closed, which another task may do."""
 
-    def _check(self, conversation: _Conversation) -> None:
-        """Ask how far the watch has come."""
-        changes, version = conversation.progress()
-        self._received.extend(changes)
-        self._after = version
-        self._patience_seconds = max(self._patience_seconds / 2, _PATIENCE_SECONDS)
+    def __init__(self, watcher: Watcher) -> None:
+        self._core = watcher
 
-    def _connect(self, timeout_seconds: float) -> None:
-        """Begin the watch on any server."""
-        retries = Retries(self._addresses, timeout_seconds, Patience())
-        redirect: Address | None = None
-        while self._conversation is None and not self._is_closed:
-            try:
-                connection = self._servers.connect(redirect, retries.check_until)
-                try:
-                    connection.check_server(queries.Watch(), retries.check_until)
-                    conversation = _Conversation(connection, self._patience_seconds)
-                    if self._after is None:
-                        self._after = conversation.latest_version()
-                    conversation.watch(self._after, self._prefix)
-                    self._conversation = conversation
-                except AttemptError:
-                    self._servers.avoid(connection)
-                    raise
-                finally:
-                    if self._conversation is None:
-                        connection.close()
-            except AttemptError as failure:
-                retries.pause_after(failure)
-                redirect = failure.redirect
-        if self._is_closed:
-            self._disconnect()
+    async def __aenter__(self) -> AsyncWatch:
+        """Begin to watch. Raises NotAppliedError if no server can be reached, and BadRequestError."""
+        await self._core.start()
+        return self
 
-    def _disconnect(self) -> None:
-        conversation, self._conversation = self._conversation, None
-        if conversation is not None:
-            conversation.close()
+    async def __aexit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+    ) -> None:
+        await self.close()
 
-    def _load_files(self) -> None:
-        """Start with the files as they are now, because the history has forgotten what comes next.
+    def __aiter__(self) -> AsyncWatch:
+        return self
 
-        They are sorted by version. So if the caller stops in the middle and continues after the last version that it
-        has seen, it misses nothing.
-        """
-        with BulkClient(self._addresses, self._timeout_seconds, self._tls, self._auth) as client:
-            dump = client.dump(self._prefix)
-            files = [
-                Change(file.version, "write", name, bytes_of(file.content), file.exptime(0)) for name, file in dump
-            ]
-        files.sort(key=lambda file: file.version)
-        self._received.extend([Change(0, "reset", b""), *files])
-        self._after = dump.head.version
+    async def __anext__(self) -> Change:
+        change = await self.wait()
+        if change is None:
+            raise StopAsyncIteration
+        return change
+
+    async def close(self) -> None:
+        """End the watch. If a task waits for the next change, it gets none."""
+        self._core.close()
+
+    async def wait(self, seconds: float = math.inf) -> Change | None:
+        """Return the next change; None if there is none within this time, or if the watch was closed."""
+        return await self._core.wait(seconds)
 
 
 class _Conversation:
     """A connection on which a server sends changes. All methods can raise AttemptError and ProtocolError."""
 
-    def __init__(self, connection: Connection, patience_seconds: float) -> None:
-        self.heard_at = time.monotonic()
+    def __init__(self, connection: Connection, now: Callable[[], float], patience_seconds: float) -> None:
+        self.connection = connection
+        self.heard_at = now()
         """When the server last sent something."""
-        self._server = connection.server
-        self._stream = connection.detach()
+        self._now = now
+        self._stream = connection.stream
         self._patience_seconds = patience_seconds
-        self._process_id = os.getpid()
-
-    @property
-    def is_ours(self) -> bool:
-        """Whether it belongs to this process, and not to its parent."""
-        return self._process_id == os.getpid()
 
     def close(self) -> None:
         """Close the connection. This also wakes a thread that is waiting for the server."""
-        if self.is_ours:
-            self._stream.shut_down()
-        self._stream.close()
+        if self.connection.is_ours:
+            self._stream.channel.shut_down()
+        self.connection.close()
 
-    def watch(self, after: int, prefix: bytes) -> None:
+    async def watch(self, after: int, prefix: bytes) -> None:
         """Begin a watch. Raises GoneError."""
-        self._send(queries.Watch(after, prefix))
-        expect(Watching, self._receive(self._patience_seconds))
+        await self._send(queries.Watch(after, prefix))
+        expect(Watching, await self._receive(self._patience_seconds))
 
-    def next_change(self, seconds: float) -> Change | None:
+    async def next_change(self, seconds: float) -> Change | None:
         """Return the next change; None if none begins to arrive within this time."""
         try:
-            return watched(expect(EventPage, self._receive(seconds)).events[0])
+            return watched(expect(EventPage, await self._receive(seconds)).events[0])
         except LateReplyError:
             return None
 
-    def progress(self) -> tuple[list[Change], int]:
+    async def progress(self) -> tuple[list[Change], int]:
         """Return the changes that were in flight, and the version up to which nothing was missed."""
-        self._send(queries.GetProgress())
+        await self._send(queries.GetProgress())
         changes: list[Change] = []
-        while isinstance(reply := self._receive(self._patience_seconds), EventPage):
+        while isinstance(reply := await self._receive(self._patience_seconds), EventPage):
             changes += map(watched, reply.events)
         return changes, expect(Progress, reply).version
 
-    def latest_version(self) -> int:
+    async def latest_version(self) -> int:
         """Return the last version that the cluster has given out."""
-        self._send(queries.Watch(), Unwatch())
-        version = expect(Watching, self._receive(self._patience_seconds)).after
-        while isinstance(self._receive(self._patience_seconds), EventPage):
+        await self._send(queries.Watch(), Unwatch())
+        version = expect(Watching, await self._receive(self._patience_seconds)).after
+        while isinstance(await self._receive(self._patience_seconds), EventPage):
             pass
         return version
 
-    def _send(self, *requests: Request) -> None:
-        try:
-            self._stream.send([piece for each in requests for piece in encode(each)], self._patience_seconds)
-        except OSError as error:
-            raise NoReplyError(f"{self._server}: {error.strerror or error}") from error
+    async def _send(self, *requests: Request) -> None:
+        await self._stream.send([piece for each in requests for piece in encode(each)], self._patience_seconds)
 
-    def _receive(self, seconds: float) -> Item:
+    async def _receive(self, seconds: float) -> Item:
         """Return the next event or reply. Raises LateReplyError if none begins within this time."""
-        has_begun = False
+        if self._stream.reader.is_idle:
+            await self._stream.fill(seconds)
+        self.heard_at = self._now()
         try:
-            self._stream.wait_for_reply(seconds)
-            has_begun, self.heard_at = True, time.monotonic()
-            return successful(self._stream.receive(_PATIENCE_SECONDS_MAX), self._server)
-        except OSError as error:
-            kind = LateReplyError if isinstance(error, TimeoutError) and not has_begun else NoReplyError
-            raise kind(f"{self._server}: {error.strerror or error}") from error
+            return successful(await self._stream.receive(_PATIENCE_SECONDS_MAX), self.connection.server)
+        except LateReplyError as error:
+            raise NoReplyError(str(error)) from error

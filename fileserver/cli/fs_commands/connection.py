@@ -19,7 +19,7 @@ from fileserver.cli.fs_commands.errors import explained_errors
 from fileserver.cli.terminal import is_terminal
 from fileserver.client import Client, ClientError, DeniedError
 from fileserver.client.bulk import BulkClient
-from fileserver.client.transport.servers import Auth
+from fileserver.client.core.servers import Auth
 from fileserver.config import Address
 from fileserver.config.loading import read_text
 from fileserver.local_cluster.registry import DIRECTORY_VARIABLE, default_servers, operator_token_of, tls_of

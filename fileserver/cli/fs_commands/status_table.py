@@ -17,8 +17,8 @@ import attrs
 from fileserver import client as library
 from fileserver.cli.terminal import visible
 from fileserver.client import Client
-from fileserver.client.transport.failures import NoConnectionError
-from fileserver.client.transport.lookups import Lookups
+from fileserver.client.core.failures import NoConnectionError
+from fileserver.client.drivers.lookups import Lookups
 from fileserver.config import Address
 from fileserver.config.addresses import ALL_INTERFACES
 from raftnode.network.tls.files import TlsFiles

@@ -17,8 +17,9 @@ from fileserver.cli.fs_commands.connection import administrator, auth_for, tls_f
 from fileserver.cli.fs_commands.errors import explained_errors
 from fileserver.cli.fs_commands.status_table import Row
 from fileserver.client import ClientError, DeniedError, NotAppliedError, UnreachableError
-from fileserver.client.transport.failures import AttemptError
-from fileserver.client.transport.servers import Auth, Servers
+from fileserver.client.core.failures import AttemptError
+from fileserver.client.core.servers import Auth, Servers
+from fileserver.client.drivers.blocking import BlockingDriver, run
 from fileserver.config import Address
 from fileserver.local_cluster.registry import operator_token_of, running_servers
 from fileserver.model.queries import Stop
@@ -73,10 +74,10 @@ def _check_operator(context: click.Context, running: Sequence[Row]) -> None:
 
 def _stop(row: Row, tls: TlsFiles | None, auth: Auth | None) -> ClientError | None:
     """Stop a server and wait until it has. If that fails, return why."""
-    connection = None
+    servers, connection = Servers(BlockingDriver(tls), [row.address], auth), None
     try:
-        connection = Servers([row.address], tls, auth).connect(None, time.monotonic() + _REPLY_SECONDS)
-        connection.request(Stop(), _REPLY_SECONDS, _REPLY_SECONDS)
+        connection = run(servers.connect(None, time.monotonic() + _REPLY_SECONDS))
+        run(connection.request(Stop(), _REPLY_SECONDS, _REPLY_SECONDS))
     except AttemptError as error:
         return NotAppliedError(str(error))
     except ClientError as error:

@@ -18,7 +18,7 @@ from fileserver.cli.fs_commands.delegation import valid_everywhere
 from fileserver.cli.fs_commands.errors import EXIT_STATUS
 from fileserver.cli.fs_commands.members import Servers, servers_of
 from fileserver.client import BadRequestError, Client, ClientError, DeniedError, NotAppliedError
-from fileserver.client.transport.servers import Auth
+from fileserver.client.core.servers import Auth
 from fileserver.config import Address
 
 POLL_SECONDS: Final = 0.1

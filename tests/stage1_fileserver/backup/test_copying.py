@@ -10,10 +10,9 @@ import pytest
 
 from fileserver.backup.copying import copy
 from fileserver.client.bulk import BulkClient, Dump
-from fileserver.client.transport.messages import next_item
+from fileserver.client.core.replies import ReplyReader
 from fileserver.model.commands import Write
 from fileserver.model.files import with_flags
-from fileserver.protocol.reply_parser import ReplyParser
 from tests.stage1_fileserver.backup.test_saving import Count
 
 DUMP = b"DUMP 9 4\r\n%bEND\r\n" % b"".join(
@@ -32,7 +31,7 @@ class SlowCluster:
         monkeypatch.setattr("fileserver.backup.copying.time", SimpleNamespace(monotonic=lambda: self.now))
 
     def dump(self, _prefix: bytes) -> Dump:
-        return Dump(partial(next_item, ReplyParser(), lambda: DUMP))
+        return Dump(partial(ReplyReader().pull, lambda: DUMP))
 
     def change(self, changes: list[Write]) -> bool:
         self.now += 1.5

@@ -10,6 +10,8 @@ from fileserver import client as library
 from fileserver.client import Client
 from tests.stage1_fileserver.client.scripted_server import Script, in_thread, scripted
 
+pytestmark = pytest.mark.usefixtures("every_kind")
+
 NOBODY = "127.0.0.1:1"
 
 

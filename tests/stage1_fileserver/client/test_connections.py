@@ -14,7 +14,7 @@ import pytest
 import trio
 
 from fileserver.client import Client
-from fileserver.client.transport import connection
+from fileserver.client.core import connection
 from fileserver.config import Address
 from tests.stage1_fileserver.client.scripted_server import HEALTHY, in_thread
 

@@ -10,9 +10,14 @@ import pytest
 
 from fileserver import client as library
 from fileserver.client import Client, File
-from fileserver.client.transport import connection, identities, retries
+from fileserver.client.core import retries
+from fileserver.client.drivers import system
+from fileserver.client.drivers.asynchronous import AnyioDriver
+from fileserver.client.drivers.blocking import BlockingDriver
 from fileserver.config import Address
 from tests.stage1_fileserver.client.scripted_server import HEALTHY, HastyServer, Script, SlowServer, in_thread, scripted
+
+pytestmark = pytest.mark.usefixtures("every_kind")
 
 NO_LEADER = b'STATUS 16\r\n{"leader": null}\r\n'
 DISKS_FULL = b'STATUS 32\r\n{"leader": 1, "read_only": true}\r\n'
@@ -40,8 +45,13 @@ class Clock:
 @pytest.fixture
 def clock(monkeypatch: pytest.MonkeyPatch) -> Clock:
     clock = Clock()
-    for module in (connection, retries):
-        monkeypatch.setattr(module, "time", SimpleNamespace(monotonic=clock.monotonic, sleep=clock.sleep))
+
+    async def sleep(_driver, seconds):
+        clock.sleep(seconds)
+
+    monkeypatch.setattr(system, "time", SimpleNamespace(monotonic=clock.monotonic, clock_gettime=time.clock_gettime))
+    for driver in (BlockingDriver, AnyioDriver):
+        monkeypatch.setattr(driver, "sleep", sleep)
     return clock
 
 
@@ -173,18 +183,14 @@ async def test_every_change_has_an_identity_of_its_own() -> None:
     assert last == [name, b"2"]
 
 
-@pytest.mark.parametrize("clock_name", ["monotonic", "time"])
-async def test_a_client_takes_another_name_before_the_cluster_forgets_it(
-    monkeypatch: pytest.MonkeyPatch, clock_name: str
-) -> None:
-    """One of the clocks stands still while the computer sleeps, and the other one can be set back."""
+async def test_a_client_takes_another_name_before_the_cluster_forgets_it(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Even if the computer has slept, which stops the clock for timeouts."""
     script = Script(*[b"OK 8\r\n"] * 2)
     async with scripted(script) as addresses:
         with Client(addresses) as client:
             await in_thread(lambda: client.delete("a"))
-            later = getattr(time, clock_name)() + 1800
-            clocks = {"monotonic": time.monotonic, "time": time.time} | {clock_name: lambda: later}
-            monkeypatch.setattr(identities, "time", SimpleNamespace(**clocks))
+            awake = time.clock_gettime
+            monkeypatch.setattr(time, "clock_gettime", lambda clock: awake(clock) + 1800)
             await in_thread(lambda: client.delete("a"))
     first, second = (identity.split() for identity in script.identities)
     assert first[0] != second[0]

@@ -10,8 +10,11 @@ import pytest
 
 from fileserver import client as library
 from fileserver.client import Address, Client, File
-from fileserver.client.transport import lookups, retries
+from fileserver.client.core import retries
+from fileserver.client.drivers import lookups
 from tests.stage1_fileserver.client.scripted_server import Script, in_thread, scripted
+
+pytestmark = pytest.mark.usefixtures("every_kind")
 
 FOUND = b"STAT 3 2 0\r\n"
 

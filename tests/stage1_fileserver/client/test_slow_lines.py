@@ -12,8 +12,10 @@ import pytest
 
 from fileserver import client as library
 from fileserver.client import Address, Client, File
-from fileserver.client.transport import retries
+from fileserver.client.core import retries
 from tests.stage1_fileserver.client.scripted_server import HEALTHY
+
+pytestmark = pytest.mark.usefixtures("every_kind")
 
 TIMEOUT_SECONDS = 0.6
 LARGE = bytes(range(256)) * (12 << 10)

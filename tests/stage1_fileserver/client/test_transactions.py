@@ -13,6 +13,8 @@ from fileserver.config import Address
 from fileserver.server.alone import serve_alone
 from tests.stage1_fileserver.client.scripted_server import Script, in_thread, scripted
 
+pytestmark = pytest.mark.usefixtures("every_kind")
+
 
 @pytest.fixture
 async def client(nursery: trio.Nursery) -> AsyncIterator[Client]:

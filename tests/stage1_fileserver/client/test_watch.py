@@ -14,6 +14,8 @@ from fileserver.config import Address
 from fileserver.server.alone import serve_alone
 from tests.stage1_fileserver.client.scripted_server import Script, in_thread, scripted
 
+pytestmark = pytest.mark.usefixtures("every_kind")
+
 NOW = b"WATCH 5\r\nOK\r\n"
 """The reply when a client asks for the latest version."""
 

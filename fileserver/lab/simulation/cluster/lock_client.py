@@ -9,8 +9,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Final
 
+from fileserver.client.core.messages import encode
 from fileserver.client.lease import Lease
-from fileserver.client.transport.messages import earlier_replies, encode
 from fileserver.lab.simulation.checks.requests import LOCK, Violation
 from fileserver.lab.simulation.cluster.scripted_client import Script, ScriptedClient
 from fileserver.lab.simulation.cluster.server import SimulatedServer
@@ -71,7 +71,9 @@ class LockClient(ScriptedClient):
         request.once = RequestId(b"%b/%d" % (self._name.encode(), self._attempts), self._number)
         yield self._stall_us()
         for _ in range(ATTEMPTS):
-            reply = yield from self._ask(b"".join(encode(request)), earlier_replies(request) + 1)
+            reply = yield from self._ask(
+                b"".join(encode(request)), 2 + len(request.commands) if request.is_transaction else 1
+            )
             if reply is not None:
                 if reply.word not in (b"OK", b"ERR_VERSION", b"ERR_FILE_NOT_FOUND"):
                     raise Violation(f"{self._name} is told {reply.line!r} after {request}")

@@ -1,4 +1,4 @@
-"""Changes of the past and the present, as `Client.log` and `Client.watch` return them."""
+"""Files and their changes, as the clients return them."""
 
 from __future__ import annotations
 
@@ -9,6 +9,33 @@ from fileserver.model.events import Event, EventKind
 from fileserver.model.files import MICROSECONDS
 
 _WHAT = {kind: kind.name.lower() for kind in EventKind}
+
+
+@attrs.frozen(slots=True)
+class File:
+    """A file, or what is known about it."""
+
+    version: int
+    size_bytes: int
+    expires_in_seconds: int
+    """Rounded up; 0 if the file never expires."""
+    content: bytes = b""
+    """Empty in the results of `stat` and `read_into`."""
+
+
+@attrs.frozen(slots=True)
+class ListedFile:
+    """An entry in the result of `list`."""
+
+    name: bytes
+    version: int
+    size_bytes: int
+    expires_in_seconds: int
+
+    @property
+    def text_name(self) -> str:
+        """The name as text. Names are always valid UTF-8."""
+        return self.name.decode()
 
 
 @attrs.frozen(slots=True)

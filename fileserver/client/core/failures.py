@@ -66,3 +66,9 @@ class SlowLookupError(NoConnectionError):
 
 class LateReplyError(NoReplyError):
     """A server that works has the request, but hasn't replied."""
+
+
+class QueuedTooLongError(AttemptError):
+    """The request's time ran out while it waited for others of the same client."""
+
+    importance = 0

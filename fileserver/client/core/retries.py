@@ -10,12 +10,12 @@ slow, and every repetition would make it slower. So a client is more patient aft
 
 from __future__ import annotations
 
-import random
-import time
+import math
 from collections.abc import Sequence
 
+from fileserver.client.core.driver import Driver
+from fileserver.client.core.failures import AttemptError, LateReplyError, NoConnectionError
 from fileserver.client.errors import ClientError, NotAppliedError, OutcomeUnknownError, UnreachableError
-from fileserver.client.transport.failures import AttemptError, LateReplyError, NoConnectionError
 from fileserver.config import Address
 
 PATIENCE_SECONDS = 0.8
@@ -26,7 +26,6 @@ _PAUSE_SECONDS_MAX = 1.0
 _LAST_ATTEMPT_SECONDS = 1.0
 _LAST_ATTEMPT_FRACTION = 0.1
 """No attempt begins with less time left than this, or than this fraction of the timeout."""
-_NO_ATTEMPT = NoConnectionError("")
 
 
 class Patience:
@@ -43,50 +42,55 @@ class Patience:
 class Retries:
     """The attempts at one request."""
 
+    # Most requests need one attempt, so these are only set after a failure.
+    redirect: Address | None = None
+    """The server to ask next."""
+    _failures = 0
+    _late_replies = 0
+    _asked_pause_seconds = math.inf
+    """The shortest pause that a server of this round has asked for."""
+    _reported: AttemptError = NoConnectionError("")
+    """The error to raise in the end."""
+    _unsettled: AttemptError | None = None
+    """Set once a server may have made the change."""
+
     def __init__(
-        self, servers: Sequence[Address], timeout_seconds: float, patience: Patience, *, is_long: bool = False
+        self, driver: Driver, servers: Sequence[Address], timeout_seconds: float, patience: Patience, is_long: bool
     ) -> None:
+        self.servers = servers
         self.is_long = is_long
         """Whether the request can take the servers seconds."""
-        self._servers = servers
+        self._driver = driver
         self._patience = patience
-        self._started_at = time.monotonic()
-        self._deadline = self._started_at + timeout_seconds
-        self._last_attempt_seconds = min(_LAST_ATTEMPT_SECONDS, _LAST_ATTEMPT_FRACTION * timeout_seconds)
-        self._patience_max = timeout_seconds / min(len(servers), 2)
+        self._timeout_seconds = timeout_seconds
+        self._started_at = driver.now()
+        self.deadline = self._started_at + timeout_seconds
+        self._patience_max = timeout_seconds / 2 if len(servers) > 1 else timeout_seconds
         """A short timeout has to be enough for two servers."""
-        self._failures = 0
-        self._late_replies = 0
-        self._asked_pauses: list[float] = []
-        """How long the servers of this round have asked to be left alone."""
-        self._reported: AttemptError = _NO_ATTEMPT
-        """The error to raise in the end."""
-        self._unsettled: AttemptError | None = None
-        """Set once a server may have made the change."""
 
     @property
     def check_until(self) -> float:
         """The time by which the next server has to show that it works."""
         patience_seconds = min(PATIENCE_SECONDS, self._patience_max) * 2.0 ** min(self._rounds, 10)
-        return min(time.monotonic() + patience_seconds, self._deadline)
+        return min(self._driver.now() + patience_seconds, self.deadline)
 
     @property
     def silence_seconds(self) -> float:
         """How long a server that works may be silent."""
         patience_seconds = min(self._patience.seconds, self._patience_max) * _PATIENCE_GROWTH**self._late_replies
-        return min(patience_seconds, self._deadline - time.monotonic())
+        return min(patience_seconds, self.deadline - self._driver.now())
 
     @property
-    def reply_seconds(self) -> float:
-        """How long the reply may take, as long as the server works."""
-        return self._deadline - time.monotonic() if self.is_long else self.silence_seconds
+    def left_seconds(self) -> float:
+        """How long it is until the timeout."""
+        return self.deadline - self._driver.now()
 
     def extend(self, flow_seconds: float) -> None:
         """Don't count the time in which content flowed: the timeout is for the time without progress."""
-        self._deadline += flow_seconds
+        self.deadline += flow_seconds
 
-    def pause_after(self, failure: AttemptError) -> None:
-        """Wait until the next attempt can begin.
+    def pause_after(self, failure: AttemptError) -> float:
+        """Return how many seconds to wait before the next attempt.
 
         Raises:
             NotAppliedError: there won't be another one.
@@ -98,22 +102,25 @@ class Retries:
             self._unsettled = failure
         if failure.importance >= self._reported.importance:
             self._reported = failure
-        self._asked_pauses.append(failure.pause_seconds)
+        self.redirect = failure.redirect
+        self._asked_pause_seconds = min(self._asked_pause_seconds, failure.pause_seconds)
         pause_seconds = 0.0
-        if self._failures % len(self._servers) == 0 and failure.redirect is None:
+        if self._failures % len(self.servers) == 0 and failure.redirect is None:
             longest_seconds = min(_PAUSE_SECONDS_MIN * 2.0 ** min(self._rounds - 1, 10), _PAUSE_SECONDS_MAX)
             # Random, so that clients that failed together don't all return together.
-            pause_seconds = max(min(self._asked_pauses), longest_seconds * random.uniform(0.5, 1))
-            self._asked_pauses.clear()
-        next_start = time.monotonic() + pause_seconds
-        if self._is_hopeless(next_start) or next_start > self._deadline - self._last_attempt_seconds:
+            jitter = 0.5 + self._driver.random_bytes(1)[0] / 510
+            pause_seconds = max(self._asked_pause_seconds, longest_seconds * jitter)
+            self._asked_pause_seconds = math.inf
+        next_start = self._driver.now() + pause_seconds
+        last_attempt_seconds = min(_LAST_ATTEMPT_SECONDS, _LAST_ATTEMPT_FRACTION * self._timeout_seconds)
+        if self._is_hopeless(next_start) or next_start > self.deadline - last_attempt_seconds:
             raise self._final_error() from failure
-        time.sleep(pause_seconds)
+        return pause_seconds
 
     @property
     def _rounds(self) -> int:
         """How many times every server has failed."""
-        return self._failures // len(self._servers)
+        return self._failures // len(self.servers)
 
     def _is_hopeless(self, next_start: float) -> bool:
         """Return whether to give up early. That would be wrong if a server may have made the change."""
@@ -125,4 +132,4 @@ class Retries:
             return OutcomeUnknownError(f"it isn't known whether the change was made: {self._unsettled}")
         why = str(self._reported)
         is_unreachable = isinstance(self._reported, NoConnectionError)
-        return UnreachableError(self._servers, why) if is_unreachable else NotAppliedError(why)
+        return UnreachableError(self.servers, why) if is_unreachable else NotAppliedError(why)

@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import socket
 import ssl
-from contextlib import suppress
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
 from typing import Final, TypeAlias
 
-from fileserver.client.transport.failures import CertificateRefusedError, NoConnectionError, NotAServerError
+from fileserver.client.core.failures import CertificateRefusedError, NoConnectionError, NotAServerError
 from fileserver.config import Address
 from raftnode.network.tls.certificates import RenewedContext, client_context, explain, is_refusal
 from raftnode.network.tls.files import CertificateError, TlsFiles
@@ -24,17 +25,26 @@ class Encryption:
         self._files: Final = RenewedContext(tls, client_context) if isinstance(tls, TlsFiles) else None
         self._context: Final = tls if isinstance(tls, ssl.SSLContext) else None
 
-    def begin(self, connected: socket.socket, server: Address) -> ssl.SSLSocket:
-        """Check that this is the server, within the socket's timeout. Raises AttemptError."""
+    def wrap(self, connected: socket.socket, server: Address) -> ssl.SSLSocket:
+        """Return a socket that takes the place of a connected one. Its handshake checks that this is the server."""
         if self._files is not None:
             with suppress(CertificateError):  # The context stays as it was.
                 self._files.renew()
         context = self._context or self._files
         assert context is not None, "there is one or the other"
+        with self.handshake(connected, server):
+            name = certified_name(server.host)
+            return context.wrap_socket(connected, server_hostname=name, do_handshake_on_connect=False)
+
+    @contextmanager
+    def handshake(self, connected: socket.socket, server: Address) -> Iterator[None]:
+        """Close the socket if the handshake in this context fails, and raise AttemptError instead of OSError."""
         try:
-            return context.wrap_socket(connected, server_hostname=certified_name(server.host))
-        except OSError as error:
+            yield
+        except BaseException as error:
             connected.close()
+            if not isinstance(error, OSError):
+                raise
             if refusal := self.refusal(error, server):
                 raise refusal from error
             if isinstance(error, ssl.SSLError):

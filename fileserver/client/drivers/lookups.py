@@ -11,10 +11,15 @@ import socket
 import threading
 import time
 
-from fileserver.client.transport.failures import NoConnectionError, SlowLookupError
+from fileserver.client.core.failures import NoConnectionError, SlowLookupError
 
 FRESH_SECONDS = 30.0
 """How long to use a result without asking again."""
+
+
+def is_ip_address(host: str) -> bool:
+    """Return whether a host needs no lookup."""
+    return ":" in host or host.replace(".", "").isdigit()
 
 
 class Lookups:
@@ -30,7 +35,7 @@ class Lookups:
             SlowLookupError: there is no result yet.
             NoConnectionError: the host has no address.
         """
-        if ":" in host or host.replace(".", "").isdigit():
+        if is_ip_address(host):
             return (host,)
         lookup = self._latest.get(host)
         if lookup is None or lookup.is_outdated():

@@ -1,0 +1,91 @@
+"""The client for Trio and asyncio programs.
+
+async with AsyncClient(["127.0.0.1:8080", "127.0.0.1:8081"]) as client:
+    version = await client.write("greeting", b"hello")
+    print((await client.read("greeting")).content)
+"""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator
+from types import TracebackType
+from typing import TYPE_CHECKING
+
+from fileserver.client.arguments import (
+    ServerList,
+    check_timeout,
+    encode_client,
+    parse_servers,
+)
+from fileserver.client.core.pipelining import PipeliningSession
+from fileserver.client.core.servers import Auth
+from fileserver.client.operations import DEFAULT_TIMEOUT_SECONDS, Operations, Scan
+from fileserver.client.results import ListedFile
+from fileserver.client.transactions import AsyncTransaction
+from fileserver.client.watch import AsyncWatch, Watcher
+
+if TYPE_CHECKING:
+    from fileserver.client.drivers.encryption import Tls
+    from fileserver.client.users import AsyncUsers
+
+
+class AsyncClient(Operations):
+    """A client of one cluster, with the methods, results and exceptions of `Client`.
+
+    The tasks of one event loop can share it, and their requests are pipelined on a few connections. Any call can be
+    cancelled; a change may then be made or not.
+    """
+
+    def __init__(
+        self,
+        servers: ServerList,
+        *,
+        timeout_seconds: float = DEFAULT_TIMEOUT_SECONDS,
+        name: bytes | str = b"",
+        tls: Tls | None = None,
+        auth: Auth | None = None,
+    ) -> None:
+        """Connections are made when they are needed.
+
+        Args:
+            servers: the client addresses.
+            timeout_seconds: how long to try before a request fails.
+            name: says in the history who has made a change: up to 64 bytes, without white space.
+            tls: a :class:`TlsFiles` or :class:`ssl.SSLContext`, if the servers use TLS.
+            auth: a user and a token, if the cluster has users; or a function that returns these for an `Address`.
+        """
+        from fileserver.client.drivers.asynchronous import AnyioDriver  # noqa: PLC0415 - blocking programs needn't wait
+
+        addresses, seconds = parse_servers(servers), check_timeout(timeout_seconds)
+        author = encode_client(name) if name else b""
+        super().__init__(PipeliningSession(AnyioDriver(tls), addresses, seconds, author, auth))
+
+    async def __aenter__(self) -> AsyncClient:
+        return self
+
+    async def __aexit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+    ) -> None:
+        await self.close()
+
+    aclose = Operations.close
+    """The name that ``contextlib.aclosing`` and Trio expect."""
+
+    def scan(self, prefix: bytes | str = b"") -> AsyncIterator[ListedFile]:
+        """Iterate over files with ``async for``, as `Client.scan` does."""
+        return Scan(self._session, prefix)
+
+    def transaction(self) -> AsyncTransaction:
+        """Collect changes in ``async with``, as `Client.transaction` does. Collecting them needs no ``await``."""
+        return AsyncTransaction(self._session)
+
+    def watch(self, prefix: bytes | str = b"", *, after: int | None = None) -> AsyncWatch:
+        """Watch files as `Client.watch` does. Begin with ``async with``, and iterate with ``async for``."""
+        return AsyncWatch(Watcher(self._session, prefix, after))
+
+    @property
+    def users(self) -> AsyncUsers:
+        """Where admins manage users and quotas."""
+        from fileserver.client.users import AsyncUsers  # noqa: PLC0415 - it takes time, and few need it
+
+        return AsyncUsers(self._session)

@@ -1,0 +1,42 @@
+"""A request on its way through the core, with its outcome."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from typing import Protocol
+
+from fileserver.client.core.messages import Reply, is_change, is_long
+from fileserver.client.core.retries import Retries
+from fileserver.protocol.reply_parser import Item
+from fileserver.protocol.requests import Request
+
+
+class Source(Protocol):
+    """Content that is read while it is sent, again for each attempt."""
+
+    size_bytes: int
+
+    async def read(self, offset: int) -> bytes:
+        """Return at least one byte from this offset on, and none beyond `size_bytes`."""
+
+
+class Call:
+    """One request. After an attempt, it has either a `reply` or an `error`."""
+
+    __slots__ = ("error", "is_change", "is_long", "needs_leader", "reply", "request", "retries", "sink", "source")
+
+    reply: Reply
+    retries: Retries
+
+    def __init__(self, request: Request, needs_leader: bool = True) -> None:
+        self.request = request
+        self.needs_leader = needs_leader
+        self.is_change = is_change(request)
+        self.is_long = is_long(request)
+        """Whether it can take the servers seconds, and would be expensive to repeat."""
+        self.source: Source | None = None
+        """The content of a change, if the request doesn't have it."""
+        self.sink: Callable[[Item], Awaitable[None]] | None = None
+        """Gets the reply and then the pieces of large content, which isn't collected."""
+        self.error: Exception | None = None
+        """An AttemptError if the request can be sent again."""

@@ -1,0 +1,298 @@
+"""One connection to a server: sends requests of the line protocol and receives their replies."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Mapping, Sequence
+from copy import copy
+from typing import Any, Final
+
+from fileserver.client.core.call import Call
+from fileserver.client.core.driver import Channel, Driver
+from fileserver.client.core.failures import (
+    AttemptError,
+    LateReplyError,
+    NoConnectionError,
+    NoReplyError,
+    NotAServerError,
+    OutOfSpaceError,
+)
+from fileserver.client.core.identities import Identities
+from fileserver.client.core.messages import ERRORS, Reply, encode, exception_for, expect, needs_memory, successful
+from fileserver.client.core.stream import Stream
+from fileserver.client.errors import (
+    BadRequestError,
+    ClientError,
+    DeniedError,
+    GoneError,
+    NoSuchFileError,
+    ProtocolError,
+    VersionError,
+)
+from fileserver.config import Address
+from fileserver.model.answers import DumpHead, EventPage, FilePage, Status
+from fileserver.model.commands import Proposal
+from fileserver.model.queries import GetStatus, SignIn
+from fileserver.protocol.encoder import encode_line
+from fileserver.protocol.reply_parser import End, Item, Streamed
+from fileserver.protocol.requests import Introduce, Request
+
+RECENT_SECONDS = 1.0
+"""A server that has replied this recently is taken to be working."""
+STATUS_SECONDS: Final = 5.0
+"""How often a busy connection asks for the status, which names the members."""
+_REFUSAL_SECONDS: Final = 0.05
+"""How long to wait for the reason if the server closes the connection while a request is being sent."""
+_ELECTION_SECONDS: Final = 3.0
+"""A server that knows no leader for longer is cut off from the others."""
+_SIGN_IN_SECONDS: Final = 5.0
+"""How long a server may take to refuse a token. It waits on purpose."""
+_PARTS_OF_LISTINGS: Final = frozenset((DumpHead, FilePage, EventPage, End))
+_KEEPING_CONNECTION: Final = (NoSuchFileError, VersionError, GoneError)
+"""After other errors the server may close the connection."""
+
+
+class Connection:
+    """An open connection, which one task uses at a time."""
+
+    def __init__(self, driver: Driver, channel: Channel, server: Address, endpoint: Address) -> None:
+        """``endpoint`` is the IP address and port of the server."""
+        self.server: Final = server
+        self.endpoint: Final = endpoint
+        self.stream: Final = Stream(driver, channel, server)
+        self.status: Mapping[str, Any] = {}
+        """What the server said at the last `check`."""
+        self.reply_seconds = 0.0
+        """How long the last reply took to begin."""
+        self.is_reusable = True
+        """False once an exchange has failed or was interrupted, so that nobody else can get its reply."""
+        self._driver: Final = driver
+        self._now: Final = driver.now
+        self._process_id: Final = driver.process_id()
+        self._identities: Final = Identities(driver)
+        self._author = b""
+        self._last_reply_at = self._checked_at = -math.inf
+
+    @property
+    def is_ours(self) -> bool:
+        """Whether it belongs to this process, and not to its parent."""
+        return self._process_id == self._driver.process_id()
+
+    def is_usable(self) -> bool:
+        """Return whether another request can be sent. It can't if the server has closed the connection meanwhile."""
+        return self.is_ours and self.stream.reader.is_idle and self.stream.channel.is_quiet()
+
+    def close(self) -> None:
+        """Close the connection."""
+        self.stream.channel.close()
+
+    async def sign_in(self, user: str, token: str, until: float) -> None:
+        """Make the requests that follow as this user. Raises AttemptError, DeniedError."""
+        credentials = [f"{each}".encode() for each in (user, token)]
+        if any(each.split() != [each] for each in credentials):
+            raise DeniedError("the user and the token can't be empty or contain white space")
+        await self.request(SignIn(*credentials), until - self._now(), _SIGN_IN_SECONDS)
+
+    def needs_check(self, call: Call) -> bool:
+        """Return whether to `check` the server first. A short request to a server that has just replied needn't."""
+        now = self._now()
+        return call.is_long or now >= self._last_reply_at + RECENT_SECONDS or now >= self._checked_at + STATUS_SECONDS
+
+    async def check(self, until: float) -> None:
+        """Ask whether the server can execute requests. Raises AttemptError if it can't, or doesn't reply in time.
+
+        A server may accept connections although it is frozen or cut off from the others. Large content would be sent
+        to it for nothing; and if the others are down, the outcome of a change would stay unknown.
+        """
+        seconds = until - self._now()
+        try:
+            status = self.status = expect(Status, await self.request(GetStatus(), seconds, seconds)).values
+        except LateReplyError as error:
+            raise NoReplyError(str(error)) from error
+        except BadRequestError as error:  # The server has explained what is wrong.
+            raise NotAServerError(f"{self.server}: {error}") from error
+        except ClientError as error:
+            raise NotAServerError(f"{self.server} isn't the client port of a server: {error}") from error
+        self._checked_at = self._now()
+        if "leader" in status and status["leader"] is None:
+            why = status.get("failure") or "no leader is known: is a majority of the servers running?"
+            raise AttemptError(f"{self.server}: {why}")
+
+    def lack_of_space(self, call: Call) -> OutOfSpaceError | None:
+        """Return why the server would refuse a change, as far as the last `check` has shown."""
+        if call.is_change and self.status.get("read_only"):
+            return OutOfSpaceError(f"{self.server}: not applied: disks are full; make room, and try again")
+        if self.status.get("memory_full") and needs_memory(call.request):
+            return OutOfSpaceError(f"{self.server}: not applied: memory is nearly full: delete files, or add memory")
+        return None
+
+    async def request(self, request: Request, silence_seconds: float, reply_seconds: float) -> Reply:
+        """Send one request as `exchange` does, and return its reply or raise its error."""
+        call = Call(request)
+        await self.exchange((call,), silence_seconds, reply_seconds)
+        if call.error is not None:
+            raise call.error
+        return call.reply
+
+    async def exchange(self, calls: Sequence[Call], silence_seconds: float, reply_seconds: float) -> None:
+        """Send requests together, and give each its reply or error. One that has a source must be sent alone.
+
+        The server may be silent for ``silence_seconds``. If it still works then, a reply may take up to
+        ``reply_seconds``.
+        """
+        self.is_reusable = False
+        self.stream.flow_seconds = self.reply_seconds = 0.0
+        pieces: list[bytes] = []
+        sent: list[tuple[Call, int]] = []
+        for call in calls:
+            try:
+                sent.append((call, self._encode(call, len(sent), pieces)))
+            except BadRequestError as error:
+                call.error = error
+        try:
+            await self.stream.send(pieces, silence_seconds)
+            if sent and sent[0][0].source is not None:
+                await self._send_content(sent[0][0], silence_seconds)
+        except NoReplyError as error:
+            return await self._fail_sending(sent, error)
+        is_reusable = True
+        for index, (call, replies) in enumerate(sent):
+            try:
+                for _ in range(replies):
+                    reply = await self._receive_reply(call, reply_seconds, silence_seconds)
+                    if type(reply) not in ERRORS:
+                        call.reply = reply
+                    elif call.error is None:
+                        error_reply = call.error = exception_for(reply, self.server)
+                        if isinstance(error_reply, AttemptError):
+                            error_reply.maybe_applied &= call.is_change
+                        if not isinstance(error_reply, _KEEPING_CONNECTION):
+                            is_reusable = False
+                            if index + 1 == len(sent):  # Nobody needs the other replies.
+                                return None
+            except (AttemptError, ClientError) as error:
+                return _fail([call for call, _ in sent[index:]], error)
+        self.is_reusable = is_reusable
+        return None
+
+    def _encode(self, call: Call, position: int, pieces: list[bytes]) -> int:
+        """Add the bytes of a request to ``pieces``, and return how many replies it gets. The last one counts."""
+        request = call.request
+        if type(request) is not Proposal:
+            pieces += encode(request)
+            return 1
+        if call.is_change and request.once is None:
+            request.once = self._identities.next(position)
+        encoded = encode(request) if call.source is None else [encode_line(request, call.source.size_bytes)]
+        replies = 2 + len(request.commands) if request.is_transaction else 1
+        if request.author is not None and request.author.name != self._author:
+            self._author = request.author.name
+            pieces += encode(Introduce(self._author))
+            replies += 1
+        pieces += encoded
+        return replies
+
+    async def _send_content(self, call: Call, silence_seconds: float) -> None:
+        assert call.source is not None, "the caller has checked that"
+        offset, started_at = 0, self._now()
+        while offset < call.source.size_bytes:
+            piece = await call.source.read(offset)
+            await self.stream.send((piece,), silence_seconds)
+            self.stream.flow_seconds = self._now() - started_at  # A slow file doesn't use up the timeout.
+            offset += len(piece)
+        await self.stream.send((b"\r\n",), silence_seconds)
+
+    async def _fail_sending(self, sent: Sequence[tuple[Call, int]], error: NoReplyError) -> None:
+        """Give a single request the server's reason for closing the connection, if there is one."""
+        broken = NoReplyError(str(error))
+        if len(sent) > 1:  # Some may have arrived.
+            return _fail([call for call, _ in sent], broken)
+        ((call, replies),) = sent
+        call.error = ProtocolError(f"{self.server}: the server replied before it had the whole request")
+        try:
+            for _ in range(replies):
+                successful(await self.stream.receive(_REFUSAL_SECONDS), self.server)
+        except NotAServerError as refusal:
+            call.error = refusal
+        except (NoReplyError, ProtocolError):
+            call.error = broken
+        except AttemptError as refusal:
+            call.error, refusal.maybe_applied = refusal, False  # The server can't execute an incomplete request.
+        except ClientError as refusal:
+            call.error = refusal
+        return None
+
+    async def _receive_reply(self, call: Call, reply_seconds: float, silence_seconds: float) -> Reply:
+        """Receive one reply, which may be an error."""
+        stream = self.stream
+        if stream.reader.is_idle:
+            asked_at = self._now()
+            try:
+                await stream.fill(silence_seconds)
+            except LateReplyError as error:
+                await self._wait_while_working(error, asked_at, reply_seconds, silence_seconds)
+            self._last_reply_at = self._now()
+            self.reply_seconds += self._last_reply_at - asked_at
+        whole = call.sink is None
+        if (item := stream.reader.next_item(whole)) is None:
+            item = await stream.receive(silence_seconds, whole)
+        if not whole and type(item) not in ERRORS:
+            return await self._fill_sink(call, item, silence_seconds)
+        if type(item) not in _PARTS_OF_LISTINGS:
+            return item
+        pages: list[Item] = []
+        while type(item) in _PARTS_OF_LISTINGS and type(item) is not End:
+            pages.append(item)
+            item = await stream.receive(silence_seconds)
+        return pages if type(item) is End else item
+
+    async def _fill_sink(self, call: Call, item: Item, silence_seconds: float) -> Item:
+        assert call.sink is not None, "the caller has checked that"
+        left_bytes, started_at = item.size_bytes if type(item) is Streamed else 0, self._now()
+        await call.sink(item)
+        while left_bytes:
+            piece = expect(bytes, await self.stream.receive(silence_seconds, whole=False))
+            await call.sink(piece)
+            self.stream.flow_seconds = self._now() - started_at  # A slow file doesn't use up the timeout.
+            left_bytes -= len(piece)
+        return item
+
+    async def _wait_while_working(
+        self, late: LateReplyError, asked_at: float, reply_seconds: float, silence_seconds: float
+    ) -> None:
+        """Wait until a late reply begins, as long as the server shows on another connection that it works."""
+        led_at = asked_at
+        while self._now() < asked_at + reply_seconds:
+            if await self._has_leader(silence_seconds):
+                led_at = self._now()
+            elif self._now() >= led_at + _ELECTION_SECONDS:
+                raise LateReplyError(f"{self.server}: the server is cut off from the others")
+            try:
+                return await self.stream.fill(silence_seconds)
+            except LateReplyError as error:
+                late = error
+        raise late
+
+    async def _has_leader(self, seconds: float) -> bool:
+        """Ask on another connection whether the server knows a leader. Raises LateReplyError if it doesn't reply."""
+        until = self._now() + seconds
+        try:
+            channel = await self._driver.connect(self.server, self.endpoint, until)
+            try:
+                await Connection(self._driver, channel, self.server, self.endpoint).check(until)
+            finally:
+                channel.close()
+        except (NoConnectionError, NoReplyError) as error:
+            raise LateReplyError(f"{self.server}: {str(error).removeprefix(f'{self.server}: ')}") from error
+        except AttemptError:
+            return False
+        return True
+
+
+def _fail(calls: Sequence[Call], error: Exception) -> None:
+    """Give an error to requests that were sent, unless they have one."""
+    for call in calls:
+        if call.error is None:
+            call.error = own = error if len(calls) == 1 else copy(error)
+            if isinstance(own, AttemptError) and not isinstance(own, NotAServerError):
+                own.maybe_applied = call.is_change

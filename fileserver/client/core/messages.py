@@ -1,0 +1,112 @@
+"""What a client has to know about the requests and replies of :mod:`fileserver.protocol`."""
+
+from __future__ import annotations
+
+from typing import Final, TypeAlias, TypeVar, assert_never, get_args
+
+from fileserver.client.core.failures import AttemptError
+from fileserver.client.errors import (
+    BadRequestError,
+    DeniedError,
+    GoneError,
+    NoSuchFileError,
+    ProtocolError,
+    VersionError,
+)
+from fileserver.config import Address
+from fileserver.model import errors
+from fileserver.model.commands import DECLARATIONS, Checkpoint, Proposal, content_in
+from fileserver.model.contents import size_of
+from fileserver.model.queries import Dump, ListFiles
+from fileserver.protocol.encoder import encode_request
+from fileserver.protocol.error_parser import AbortedAt
+from fileserver.protocol.reply_parser import Item
+from fileserver.protocol.requests import Request
+
+T = TypeVar("T")
+Reply: TypeAlias = Item | list[Item]
+"""A successful reply. That to `ListFiles`, `Log` or `Dump` is the list of its parts."""
+
+ERRORS: Final = frozenset((*get_args(errors.Error), AbortedAt))
+LONG_BYTES: Final = 1 << 20
+
+
+def is_change(request: Request) -> bool:
+    """Return whether it can change files, users or quotas."""
+    return type(request) is Proposal and type(request.commands[0]) is not Checkpoint
+
+
+def needs_memory(request: Request) -> bool:
+    """Return whether a server refuses it when memory is nearly full."""
+    commands = request.commands if type(request) is Proposal and is_change(request) else ()
+    return any(DECLARATIONS[type(each)].needs_memory for each in commands)
+
+
+def is_long(request: Request) -> bool:
+    """Return whether it can take the servers seconds, and would be expensive to repeat."""
+    if type(request) is not Proposal:
+        return type(request) is Dump or (type(request) is ListFiles and request.limit is None)
+    # The sum is faster to get, and rules out most proposals.
+    return request.content_bytes > LONG_BYTES and any(
+        size_of(content_in(each)) > LONG_BYTES for each in request.commands
+    )
+
+
+def encode(request: Request) -> list[bytes]:
+    """Return the pieces of a request. Raises BadRequestError."""
+    try:
+        return encode_request(request)
+    except ValueError as error:
+        raise BadRequestError(str(error)) from None
+
+
+def expect(kind: type[T], reply: Reply) -> T:
+    """Return a reply if it has this type. Raises ProtocolError."""
+    if not isinstance(reply, kind):
+        raise ProtocolError(f"expected {kind.__name__} as the reply, got {type(reply).__name__}")
+    return reply
+
+
+def successful(item: Item, server: Address) -> Item:
+    """Return an item unless it is an error, which is raised."""
+    if type(item) in ERRORS:
+        raise exception_for(item, server)
+    return item
+
+
+def exception_for(reply: Reply, server: Address) -> Exception:
+    """Return the exception for one of the `ERRORS`: an AttemptError if another server may do better."""
+    if isinstance(reply, AbortedAt):
+        return _exception_for(reply.error, reply.name.decode("utf-8", "replace"), server)
+    return _exception_for(reply, "", server)  # type: ignore[arg-type]
+
+
+def _exception_for(error: errors.Error, name: str, server: Address) -> Exception:
+    """``name`` is the file at which a transaction was refused, if any."""
+    text = f"{error.message} {name}".rstrip(" ") if isinstance(error, errors.Explained) else ""
+    match error:
+        case errors.NotFound():
+            return NoSuchFileError(f"there is no such file: {name}" if name else "there is no such file")
+        case errors.WrongVersion():
+            return VersionError(error.current, name)
+        case errors.Gone():
+            return GoneError(error.oldest)
+        case errors.Invalid():
+            return BadRequestError(text)
+        case errors.Denied():
+            return DeniedError(text)
+        case errors.Busy():
+            return AttemptError(f"{server}: busy: {error.retry_seconds} {text}", pause_seconds=error.retry_seconds)
+        case errors.WatchTooSlow():
+            return AttemptError(f"{server}: busy: the watch has fallen behind")
+        case errors.Redirect(address):
+            try:
+                return AttemptError(f"{server}: redirected to {address}", redirect=Address.parse(address))
+            except ValueError as why:
+                return AttemptError(f"{server}: invalid redirect: {why}")
+        case errors.NotApplied():
+            return AttemptError(f"{server}: not applied: {text}")
+        case errors.OutcomeUnknown():
+            return AttemptError(f"{server}: outcome unknown: {text}", maybe_applied=True)
+        case _:
+            assert_never(error)

@@ -1,0 +1,157 @@
+"""Lets many tasks share a few connections.
+
+Requests wait in a queue. A background task takes those that have gathered, sends them together on one connection, and
+hands out the replies. The tasks that made the requests never touch a connection, so cancelling one can't disturb
+another: its request leaves the queue, or its reply is dropped. A batch that nobody waits for any more is cancelled.
+
+Queries and changes have separate queues. A server runs the requests of a connection in order, so they would wait for
+each other; and a batch with large requests and large replies could fill the buffers in both directions.
+"""
+
+from __future__ import annotations
+
+from collections import OrderedDict
+from collections.abc import Awaitable, Sequence
+from functools import partial
+from operator import attrgetter
+from typing import Final
+
+from fileserver.client.core.call import Call
+from fileserver.client.core.driver import Driver, Event, Task
+from fileserver.client.core.failures import AttemptError, NoReplyError, QueuedTooLongError
+from fileserver.client.core.servers import Auth
+from fileserver.client.core.session import Session
+from fileserver.config import Address
+from fileserver.model.commands import Proposal
+
+CONNECTIONS: Final = 3
+"""How many batches of one queue are in flight at a time."""
+BATCH_COMMANDS_MAX: Final = 64
+BATCH_BYTES_MAX: Final = 1 << 20
+
+
+class PipeliningSession(Session):
+    """A session for the tasks of one event loop."""
+
+    def __init__(
+        self,
+        driver: Driver,
+        addresses: Sequence[Address],
+        timeout_seconds: float,
+        name: bytes = b"",
+        auth: Auth | None = None,
+    ) -> None:
+        super().__init__(driver, addresses, timeout_seconds, name, auth)
+        self._queries: Final = _Queue(self, BATCH_COMMANDS_MAX)
+        self._changes: Final = _Queue(self, BATCH_COMMANDS_MAX)
+        self._long: Final = _Queue(self, 1)
+
+    def submit(self, call: Call) -> Awaitable[None]:
+        """Make the next attempt at a request, together with others if possible."""
+        if call.source is not None or call.sink is not None or not call.needs_leader:
+            return super().submit(call)  # The caller's file may be slow, and must not be used after a cancellation.
+        return (self._long if call.is_long else self._changes if call.is_change else self._queries).submit(call)
+
+    async def close(self) -> None:
+        """Close the idle connections, and those of requests that were cancelled."""
+        try:
+            with self.driver.shield():
+                for queue in (self._queries, self._changes, self._long):
+                    await queue.join_abandoned()
+        finally:
+            await super().close()
+
+
+class _Batch:
+    """Requests that are sent together."""
+
+    task: Task
+
+    def __init__(self) -> None:
+        self.waiting: Final[dict[Call, Event]] = {}
+
+
+class _Queue:
+    """Requests of one kind."""
+
+    def __init__(self, session: Session, commands_max: int) -> None:
+        self._session: Final = session
+        self._driver: Final = session.driver
+        self._commands_max: Final = commands_max
+        self._queued: Final = OrderedDict[Call, tuple[Event, float]]()
+        self._batches: Final[list[_Batch]] = []
+        self._is_starting = False
+        """Whether the last batch has yet to take its requests. Meanwhile other tasks can add theirs."""
+        self._progress_at = self._driver.now()
+        """When a batch last got replies."""
+
+    async def submit(self, call: Call) -> None:
+        """Wait until a request has a reply or an error."""
+        done = self._driver.event()
+        self._queued[call] = done, self._driver.now()
+        self._start_batch()
+        try:
+            await done.wait()
+        except BaseException:
+            self._abandon(call)
+            raise
+
+    async def join_abandoned(self) -> None:
+        """Wait for the end of the batches that nobody waits for."""
+        for batch in [*self._batches]:
+            if not batch.waiting and not self._queued:
+                await batch.task.join()
+
+    def _abandon(self, call: Call) -> None:
+        self._queued.pop(call, None)
+        for batch in self._batches:
+            if batch.waiting.pop(call, None) and not batch.waiting:
+                batch.task.cancel()
+
+    def _start_batch(self) -> None:
+        if not self._is_starting and self._queued and len(self._batches) < CONNECTIONS:
+            batch = _Batch()
+            batch.task = self._driver.spawn(partial(self._run, batch), "requests")
+            self._batches.append(batch)
+            self._is_starting = True
+
+    async def _run(self, batch: _Batch) -> None:
+        self._is_starting = False
+        self._fill(batch)
+        calls = [*batch.waiting]
+        try:
+            self._start_batch()
+            if calls:
+                # No request may outlast its timeout. If that cuts the others short, they are sent again.
+                await self._session.attempt(calls, min((call.retries for call in calls), key=attrgetter("deadline")))
+                if not isinstance(calls[0].error, AttemptError):
+                    self._progress_at = self._driver.now()
+        except Exception as error:  # noqa: BLE001 - the callers raise it; for example, signing in has failed
+            for call in calls:
+                call.error = error
+        except BaseException:
+            for call in calls:
+                call.error = NoReplyError("the request was cancelled", maybe_applied=call.is_change)
+            raise
+        finally:
+            self._batches.remove(batch)
+            for done in batch.waiting.values():
+                done.set()
+            self._start_batch()
+
+    def _fill(self, batch: _Batch) -> None:
+        """Move the oldest requests into a batch."""
+        commands = size_bytes = 0
+        while self._queued and commands < self._commands_max and size_bytes < BATCH_BYTES_MAX:
+            call, (done, queued_at) = self._queued.popitem(last=False)
+            call.retries.extend(max(self._progress_at - queued_at, 0))  # The timeout is for time without progress.
+            if call.retries.left_seconds <= 0:
+                call.error = QueuedTooLongError("earlier requests have waited for the servers all this time")
+                done.set()
+                continue
+            batch.waiting[call] = done
+            if type(call.request) is Proposal:
+                commands += len(call.request.commands)
+                size_bytes += call.request.content_bytes
+            else:
+                commands += 1

@@ -1,0 +1,95 @@
+"""Sends bytes and receives items. Timeouts limit how long the server is silent, not how long it all takes."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Sequence
+from typing import Final
+
+from fileserver.client.core.driver import Channel, Driver
+from fileserver.client.core.failures import LateReplyError, NoReplyError
+from fileserver.client.core.replies import ReplyReader
+from fileserver.config import Address
+from fileserver.protocol.reply_parser import Item
+
+_LOOK_SECONDS: Final = 0.1
+"""How often to look whether sent data still arrives."""
+_JOINED_BYTES_MAX: Final = 256 * 1024
+
+
+class Stream:
+    """The bytes of one connection. Its methods raise NoReplyError; LateReplyError if the server is silent."""
+
+    def __init__(self, driver: Driver, channel: Channel, server: Address) -> None:
+        self.channel: Final = channel
+        self.reader: Final = ReplyReader()
+        self.flow_seconds = 0.0
+        """How long content has flowed in either direction."""
+        self._now: Final = driver.now
+        self._server: Final = server
+        self._heard_at = 0.0
+        self._in_flight: int | None = None
+        """How many sent bytes were unacknowledged at the last look; None before the first."""
+
+    async def send(self, pieces: Sequence[bytes], silence_seconds: float) -> None:
+        """Send all of the pieces."""
+        for data in pieces if len(pieces) == 1 else _joined(pieces):
+            left: bytes | memoryview = data
+            while left:
+                self._heard_at, self._in_flight = self._now(), None
+                seconds, count = min(silence_seconds, _LOOK_SECONDS), 0
+                while not count:
+                    try:
+                        count = await self.channel.send(left, seconds)
+                    except OSError as error:
+                        seconds = self._next_wait(error, silence_seconds)
+                self.flow_seconds += self._now() - self._heard_at
+                left = memoryview(left)[count:] if count < len(left) else b""
+
+    async def fill(self, silence_seconds: float) -> None:
+        """Wait for more bytes, and feed them to the `reader`. Cancelling this loses nothing."""
+        self._heard_at, self._in_flight = self._now(), None
+        seconds, chunk = min(silence_seconds, _LOOK_SECONDS), None
+        while chunk is None:
+            try:
+                chunk = await self.channel.receive(seconds)
+            except OSError as error:
+                seconds = self._next_wait(error, silence_seconds)
+        if not chunk:
+            raise NoReplyError(f"{self._server}: the server closed the connection")
+        self.reader.feed(chunk)
+
+    async def receive(self, silence_seconds: float, whole: bool = True) -> Item:
+        """Return the next item, as `ReplyReader.next_item` does. Cancelling this loses nothing."""
+        while (item := self.reader.next_item(whole)) is None:
+            await self.fill(silence_seconds)
+            self.flow_seconds += self._now() - self._heard_at
+        return item
+
+    def _next_wait(self, error: OSError, silence_seconds: float) -> float:
+        """Return how long to wait on after a timeout, or raise. What the server acknowledges is a sign of life."""
+        why = f"{self._server}: {error.strerror or error}"
+        if not isinstance(error, TimeoutError) or error.errno is not None:
+            raise NoReplyError(why) from error
+        now = self._now()
+        before, self._in_flight = self._in_flight, self.channel.unacknowledged_bytes()
+        if before is not None and self._in_flight < before:
+            self.flow_seconds += now - self._heard_at
+            self._heard_at = now
+        left_seconds = self._heard_at + silence_seconds - now
+        if left_seconds <= 0:
+            raise LateReplyError(why) from error
+        return min(left_seconds, _LOOK_SECONDS) if self._in_flight else left_seconds
+
+
+def _joined(pieces: Iterable[bytes]) -> Iterator[bytes]:
+    """Join small pieces, since each system call takes time. Large ones aren't copied."""
+    small: list[bytes] = []
+    small_bytes = 0
+    for piece in pieces:
+        small.append(piece)
+        small_bytes += len(piece)
+        if small_bytes >= _JOINED_BYTES_MAX:
+            yield b"".join(small[:-1])
+            yield piece
+            small, small_bytes = [], 0
+    yield b"".join(small)

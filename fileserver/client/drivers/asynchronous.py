@@ -1,0 +1,203 @@
+"""Runs the core under Trio and asyncio. This is only imported if it is needed, because that takes time."""
+
+from __future__ import annotations
+
+import asyncio
+import math
+import os
+import socket
+import ssl
+from collections.abc import Awaitable, Callable
+from contextlib import AbstractContextManager
+from functools import partial
+from typing import Final, TypeVar
+
+import anyio
+import anyio.lowlevel
+import anyio.to_thread
+import sniffio
+
+from fileserver.client.core.driver import Channel, Event, Task
+from fileserver.client.core.failures import NoConnectionError
+from fileserver.client.drivers.encryption import Encryption
+from fileserver.client.drivers.lookups import is_ip_address
+from fileserver.client.drivers.system import RECEIVE_BYTES, SocketChannel, SystemDriver, prepare
+from fileserver.config import Address
+
+T = TypeVar("T")
+_OPERATIONS_PER_TURN: Final = 16
+"""After so many operations on a socket that didn't have to wait, other tasks get a turn."""
+_asyncio_tasks: Final[set[asyncio.Task[None]]] = set()
+"""The event loop keeps only weak references to them."""
+
+
+class AnyioDriver(SystemDriver):
+    """A `Driver` for the event loop that is running."""
+
+    async def sleep(self, seconds: float) -> None:
+        await anyio.sleep(seconds)
+
+    def event(self) -> Event:
+        return _Event()
+
+    def spawn(self, function: Callable[[], Awaitable[None]], name: str) -> Task:
+        return _Task(function, name)
+
+    def shield(self) -> AbstractContextManager[object]:
+        return anyio.CancelScope(shield=True)
+
+    async def run_blocking(self, function: Callable[[], T]) -> T:
+        return await anyio.to_thread.run_sync(function)
+
+    async def resolve(self, host: str, until: float) -> tuple[str, ...]:
+        if is_ip_address(host):
+            return (host,)
+        return await anyio.to_thread.run_sync(self._lookups.find, host, until, abandon_on_cancel=True)
+
+    async def connect(self, server: Address, endpoint: Address, until: float) -> Channel:
+        try:
+            connected = await _connect(endpoint, until - self.now())
+        except OSError as error:
+            raise NoConnectionError(str(error.strerror or error)) from error
+        if self._encryption is None:
+            return _Channel(connected, server, None)
+        encrypted = self._encryption.wrap(connected, server)
+        channel = _Channel(encrypted, server, self._encryption)
+        with self._encryption.handshake(encrypted, server):
+            await channel.when_ready(encrypted.do_handshake, until - self.now())
+        return channel
+
+
+async def _connect(endpoint: Address, seconds: float) -> socket.socket:
+    ((family, kind, _, _, address), *_) = socket.getaddrinfo(
+        endpoint.host, endpoint.port, type=socket.SOCK_STREAM, flags=socket.AI_NUMERICHOST
+    )
+    connected = socket.socket(family, kind)
+    try:
+        connected.setblocking(False)
+        try:
+            connected.connect(address)
+        except BlockingIOError:
+            await _wait(anyio.wait_writable, connected, seconds)
+            if number := connected.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR):
+                raise OSError(number, os.strerror(number)) from None
+        prepare(connected)
+    except BaseException:
+        connected.close()
+        raise
+    return connected
+
+
+async def _wait(
+    until_ready: Callable[[socket.socket], Awaitable[None]], subject: socket.socket, seconds: float
+) -> None:
+    with anyio.move_on_after(max(seconds, 0.001)):
+        try:
+            return await until_ready(subject)
+        except anyio.ClosedResourceError:
+            raise ConnectionAbortedError("the connection was closed") from None
+    raise TimeoutError("timed out")
+
+
+class _Channel(SocketChannel):
+    """A socket that doesn't block. Unlike anyio's streams, it survives a timeout in the middle of sending."""
+
+    def __init__(self, connected: socket.socket, server: Address, encryption: Encryption | None) -> None:
+        super().__init__(connected, server, encryption)
+        self._waiting = 0
+        self._operations = 0
+
+    async def send(self, data: bytes | memoryview, seconds: float) -> int:
+        return await self.when_ready(partial(self._socket.send, data), seconds, is_sending=True)
+
+    async def receive(self, seconds: float) -> bytes:
+        try:
+            return await self.when_ready(partial(self._socket.recv, RECEIVE_BYTES), seconds)
+        except OSError as error:
+            self._raise_refusal(error)
+            raise
+
+    def close(self) -> None:
+        if self._waiting and self._socket.fileno() >= 0:
+            anyio.notify_closing(self._socket)
+        super().close()
+
+    async def when_ready(self, operation: Callable[[], T], seconds: float, *, is_sending: bool = False) -> T:
+        """Return the result of an operation on the socket, as soon as it doesn't block."""
+        self._operations += 1
+        if self._operations >= _OPERATIONS_PER_TURN:
+            self._operations = 0
+            await anyio.lowlevel.checkpoint()
+        late: TimeoutError | None = None
+        while True:
+            try:
+                return operation()
+            except BlockingIOError:
+                until_ready = anyio.wait_writable if is_sending else anyio.wait_readable
+            except ssl.SSLWantReadError:
+                until_ready = anyio.wait_readable
+            except ssl.SSLWantWriteError:
+                until_ready = anyio.wait_writable
+            if late is not None:
+                raise late
+            self._waiting += 1
+            self._operations = 0
+            try:
+                await _wait(until_ready, self._socket, seconds)
+            except TimeoutError as error:
+                late = error  # Try once more: another task may have held up the loop while the reply arrived.
+            finally:
+                self._waiting -= 1
+
+
+class _Event:
+    __slots__ = ("_event",)
+
+    def __init__(self) -> None:
+        self._event: Final = anyio.Event()
+
+    def set(self) -> None:
+        self._event.set()
+
+    def is_set(self) -> bool:
+        return self._event.is_set()
+
+    async def wait(self, seconds: float = math.inf) -> bool:
+        if seconds == math.inf:
+            await self._event.wait()
+        else:
+            with anyio.move_on_after(max(seconds, 0)):
+                await self._event.wait()
+        return self._event.is_set()
+
+
+class _Task:
+    """A task outside the caller's task groups, so that a client can be opened and closed in different tasks.
+
+    Whoever starts one also joins it. In a task group, the caller's exceptions would be wrapped in ExceptionGroup.
+    """
+
+    def __init__(self, function: Callable[[], Awaitable[None]], name: str) -> None:
+        self._scope: Final = anyio.CancelScope()
+        self._ended: Final = anyio.Event()
+        if sniffio.current_async_library() == "trio":
+            import trio  # noqa: PLC0415 - asyncio programs needn't wait for this
+
+            trio.lowlevel.spawn_system_task(self._run, function, name=name)
+        else:
+            task = asyncio.create_task(self._run(function), name=name)
+            _asyncio_tasks.add(task)
+            task.add_done_callback(_asyncio_tasks.discard)
+
+    def cancel(self) -> None:
+        self._scope.cancel()
+
+    async def join(self) -> None:
+        await self._ended.wait()
+
+    async def _run(self, function: Callable[[], Awaitable[None]]) -> None:
+        try:
+            with self._scope:
+                await function()
+        finally:
+            self._ended.set()

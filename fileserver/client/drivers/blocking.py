@@ -1,0 +1,122 @@
+"""Runs the core in ordinary programs. Its coroutines block instead of suspending, so they need no event loop."""
+
+from __future__ import annotations
+
+import math
+import socket
+import threading
+import time
+from collections.abc import Awaitable, Callable
+from contextlib import AbstractContextManager, nullcontext
+from functools import wraps
+from typing import Any, Concatenate, Final, ParamSpec, TypeVar
+
+from fileserver.client.core.driver import Channel, Event, Task
+from fileserver.client.core.failures import NoConnectionError
+from fileserver.client.drivers.system import RECEIVE_BYTES, SocketChannel, SystemDriver, prepare
+from fileserver.config import Address
+
+T = TypeVar("T")
+P = ParamSpec("P")
+_WAIT_SECONDS_MAX: Final = 1e6
+"""Sockets and locks don't support longer timeouts than a few weeks."""
+
+
+def run(coroutine: Awaitable[T]) -> T:
+    """Return the result of a coroutine that awaits only a `BlockingDriver`."""
+    try:
+        coroutine.send(None)  # type: ignore[attr-defined]
+    except StopIteration as end:
+        return end.value  # type: ignore[no-any-return]
+    raise AssertionError("the coroutine has awaited something other than its driver")
+
+
+def blocking(method: Callable[Concatenate[Any, P], Awaitable[T]]) -> Callable[Concatenate[Any, P], T]:
+    """Return a blocking method that has the signature and docstring of an async one, and calls it on ``self._core``."""
+
+    @wraps(method)
+    def call(self: Any, /, *arguments: P.args, **options: P.kwargs) -> T:
+        return run(method(self._core, *arguments, **options))
+
+    return call
+
+
+class BlockingDriver(SystemDriver):
+    """A `Driver` with blocking sockets and threads. Greenlets work too, if these are patched."""
+
+    async def sleep(self, seconds: float) -> None:
+        time.sleep(seconds)  # noqa: ASYNC251 - there is no event loop
+
+    def event(self) -> Event:
+        return _Event()
+
+    def spawn(self, function: Callable[[], Awaitable[None]], name: str) -> Task:
+        return _Thread(function, name)
+
+    def shield(self) -> AbstractContextManager[object]:
+        return nullcontext()
+
+    async def run_blocking(self, function: Callable[[], T]) -> T:
+        return function()
+
+    async def resolve(self, host: str, until: float) -> tuple[str, ...]:
+        return self._lookups.find(host, until)
+
+    async def connect(self, server: Address, endpoint: Address, until: float) -> Channel:
+        try:
+            connected = socket.create_connection((endpoint.host, endpoint.port), timeout=_timeout(until - self.now()))
+            prepare(connected)
+        except OSError as error:
+            raise NoConnectionError(str(error.strerror or error)) from error
+        if self._encryption is not None:
+            connected = self._encryption.wrap(connected, server)
+            with self._encryption.handshake(connected, server):
+                connected.do_handshake()
+        return _Channel(connected, server, self._encryption)
+
+
+class _Channel(SocketChannel):
+    async def send(self, data: bytes | memoryview, seconds: float) -> int:
+        if seconds != self._socket.gettimeout():  # Setting it takes a system call.
+            self._socket.settimeout(_timeout(seconds))
+        return self._socket.send(data)
+
+    async def receive(self, seconds: float) -> bytes:
+        if seconds != self._socket.gettimeout():
+            self._socket.settimeout(_timeout(seconds))
+        try:
+            return self._socket.recv(RECEIVE_BYTES)
+        except OSError as error:
+            self._raise_refusal(error)
+            raise
+
+
+class _Event:
+    def __init__(self) -> None:
+        self._event: Final = threading.Event()
+
+    def set(self) -> None:
+        self._event.set()
+
+    def is_set(self) -> bool:
+        return self._event.is_set()
+
+    async def wait(self, seconds: float = math.inf) -> bool:
+        return self._event.wait(None if seconds > _WAIT_SECONDS_MAX else max(seconds, 0))
+
+
+class _Thread:
+    def __init__(self, function: Callable[[], Awaitable[None]], name: str) -> None:
+        self._thread: Final = threading.Thread(target=lambda: run(function()), name=name, daemon=True)
+        self._thread.start()
+
+    def cancel(self) -> None:
+        pass
+
+    async def join(self) -> None:
+        self._thread.join()
+
+
+def _timeout(seconds: float) -> float:
+    """Return a timeout for a socket; never 0, which would make it non-blocking."""
+    return min(max(seconds, 0.001), _WAIT_SECONDS_MAX)

@@ -1,0 +1,230 @@
+"""The requests that both clients offer, written once over a session of :mod:`fileserver.client.core`."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from contextlib import suppress
+from typing import Any, Final
+
+from fileserver.client.arguments import (
+    Content,
+    append_command,
+    cas_command,
+    check_version,
+    delete_command,
+    encode_client,
+    encode_name,
+    encode_prefix,
+    touch_command,
+    write_command,
+)
+from fileserver.client.core.call import Call
+from fileserver.client.core.messages import Reply, expect
+from fileserver.client.core.session import Session
+from fileserver.client.core.transfers import Readable, Writable, download, upload
+from fileserver.client.errors import NoSuchFileError, VersionError
+from fileserver.client.results import File, ListedFile, LoggedChange, logged
+from fileserver.model.answers import Contents, EventPage, FilePage, Metadata, Status
+from fileserver.model.commands import Append, Cas, Checkpoint, Proposal, Write
+from fileserver.model.contents import bytes_of
+from fileserver.model.files import MICROSECONDS
+from fileserver.model.queries import ChangeMembers, Compare, GetStatus, ListFiles, Log, MoveLeader, Read, Stat
+
+DEFAULT_TIMEOUT_SECONDS: Final = 20.0
+"""Longer than a server's own request_timeout, because its error says more than a timeout here."""
+PAGE_FILES: Final = 1000
+_IN_MEMORY: Final = (bytes, str)
+"""The usual types of content. Ruling them out first is much faster than asking whether something is `Readable`."""
+
+
+class Operations:
+    """Requests to one cluster.
+
+    All can raise BadRequestError, NotAppliedError and ProtocolError. Those that change a file can also raise
+    OutcomeUnknownError.
+    """
+
+    def __init__(self, session: Session) -> None:
+        self._session: Final = session
+
+    async def close(self) -> None:
+        """Close all idle connections. A later request opens a new one."""
+        await self._session.close()
+
+    async def read(self, name: bytes | str, *, version: int | None = None) -> File:
+        """Return a file with its content; with ``version``, as that change left it.
+
+        Raises:
+            NoSuchFileError: there is no such file, or that change belongs to another file or deleted this one.
+            GoneError: the cluster no longer remembers that version.
+        """
+        query = Read(encode_name(name), None if version is None else check_version(version))
+        file = expect(Contents, await self._session.call(query)).file
+        return File(file.version, file.size, file.deadline_us // MICROSECONDS, bytes_of(file.content))
+
+    async def read_into(self, name: bytes | str, file: Writable, *, version: int | None = None) -> File:
+        """Write a file's content to a binary file object, in constant memory, and return the file without it.
+
+        If a server fails in the middle, another one sends the rest of the same version. Raises like `read`; part of the
+        content may have been written by then.
+        """
+        query = Read(encode_name(name), None if version is None else check_version(version))
+        found = await download(self._session, query, file)
+        return File(found.version, found.size, found.deadline_us // MICROSECONDS)
+
+    async def stat(self, name: bytes | str) -> File:
+        """Return a file without its content. Raises NoSuchFileError."""
+        file = expect(Metadata, await self._session.call(Stat(encode_name(name)))).file
+        return File(file.version, file.size, file.deadline_us // MICROSECONDS)
+
+    async def write(self, name: bytes | str, content: Content | Readable, *, expires_in_seconds: int = 0) -> int:
+        """Create or replace a file and return its version.
+
+        Here and in `cas` and `append`, the content can be a binary file object, which is sent in constant memory.
+        """
+        return await self._put(write_command(name, _inline(content), expires_in_seconds), content)
+
+    async def cas(
+        self, name: bytes | str, version: int, content: Content | Readable, *, expires_in_seconds: int = 0
+    ) -> int:
+        """Replace a file if it has the given version, and return the new one. Version 0 means: if there is no file.
+
+        Raises:
+            VersionError: the file has another version.
+            NoSuchFileError: there is no file, and ``version`` isn't 0.
+        """
+        return await self._put(cas_command(name, version, _inline(content), expires_in_seconds), content)
+
+    async def append(
+        self, name: bytes | str, content: Content | Readable, *, expires_in_seconds: int | None = None
+    ) -> int:
+        """Add to the end of a file, creating it if necessary, and return its version.
+
+        Without ``expires_in_seconds`` the file's expiry stays the same; 0 means never.
+        """
+        return await self._put(append_command(name, _inline(content), expires_in_seconds), content)
+
+    async def delete(self, name: bytes | str, version: int | None = None) -> None:
+        """Delete a file; with ``version``, only if the file has it.
+
+        Raises:
+            VersionError: the file has another version.
+            NoSuchFileError: there is no such file.
+        """
+        await self._session.call(Proposal((delete_command(name, version),)))
+
+    async def touch(self, name: bytes | str, expires_in_seconds: int) -> int:
+        """Set when a file expires, 0 for never, and return its version. Raises NoSuchFileError."""
+        return expect(int, await self._session.call(Proposal((touch_command(name, expires_in_seconds),))))
+
+    async def list(self, prefix: bytes | str = b"") -> tuple[ListedFile, ...]:
+        """Return the files whose names start with a prefix, sorted by name."""
+        return tuple(_listed(await self._session.call(ListFiles(encode_prefix(prefix)))))
+
+    async def update(self, name: bytes | str, function: Callable[[bytes], Content]) -> int:
+        """Replace a file's content with the function's result for it, and return the new version.
+
+        The function gets ``b""`` if there is no such file. It is called again if somebody else changes the file
+        meanwhile. When the file expires stays the same.
+        """
+        while True:
+            try:
+                file = await self.read(name)
+            except NoSuchFileError:
+                file = File(0, 0, 0)
+            content = function(file.content)
+            with suppress(VersionError, NoSuchFileError):
+                return await self.cas(name, file.version, content, expires_in_seconds=file.expires_in_seconds)
+
+    async def log(
+        self, prefix: bytes | str = b"", *, since: int | None = None, until: int | None = None
+    ) -> tuple[LoggedChange, ...]:
+        """Return the changes of files whose names start with a prefix, oldest first.
+
+        These are all that the cluster remembers, or those from version ``since`` to ``until``. Raises GoneError if it
+        has forgotten some of those.
+        """
+        pages = expect(
+            list,
+            await self._session.call(Log(check_version(since or 0), check_version(until or 0), encode_prefix(prefix))),
+        )
+        return tuple(logged(event) for page in pages for event in expect(EventPage, page).events)
+
+    async def status(self) -> dict[str, Any]:
+        """Return the status of any one of the servers."""
+        return dict(expect(Status, await self._session.perform(Call(GetStatus(), needs_leader=False))).values)
+
+    async def change_members(self, members_index: int, document: str) -> None:
+        """Begin to change the servers of the cluster; `bin/fs members` does this.
+
+        Args:
+            members_index: the value of the present members in the status.
+            document: the new ones as JSON; see :mod:`fileserver.cluster.members`.
+
+        Raises:
+            VersionError: the members have changed meanwhile.
+        """
+        await self._session.call(ChangeMembers(members_index, document.encode()))
+
+    async def move_leader(self, server_id: int) -> None:
+        """Begin to let this server lead; `bin/fs leader --to` does this. The status tells when it does."""
+        await self._session.call(MoveLeader(server_id))
+
+    async def checkpoint(self, name: str) -> None:
+        """Let all servers hash what they have now; `bin/fs verify` does this. Their status has the digests."""
+        await self._session.call(Proposal((Checkpoint(encode_client(name)),)))
+
+    async def compare(self, checkpoint: str, digest: str) -> None:
+        """Tell a server the digest of most servers. If its own is another one, it stops."""
+        await self._session.call(Compare(encode_client(checkpoint), digest.encode()))
+
+    async def _put(self, command: Write | Cas | Append, content: Content | Readable) -> int:
+        """Send a command that has content, and return the file's version."""
+        if isinstance(content, _IN_MEMORY) or not isinstance(content, Readable):
+            return expect(int, await self._session.call(Proposal((command,))))
+        return expect(int, await upload(self._session, command, content))
+
+
+def _inline(content: Content | Readable) -> Content:
+    """Return the content that a command carries itself: none if it is streamed from a file."""
+    return content if isinstance(content, _IN_MEMORY) or not isinstance(content, Readable) else b""
+
+
+def _listed(reply: Reply) -> Iterator[ListedFile]:
+    return (
+        ListedFile(name, version, size_bytes, deadline_us // MICROSECONDS)
+        for page in expect(list, reply)
+        for name, (version, deadline_us, size_bytes, _, _) in expect(FilePage, page).files
+    )
+
+
+class Scan:
+    """Lists files page by page. It holds no connection in between, so it needn't be closed."""
+
+    def __init__(self, session: Session, prefix: bytes | str) -> None:
+        self._session: Final = session
+        self._prefix: Final = encode_prefix(prefix)
+        self._page: Iterator[ListedFile] = iter(())
+        self._last_name = b""
+        self._has_more = True
+
+    def __aiter__(self) -> Scan:
+        return self
+
+    async def __anext__(self) -> ListedFile:
+        while (file := next(self._page, None)) is None:
+            if not (page := await self.next_page()):
+                raise StopAsyncIteration
+            self._page = iter(page)
+        return file
+
+    async def next_page(self) -> list[ListedFile]:
+        """Return the next files; none at the end."""
+        if not self._has_more:
+            return []
+        files = [*_listed(await self._session.call(ListFiles(self._prefix, self._last_name, PAGE_FILES)))]
+        self._has_more = len(files) == PAGE_FILES
+        if files and files[0].name == self._last_name:
+            del files[0]
+        self._last_name = files[-1].name if files else self._last_name
+        return files
