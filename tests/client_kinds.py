@@ -1,15 +1,27 @@
 """Runs a test that is written for the blocking `Client` with an `AsyncClient` too, under Trio and under asyncio."""
 
 import inspect
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
 from functools import partial
 
 import pytest
+import trio
 from anyio.from_thread import start_blocking_portal
 
 from fileserver.client import AsyncClient, Client
 
 KINDS = ("blocking", "trio", "asyncio")
+
+
+def _outside_trio(function, *arguments):
+    """Call a portal's function from a thread without an event loop, as Trio demands."""
+    try:
+        trio.lowlevel.current_trio_token()
+    except RuntimeError:
+        return function(*arguments)
+    with ThreadPoolExecutor(1) as thread:
+        return thread.submit(function, *arguments).result()
 
 
 class Bridge:
@@ -27,12 +39,12 @@ class Bridge:
         if type(self._target).__name__ == "AsyncWatch":  # A blocking watch begins when it is made.
             return self
         context = self._portal.wrap_async_context_manager(self._target)
-        entered = context.__enter__()
+        entered = _outside_trio(context.__enter__)
         self._contexts.append(context)
         return self if entered is self._target else self._bridged(entered)
 
     def __exit__(self, *error):
-        return self._contexts.pop().__exit__(*error) if self._contexts else self.close()
+        return _outside_trio(self._contexts.pop().__exit__, *error) if self._contexts else self.close()
 
     def __iter__(self):
         return self if hasattr(self._target, "__anext__") else iter(self._target)
@@ -64,7 +76,7 @@ class Bridge:
                 return await result.__aenter__()
             return await result if inspect.isawaitable(result) else result
 
-        return self._bridged(self._portal.call(call))
+        return self._bridged(_outside_trio(self._portal.call, call))
 
     def _bridged(self, value):
         is_async = type(value).__name__.startswith("Async") or hasattr(value, "__anext__")

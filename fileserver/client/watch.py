@@ -11,12 +11,13 @@ from __future__ import annotations
 import math
 from collections import deque
 from collections.abc import Callable, Iterator
+from contextlib import closing
 from types import TracebackType
 
 from fileserver.client.arguments import check_version, encode_prefix
 from fileserver.client.core.connection import Connection
 from fileserver.client.core.failures import AttemptError, LateReplyError, NoReplyError
-from fileserver.client.core.messages import encode, expect, successful
+from fileserver.client.core.messages import Reply, encode, expect, successful
 from fileserver.client.core.session import Session
 from fileserver.client.drivers.blocking import blocking, run
 from fileserver.client.errors import GoneError, NotAppliedError
@@ -134,7 +135,13 @@ class Watcher:
         They are sorted by version. So if the caller stops in the middle and continues after the last version that it
         has seen, it misses nothing.
         """
-        head, *pages = expect(list, await self._session.call(queries.Dump(self._prefix)))
+        query, seconds = queries.Dump(self._prefix), self._session.timeout_seconds
+
+        async def dump(connection: Connection) -> Reply:
+            with closing(connection):
+                return await connection.request(query, seconds, seconds)
+
+        head, *pages = expect(list, await self._session.open(query, dump))
         files = [
             Change(file.version, "write", name, bytes_of(file.content), file.exptime(0))
             for page in pages

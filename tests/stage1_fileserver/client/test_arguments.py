@@ -1,7 +1,6 @@
 """What callers may pass to the client, and what they are told otherwise."""
 
 import datetime
-import io
 from functools import partial
 
 import pytest
@@ -91,7 +90,7 @@ CLIENT = Client(NOBODY)
     [
         (partial(CLIENT.write, "a", None), "content must be str or bytes, not NoneType"),
         (partial(CLIENT.append, "a", 5), "content must be str or bytes, not int"),
-        (partial(CLIENT.cas, "a", 0, io.BytesIO()), "content must be str or bytes, not BytesIO"),
+        (partial(CLIENT.cas, "a", 0, None), "content must be str or bytes, not NoneType"),
         (partial(CLIENT.read, None), "a name must be str or bytes, not NoneType"),
         (partial(CLIENT.list, 5), "a name must be str or bytes, not int"),
         (partial(CLIENT.delete, "a", "7"), "the version must be a whole number, not '7'"),

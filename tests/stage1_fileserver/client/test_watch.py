@@ -9,6 +9,7 @@ from itertools import islice
 import pytest
 import trio
 
+import fileserver.client
 from fileserver.client import BadRequestError, Change, Client, GoneError, NoSuchFileError, Watch, watch
 from fileserver.config import Address
 from fileserver.server.alone import serve_alone
@@ -125,7 +126,7 @@ async def test_changes_have_the_name_of_their_client(nursery: trio.Nursery) -> N
 
     def conversation() -> None:
         with (
-            pickle.loads(pickle.dumps(Client(address, name="anna"))) as anna,
+            pickle.loads(pickle.dumps(fileserver.client.Client(address, name="anna"))) as anna,
             Client(address) as client,
             client.watch() as changes,
         ):
@@ -145,8 +146,8 @@ async def test_changes_have_the_name_of_their_client(nursery: trio.Nursery) -> N
 
 async def test_a_forgotten_change() -> None:
     async with scripted(Script(b"ERR_GONE 20\r\n")) as addresses:
-        with pytest.raises(GoneError, match="begins with version 20"):
-            await in_thread(lambda: Client(addresses).log(since=5))
+        with Client(addresses) as client, pytest.raises(GoneError, match="begins with version 20"):
+            await in_thread(lambda: client.log(since=5))
 
 
 async def test_updates_of_several_threads(client: Client) -> None:

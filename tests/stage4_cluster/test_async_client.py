@@ -1,0 +1,206 @@
+"""Many tasks on one `AsyncClient`, with real servers."""
+
+import asyncio
+import inspect
+import os
+import random
+from contextlib import asynccontextmanager, suppress
+from pathlib import Path
+
+import anyio
+import pytest
+
+import fileserver.testing
+from fileserver.client import AsyncClient, BadRequestError, Client, NoSuchFileError, UnreachableError, VersionError
+from fileserver.client.users import AsyncUsers, Users
+
+
+@pytest.fixture(scope="module")
+def cluster():
+    with fileserver.testing.cluster(nodes=3) as running:
+        yield running
+
+
+@pytest.fixture(params=["trio", "asyncio"])
+def run(request, cluster):
+    """Run a function with a client, and check that no socket or task is left afterwards."""
+
+    async def main(function, options):
+        sockets, tasks = open_sockets(), len(anyio.get_running_tasks())
+        async with AsyncClient(options.pop("servers", cluster.servers), **options) as client:
+            await function(client)
+        await anyio.wait_all_tasks_blocked()
+        assert not open_sockets() - sockets
+        assert len(anyio.get_running_tasks()) == tasks
+
+    return lambda function, **options: anyio.run(main, function, options, backend=request.param)
+
+
+@pytest.fixture
+def folder(request):
+    return f"{request.node.name}/"
+
+
+def open_sockets():
+    found = set()
+    for descriptor in Path("/proc/self/fd").iterdir():
+        with suppress(OSError):
+            found.add(str(descriptor.readlink()))
+    return {each for each in found if each.startswith("socket:")}
+
+
+@asynccontextmanager
+async def tasks_of(function, count):
+    async with anyio.create_task_group() as group:
+        for number in range(count):
+            group.start_soon(function, number)
+        yield
+
+
+@pytest.mark.parametrize(("blocking", "asynchronous"), [(Client, AsyncClient), (Users, AsyncUsers)])
+def test_both_clients_have_the_same_methods(blocking, asynchronous):
+    def methods(kind):
+        public = {name: each for name, each in inspect.getmembers(kind) if not name.startswith("_")}
+        return {name: callable(each) and inspect.signature(each).parameters for name, each in public.items()}
+
+    theirs = methods(asynchronous)
+    theirs.pop("aclose", None)
+    assert methods(blocking) == theirs
+    assert inspect.signature(blocking) == inspect.signature(asynchronous)
+
+
+def test_many_tasks_share_a_few_connections_and_each_gets_its_own_reply(run, folder):
+    async def main(client):
+        before, most = open_sockets(), 0
+
+        async def work(number):
+            nonlocal most
+            name = f"{folder}{number}"
+            version = await client.write(name, name)
+            with pytest.raises(VersionError) as caught:
+                await client.cas(name, version + 1, "other")
+            assert caught.value.version == version
+            with pytest.raises(NoSuchFileError, match=f"/{number}-missing"):
+                await client.read(f"{name}-missing")
+            async with client.transaction() as transaction:
+                transaction.check(name, version)
+                transaction.append(name, "!")
+            file = await client.read(name)
+            assert (file.content, file.version) == (f"{name}!".encode(), transaction.version)
+            if number % 100 == 0:
+                most = max(most, len(open_sockets() - before))
+
+        async with tasks_of(work, 1000):
+            pass
+        assert 1 <= most <= 10
+
+    run(main, name="many")
+
+
+def test_a_refused_request_does_not_affect_those_that_are_sent_with_it(run, folder):
+    async def main(client):
+        async def work(number):
+            if number % 4:
+                await client.append(f"{folder}file", "x")
+                return
+            with pytest.raises(BadRequestError):  # noqa: PT012
+                async with client.transaction() as transaction:
+                    transaction.append(f"{folder}file", "never")
+                    transaction.write(f"{folder}other", "", expires_in_seconds=10**30)
+                    transaction.append(f"{folder}file", "never")
+
+        async with tasks_of(work, 40):
+            pass
+        assert (await client.read(f"{folder}file")).content == b"x" * 30
+
+    run(main)
+
+
+def test_cancelled_tasks_do_not_disturb_the_others(run, folder):
+    async def main(client):
+        cancelled = 0
+
+        async def work(number):
+            nonlocal cancelled
+            chance, name = random.Random(number), f"{folder}{number}"
+            content = name.encode() * chance.choice([1, 1, 5000])
+            await client.write(name, content)
+            for _ in range(15):
+                with anyio.move_on_after(chance.choice([0, 0.0001, 0.001, 0.005])) as scope:
+                    await client.write(f"{name}-maybe", content)
+                    assert (await client.read(name)).content == content
+                cancelled += scope.cancelled_caught
+                await client.append(f"{name}-count", "x")
+            assert (await client.read(f"{name}-count")).content == b"x" * 15
+
+        async with tasks_of(work, 30):
+            pass
+        assert cancelled
+
+    run(main)
+
+
+@pytest.mark.parametrize("turns", range(0, 24, 2))
+def test_a_lone_request_can_be_cancelled_at_any_point(run, folder, turns):
+    async def main(client):
+        async with anyio.create_task_group() as group:
+            group.start_soon(client.write, f"{folder}cancelled", "x")
+            for _ in range(turns):
+                await anyio.lowlevel.checkpoint()
+            group.cancel_scope.cancel()
+        if turns % 4:
+            with pytest.raises(NoSuchFileError):
+                await client.delete(f"{folder}missing")
+
+    run(main)
+
+
+def test_asyncio_can_cancel_in_its_own_way_and_needs_no_context_manager(cluster, folder):
+    async def main():
+        client = AsyncClient(cluster.servers)
+        tasks = [asyncio.create_task(client.write(f"{folder}{number}", "x")) for number in range(100)]
+        await asyncio.sleep(0)
+        await asyncio.sleep(0)
+        for task in tasks[::2]:
+            task.cancel()
+        versions = await asyncio.gather(*tasks[1::2])
+        assert versions == [(await client.stat(f"{folder}{number}")).version for number in range(1, 100, 2)]
+        await client.close()
+
+    asyncio.run(main())
+
+
+def test_pipelined_changes_are_made_once_while_the_leader_dies(run, cluster, folder):
+    async def main(client):
+        halfway = anyio.Event()
+
+        async def work(_number):
+            for step in range(20):
+                await client.append(f"{folder}count", "x")
+                if step == 5:
+                    halfway.set()
+
+        async with tasks_of(work, 100):
+            await halfway.wait()
+            cluster.kill(leader)
+        assert (await client.stat(f"{folder}count")).size_bytes == 2000
+
+    leader = cluster.leader()
+    try:
+        run(main, servers=[cluster.address(leader), *map(cluster.address, cluster.ids)])
+    finally:
+        cluster.restart(leader)
+
+
+def test_all_waiting_tasks_learn_that_no_server_answers(run):
+    async def main(client):
+        async def work(number):
+            with pytest.raises(UnreachableError):
+                await client.write(str(number), os.urandom(10))
+
+        async with tasks_of(work, 500):
+            pass
+
+    with fileserver.testing.cluster() as gone:
+        gone.kill()
+        run(main, servers=gone.servers)
