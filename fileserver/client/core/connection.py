@@ -260,7 +260,7 @@ class Connection:
     async def _wait_while_working(
         self, late: LateReplyError, asked_at: float, reply_seconds: float, silence_seconds: float
     ) -> None:
-        """Wait until a late reply begins, if the server has the request and shows on another connection that it works."""
+        """Wait for a late reply while the server has the request and shows on another connection that it works."""
         led_at = asked_at
         while self._now() < asked_at + reply_seconds and not self.stream.channel.unacknowledged_bytes():
             if await self._has_leader(silence_seconds):
