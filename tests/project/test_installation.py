@@ -20,6 +20,7 @@ from tests.stage4_cluster.ports import reserve
 pytestmark = pytest.mark.timeout(900)
 ROOT = Path(__file__).resolve().parents[2]
 PROGRAM = Path(__file__).with_name("installed_program.py")
+TYPED_PROGRAM = Path(__file__).with_name("typed_program.py")
 NEWEST = "3.14"
 """The latest Python that is supported. The other tests run with the one of ``.venv``: the oldest, in CI."""
 THE_OTHER = "python-statemachine"
@@ -145,6 +146,14 @@ def lowest(wheel: Path, tmp_path_factory: pytest.TempPathFactory) -> Path:
 def test_a_cluster_with_the_lowest_versions(lowest: Path, tmp_path: Path) -> None:
     pip(lowest, "install", THE_OTHER)
     check_use(lowest, tmp_path)
+
+
+def test_a_users_tests_have_correct_types_and_pass(lowest: Path, tmp_path: Path) -> None:
+    """Outside the checkout, so the types and the pytest fixture come from the wheel."""
+    shutil.copy(TYPED_PROGRAM, tmp_path)
+    target = lowest / "bin" / "python"
+    run(sys.executable, "-m", "mypy", "--strict", "--python-executable", target, TYPED_PROGRAM.name, cwd=tmp_path)
+    assert "2 passed" in run(target, "-m", "pytest", "-q", "--strict-markers", TYPED_PROGRAM.name, cwd=tmp_path)
 
 
 @pytest.mark.parametrize(
