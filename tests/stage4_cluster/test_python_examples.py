@@ -43,7 +43,15 @@ class Scenario:
 
 
 SCENARIOS = {
-    ("client.md", '"counter"'): Scenario(before={"counter": "4"}, after={"counter": "5"}),
+    ("README.md", '"greeting"'): Scenario(before={"greeting": "good day"}, prints="b'good day'"),
+    ("client.md", '"counter"'): Scenario(before={"counter": "4"}, prints="b'5'"),
+    ("client.md", "squares/"): Scenario(after={"squares/99": "9801"}, prints="b'144'"),
+    ("client.md", "shop/currency"): Scenario(prints="b'shop/price' b'3'\nb'shop/currency' b'EUR'"),
+    ("client.md", "video.mp4"): Scenario(
+        given="from pathlib import Path; Path('video.mp4').write_bytes(video := b'frame' * 500_000)",
+        then="assert Path('copy.mp4').read_bytes() == video",
+    ),
+    ("client.md", "client.scan"): Scenario(before={"videos/a": "123", "videos/b": "45", "z": "6"}, prints="5 bytes"),
     ("locks.md", "lock.check()"): Scenario(
         given="shops = ['north', 'south']; close_the_books = lambda shop, version: print(shop, version > 0)",
         prints="south True",
