@@ -34,6 +34,7 @@ def status_of(
     return {
         "id": raft.server_id,
         "cluster": config.cluster,
+        "cluster_id": f"{node.replica.cluster_id:x}" if node.replica.cluster_id else None,
         **versions_of(store, node.options.supported_version.number),
         "role": _role(raft),
         "leader": raft.leader_id,

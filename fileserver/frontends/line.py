@@ -54,6 +54,11 @@ _NOT_WATCHING: Final = encode_error(invalid("this connection isn't watching"))
 _NO_TRANSACTION: Final = encode_error(invalid("there is no transaction; start one with begin"))
 
 
+def _is_allowed_during(watch: Subscription, request: Request) -> bool:
+    is_status = watch.with_commits and isinstance(request, GetStatus)
+    return is_status or isinstance(request, (Unwatch, GetProgress, Quit, BadRequest))
+
+
 class LineConversation(Conversation[Request]):
     """One client's conversation in the line protocol."""
 
@@ -78,7 +83,7 @@ class LineConversation(Conversation[Request]):
         request = self._requests.pop(0)
         if self._transaction is not None:
             self._continue_transaction(self._transaction, request)
-        elif self._watch is not None and not isinstance(request, (Unwatch, GetProgress, Quit, BadRequest)):
+        elif self._watch is not None and not _is_allowed_during(self._watch, request):
             self._reply_at_once(_WATCHING)
         elif type(request) is Proposal and type(request.commands[0]) is not Check:
             self._begin_changes(request, budget)

@@ -110,3 +110,8 @@ def test_changes_from_before_the_upgrade_are_one_transaction() -> None:
     client.backend.store.upgrade(2)
     commit(client, b"d")
     assert outline(client.asks(b"track 1\r\n"))[1:] == ["CHANGE 2", "CHANGE 3", "COMMIT 3", "CHANGE 4", "COMMIT 4"]
+
+
+def test_only_subscribers_can_ask_for_the_status() -> None:
+    assert outline(Client().asks(b"subscribe\r\nstatus\r\n")) == ["WATCH 0", "STATUS 9"]
+    assert outline(Client().asks(b"watch\r\nstatus\r\n")) == ["WATCH 0", "ERR_CMD_ERR this"]
