@@ -21,8 +21,10 @@ from fileserver.client.errors import (
     VersionError,
 )
 from fileserver.client.lock import HeldLock, Lock
+from fileserver.client.mirror import AsyncMirror, Mirror
 from fileserver.client.operations import DEFAULT_TIMEOUT_SECONDS
 from fileserver.client.results import Change, File, ListedFile, LoggedChange
+from fileserver.client.snapshot import Snapshot
 from fileserver.client.transactions import AsyncTransaction, Transaction
 from fileserver.client.watch import AsyncWatch, Watch
 from fileserver.config import Address
@@ -32,6 +34,7 @@ __all__ = [
     "DEFAULT_TIMEOUT_SECONDS",
     "Address",
     "AsyncClient",
+    "AsyncMirror",
     "AsyncTransaction",
     "AsyncWatch",
     "BadRequestError",
@@ -47,10 +50,12 @@ __all__ = [
     "LockHeldError",
     "LockLostError",
     "LoggedChange",
+    "Mirror",
     "NoSuchFileError",
     "NotAppliedError",
     "OutcomeUnknownError",
     "ProtocolError",
+    "Snapshot",
     "TlsFiles",
     "Transaction",
     "UnreachableError",

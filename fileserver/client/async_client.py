@@ -19,6 +19,7 @@ from fileserver.client.arguments import (
 )
 from fileserver.client.core.pipelining import PipeliningSession
 from fileserver.client.core.servers import Auth
+from fileserver.client.mirror import AsyncMirror
 from fileserver.client.operations import DEFAULT_TIMEOUT_SECONDS, Operations, Scan
 from fileserver.client.results import ListedFile
 from fileserver.client.transactions import AsyncTransaction
@@ -82,6 +83,10 @@ class AsyncClient(Operations):
     def watch(self, prefix: bytes | str = b"", *, after: int | None = None) -> AsyncWatch:
         """Watch files as `Client.watch` does. Begin with ``async with``, and iterate with ``async for``."""
         return AsyncWatch(Watcher(self._session, prefix, after))
+
+    def mirror(self, prefix: bytes | str = b"") -> AsyncMirror:
+        """Mirror files as `Client.mirror` does. ``async with`` loads them, and reading needs no ``await``."""
+        return AsyncMirror(self._session, prefix)
 
     @property
     def users(self) -> AsyncUsers:

@@ -27,6 +27,7 @@ from fileserver.client.core.servers import Auth
 from fileserver.client.core.session import Session
 from fileserver.client.drivers.blocking import BlockingDriver, blocking, run
 from fileserver.client.lock import Lock, LockClient
+from fileserver.client.mirror import Mirror
 from fileserver.client.operations import DEFAULT_TIMEOUT_SECONDS, Operations, Scan
 from fileserver.client.results import ListedFile
 from fileserver.client.transactions import Transaction
@@ -128,6 +129,14 @@ class Client:
         know. The files as they are now follow, each as a ``write``, and then new changes.
         """
         return Watch(Watcher(self._session, prefix, after))
+
+    def mirror(self, prefix: bytes | str = b"") -> Mirror:
+        """Load the files whose names start with a prefix into a read-only mapping that is kept up to date.
+
+        It never shows half of a transaction, and can be read while the cluster is unreachable. Close it, or use it in a
+        ``with`` statement.
+        """
+        return Mirror(self._session, prefix)
 
     def lock(self, name: bytes | str, *, lease_seconds: int = 10, wait_seconds: float | None = None) -> Lock:
         """Return a context manager that holds a lock, which is a file of this name.

@@ -52,6 +52,8 @@ class Change:
     """Rounded up; 0 if the file never expires."""
     client: str = ""
     """Who made the change; empty if that isn't known."""
+    ends_transaction: bool = attrs.field(default=True, eq=False)
+    """False if the watch has more changes that were made at the same instant, or more files after a ``reset``."""
 
     @property
     def text_name(self) -> str:
@@ -79,10 +81,11 @@ class LoggedChange:
         return self.name.decode()
 
 
-def watched(event: Event) -> Change:
+def watched(event: Event, *, ends_transaction: bool) -> Change:
     """Return the change for an event in the reply to a watch."""
     version, kind, name, _, deadline_us, _, client, content = event
-    return Change(version, _WHAT[kind], name, bytes_of(content or b""), deadline_us // MICROSECONDS, client.decode())
+    seconds = deadline_us // MICROSECONDS
+    return Change(version, _WHAT[kind], name, bytes_of(content or b""), seconds, client.decode(), ends_transaction)
 
 
 def logged(event: Event) -> LoggedChange:

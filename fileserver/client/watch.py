@@ -1,35 +1,33 @@
 """Receives changes as they are made, from one server after the other.
 
-A watch knows up to which version it has missed nothing, and continues there on another server if its own one fails.
-
-A server that has nothing to say may be frozen, or cut off from the others. So after some silence it is asked how far
-the watch has come. Otherwise the history could also forget what comes after the last change that was of interest.
+A watch knows up to which version it has missed nothing (:mod:`~fileserver.client.feed`), and continues there on another
+server if its own one fails (:mod:`~fileserver.client.subscription`). If it can't, it says so with a ``reset``.
 """
 
 from __future__ import annotations
 
 import math
-from collections import deque
-from collections.abc import Callable, Iterator
-from contextlib import closing
+from collections.abc import AsyncIterator, Callable, Iterator
+from contextlib import suppress
 from types import TracebackType
+from typing import Final
 
 from fileserver.client.arguments import check_version, encode_prefix
 from fileserver.client.core.connection import Connection
-from fileserver.client.core.failures import AttemptError, LateReplyError, NoReplyError
-from fileserver.client.core.messages import Reply, encode, expect, successful
+from fileserver.client.core.failures import AttemptError, LateReplyError
+from fileserver.client.core.messages import expect
 from fileserver.client.core.session import Session
 from fileserver.client.drivers.blocking import blocking, run
 from fileserver.client.errors import GoneError, NotAppliedError
-from fileserver.client.results import Change, watched
+from fileserver.client.feed import Feed
+from fileserver.client.results import Change
+from fileserver.client.subscription import LegacySubscription, Subscription
 from fileserver.model import queries
-from fileserver.model.answers import DumpHead, EventPage, FilePage, Progress, Watching
-from fileserver.model.contents import bytes_of
-from fileserver.protocol.reply_parser import Item
-from fileserver.protocol.requests import Request, Unwatch
+from fileserver.model.answers import DumpHead, FilePage
+from fileserver.model.versions import SUBSCRIPTIONS_SINCE
 
 SILENCE_SECONDS = 3.0
-"""After this time without a change, find out whether the server still works."""
+"""How often to find out whether the server still works."""
 _PATIENCE_SECONDS = 1.0
 """How long a server may take to reply. This doubles whenever one has taken longer."""
 _PATIENCE_SECONDS_MAX = 20.0
@@ -39,29 +37,41 @@ _PAUSE_SECONDS = 0.5
 
 
 class Watcher:
-    """The changes of the files with one prefix."""
+    """The changes of the files with one prefix. Cancelling a wait loses none."""
 
-    def __init__(self, session: Session, prefix: bytes | str, after: int | None) -> None:
-        self._conversation: _Conversation | None = None
+    def __init__(
+        self, session: Session, prefix: bytes | str, after: int | None, *, confirm_seconds: float = math.inf
+    ) -> None:
+        """``confirm_seconds`` says how often to renew the feed's ``confirmed_at``, if that is needed."""
+        self._subscription: Subscription | None = None
         self._is_closed = False
-        self._session = session
-        self._now = session.driver.now
-        self._prefix = encode_prefix(prefix)
-        self._after = None if after is None else check_version(after)
-        """Nothing up to this version was missed; None until the latest one is known."""
-        self._received: deque[Change] = deque()
+        self._session: Final = session
+        self._now: Final = session.driver.now
+        self._prefix: Final = encode_prefix(prefix)
+        self._confirm_seconds: Final = confirm_seconds
         self._patience_seconds = _PATIENCE_SECONDS
+        self._cluster_id: object = None
+        self.feed: Final = Feed(None if after is None else check_version(after))
+        self.is_loaded = True
+        """False while a ``reset`` is due."""
 
     async def start(self, timeout_seconds: float | None = None) -> None:
         """Begin to watch. Raises NotAppliedError if no server can be reached, and BadRequestError."""
         try:
             await self._connect(timeout_seconds)
         except GoneError:
-            await self._load_files()
+            self.reload()
+            with suppress(GoneError):  # The next wait deals with it.
+                await self._connect(timeout_seconds)
 
     def close(self) -> None:
         """End the watch. If a thread or task waits for the next change, it gets none."""
         self._is_closed = True
+        self._disconnect()
+
+    def reload(self) -> None:
+        """Continue with a ``reset`` and the files as they are then."""
+        self.is_loaded = False
         self._disconnect()
 
     async def wait(self, seconds: float = math.inf) -> Change | None:
@@ -69,87 +79,96 @@ class Watcher:
 
         While no server can be reached, this goes on trying.
         """
-        until = self._now() + seconds
-        while not self._received and not self._is_closed:
-            try:
-                try:
-                    if not await self._receive(until):
-                        return None
-                except GoneError:
-                    self._disconnect()
-                    await self._load_files()
-            except AttemptError as failure:
-                if isinstance(failure, LateReplyError):
-                    self._patience_seconds = min(2 * self._patience_seconds, _PATIENCE_SECONDS_MAX)
-                self._disconnect()
-            except NotAppliedError:
-                if self._now() >= until:
-                    return None
-                await self._session.driver.sleep(_PAUSE_SECONDS)
-            except BaseException:  # An interrupted conversation can't go on.
-                self._disconnect()
-                raise
-        return None if self._is_closed else self._received.popleft()
+        return self.feed.take() if await self._wait_until(lambda: self.feed.changes, seconds) else None
 
-    async def _receive(self, until: float) -> bool:
-        """Receive a change, or make sure that the server works. Return False if the time is up."""
-        conversation = self._conversation
-        if conversation is None or not conversation.connection.is_ours:
+    async def wait_for_transaction(self, seconds: float = math.inf) -> tuple[Change, ...] | None:
+        """Return the changes up to the next one that ends a transaction. Otherwise this is like `wait`."""
+        return self.feed.take_transaction() if await self._wait_until(lambda: self.feed.transactions, seconds) else None
+
+    async def _wait_until(self, condition: Callable[[], object], seconds: float) -> bool:
+        until, has_time = self._now() + seconds, True
+        while has_time and not condition() and not self._is_closed:
+            has_time = await self.receive(until)
+        return bool(condition()) and not self._is_closed
+
+    async def receive(self, until: float = math.inf) -> bool:
+        """Add what arrives next to the feed, or connect to a server. Return False if the time is up."""
+        subscription = self._subscription
+        try:
+            if subscription is not None and subscription.connection.is_ours:
+                return await self._receive(subscription, until)
             self._disconnect()
             await self._connect(max(until - self._now(), _RECONNECT_SECONDS_MIN))
-            return True
-        check_at = conversation.heard_at + SILENCE_SECONDS
-        change = await conversation.next_change(min(until, check_at) - self._now())
-        if change is not None:
-            self._received.append(change)
-            self._after = change.version
-        elif self._now() >= check_at:
-            changes, self._after = await conversation.progress()
-            self._received.extend(changes)
-            self._patience_seconds = max(self._patience_seconds / 2, _PATIENCE_SECONDS)
-        else:
-            return False
+        except GoneError:
+            self.reload()
+        except AttemptError as failure:
+            assert subscription is not None, "the session deals with failures while connecting"
+            if not self._is_closed:
+                self._session.servers.avoid(subscription.connection)
+            if failure.redirect is not None:
+                self._session.servers.learn_redirect(failure.redirect)
+        except NotAppliedError:
+            await self._session.driver.sleep(min(_PAUSE_SECONDS, max(until - self._now(), 0)))
+            return self._now() < until
         return True
+
+    async def _receive(self, subscription: Subscription, until: float) -> bool:
+        was_proven = subscription.is_proven
+        try:
+            has_time = await subscription.receive(until, min(SILENCE_SECONDS, self._confirm_seconds))
+        except (Exception, KeyboardInterrupt) as error:  # Unlike a cancellation, ^C can come between any two lines.
+            if isinstance(error, LateReplyError):
+                self._patience_seconds = min(2 * self._patience_seconds, _PATIENCE_SECONDS_MAX)
+            self._disconnect()
+            raise
+        if subscription.is_proven and not was_proven:
+            self._patience_seconds = max(self._patience_seconds / 2, _PATIENCE_SECONDS)
+        return has_time
 
     async def _connect(self, timeout_seconds: float | None) -> None:
         """Begin the watch on any server."""
-        self._conversation = await self._session.open(queries.Watch(), self._begin, timeout_seconds)
+        try:
+            await self._session.open(queries.Watch(), self._begin, timeout_seconds)
+        except BaseException:
+            self._disconnect()
+            raise
         if self._is_closed:
             self._disconnect()
 
-    async def _begin(self, connection: Connection) -> _Conversation:
-        conversation = _Conversation(connection, self._now, self._patience_seconds)
-        if self._after is None:
-            self._after = await conversation.latest_version()
-        await conversation.watch(self._after, self._prefix)
-        return conversation
+    async def _begin(self, connection: Connection) -> None:
+        if self._is_closed:
+            connection.close()
+            return
+        cluster_id = connection.status.get("cluster_id") or self._cluster_id
+        if self._cluster_id not in (None, cluster_id):  # Its versions mean something else.
+            self.is_loaded = False
+        self._cluster_id = cluster_id
+        if not self.is_loaded:
+            await self._load_files(connection)
+        arguments = self._session, connection, self.feed, self._prefix, self._patience_seconds
+        subscription: Subscription
+        if connection.status.get("cluster_version", 1) >= SUBSCRIPTIONS_SINCE:
+            subscription = Subscription(*arguments)
+        else:
+            subscription = LegacySubscription(*arguments)
+            subscription.needs_age = self._confirm_seconds < math.inf
+        self._subscription = subscription
+        while not subscription.has_begun:
+            await self._receive(subscription, math.inf)
+
+    async def _load_files(self, connection: Connection) -> None:
+        session, asked_at = self._session, self._session.driver.lease_time()
+        silence_seconds = min(SILENCE_SECONDS + self._patience_seconds, session.timeout_seconds)
+        reply = await connection.request(queries.Dump(self._prefix), silence_seconds, session.timeout_seconds)
+        head, *pages = expect(list, reply)
+        files = [named for page in pages for named in expect(FilePage, page).files]
+        self.feed.reset(files, expect(DumpHead, head).version, asked_at)
+        self.is_loaded = True
 
     def _disconnect(self) -> None:
-        conversation, self._conversation = self._conversation, None
-        if conversation is not None:
-            conversation.close()
-
-    async def _load_files(self) -> None:
-        """Start with the files as they are now, because the history has forgotten what comes next.
-
-        They are sorted by version. So if the caller stops in the middle and continues after the last version that it
-        has seen, it misses nothing.
-        """
-        query, seconds = queries.Dump(self._prefix), self._session.timeout_seconds
-
-        async def dump(connection: Connection) -> Reply:
-            with closing(connection):
-                return await connection.request(query, seconds, seconds)
-
-        head, *pages = expect(list, await self._session.open(query, dump))
-        files = [
-            Change(file.version, "write", name, bytes_of(file.content), file.exptime(0))
-            for page in pages
-            for name, file in expect(FilePage, page).files
-        ]
-        files.sort(key=lambda file: file.version)
-        self._received.extend([Change(0, "reset", b""), *files])
-        self._after = expect(DumpHead, head).version
+        subscription, self._subscription = self._subscription, None
+        if subscription is not None:
+            subscription.close()
 
 
 class Watch(Iterator[Change]):
@@ -182,6 +201,11 @@ class Watch(Iterator[Change]):
         self._core.close()
 
     wait = blocking(Watcher.wait)
+    wait_for_transaction = blocking(Watcher.wait_for_transaction)
+
+    def transactions(self) -> Iterator[tuple[Change, ...]]:
+        """Iterate over whole transactions."""
+        return iter(self.wait_for_transaction, None)
 
 
 class AsyncWatch:
@@ -217,61 +241,23 @@ class AsyncWatch:
         """Return the next change; None if there is none within this time, or if the watch was closed."""
         return await self._core.wait(seconds)
 
+    async def wait_for_transaction(self, seconds: float = math.inf) -> tuple[Change, ...] | None:
+        """Return the changes of the next transaction, as `Watch.wait_for_transaction` does."""
+        return await self._core.wait_for_transaction(seconds)
 
-class _Conversation:
-    """A connection on which a server sends changes. All methods can raise AttemptError and ProtocolError."""
+    def transactions(self) -> AsyncIterator[tuple[Change, ...]]:
+        """Iterate over whole transactions with ``async for``."""
+        return _Transactions(self._core)
 
-    def __init__(self, connection: Connection, now: Callable[[], float], patience_seconds: float) -> None:
-        self.connection = connection
-        self.heard_at = now()
-        """When the server last sent something."""
-        self._now = now
-        self._stream = connection.stream
-        self._patience_seconds = patience_seconds
 
-    def close(self) -> None:
-        """Close the connection. This also wakes a thread that is waiting for the server."""
-        if self.connection.is_ours:
-            self._stream.channel.shut_down()
-        self.connection.close()
+class _Transactions(AsyncIterator[tuple[Change, ...]]):
+    """Unlike an async generator, this can continue after a cancellation."""
 
-    async def watch(self, after: int, prefix: bytes) -> None:
-        """Begin a watch. Raises GoneError."""
-        await self._send(queries.Watch(after, prefix))
-        expect(Watching, await self._receive(self._patience_seconds))
+    def __init__(self, watcher: Watcher) -> None:
+        self._core = watcher
 
-    async def next_change(self, seconds: float) -> Change | None:
-        """Return the next change; None if none begins to arrive within this time."""
-        try:
-            return watched(expect(EventPage, await self._receive(seconds)).events[0])
-        except LateReplyError:
-            return None
-
-    async def progress(self) -> tuple[list[Change], int]:
-        """Return the changes that were in flight, and the version up to which nothing was missed."""
-        await self._send(queries.GetProgress())
-        changes: list[Change] = []
-        while isinstance(reply := await self._receive(self._patience_seconds), EventPage):
-            changes += map(watched, reply.events)
-        return changes, expect(Progress, reply).version
-
-    async def latest_version(self) -> int:
-        """Return the last version that the cluster has given out."""
-        await self._send(queries.Watch(), Unwatch())
-        version = expect(Watching, await self._receive(self._patience_seconds)).after
-        while isinstance(await self._receive(self._patience_seconds), EventPage):
-            pass
-        return version
-
-    async def _send(self, *requests: Request) -> None:
-        await self._stream.send([piece for each in requests for piece in encode(each)], self._patience_seconds)
-
-    async def _receive(self, seconds: float) -> Item:
-        """Return the next event or reply. Raises LateReplyError if none begins within this time."""
-        if self._stream.reader.is_idle:
-            await self._stream.fill(seconds)
-        self.heard_at = self._now()
-        try:
-            return successful(await self._stream.receive(_PATIENCE_SECONDS_MAX), self.connection.server)
-        except LateReplyError as error:
-            raise NoReplyError(str(error)) from error
+    async def __anext__(self) -> tuple[Change, ...]:
+        changes = await self._core.wait_for_transaction()
+        if changes is None:
+            raise StopAsyncIteration
+        return changes

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import pickle
 from collections.abc import AsyncIterator
 from itertools import islice
@@ -17,8 +18,7 @@ from tests.stage1_fileserver.client.scripted_server import Script, in_thread, sc
 
 pytestmark = pytest.mark.usefixtures("every_kind")
 
-NOW = b"WATCH 5\r\nOK\r\n"
-"""The reply when a client asks for the latest version."""
+DUMP = b"DUMP 50 2\r\nFILE 40 2 0 a\r\nhi\r\nFILE 30 0 9 b\r\n\r\nEND\r\n"
 
 
 @pytest.fixture
@@ -30,6 +30,20 @@ async def client(nursery: trio.Nursery) -> AsyncIterator[Client]:
 
 def event(version: int, name: bytes = b"a") -> bytes:
     return b"EVENT %d write 2 0 - %b\r\nhi\r\n" % (version, name)
+
+
+def single(version: int) -> bytes:
+    return event(version) + b"COMMIT %d\r\n" % version
+
+
+def status(cluster_id: str) -> bytes:
+    values = json.dumps({"leader": 1, "cluster_version": 2, "cluster_id": cluster_id}).encode()
+    return b"STATUS %d\r\n%b\r\n" % (len(values), values)
+
+
+def modern(*replies: bytes) -> Script:
+    """Return a server whose cluster version has `subscribe`."""
+    return Script(*replies, statuses=[status("1")] * 100)
 
 
 async def test_changes_since_a_watch_began(client: Client) -> None:
@@ -49,42 +63,99 @@ async def test_changes_since_a_watch_began(client: Client) -> None:
 
 
 async def test_another_server_continues_where_the_last_one_ended() -> None:
+    """Each repeats the change of which it isn't known yet whether it ends its transaction."""
     servers = (
-        Script(NOW, b"WATCH 5\r\n" + event(6) + b"EVENT 7 write 100 0 - a\r\nhalf of it closes\r\n"),
-        Script(b"WATCH 6\r\n" + event(7) + b"ERR_INTERNAL not applied: the server closes\r\n"),
-        Script(b"WATCH 7\r\n" + event(8)),
+        modern(b"WATCH 5\r\n" + single(6) + event(7) + b"EVENT 8 write 100 0 - a\r\nhalf of it closes\r\n"),
+        modern(b"WATCH 6\r\n" + event(7) + event(8) + b"ERR_INTERNAL not applied: the server closes\r\n"),
+        modern(b"WATCH 7\r\n" + single(8) + single(9)),
     )
     async with scripted(*servers) as addresses:
         changes = await in_thread(lambda: Client(addresses).watch("a"))
-        assert await versions(changes, 3) == [6, 7, 8]
+        assert await outline(changes, 4) == [(6, True), (7, False), (8, True), (9, True)]
         changes.close()
-    assert [server.requests[-1] for server in servers] == [b"watch 5 a\r\n", b"watch 6 a\r\n", b"watch 7 a\r\n"]
+    assert [server.requests for server in servers] == [[b"subscribe %b a\r\n" % each] for each in (b"*", b"6", b"7")]
 
 
 async def test_a_silent_server_is_asked_for_its_progress(monkeypatch: pytest.MonkeyPatch) -> None:
     """This tells how far the watch has come, and whether the server is frozen."""
     monkeypatch.setattr(watch, "SILENCE_SECONDS", 0.1)
-    monkeypatch.setattr(watch, "_PATIENCE_SECONDS", 0.3)
-    frozen = Script(b"WATCH 5\r\n", event(7) + b"PROGRESS 30\r\n", b"PROGRESS 40\r\n", b"")
-    async with scripted(frozen, Script(b"WATCH 40\r\n" + event(41))) as addresses:
+    frozen = modern(b"WATCH 5\r\n", single(7) + b"PROGRESS 30\r\n", b"PROGRESS 40\r\n", b"")
+    async with scripted(frozen, successor := modern(b"WATCH 40\r\n" + single(41))) as addresses:
         changes = await in_thread(lambda: Client(addresses).watch(after=5))
-        assert await versions(changes, 2) == [7, 41]
+        assert await outline(changes, 2) == [(7, True), (41, True)]
         changes.close()
-    assert frozen.requests == [b"watch 5\r\n", *[b"progress\r\n"] * 3]
+    assert frozen.requests == [b"subscribe 5\r\n", *[b"progress\r\n"] * 3]
+    assert successor.requests[0] == b"subscribe 40\r\n"
+
+
+async def test_a_server_that_leaves_hands_its_watchers_over(monkeypatch: pytest.MonkeyPatch) -> None:
+    """One of release 0.2.0 first denies that it is watching."""
+    monkeypatch.setattr(watch, "SILENCE_SECONDS", 0.01)
+    async with scripted(modern(b"WATCH 5\r\n" + single(6))) as (successor,):
+        farewell = b"ERR_CMD_ERR this connection isn't watching\r\nERR_REDIRECT %b\r\n" % str(successor).encode()
+        async with scripted(modern(b"WATCH 5\r\n", farewell)) as addresses:
+            changes = await in_thread(lambda: Client(addresses).watch())
+            assert await outline(changes, 1) == [(6, True)]
+            changes.close()
 
 
 async def test_a_program_that_has_missed_changes_gets_the_present_files() -> None:
     """In the order of their versions, so that it can stop and continue after any of them."""
-    dump = b"DUMP 50 2\r\nFILE 40 2 0 a\r\nhi\r\nFILE 30 0 9 b\r\n\r\nEND\r\n"
-    async with scripted(Script(b"ERR_GONE 20\r\n", dump, b"WATCH 50\r\n" + event(51))) as addresses:
+    async with scripted(modern(b"ERR_GONE 20\r\n", DUMP, b"WATCH 50\r\n" + single(51))) as addresses:
         changes = await in_thread(lambda: Client(addresses).watch(after=5))
-        assert await in_thread(lambda: [*islice(changes, 4)]) == [
-            Change(0, "reset", b""),
-            Change(30, "write", b"b", expires_in_seconds=9),
-            Change(40, "write", b"a", b"hi"),
-            Change(51, "write", b"a", b"hi"),
+        assert await in_thread(lambda: [*islice(changes.transactions(), 2)]) == [
+            (
+                Change(0, "reset", b""),
+                Change(30, "write", b"b", expires_in_seconds=9),
+                Change(40, "write", b"a", b"hi"),
+            ),
+            (Change(51, "write", b"a", b"hi"),),
         ]
         changes.close()
+
+
+async def test_a_reset_replaces_a_transaction_that_it_interrupts() -> None:
+    interrupted = b"WATCH 5\r\n" + event(6) + event(7) + b"ERR_BUSY 1 7\r\n"
+    async with scripted(modern(interrupted, b"ERR_GONE 20\r\n", DUMP, b"WATCH 50\r\n")) as addresses:
+        changes = await in_thread(lambda: Client(addresses).watch())
+        assert [change.version for change in await in_thread(changes.wait_for_transaction)] == [0, 30, 40]
+        changes.close()
+
+
+async def test_another_cluster_at_the_same_address_begins_with_a_reset() -> None:
+    ending = b"WATCH 5\r\nERR_INTERNAL not applied: the server closes\r\n"
+    async with scripted(Script(ending, DUMP, b"WATCH 50\r\n", statuses=[status("1"), status("2")])) as addresses:
+        changes = await in_thread(lambda: Client(addresses).watch())
+        assert await outline(changes, 3) == [(0, False), (30, False), (40, True)]
+        changes.close()
+
+
+async def test_a_version_that_the_cluster_has_not_reached_leads_to_a_reset(client: Client) -> None:
+    def conversation() -> None:
+        with client.watch(after=1000) as changes:
+            assert changes.wait_for_transaction() == (Change(0, "reset", b""),)
+            client.write("a", "")
+            assert next(changes) == Change(1, "write", b"a")
+
+    await in_thread(conversation)
+
+
+async def test_the_last_watched_change_ends_a_transaction(client: Client) -> None:
+    def conversation() -> None:
+        with client.watch("a") as changes, client.watch("a") as whole:
+            with client.transaction() as transaction:
+                for name in ("a1", "b", "a2", "b"):
+                    transaction.write(name, bytes(300_000))
+            client.delete("a1")
+            assert [(each.version, each.ends_transaction) for each in islice(changes, 3)] == [
+                (1, False),
+                (3, True),
+                (5, True),
+            ]
+            assert [[each.version for each in group] for group in islice(whole.transactions(), 2)] == [[1, 3], [5]]
+            assert whole.wait_for_transaction(0.01) is None
+
+    await in_thread(conversation)
 
 
 async def test_a_watch_can_be_closed_while_a_thread_waits(client: Client) -> None:
@@ -161,6 +232,6 @@ async def test_updates_of_several_threads(client: Client) -> None:
     assert (await in_thread(lambda: client.read("counter"))).content == b"40"
 
 
-async def versions(changes: Watch, count: int) -> list[int]:
-    """Return the versions of the next changes."""
-    return await in_thread(lambda: [change.version for change in islice(changes, count)])
+async def outline(changes: Watch, count: int) -> list[tuple[int, bool]]:
+    """Return the versions of the next changes, and whether they end a transaction."""
+    return await in_thread(lambda: [(change.version, change.ends_transaction) for change in islice(changes, count)])

@@ -1,0 +1,89 @@
+"""The changes that a watch has received and its program hasn't taken yet, and how far the watch has come.
+
+The latest change is held back until the next event or boundary shows whether it ends its transaction. A boundary is a
+version at which no transaction is half done.
+"""
+
+from __future__ import annotations
+
+import math
+from collections import deque
+from collections.abc import Iterable
+from typing import Final
+
+from fileserver.client.results import Change, watched
+from fileserver.model.contents import bytes_of
+from fileserver.model.events import Event
+from fileserver.model.files import File, Name
+
+
+class Feed:
+    """Turns events and boundaries into changes. It outlives connections, and ignores what a new one repeats."""
+
+    def __init__(self, after: int | None) -> None:
+        self.changes: Final[deque[Change]] = deque()
+        self.transactions = 0
+        """How many of the `changes` end a transaction."""
+        self.position = after
+        """Every event up to this version was received; None until the watch has begun."""
+        self.boundary = 0
+        """The version that the complete transactions lead to."""
+        self.confirmed_at = -math.inf
+        """The complete transactions include all that the cluster had acknowledged at this `Driver.lease_time`."""
+        self.held: Event | None = None
+
+    @property
+    def resume_after(self) -> int | None:
+        """Where another connection begins: early enough to say whether the held change ends its transaction."""
+        return self.position if self.held is None else self.held.version - 1
+
+    def add(self, event: Event) -> None:
+        """Take the next event."""
+        if event.version > (self.position or 0):
+            if self.held is not None:
+                self.changes.append(watched(self.held, ends_transaction=False))
+            self.held, self.position = event, event.version
+
+    def advance(self, version: int) -> None:
+        """Note that every event up to a version has been added."""
+        self.position = max(self.position or 0, version)
+
+    def commit(self, boundary: int, confirmed_at: float = -math.inf) -> None:
+        """Note that every event up to a boundary has been added. It was the latest version at ``confirmed_at``."""
+        self.advance(boundary)
+        self.confirmed_at = max(self.confirmed_at, confirmed_at)
+        if self.held is not None and self.held.version <= boundary:
+            self.changes.append(watched(self.held, ends_transaction=True))
+            self.transactions += 1
+            self.held = None
+        if self.held is None:
+            self.boundary = max(self.boundary, boundary)
+
+    def reset(self, files: Iterable[tuple[Name, File]], version: int, confirmed_at: float) -> None:
+        """Start over with the files as they are at a version. Drop what is left of an incomplete transaction.
+
+        The files are sorted by version, so that a program that continues after the last one that it has seen gets the
+        others.
+        """
+        while self.changes and not self.changes[-1].ends_transaction:
+            self.changes.pop()
+        ordered = sorted(files, key=lambda named: named[1].version)
+        self.changes.append(Change(0, "reset", b"", ends_transaction=not ordered))
+        for count, (name, file) in enumerate(ordered, 1):
+            content, is_last = bytes_of(file.content), count == len(ordered)
+            self.changes.append(Change(file.version, "write", name, content, file.exptime(0), "", is_last))
+        self.transactions += 1
+        self.held, self.position, self.boundary, self.confirmed_at = None, version, version, confirmed_at
+
+    def take(self) -> Change:
+        """Remove and return the first of the `changes`."""
+        change = self.changes.popleft()
+        self.transactions -= change.ends_transaction
+        return change
+
+    def take_transaction(self) -> tuple[Change, ...]:
+        """Remove and return the changes up to the end of the first of the `transactions`."""
+        changes = [self.take()]
+        while not changes[-1].ends_transaction:
+            changes.append(self.take())
+        return tuple(changes)

@@ -1,0 +1,263 @@
+"""A copy of some files in the program's own memory, which a watch keeps up to date in the background.
+
+Each update replaces one immutable snapshot by the next, so readers need no lock and never see half of a transaction.
+"""
+
+from __future__ import annotations
+
+import logging
+import math
+from collections.abc import Callable
+from copy import copy
+from types import TracebackType
+from typing import Final, NoReturn
+
+from fileserver.client.arguments import check_version
+from fileserver.client.core.driver import Task
+from fileserver.client.core.session import Session
+from fileserver.client.drivers.blocking import blocking, run
+from fileserver.client.errors import BadRequestError, DeniedError
+from fileserver.client.snapshot import FileMapping, Snapshot, same_files, updated
+from fileserver.client.watch import Watcher
+
+CONFIRM_SECONDS = 1.0
+"""How often a mirror asks whether it is up to date."""
+_POLL_PAUSE_FACTOR: Final = 4
+"""Without a history all files are loaded again and again. The pause is at least so many times as long as that takes."""
+_RETRY_SECONDS_MAX: Final = 10.0
+_CLOSING_SECONDS: Final = 1.0
+"""How long to wait for a thread that is still looking for a server. It ends by itself afterwards."""
+_NOT_LOADED: Final = "the mirror isn't loaded yet; begin with `async with client.mirror(prefix)`"
+
+_log: Final = logging.getLogger(__name__)
+
+
+class Mirroring:
+    """Keeps a snapshot of the files with one prefix up to date."""
+
+    def __init__(
+        self, session: Session, prefix: bytes | str, on_update: Callable[[Snapshot], None] = lambda _: None
+    ) -> None:
+        """``on_update`` gets each new snapshot."""
+        self.snapshot = Snapshot()
+        self.error: Exception | None = None
+        """What keeps the mirror from being updated, if that is something other than an unreachable cluster."""
+        self._driver: Final = session.driver
+        self._prefix: Final = prefix
+        self._watcher: Final = Watcher(session, prefix, None, confirm_seconds=CONFIRM_SECONDS)
+        self._on_update: Final = on_update
+        self._confirmed_at = -math.inf
+        self._seen = self.snapshot
+        self._task: Task | None = None
+        self._is_closed = False
+
+    @property
+    def age_seconds(self) -> float:
+        """The snapshot has every change that the cluster acknowledged longer ago than this."""
+        return self._driver.lease_time() - self._confirmed_at
+
+    async def start(self) -> None:
+        """Load the files, and begin to follow them. Raises NotAppliedError and BadRequestError."""
+        if self._task is not None or self._is_closed:
+            raise RuntimeError("a mirror can be opened only once; call mirror() again for a new one")
+        driver = self._driver
+        self._news, self._closing, self._ended = driver.event(), driver.event(), driver.event()
+        self._watcher.reload()
+        try:
+            await self._watcher.start()
+        except BadRequestError as error:
+            if not self._is_unwatchable(error):
+                raise
+        self._publish()
+        self._seen = self.snapshot
+        self._task = driver.spawn(self._follow, f"mirror of {self._prefix!r}")
+
+    async def close(self) -> None:
+        """Stop updating the mirror, and end all waits. It can still be read."""
+        self._is_closed = True
+        self._watcher.close()
+        if self._task is not None:
+            self._closing.set()
+            self._announce()
+            self._task.cancel()
+            with self._driver.shield():
+                if await self._ended.wait(_CLOSING_SECONDS):
+                    await self._task.join()
+
+    async def wait(self, seconds: float = math.inf, *, since: Snapshot | None = None) -> bool:
+        """Wait until any file has changed. Return False if the time is up first, or the mirror is closed.
+
+        A change counts if it came after the snapshot ``since``; by default, after the last wait or the first load.
+
+        Raises:
+            DeniedError: the client has lost its permission. The mirror keeps trying.
+        """
+        seen = self._seen if since is None else since
+        has_changed = await self._wait_until(lambda: not same_files(seen, self.snapshot), seconds)
+        if has_changed and since is None:
+            self._seen = self.snapshot
+        return has_changed
+
+    async def wait_for_version(self, version: int, seconds: float = math.inf) -> bool:
+        """Wait until the mirror has all changes up to a version, such as your own write. Otherwise like `wait`."""
+        wanted = check_version(version)
+        return await self._wait_until(lambda: self.snapshot.version >= wanted, seconds)
+
+    async def _wait_until(self, condition: Callable[[], bool], seconds: float) -> bool:
+        if self._task is None:
+            raise RuntimeError(_NOT_LOADED)
+        until = self._driver.now() + seconds
+        while True:
+            news = self._news  # Before the condition, which another thread may change.
+            if condition():
+                return True
+            if self._is_closed:
+                return False
+            if (error := self.error) is not None:
+                raise copy(error)
+            if not await news.wait(until - self._driver.now()):
+                return condition()
+
+    async def _follow(self) -> None:
+        retry_seconds = CONFIRM_SECONDS
+        try:
+            while not self._is_closed:
+                started_at = self._driver.now()
+                try:
+                    await self._watcher.receive()
+                    self._publish()
+                    continue
+                except Exception as error:  # noqa: BLE001 - nobody else could handle it; waits raise it
+                    self._publish()
+                    if self._is_unwatchable(error):
+                        pause_seconds = max(CONFIRM_SECONDS, _POLL_PAUSE_FACTOR * (self._driver.now() - started_at))
+                    else:
+                        pause_seconds = retry_seconds if self.error else CONFIRM_SECONDS
+                        retry_seconds = min(2 * pause_seconds, _RETRY_SECONDS_MAX)
+                        self._fail(error)
+                self._watcher.reload()
+                await self._closing.wait(pause_seconds)
+        finally:
+            self._ended.set()
+
+    def _is_unwatchable(self, error: Exception) -> bool:
+        """Return whether the files could be loaded, but the cluster keeps no history."""
+        return isinstance(error, BadRequestError) and not isinstance(error, DeniedError) and self._watcher.is_loaded
+
+    def _publish(self) -> None:
+        """Show all transactions that have arrived completely."""
+        feed = self._watcher.feed
+        if feed.transactions or feed.boundary != self.snapshot.version:
+            changes = [change for _ in range(feed.transactions) for change in feed.take_transaction()]
+            snapshot = updated(self.snapshot, changes, feed.boundary)
+            self._on_update(snapshot)
+            self.snapshot, self.error, self._confirmed_at = snapshot, None, feed.confirmed_at
+            self._announce()
+        self._confirmed_at = feed.confirmed_at
+
+    def _fail(self, error: Exception) -> None:
+        if self.error is None and not self._is_closed:
+            _log.warning("the mirror of %r can't be updated: %s", self._prefix, error)
+        self.error = error
+        self._announce()
+
+    def _announce(self) -> None:
+        news, self._news = self._news, self._driver.event()
+        news.set()
+
+
+class _NotLoaded:
+    """Stands for the files until they are loaded, so that reading them needs no check."""
+
+    def __getitem__(self, _index: int) -> NoReturn:
+        raise RuntimeError(_NOT_LOADED)
+
+
+class _MirrorBase(FileMapping):
+    """What both kinds of mirror do without waiting."""
+
+    __slots__ = ("__weakref__", "_core", "_snapshot")
+
+    def __init__(self, session: Session, prefix: bytes | str) -> None:
+        self._core: Final = Mirroring(session, prefix, self._show)
+        self._snapshot: Snapshot | None = None
+        self._layers = _NotLoaded()  # type: ignore[assignment]
+
+    def __repr__(self) -> str:
+        files = self._core.snapshot
+        return f"<{type(self).__name__} of {len(files)} files at version {files.version}>"
+
+    def _show(self, snapshot: Snapshot) -> None:
+        self._snapshot, self._layers = snapshot, snapshot._layers  # noqa: SLF001 - both are a `FileMapping`
+
+    def snapshot(self) -> Snapshot:
+        """Return the files as they are now, in constant time. Use this to read several that belong together."""
+        if self._snapshot is None:
+            raise RuntimeError(_NOT_LOADED)
+        return self._snapshot
+
+    @property
+    def version(self) -> int:
+        """The mirror has all changes up to this version."""
+        return self.snapshot().version
+
+    @property
+    def age_seconds(self) -> float:
+        """How old the mirror may be: it has every change that the cluster acknowledged longer ago than this."""
+        return self._core.age_seconds
+
+    @property
+    def error(self) -> Exception | None:
+        """Why the cluster refuses to update the mirror, such as a DeniedError; None if it doesn't."""
+        return self._core.error
+
+
+class Mirror(_MirrorBase):
+    """A read-only mapping from names to content that a thread keeps up to date until it is closed."""
+
+    __slots__ = ()
+
+    def __init__(self, session: Session, prefix: bytes | str) -> None:
+        """Load the files. Raises NotAppliedError if no server can be reached, and BadRequestError."""
+        super().__init__(session, prefix)
+        run(self._core.start())
+
+    def __enter__(self) -> Mirror:
+        return self
+
+    def __exit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+    ) -> None:
+        self.close()
+
+    close = blocking(Mirroring.close)
+    wait = blocking(Mirroring.wait)
+    wait_for_version = blocking(Mirroring.wait_for_version)
+
+
+class AsyncMirror(_MirrorBase):
+    """A read-only mapping from names to content that a task keeps up to date during ``async with``."""
+
+    __slots__ = ()
+
+    async def __aenter__(self) -> AsyncMirror:
+        """Load the files. Raises NotAppliedError if no server can be reached, and BadRequestError."""
+        await self._core.start()
+        return self
+
+    async def __aexit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+    ) -> None:
+        await self.close()
+
+    async def close(self) -> None:
+        """Stop updating the mirror, and end all waits. It can still be read."""
+        await self._core.close()
+
+    async def wait(self, seconds: float = math.inf, *, since: Snapshot | None = None) -> bool:
+        """Wait until any file has changed, as `Mirror.wait` does."""
+        return await self._core.wait(seconds, since=since)
+
+    async def wait_for_version(self, version: int, seconds: float = math.inf) -> bool:
+        """Wait until the mirror has all changes up to a version, as `Mirror.wait_for_version` does."""
+        return await self._core.wait_for_version(version, seconds)
