@@ -23,14 +23,27 @@ class Source(Protocol):
 class Call:
     """One request. After an attempt, it has either a `reply` or an `error`."""
 
-    __slots__ = ("error", "is_change", "is_long", "needs_leader", "reply", "request", "retries", "sink", "source")
+    __slots__ = (
+        "error",
+        "is_change",
+        "is_long",
+        "is_urgent",
+        "needs_leader",
+        "reply",
+        "request",
+        "retries",
+        "sink",
+        "source",
+    )
 
     reply: Reply
     retries: Retries
 
-    def __init__(self, request: Request, needs_leader: bool = True) -> None:
+    def __init__(self, request: Request, needs_leader: bool = True, is_urgent: bool = False) -> None:
         self.request = request
         self.needs_leader = needs_leader
+        self.is_urgent = is_urgent
+        """Whether it may be pipelined only with other urgent requests, and never beyond its timeout."""
         self.is_change = is_change(request)
         self.is_long = is_long(request)
         """Whether it can take the servers seconds, and would be expensive to repeat."""

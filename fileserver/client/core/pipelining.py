@@ -28,6 +28,7 @@ CONNECTIONS: Final = 3
 """How many batches of one queue are in flight at a time."""
 BATCH_COMMANDS_MAX: Final = 64
 BATCH_BYTES_MAX: Final = 1 << 20
+_QUEUED_TOO_LONG: Final = "earlier requests have waited for the servers all this time"
 
 
 class PipeliningSession(Session):
@@ -45,18 +46,22 @@ class PipeliningSession(Session):
         self._queries: Final = _Queue(self, BATCH_COMMANDS_MAX)
         self._changes: Final = _Queue(self, BATCH_COMMANDS_MAX)
         self._long: Final = _Queue(self, 1)
+        self._urgent_queries: Final = _Queue(self, BATCH_COMMANDS_MAX)
+        self._urgent_changes: Final = _Queue(self, BATCH_COMMANDS_MAX)
 
     def submit(self, call: Call) -> Awaitable[None]:
         """Make the next attempt at a request, together with others if possible."""
         if call.source is not None or call.sink is not None or not call.needs_leader:
             return super().submit(call)  # The caller's file may be slow, and must not be used after a cancellation.
+        if call.is_urgent:
+            return (self._urgent_changes if call.is_change else self._urgent_queries).submit(call)
         return (self._long if call.is_long else self._changes if call.is_change else self._queries).submit(call)
 
     async def close(self) -> None:
         """Close the idle connections, and those of requests that were cancelled."""
         try:
             with self.driver.shield():
-                for queue in (self._queries, self._changes, self._long):
+                for queue in (self._queries, self._changes, self._long, self._urgent_queries, self._urgent_changes):
                     await queue.join_abandoned()
         finally:
             await super().close()
@@ -91,6 +96,10 @@ class _Queue:
         self._queued[call] = done, self._driver.now()
         self._start_batch()
         try:
+            if call.is_urgent and not await done.wait(call.retries.left_seconds) and call in self._queued:
+                del self._queued[call]
+                call.error = QueuedTooLongError(_QUEUED_TOO_LONG)
+                return
             await done.wait()
         except BaseException:
             self._abandon(call)
@@ -144,9 +153,10 @@ class _Queue:
         commands = size_bytes = 0
         while self._queued and commands < self._commands_max and size_bytes < BATCH_BYTES_MAX:
             call, (done, queued_at) = self._queued.popitem(last=False)
-            call.retries.extend(max(self._progress_at - queued_at, 0))  # The timeout is for time without progress.
+            if not call.is_urgent:
+                call.retries.extend(max(self._progress_at - queued_at, 0))  # The timeout is for time without progress.
             if call.retries.left_seconds <= 0:
-                call.error = QueuedTooLongError("earlier requests have waited for the servers all this time")
+                call.error = QueuedTooLongError(_QUEUED_TOO_LONG)
                 done.set()
                 continue
             batch.waiting[call] = done

@@ -61,13 +61,17 @@ class Session:
         """
         return self.perform(Call(request), timeout_seconds)
 
+    def call_urgently(self, request: Request, timeout_seconds: float) -> Awaitable[Reply]:
+        """Like `call` with a timeout, for small requests of which there may be hundreds. They can share connections."""
+        return self.perform(Call(request, is_urgent=True), timeout_seconds)
+
     async def perform(self, call: Call, timeout_seconds: float | None = None) -> Reply:
         """Make attempts until a request has a reply, and return that. Raises ClientError."""
         if self._author is not None and call.is_change and type(call.request) is Proposal:
             call.request.author = self._author
         retries = call.retries = self._retries(timeout_seconds, self._patience, call.is_long)
         while True:
-            await (self.submit(call) if timeout_seconds is None else self.attempt((call,), retries))
+            await (self.submit(call) if timeout_seconds is None or call.is_urgent else self.attempt((call,), retries))
             if call.error is None:
                 return call.reply
             error, call.error = call.error, None
