@@ -5,6 +5,7 @@ one of the :mod:`~fileserver.client.drivers` does the I/O. ``bulk`` is a client 
 """
 
 from fileserver.client.async_client import AsyncClient
+from fileserver.client.async_lock import AsyncHeldLock, AsyncLeaderWatch, AsyncLock
 from fileserver.client.client import Client
 from fileserver.client.errors import (
     BadRequestError,
@@ -20,10 +21,10 @@ from fileserver.client.errors import (
     UnreachableError,
     VersionError,
 )
-from fileserver.client.lock import HeldLock, Lock
+from fileserver.client.lock import HeldLock, LeaderWatch, Lock
 from fileserver.client.mirror import AsyncMirror, Mirror
 from fileserver.client.operations import DEFAULT_TIMEOUT_SECONDS
-from fileserver.client.results import Change, File, ListedFile, LoggedChange
+from fileserver.client.results import Change, File, Leader, ListedFile, LoggedChange
 from fileserver.client.snapshot import Snapshot
 from fileserver.client.transactions import AsyncTransaction, Transaction
 from fileserver.client.watch import AsyncWatch, Watch
@@ -34,6 +35,9 @@ __all__ = [
     "DEFAULT_TIMEOUT_SECONDS",
     "Address",
     "AsyncClient",
+    "AsyncHeldLock",
+    "AsyncLeaderWatch",
+    "AsyncLock",
     "AsyncMirror",
     "AsyncTransaction",
     "AsyncWatch",
@@ -45,6 +49,8 @@ __all__ = [
     "File",
     "GoneError",
     "HeldLock",
+    "Leader",
+    "LeaderWatch",
     "ListedFile",
     "Lock",
     "LockHeldError",

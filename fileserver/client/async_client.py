@@ -11,16 +11,15 @@ from collections.abc import AsyncIterator
 from types import TracebackType
 from typing import TYPE_CHECKING
 
-from fileserver.client.arguments import (
-    ServerList,
-    check_timeout,
-    encode_client,
-    parse_servers,
-)
+from fileserver.client.arguments import Content, ServerList, check_timeout, encode_client, encode_content, parse_servers
+from fileserver.client.async_lock import AsyncLeaderWatch, AsyncLock
 from fileserver.client.core.pipelining import PipeliningSession
 from fileserver.client.core.servers import Auth
+from fileserver.client.lock import Contenders
 from fileserver.client.mirror import AsyncMirror
 from fileserver.client.operations import DEFAULT_TIMEOUT_SECONDS, Operations, Scan
+from fileserver.client.recipes.contender import Waiters
+from fileserver.client.recipes.election import Observer
 from fileserver.client.results import ListedFile
 from fileserver.client.transactions import AsyncTransaction
 from fileserver.client.watch import AsyncWatch, Watcher
@@ -60,6 +59,7 @@ class AsyncClient(Operations):
         addresses, seconds = parse_servers(servers), check_timeout(timeout_seconds)
         author = encode_client(name) if name else b""
         super().__init__(PipeliningSession(AnyioDriver(tls), addresses, seconds, author, auth))
+        self._waiters: Waiters = {}
 
     async def __aenter__(self) -> AsyncClient:
         return self
@@ -87,6 +87,21 @@ class AsyncClient(Operations):
     def mirror(self, prefix: bytes | str = b"") -> AsyncMirror:
         """Mirror files as `Client.mirror` does. ``async with`` loads them, and reading needs no ``await``."""
         return AsyncMirror(self._session, prefix)
+
+    def lock(self, name: bytes | str, *, lease_seconds: int = 10, wait_seconds: float | None = None) -> AsyncLock:
+        """Hold a lock in ``async with``, like `Client.lock`. Losing it cancels the block and raises LockLostError."""
+        return AsyncLock(Contenders(self._session, self._waiters, name, None, lease_seconds, wait_seconds))
+
+    def election(
+        self, name: bytes | str, value: Content, *, lease_seconds: int = 10, wait_seconds: float | None = None
+    ) -> AsyncLock:
+        """Lead in ``async with``, as `Client.election` does. Losing the lead is like losing a `lock`."""
+        content = encode_content(value)
+        return AsyncLock(Contenders(self._session, self._waiters, name, content, lease_seconds, wait_seconds))
+
+    def watch_leader(self, name: bytes | str) -> AsyncLeaderWatch:
+        """Follow an election as `Client.watch_leader` does. Begin with ``async with``, and use ``async for``."""
+        return AsyncLeaderWatch(Observer(self._session, name))
 
     @property
     def users(self) -> AsyncUsers:

@@ -7,32 +7,24 @@ with Client(["127.0.0.1:8080", "127.0.0.1:8081"]) as client:
 
 from __future__ import annotations
 
-import math
 from collections.abc import Iterator
 from functools import partial
 from itertools import chain
 from types import TracebackType
 from typing import TYPE_CHECKING, Any
 
-from fileserver.client.arguments import (
-    ServerList,
-    check_timeout,
-    encode_client,
-    encode_name,
-    parse_servers,
-    whole_number,
-)
-from fileserver.client.core.messages import Reply
+from fileserver.client.arguments import Content, ServerList, check_timeout, encode_client, encode_content, parse_servers
 from fileserver.client.core.servers import Auth
 from fileserver.client.core.session import Session
 from fileserver.client.drivers.blocking import BlockingDriver, blocking, run
-from fileserver.client.lock import Lock, LockClient
+from fileserver.client.lock import Contenders, LeaderWatch, Lock
 from fileserver.client.mirror import Mirror
 from fileserver.client.operations import DEFAULT_TIMEOUT_SECONDS, Operations, Scan
+from fileserver.client.recipes.contender import Waiters
+from fileserver.client.recipes.election import Observer
 from fileserver.client.results import ListedFile
 from fileserver.client.transactions import Transaction
 from fileserver.client.watch import Watch, Watcher
-from fileserver.protocol.requests import Request
 
 if TYPE_CHECKING:
     from fileserver.client.drivers.encryption import Tls
@@ -71,6 +63,7 @@ class Client:
         addresses, seconds = parse_servers(servers), check_timeout(timeout_seconds)
         self._session = Session(BlockingDriver(tls), addresses, seconds, encode_client(name) if name else b"", auth)
         self._core = Operations(self._session)
+        self._waiters: Waiters = {}
 
     def __enter__(self) -> Client:
         return self
@@ -96,6 +89,7 @@ class Client:
     list = blocking(Operations.list)
     update = blocking(Operations.update)
     log = blocking(Operations.log)
+    leader = blocking(Operations.leader)
     status = blocking(Operations.status)
     change_members = blocking(Operations.change_members)
     move_leader = blocking(Operations.move_leader)
@@ -143,21 +137,26 @@ class Client:
 
         The ``with`` statement waits for the lock, or raises LockHeldError after ``wait_seconds``. It gives a
         :class:`HeldLock`. If this program ends or is cut off, others can have the lock after ``lease_seconds``.
+        Waiters get it in the order of their arrival.
 
         Raises:
             LockLostError: at the end, the lock wasn't held any more.
         """
-        if whole_number("expires_in_seconds", lease_seconds) < 1:
-            raise ValueError(f"lease_seconds must be 1 or more, not {lease_seconds}")
-        if wait_seconds is not None and math.isnan(wait_seconds):
-            raise ValueError("wait_seconds must be a number or None, not nan")
-        return Lock(self._for_lock, encode_name(name), lease_seconds, wait_seconds)
+        return Lock(Contenders(self._session, self._waiters, name, None, lease_seconds, wait_seconds))
 
-    def _for_lock(self, timeout_seconds: float) -> LockClient:
-        def call(request: Request) -> Reply:
-            return run(self._session.call(request, timeout_seconds))
+    def election(
+        self, name: bytes | str, value: Content, *, lease_seconds: int = 10, wait_seconds: float | None = None
+    ) -> Lock:
+        """Return a context manager that waits until this candidate leads, and resigns at its end.
 
-        return LockClient(call, lambda name: Watch(Watcher(self._session, name, None), timeout_seconds), lambda: None)
+        It is a `lock` whose file holds ``value``, such as the candidate's address. Anybody can get that from `leader`
+        and `watch_leader`.
+        """
+        return Lock(Contenders(self._session, self._waiters, name, encode_content(value), lease_seconds, wait_seconds))
+
+    def watch_leader(self, name: bytes | str) -> LeaderWatch:
+        """Return an iterator over the leaders of an `election`, beginning with the present one. None means nobody."""
+        return LeaderWatch(Observer(self._session, name))
 
     @property
     def users(self) -> Users:

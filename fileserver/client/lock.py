@@ -1,4 +1,4 @@
-"""Waits for a lock, and renews it from a thread. :mod:`~fileserver.client.lease` has the rules."""
+"""Locks and elections for blocking programs: :mod:`~fileserver.client.recipes`, with a thread for the renewals."""
 
 from __future__ import annotations
 
@@ -6,71 +6,66 @@ import math
 import os
 import socket
 import threading
-import time
-from collections.abc import Callable
-from contextlib import ExitStack, suppress
+from collections.abc import Iterator
 from types import TracebackType
-from typing import Final, NamedTuple, TypeAlias
 
-from fileserver.client.core.messages import Reply, expect
-from fileserver.client.errors import (
-    BadRequestError,
-    ClientError,
-    LockHeldError,
-    LockLostError,
-    NoSuchFileError,
-    NotAppliedError,
-    OutcomeUnknownError,
-    VersionError,
-)
-from fileserver.client.lease import Lease
-from fileserver.client.watch import Watch
-from fileserver.model.answers import Contents
-from fileserver.model.contents import bytes_of
-from fileserver.model.queries import Read
-from fileserver.protocol.requests import Request
-
-_ATTEMPTS: Final = 3
-"""How many renewals can time out in the time that a lease lasts."""
-_RETRY_SECONDS: Final = 0.1
-_REPLY_SECONDS: Final = 3.0
-"""How long a request may take even if less time is left to wait. Otherwise ``wait_seconds=0`` could never succeed."""
-_POLL_SECONDS: Final = 0.5
-_CLOCK: Final = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)
-"""A clock that advances while the computer sleeps."""
+from fileserver.client.arguments import Content, encode_content, encode_name, whole_number
+from fileserver.client.core.driver import Driver
+from fileserver.client.core.session import Session
+from fileserver.client.drivers.blocking import run
+from fileserver.client.errors import LockLostError
+from fileserver.client.recipes.contender import Contender, Terms, Waiters
+from fileserver.client.recipes.election import Observer
+from fileserver.client.recipes.holding import Holding
+from fileserver.client.results import Leader
 
 
-class LockClient(NamedTuple):
-    """What locks need of a :class:`~fileserver.client.Client`."""
+class Contenders:
+    """Checks the arguments of a lock or an election, and makes a contender for each use of it, for both clients."""
 
-    call: Callable[[Request], Reply]
-    watch: Callable[[bytes], Watch]
-    close: Callable[[], None]
+    def __init__(
+        self,
+        session: Session,
+        waiters: Waiters,
+        name: bytes | str,
+        value: Content | None,
+        lease_seconds: int,
+        wait_seconds: float | None,
+    ) -> None:
+        """Without a ``value``, the lock's file names the process that holds it."""
+        if whole_number("lease_seconds", lease_seconds) < 1:
+            raise ValueError(f"lease_seconds must be 1 or more, not {lease_seconds}")
+        if wait_seconds is not None and math.isnan(wait_seconds):
+            raise ValueError("wait_seconds must be a number or None, not nan")
+        self.driver = session.driver
+        self._session = session
+        self._waiters = waiters
+        self._name = encode_name(name)
+        self._value = None if value is None else encode_content(value)
+        self._lease_seconds = lease_seconds
+        self._wait_seconds = math.inf if wait_seconds is None else wait_seconds
+
+    def new(self) -> Contender:
+        """Return a contender, whose time to wait begins now."""
+        content = self._value
+        if content is None:
+            content = os.fsencode(f"process {os.getpid()} on {socket.gethostname()}")
+        terms = Terms(self._name, content, self._lease_seconds, self._wait_seconds)
+        return Contender(self._session, terms, self._waiters)
 
 
-Connect: TypeAlias = Callable[[float], LockClient]
-"""Returns a client whose requests time out after at most this many seconds."""
+class BaseHeldLock:
+    """What the holder of a lock can find out without waiting, for both clients."""
 
-
-class HeldLock:
-    """A lock that this process holds until it is released or lost."""
-
-    def __init__(self, client: LockClient, lease: Lease) -> None:
-        """Begin to renew the lock. ``client`` must give up early enough for another attempt."""
-        self.version = lease.version
+    def __init__(self, holding: Holding) -> None:
+        self.version = holding.lease.version
         """A fencing token: higher than that of everybody who has held the lock before."""
-        self._client = client
-        self._lease = lease
-        self._why_lost = "it couldn't be renewed in time"
-        self._process_id = os.getpid()
-        self._is_released = threading.Event()
-        self._thread = threading.Thread(target=self._renew, name=f"lock {lease.name.decode()}", daemon=True)
-        self._thread.start()
+        self._holding = holding
 
     @property
     def seconds_left(self) -> float:
         """For how long the lock is held even if it can't be renewed; 0 if it was lost."""
-        return self._lease.seconds_left(_now())
+        return self._holding.seconds_left
 
     @property
     def is_held(self) -> bool:
@@ -79,58 +74,40 @@ class HeldLock:
 
     def check(self) -> None:
         """Raise LockLostError if the lock was lost."""
-        if not self.is_held:
-            raise LockLostError(f"the lock {self._lease.name.decode()} was lost: {self._why_lost}")
+        self._holding.check()
+
+
+class HeldLock(BaseHeldLock):
+    """A lock that this process holds until it is released or lost."""
+
+    def __init__(self, driver: Driver, holding: Holding) -> None:
+        """Begin to renew the lock."""
+        super().__init__(holding)
+        self._process_id = os.getpid()
+        self._is_released = False
+        self._renewals = driver.spawn(holding.keep, f"lock {holding.lease.name.decode()}")
 
     def release(self) -> None:
         """Let others have the lock. Raises LockLostError if it was lost before."""
-        if self._process_id != os.getpid():  # A fork doesn't own it.
+        if self._process_id != os.getpid() or self._is_released:  # A fork doesn't own it.
             return
-        self._is_released.set()
-        self._thread.join()
-        try:
-            self.check()
-            self._client.call(self._lease.end())
-        except (NoSuchFileError, VersionError) as error:
-            self._lose(error)
-            self.check()
-        except (NotAppliedError, OutcomeUnknownError):
-            pass  # It will expire.
-        finally:
-            self._client.close()
-
-    def _renew(self) -> None:
-        lease = self._lease
-        while not self._is_released.wait(max(lease.seconds_until_renewal(_now()), _RETRY_SECONDS)) and self.is_held:
-            try:
-                result = expect(int, self._client.call(lease.request(_now())))
-            except (NoSuchFileError, VersionError) as error:
-                self._lose(error)
-            except ClientError as error:
-                self._why_lost = f"it couldn't be renewed in time: {error}"
-            else:
-                if self.is_held:  # A lock that was reported as lost stays lost.
-                    lease.granted(result)
-
-    def _lose(self, error: ClientError) -> None:
-        self._why_lost = str(error)
-        self._lease.end()
+        self._holding.stop()
+        run(self._renewals.join())
+        run(self._holding.release())
+        self._is_released = True
 
 
 class Lock:
-    """A lock to use in ``with`` statements, also of several threads."""
+    """A lock or a candidacy to use in ``with`` statements, also of several threads."""
 
-    def __init__(self, connect: Connect, name: bytes, lease_seconds: int, wait_seconds: float | None) -> None:
-        self._connect = connect
-        self._name = name
-        self._lease_seconds = lease_seconds
-        self._wait_seconds = math.inf if wait_seconds is None else wait_seconds
+    def __init__(self, contenders: Contenders) -> None:
+        self._contenders = contenders
         self._held = threading.local()
 
     def __enter__(self) -> HeldLock:
-        until = _now() + self._wait_seconds
-        lease = self._try(until) or self._wait(until)
-        held = self._held.lock = HeldLock(self._connect(self._lease_seconds / _ATTEMPTS), lease)
+        holding = run(self._contenders.new().acquire())
+        assert holding is not None, "nobody else can stop this contender"
+        held = self._held.lock = HeldLock(self._contenders.driver, holding)
         return held
 
     def __exit__(
@@ -142,58 +119,31 @@ class Lock:
             if error is None:
                 raise
 
-    def _try(self, until: float) -> Lease | None:
-        """Acquire the lock if nobody has it."""
-        lease = Lease(self._name, self._lease_seconds, os.fsencode(f"process {os.getpid()} on {socket.gethostname()}"))
-        with suppress(VersionError, NoSuchFileError):
-            lease.granted(expect(int, self._call(lease.request(_now()), until)))
-            if not lease.seconds_until_renewal(_now()):  # The reply was slow, so little of the lease may be left.
-                lease.granted(expect(int, self._call(lease.request(_now()), until)))
-        return lease if lease.seconds_left(_now()) else None
 
-    def _wait(self, until: float) -> Lease:
-        """Acquire the lock as soon as nobody has it."""
-        with ExitStack() as stack:
-            changes: Watch | None = None
-            if _now() < until:
-                with suppress(BadRequestError):  # A cluster without a history can't be watched.
-                    changes = stack.enter_context(self._client(until).watch(self._name))
-            while (lease := self._try(until)) is None:
-                holder = self._find_holder(until)
-                if not self._may_be_free(changes, until):
-                    raise LockHeldError(f"{self._name.decode()} is locked by {holder}")
-        return lease
+class LeaderWatch(Iterator[Leader | None]):
+    """An iterator over the leaders of an election. It ends when it is closed, which another thread may do."""
 
-    def _may_be_free(self, changes: Watch | None, until: float) -> bool:
-        """Wait until another attempt makes sense. Return False if the time is up first."""
-        while (seconds := until - _now()) > 0:
-            if changes is None:
-                time.sleep(min(seconds, _POLL_SECONDS))
-                return True
-            change = changes.wait(seconds)  # The watch also reports files with longer names.
-            if change is not None and (change.name == self._name or change.what == "reset"):
-                return True
-        return False
+    def __init__(self, observer: Observer) -> None:
+        """Begin to watch. Raises NotAppliedError if no server can be reached, and BadRequestError."""
+        self._core = observer
+        run(observer.start())
 
-    def _find_holder(self, until: float) -> str:
-        try:
-            file = expect(Contents, self._call(Read(self._name), until)).file
-        except NoSuchFileError:
-            return "another client"
-        if not file.deadline_us:
-            raise BadRequestError(f"{self._name.decode()} isn't a lock but a file that never expires: use another name")
-        return bytes_of(file.content).decode("utf-8", "replace")
+    def __enter__(self) -> LeaderWatch:
+        return self
 
-    def _client(self, until: float) -> LockClient:
-        return self._connect(max(until - _now(), _REPLY_SECONDS))
+    def __exit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+    ) -> None:
+        self.close()
 
-    def _call(self, request: Request, until: float) -> Reply:
-        client = self._client(until)
-        try:
-            return client.call(request)
-        finally:
-            client.close()
+    def __del__(self) -> None:
+        self.close()
 
+    def __next__(self) -> Leader | None:
+        if not run(self._core.advance()):
+            raise StopIteration
+        return self._core.leader
 
-def _now() -> float:
-    return time.clock_gettime(_CLOCK)
+    def close(self) -> None:
+        """End the watch."""
+        self._core.close()

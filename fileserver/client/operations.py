@@ -23,7 +23,8 @@ from fileserver.client.core.messages import Reply, expect
 from fileserver.client.core.session import Session
 from fileserver.client.core.transfers import Readable, Writable, download, upload
 from fileserver.client.errors import NoSuchFileError, VersionError
-from fileserver.client.results import File, ListedFile, LoggedChange, logged
+from fileserver.client.recipes.election import read_leader
+from fileserver.client.results import File, Leader, ListedFile, LoggedChange, logged
 from fileserver.model.answers import Contents, EventPage, FilePage, Metadata, Status
 from fileserver.model.commands import Append, Cas, Checkpoint, Proposal, Write
 from fileserver.model.contents import bytes_of
@@ -149,6 +150,10 @@ class Operations:
             await self._session.call(Log(check_version(since or 0), check_version(until or 0), encode_prefix(prefix))),
         )
         return tuple(logged(event) for page in pages for event in expect(EventPage, page).events)
+
+    async def leader(self, name: bytes | str) -> Leader | None:
+        """Return who leads in the `election` of this name; None if nobody does."""
+        return await read_leader(self._session.call, encode_name(name))
 
     async def status(self) -> dict[str, Any]:
         """Return the status of any one of the servers."""

@@ -81,6 +81,15 @@ class LoggedChange:
         return self.name.decode()
 
 
+@attrs.frozen(slots=True)
+class Leader:
+    """The candidate that leads in an election."""
+
+    value: bytes
+    version: int
+    """A fencing token: higher than that of every earlier leader."""
+
+
 def watched(event: Event, *, ends_transaction: bool) -> Change:
     """Return the change for an event in the reply to a watch."""
     version, kind, name, _, deadline_us, _, client, content = event

@@ -56,6 +56,15 @@ SCENARIOS = {
         given="shops = ['north', 'south']; close_the_books = lambda shop, version: print(shop, version > 0)",
         prints="south True",
     ),
+    ("locks.md", "except LockLostError"): Scenario(
+        then="print(await client.read('books'))", prints="closed under lock"
+    ),
+    ("locks.md", "client.election"): Scenario(prints="b'host-a'"),
+    ("locks.md", "async for leader"): Scenario(
+        given="await client.write('scheduler', 'host-a', expires_in_seconds=600)",
+        prints="send the jobs to host-a",
+        is_endless=True,
+    ),
     ("security.md", "TlsFiles"): Scenario(then="print(client.write('a', 'x'))", prints="1"),
     ("transactions.md", "def move"): Scenario(
         before={"account/anna": "70", "account/bob": "30"}, after={"account/anna": "60", "account/bob": "40"}

@@ -70,7 +70,8 @@ async def test_a_lock_whose_owner_is_gone_expires(client: Client) -> None:
     def work() -> None:
         version = client.cas("x", 0, "somebody", expires_in_seconds=1)
         with client.lock("x") as held:
-            assert held.version == version + 2
+            first, expiry, second = (each for each in client.log("x") if each.name == b"x")
+            assert (first.version, expiry.what, second.version) == (version, "expire", held.version)
 
     await in_thread(work)
 
@@ -146,7 +147,7 @@ async def test_a_lock_is_lost_when_it_cannot_be_renewed(monkeypatch: pytest.Monk
         with Client(addresses) as client, client.lock("x", lease_seconds=1) as held:
             wait_until_lost(held)
 
-    async with scripted(Script(b"OK 7\r\n", *[None] * 100)) as addresses:
+    async with scripted(Script(b"LIST 0\r\n\r\n", b"OK 7\r\n", *[None] * 100)) as addresses:
         with pytest.raises(LockLostError, match="x was lost: it couldn't be renewed in time"):
             await in_thread(work)
 

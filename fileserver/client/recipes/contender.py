@@ -1,0 +1,257 @@
+"""Waits for a lock, first come, first served.
+
+If nobody holds the lock or waits for it, a contender takes it. Otherwise it joins the
+:mod:`~fileserver.client.recipes.queue` and watches the entry ahead of its own; the first one watches the lock. So a
+release wakes one waiter. Of the waiters that share a client, only the foremost watches, which saves connections.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Awaitable
+from contextlib import suppress
+from typing import Final, NamedTuple, TypeAlias
+
+from fileserver.client.core.messages import Reply, expect
+from fileserver.client.core.session import Session
+from fileserver.client.errors import (
+    BadRequestError,
+    DeniedError,
+    LockHeldError,
+    NoSuchFileError,
+    NotAppliedError,
+    OutcomeUnknownError,
+    VersionError,
+)
+from fileserver.client.lease import Lease
+from fileserver.client.recipes.election import read_leader
+from fileserver.client.recipes.holding import Holding
+from fileserver.client.recipes.queue import Place
+from fileserver.client.watch import Watcher
+from fileserver.model.commands import Delete, Proposal
+from fileserver.protocol.requests import Request
+
+REPLY_SECONDS: Final = 3.0
+"""How long a request may take even if less time is left to wait. Otherwise ``wait_seconds=0`` could never succeed."""
+_POLL_SECONDS: Final = 0.2
+_REFUSALS_MAX: Final = 3
+_HOLDER_CHARACTERS_MAX: Final = 200
+_UNKNOWN_HOLDER: Final = "another client"
+
+Waiters: TypeAlias = dict["Contender", tuple[object, float]]
+"""The contenders that are waiting on one client, each with the line that it is in and its rank there."""
+
+
+class Terms(NamedTuple):
+    """What a contender asks for."""
+
+    name: bytes
+    content: bytes
+    """Tells others who holds the lock."""
+    lease_seconds: int
+    wait_seconds: float = math.inf
+
+
+class Contender:
+    """One attempt to acquire a lock."""
+
+    def __init__(self, session: Session, terms: Terms, waiters: Waiters) -> None:
+        """``waiters`` is empty at first, and shared by all contenders of the session."""
+        self.has_sent_change = False
+        """Whether cancelling `acquire`, instead of calling `stop`, could leave a file behind."""
+        self._session: Final = session
+        self._driver: Final = session.driver
+        self._now: Final = session.driver.lease_time
+        self._terms: Final = terms
+        self._waiters: Final = waiters
+        self._until = self._now() + terms.wait_seconds
+        self._place: Final = Place(session.driver, self._call, terms.name, terms.lease_seconds)
+        self._holder = _UNKNOWN_HOLDER
+        self._is_stopped = False
+        self._woken = session.driver.event()
+        self._can_watch = True
+        self._watched = b""
+        self._watcher: Watcher | None = None
+        self._refusals = 0
+
+    async def acquire(self) -> Holding | None:
+        """Wait for the lock. Return None if `stop` is called before it is acquired.
+
+        Raises:
+            LockHeldError: the time to wait is up.
+            ClientError: the cluster can't be reached at first, or refuses the lock.
+        """
+        try:
+            lease = await self._try_at_once() or await self._wait()
+        finally:
+            self._until = -math.inf
+            self._close_watch()
+            try:
+                await self._place.leave()
+            finally:
+                self._leave_line()
+        return None if lease is None else Holding(self._session, lease)
+
+    def stop(self) -> None:
+        """Let `acquire` leave the queue and return, as soon as the request in flight has its reply."""
+        self._is_stopped = True
+        self._woken.set()
+        self._close_watch()
+
+    async def _try_at_once(self) -> Lease | None:
+        """Acquire the lock if nobody holds it or waits for it. Otherwise join the queue, if there is time to wait."""
+        line = self._line(is_queued=True)
+        is_wanted = any(each == line for each, _ in self._waiters.copy().values()) or await self._place.predecessor()
+        if not is_wanted and (lease := await self._take()):
+            return lease
+        if self._now() < self._until and not self._is_stopped:
+            await self._join()
+        return None
+
+    async def _wait(self) -> Lease | None:
+        while not self._is_stopped:
+            try:
+                if self._now() >= self._until:
+                    await self._is_held()
+                    break
+                if lease := await self._advance():
+                    return lease
+            except (NotAppliedError, OutcomeUnknownError):  # A waiter outlasts an outage.
+                if self._now() >= self._until:
+                    break
+                await self._pause(_POLL_SECONDS)
+        if self._is_stopped:
+            return None
+        raise LockHeldError(f"{self._terms.name.decode()} is locked by {self._holder}")
+
+    async def _advance(self) -> Lease | None:
+        """Acquire the lock if it is this contender's turn. Otherwise wait until that may have changed."""
+        if self._now() >= self._place.renew_at:
+            await self._place.renew()
+        if self._place.is_possible and not self._place.version:
+            await self._join()
+        self._woken = self._driver.event()
+        if self._first_in_line(self._waiters[self][0]) is not self:
+            self._close_watch()
+            await self._pause(self._seconds_to_wait())
+        elif entry := await self._place.predecessor():
+            await self._await_change(entry)
+        elif await self._is_held():
+            await self._await_change(self._terms.name)
+        else:
+            return await self._take()
+        return None
+
+    async def _take(self) -> Lease | None:
+        """Acquire the lock if nobody has it, and leave the queue at the same instant."""
+        if self._is_stopped:
+            return None
+        lease = Lease(self._terms.name, self._terms.lease_seconds, self._terms.content)
+        request = lease.request(self._now())
+        if self._place.version:  # The result is the last version, so the lock has to come last.
+            request = Proposal((Delete(self._place.entry), *request.commands), is_transaction=True)
+        try:
+            lease.granted(expect(int, await self._call(request)))
+            self._place.forget()
+            if not lease.seconds_until_renewal(self._now()):  # The reply was slow, so little of the lease may be left.
+                lease.granted(expect(int, await self._call(lease.request(self._now()))))
+        except VersionError:
+            return None
+        except NoSuchFileError:
+            self._place.forget()
+            return None
+        except BadRequestError as error:
+            if not await self._may_pass(error):
+                raise
+            await self._pause(_POLL_SECONDS)
+            return None
+        return lease if lease.seconds_left(self._now()) else None
+
+    async def _may_pass(self, refusal: BadRequestError) -> bool:
+        """Return whether the lock may have been refused only because other contenders have used up a quota."""
+        if isinstance(refusal, DeniedError):
+            return False
+        has_rivals = not self._place.version and (await self._place.entries() or await self._is_held())
+        self._refusals = 0 if has_rivals else self._refusals + 1
+        return bool(has_rivals) or (self._refusals < _REFUSALS_MAX and self._now() + 1 < self._until)
+
+    async def _is_held(self) -> bool:
+        """Return whether somebody holds the lock, and note who. Raises BadRequestError if the file isn't a lock."""
+        holder = await read_leader(self._call, self._terms.name)
+        text = _UNKNOWN_HOLDER if holder is None else holder.value.decode("utf-8", "replace")
+        self._holder = text[:_HOLDER_CHARACTERS_MAX]
+        return holder is not None
+
+    # Waiting
+
+    async def _await_change(self, name: bytes) -> None:
+        """Wait until a file may have changed since it was last looked at, or the time is up."""
+        if not self._can_watch:
+            return await self._pause(min(_POLL_SECONDS, self._seconds_to_wait()))
+        watcher = self._watcher
+        if watcher is None or self._watched != name:
+            return await self._begin_watch(name)  # The file may have changed before the watch began.
+        while self._now() < self._until and not self._is_stopped:
+            if self._now() >= self._place.renew_at:
+                await self._place.renew()
+                if not self._place.version:
+                    break
+            change = await watcher.wait(self._seconds_to_wait())  # It also reports files with longer names.
+            if change is not None and (change.name == name or change.what == "reset"):
+                break
+        return None
+
+    async def _begin_watch(self, name: bytes) -> None:
+        self._close_watch()
+        if self._is_stopped:
+            return
+        watcher = self._watcher = Watcher(self._session, name, None)
+        try:
+            await watcher.start(self._timeout_seconds())
+            self._watched = name
+        except BadRequestError:  # A cluster without a history can't be watched.
+            self._can_watch = False
+
+    def _close_watch(self) -> None:
+        watcher, self._watcher, self._watched = self._watcher, None, b""
+        if watcher is not None:
+            watcher.close()
+
+    async def _pause(self, seconds: float) -> None:
+        """Wait until the time is up, or this contender is stopped or becomes the first in its line."""
+        if not self._is_stopped and await self._woken.wait(seconds):
+            self._woken = self._driver.event()
+
+    def _seconds_to_wait(self) -> float:
+        return max(min(self._until, self._place.renew_at) - self._now(), 0)
+
+    # The waiters of one client
+
+    async def _join(self) -> None:
+        """Go to the end of the queue if that is possible, and to the end of this client's line in any case."""
+        self._leave_line()
+        if self._place.is_possible:
+            await self._place.join()
+        self._waiters[self] = self._line(is_queued=self._place.is_possible), self._place.version or self._now()
+
+    def _line(self, is_queued: bool) -> object:
+        """Identify the waiters that take turns to watch. After a fork, those of the parent would never leave."""
+        return self._terms.name, is_queued, self._driver.process_id()
+
+    def _first_in_line(self, line: object) -> Contender | None:
+        ranks = {waiter: rank for waiter, (each, rank) in self._waiters.copy().items() if each == line}
+        return min(ranks, key=ranks.__getitem__, default=None)
+
+    def _leave_line(self) -> None:
+        with suppress(KeyError):
+            if first := self._first_in_line(self._waiters.pop(self)[0]):
+                first._woken.set()  # noqa: SLF001 - it is of this class
+
+    # Requests
+
+    def _call(self, request: Request) -> Awaitable[Reply]:
+        self.has_sent_change |= isinstance(request, Proposal)
+        return self._session.call_urgently(request, self._timeout_seconds())
+
+    def _timeout_seconds(self) -> float:
+        return max(self._until - self._now(), REPLY_SECONDS)

@@ -1,0 +1,85 @@
+"""Renews and releases a lock that has been acquired. :mod:`~fileserver.client.lease` has the rules."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Final
+
+from fileserver.client.core.messages import Reply, expect
+from fileserver.client.core.session import Session
+from fileserver.client.errors import (
+    ClientError,
+    LockLostError,
+    NoSuchFileError,
+    NotAppliedError,
+    OutcomeUnknownError,
+    VersionError,
+)
+from fileserver.client.lease import Lease
+from fileserver.model.commands import Proposal
+
+_ATTEMPTS: Final = 3
+"""How many renewals can time out in the time that a lease lasts."""
+_RETRY_SECONDS: Final = 0.1
+
+
+class Holding:
+    """One tenure of a lock. Run `keep` in the background; at the end, `stop` it, wait for it, and `release`."""
+
+    def __init__(self, session: Session, lease: Lease) -> None:
+        self.lease: Final = lease
+        self._session: Final = session
+        self._now: Final = session.driver.lease_time
+        self._is_stopped: Final = session.driver.event()
+        self._why_lost = "it couldn't be renewed in time"
+
+    @property
+    def seconds_left(self) -> float:
+        """For how long the lock is held even if it can't be renewed; 0 if it was lost or released."""
+        return self.lease.seconds_left(self._now())
+
+    def check(self) -> None:
+        """Raise LockLostError unless the lock is held."""
+        if not self.seconds_left:
+            raise LockLostError(f"the lock {self.lease.name.decode()} was lost: {self._why_lost}")
+
+    async def keep(self, on_attempt: Callable[[], None] = lambda: None) -> None:
+        """Renew the lock until it is lost or `stop` is called. ``on_attempt`` is called after each attempt."""
+        lease = self.lease
+        while not await self._is_stopped.wait(max(lease.seconds_until_renewal(self._now()), _RETRY_SECONDS)):
+            if not self.seconds_left:
+                return
+            try:
+                result = expect(int, await self._send(lease.request(self._now())))
+            except (NoSuchFileError, VersionError) as error:
+                self.lose(str(error))
+            except ClientError as error:
+                self._why_lost = f"it couldn't be renewed in time: {error}"
+            else:
+                if self.seconds_left:  # A lock that was reported as lost stays lost.
+                    lease.granted(result)
+            on_attempt()
+
+    def stop(self) -> None:
+        """Let `keep` return."""
+        self._is_stopped.set()
+
+    def lose(self, why: str | None = None) -> None:
+        """Regard the lock as lost from now on."""
+        self._why_lost = why or self._why_lost
+        self.lease.end()
+
+    async def release(self) -> None:
+        """Let others have the lock. Raises LockLostError if it was lost before."""
+        self.check()
+        self._why_lost = "it has been released"
+        try:
+            await self._send(self.lease.end())
+        except (NoSuchFileError, VersionError) as error:
+            self.lose(str(error))
+            self.check()
+        except (NotAppliedError, OutcomeUnknownError):
+            pass  # It will expire.
+
+    async def _send(self, request: Proposal) -> Reply:
+        return await self._session.call_urgently(request, self.lease.seconds / _ATTEMPTS)

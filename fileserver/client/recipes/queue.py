@@ -1,0 +1,110 @@
+"""The queue of a lock: an empty file for each waiter, which expires like the lock. Their versions give the order.
+
+The queue only decides who tries next. The lock's own file keeps holders apart, so clients that ignore the queue, or
+can't join it, are safe.
+"""
+
+from __future__ import annotations
+
+import math
+import re
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from typing import Final
+
+from fileserver.client.core.driver import Driver
+from fileserver.client.core.messages import Reply, expect
+from fileserver.client.errors import BadRequestError, ClientError, NoSuchFileError
+from fileserver.model.answers import FilePage
+from fileserver.model.commands import Delete, Proposal, Touch, Write
+from fileserver.model.files import NAME_BYTES_MAX
+from fileserver.model.queries import ListFiles
+from fileserver.protocol.requests import Request
+
+_INFIX: Final = b".waiting-"
+"""Follows the lock's name, so that a permission for the lock covers its queue."""
+_RANDOM_BYTES: Final = 8
+_is_token: Final = re.compile(rb"[0-9a-f]{%d}" % (2 * _RANDOM_BYTES)).fullmatch
+_PAGE_FILES: Final = 1000
+_RENEWALS: Final = 2
+"""How often an entry is renewed in the time that it lasts. Unlike a lock, it costs only time if it is lost."""
+
+
+class Place:
+    """One waiter's place in the queue of a lock."""
+
+    def __init__(self, driver: Driver, call: Callable[[Request], Awaitable[Reply]], lock: bytes, seconds: int) -> None:
+        """``call`` sends a request. The entry expires ``seconds`` after its last renewal."""
+        self.entry = b""
+        """The name of the waiter's file, if that may exist."""
+        self.version = 0
+        """The version of that file; 0 unless the waiter is in the queue."""
+        self.renew_at = math.inf
+        """When to call `renew`, in lease time."""
+        self._driver: Final = driver
+        self._call: Final = call
+        self._prefix: Final = lock + _INFIX
+        self._seconds: Final = seconds
+        self._is_first = False
+        self.is_possible = len(self._prefix) + 2 * _RANDOM_BYTES <= NAME_BYTES_MAX
+        """False if the waiter has to do without the queue."""
+
+    async def join(self) -> None:
+        """Go to the end of the queue, unless the cluster refuses that, for example because of a quota."""
+        self.entry = self.entry or self._prefix + self._driver.random_bytes(_RANDOM_BYTES).hex().encode()
+        renew_at = self._next_renewal()
+        try:
+            self.version = expect(int, await self._call(Proposal((Write(self.entry, b"", self._seconds),))))
+            self.renew_at = renew_at
+        except BadRequestError:
+            self.forget()
+            self.is_possible = False
+
+    async def renew(self) -> None:
+        """Keep the entry from expiring. If it is too late for that, the waiter has to `join` again."""
+        renew_at = self._next_renewal()
+        try:
+            await self._call(Proposal((Touch(self.entry, self._seconds),)))
+            self.renew_at = renew_at
+        except NoSuchFileError:
+            self.forget()
+
+    async def leave(self) -> None:
+        """Delete the entry, if there is one."""
+        if self.entry:
+            with suppress(ClientError):  # It will expire.
+                await self._call(Proposal((Delete(self.entry),)))
+            self.forget()
+
+    def forget(self) -> None:
+        """Note that the entry is gone."""
+        self.entry, self.version, self.renew_at, self._is_first = b"", 0, math.inf, False
+
+    async def predecessor(self) -> bytes | None:
+        """Return the entry directly ahead of this waiter, which is the last one if it hasn't joined; None if none."""
+        if self._is_first or not self.is_possible:
+            return None
+        ahead = [each for each in await self.entries() if each[0] < (self.version or math.inf)]
+        self._is_first = bool(self.version) and not ahead  # Nobody can get ahead later.
+        return max(ahead)[1] if ahead else None
+
+    async def entries(self) -> list[tuple[int, bytes]]:
+        """Return the version and the name of every entry; none if the queue can't be listed."""
+        found: list[tuple[int, bytes]] = []
+        start = self._prefix
+        with suppress(BadRequestError):
+            while True:
+                pages = expect(list, await self._call(ListFiles(self._prefix, start, _PAGE_FILES)))
+                files = [each for page in pages for each in expect(FilePage, page).files]
+                found += [
+                    (file.version, name)
+                    for name, file in files
+                    if file.deadline_us and _is_token(name, len(self._prefix))  # Users may have similar names.
+                ]
+                if len(files) < _PAGE_FILES:
+                    break
+                start = files[-1][0]
+        return found
+
+    def _next_renewal(self) -> float:
+        return self._driver.lease_time() + self._seconds / _RENEWALS
