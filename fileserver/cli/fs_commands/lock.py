@@ -7,8 +7,8 @@ import os
 import signal
 import subprocess
 import sys
-from collections.abc import Sequence
-from contextlib import suppress
+from collections.abc import Iterator, Sequence
+from contextlib import ExitStack, contextmanager, suppress
 from multiprocessing.connection import Connection, Pipe
 from types import FrameType
 from typing import Final
@@ -51,7 +51,9 @@ def lock(context: click.Context, name: str, command: Sequence[str], wait: float 
     COMMAND is ended before others can have it, and the exit status is 5. Processes that COMMAND leaves behind are
     always ended. The environment variable QUINTET_LOCK_VERSION has the lock's version, which is a fencing token.
     """
-    with connected(context) as client, client.lock(os.fsencode(name), lease_seconds=lease, wait_seconds=wait) as held:
+    with connected(context) as client, ExitStack() as stack:
+        with _cleaning_up_on_signals():  # Otherwise the place in the queue would delay others until it expires.
+            held = stack.enter_context(client.lock(os.fsencode(name), lease_seconds=lease, wait_seconds=wait))
         outcome, number = _run(command, held, lease)
         if outcome == guard.LOST:
             held.check()
@@ -59,6 +61,25 @@ def lock(context: click.Context, name: str, command: Sequence[str], wait: float 
         if outcome == guard.NOT_STARTED:
             fail(f"{command[0]}: {os.strerror(number)}", _NOT_FOUND if number == errno.ENOENT else _NOT_EXECUTABLE)
     sys.exit(number if number >= 0 else _KILLED - number)
+
+
+class _Signalled(BaseException):
+    """A signal has arrived. The argument is its number."""
+
+
+@contextmanager
+def _cleaning_up_on_signals() -> Iterator[None]:
+    """Unwind the ``with`` block before SIGINT, SIGTERM or SIGHUP ends the process."""
+
+    def interrupt(number: int, _frame: FrameType | None) -> None:
+        raise _Signalled(number)
+
+    try:
+        with handled_signals(interrupt, signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
+            yield
+    except _Signalled as signalled:
+        signal.raise_signal(signalled.args[0])
+        sys.exit(_KILLED + signalled.args[0])  # The first process of a container ignores the signal.
 
 
 def _run(command: Sequence[str], held: HeldLock, lease_seconds: int) -> tuple[str, int]:

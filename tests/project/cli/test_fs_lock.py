@@ -58,6 +58,21 @@ def test_only_one_command_runs_and_it_ends_with_its_lock(fs: Run, alone: Address
     assert error == b"the lock job was lost: there is no such file: job\n"
 
 
+@pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT])
+def test_a_waiter_that_is_ended_leaves_the_queue(alone: Address, number: int) -> None:
+    command = ["fs", "--servers", str(alone), "lock", "--lease", "600", "queued", "--", "true"]
+    with (
+        Client(alone) as client,
+        client.lock("queued"),
+        client.watch("queued.waiting-") as changes,
+        Process([sys.executable, "-m", "fileserver.cli", *command], stdin=subprocess.DEVNULL) as process,
+    ):
+        assert next(changes).what == "write"
+        process.send_signal(number)
+        assert process.wait(60) in (-number, 128 + number)
+        assert not client.list("queued.waiting-")
+
+
 def test_signals_reach_the_command(fs: Run, alone: Address) -> None:
     command = [
         "fs",
