@@ -18,7 +18,7 @@ from fileserver.client.core.failures import (
     OutOfSpaceError,
 )
 from fileserver.client.core.identities import Identities
-from fileserver.client.core.messages import ERRORS, Reply, encode, exception_for, expect, needs_memory, successful
+from fileserver.client.core.messages import ERRORS, Reply, encode, error_in, exception_for, expect, needs_memory
 from fileserver.client.core.stream import Stream
 from fileserver.client.errors import (
     BadRequestError,
@@ -163,7 +163,7 @@ class Connection:
                     if type(reply) not in ERRORS:
                         call.reply = reply
                     elif call.error is None:
-                        error_reply = call.error = exception_for(reply, self.server)
+                        error_reply = self._refuse(call, reply)
                         if isinstance(error_reply, AttemptError):
                             error_reply.maybe_applied &= call.is_change
                         if not isinstance(error_reply, _KEEPING_CONNECTION):
@@ -181,7 +181,7 @@ class Connection:
         if type(request) is not Proposal:
             pieces += encode(request)
             return 1
-        if call.is_change and request.once is None:
+        if call.is_change and request.once is None and not call.is_relayed:
             request.once = self._identities.next(position)
         encoded = encode(request) if call.source is None else [encode_line(request, call.source.size_bytes)]
         replies = 2 + len(request.commands) if request.is_transaction else 1
@@ -191,6 +191,11 @@ class Connection:
             replies += 1
         pieces += encoded
         return replies
+
+    def _refuse(self, call: Call, reply: Reply) -> Exception:
+        """Give a request the error that the server has replied with, and return its exception."""
+        call.refusal, call.error = error_in(reply), exception_for(reply, self.server)
+        return call.error
 
     async def _send_content(self, call: Call, silence_seconds: float) -> None:
         assert call.source is not None, "the caller has checked that"
@@ -205,21 +210,21 @@ class Connection:
     async def _fail_sending(self, sent: Sequence[tuple[Call, int]], error: NoReplyError) -> None:
         """Give a single request the server's reason for closing the connection, if there is one."""
         broken = NoReplyError(str(error))
+        broken.__cause__ = error.__cause__
         if len(sent) > 1:  # Some may have arrived.
             return _fail([call for call, _ in sent], broken)
         ((call, replies),) = sent
         call.error = ProtocolError(f"{self.server}: the server replied before it had the whole request")
         try:
             for _ in range(replies):
-                successful(await self.stream.receive(_REFUSAL_SECONDS), self.server)
-        except NotAServerError as refusal:
-            call.error = refusal
+                if type(reply := await self.stream.receive(_REFUSAL_SECONDS)) in ERRORS:
+                    if isinstance(refusal := self._refuse(call, reply), AttemptError):
+                        refusal.maybe_applied = False  # The server can't execute an incomplete request.
+                    break
+        except NotAServerError as why:
+            call.error = why
         except (NoReplyError, ProtocolError):
             call.error = broken
-        except AttemptError as refusal:
-            call.error, refusal.maybe_applied = refusal, False  # The server can't execute an incomplete request.
-        except ClientError as refusal:
-            call.error = refusal
         return None
 
     async def _receive_reply(self, call: Call, reply_seconds: float, silence_seconds: float) -> Reply:
@@ -233,6 +238,8 @@ class Connection:
                 await self._wait_while_working(error, asked_at, reply_seconds, silence_seconds)
             self._last_reply_at = self._now()
             self.reply_seconds += self._last_reply_at - asked_at
+        if call.is_relayed:
+            return await stream.receive(silence_seconds, whole=False)
         whole = call.sink is None
         if (item := stream.reader.next_item(whole)) is None:
             item = await stream.receive(silence_seconds, whole)
@@ -294,5 +301,6 @@ def _fail(calls: Sequence[Call], error: Exception) -> None:
     for call in calls:
         if call.error is None:
             call.error = own = error if len(calls) == 1 else copy(error)
+            own.__cause__ = error.__cause__
             if isinstance(own, AttemptError) and not isinstance(own, NotAServerError):
                 own.maybe_applied = call.is_change

@@ -74,11 +74,15 @@ def successful(item: Item, server: Address) -> Item:
     return item
 
 
+def error_in(reply: Reply) -> errors.Error:
+    """Return the model's error for one of the `ERRORS`."""
+    return reply.error if isinstance(reply, AbortedAt) else reply  # type: ignore[return-value]
+
+
 def exception_for(reply: Reply, server: Address) -> Exception:
     """Return the exception for one of the `ERRORS`: an AttemptError if another server may do better."""
-    if isinstance(reply, AbortedAt):
-        return _exception_for(reply.error, reply.name.decode("utf-8", "replace"), server)
-    return _exception_for(reply, "", server)  # type: ignore[arg-type]
+    name = reply.name.decode("utf-8", "replace") if isinstance(reply, AbortedAt) else ""
+    return _exception_for(error_in(reply), name, server)
 
 
 def _exception_for(error: errors.Error, name: str, server: Address) -> Exception:

@@ -74,7 +74,7 @@ class Session:
             await (self.submit(call) if timeout_seconds is None or call.is_urgent else self.attempt((call,), retries))
             if call.error is None:
                 return call.reply
-            error, call.error = call.error, None
+            error, call.error, call.refusal = call.error, None, None
             if not isinstance(error, AttemptError):
                 raise _with_name(error, call.request)
             await self._pause_after(error, retries)
