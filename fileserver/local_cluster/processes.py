@@ -9,7 +9,6 @@ Invariant: signals go only to processes that were started here and haven't been 
 from __future__ import annotations
 
 import os
-import socket
 import subprocess
 import time
 from collections.abc import Callable, Mapping
@@ -18,11 +17,11 @@ from typing import Any
 
 import attrs
 
-from fileserver.client import Client, ClientError
+from fileserver.client.drivers.blocking import BlockingDriver, run
 from fileserver.config import Address, ClusterConfig
 from fileserver.local_cluster import directory as cluster_directory
 from fileserver.local_cluster.certificates import client_files
-from fileserver.local_cluster.readiness import PROBE_SECONDS, Statuses, why_no_leader
+from fileserver.local_cluster.readiness import Statuses, ask_status, why_no_leader
 from fileserver.server.programs import how_it_ended
 from fileserver.server.server_log import LOG_NAME
 
@@ -148,14 +147,7 @@ class LocalCluster:
 
     def status(self, server_id: int) -> Status:
         """Return a server's status; empty if it doesn't answer."""
-        address = self.config.server(server_id).client
-        try:
-            # Otherwise the client would back off and retry, and notice late that a server has come up.
-            socket.create_connection((address.host, address.port), PROBE_SECONDS).close()
-            with Client(address, timeout_seconds=PROBE_SECONDS, tls=client_files(self.config)) as client:
-                return client.status()
-        except (ClientError, OSError):
-            return {}
+        return run(ask_status(BlockingDriver(client_files(self.config)), self.config.server(server_id).client))
 
     def leader(self) -> int:
         """Wait until all running servers name the same one of them as the leader; return its id.

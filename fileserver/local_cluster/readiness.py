@@ -10,32 +10,31 @@ from __future__ import annotations
 
 import math
 import os
-import ssl
 from collections.abc import Callable, Mapping
-from contextlib import suppress
+from contextlib import closing, suppress
 from typing import Any, Final
 
 import attrs
 import trio
 
+from fileserver.client.core.driver import Driver
+from fileserver.client.core.failures import AttemptError
+from fileserver.client.core.messages import expect
+from fileserver.client.core.servers import Servers
+from fileserver.client.drivers.asynchronous import AnyioDriver
+from fileserver.client.errors import ClientError
 from fileserver.config import Address, ClusterConfig, ServerConfig
 from fileserver.local_cluster.certificates import client_files
 from fileserver.model.answers import Status
 from fileserver.model.queries import GetStatus
-from fileserver.protocol.encoder import encode_request
-from fileserver.protocol.reply_buffer import MalformedReplyError
-from fileserver.protocol.reply_parser import ReplyParser
 from fileserver.protocol.requests import Quit
 from fileserver.server.exposure import SILENCE, why_exposed
-from raftnode.network.sockets.tcp import is_self_connection
-from raftnode.network.tls.certificates import client_context
 
 PROBE_SECONDS: Final = 2.0
 POLL_SECONDS: Final = 0.05
 CATCH_UP_SECONDS: Final = 10.0
 SLOW_START_SECONDS: Final = 20.0
 """When to say what a cluster is waiting for."""
-_STATUS_BYTES_MAX: Final = 16 * 1024 * 1024
 
 Statuses = Mapping[int, Mapping[str, Any]]
 """The `status` reply of each server, by id; an empty mapping if the server didn't answer."""
@@ -46,10 +45,9 @@ async def wait_until_ready(config: ClusterConfig, report: Callable[[str], None])
     started_at = trio.current_time()
     slow_at = started_at + SLOW_START_SECONDS
     catch_up = CatchUp()
-    files = client_files(config)
-    tls = None if files is None else client_context(files)
+    driver = AnyioDriver(client_files(config))
     while True:
-        statuses = await _ask_all(config, tls)
+        statuses = await _ask_all(driver, config)
         obstacle = why_no_leader(statuses)
         if obstacle is None:
             obstacle = catch_up.obstacle(statuses, trio.current_time())
@@ -120,11 +118,12 @@ class CatchUp:
         return f"servers {', '.join(map(str, self.behind))} are still catching up"
 
 
-async def _ask_all(config: ClusterConfig, tls: ssl.SSLContext | None) -> dict[int, dict[str, Any]]:
+async def _ask_all(driver: Driver, config: ClusterConfig) -> dict[int, dict[str, Any]]:
     statuses: dict[int, dict[str, Any]] = {server.server_id: {} for server in config.servers}
 
     async def ask(server: ServerConfig) -> None:
-        statuses[server.server_id] = await ask_status(server.client, tls)
+        with trio.move_on_after(PROBE_SECONDS):
+            statuses[server.server_id] = await ask_status(driver, server.client)
 
     async with trio.open_nursery() as nursery:
         for server in config.servers:
@@ -132,28 +131,15 @@ async def _ask_all(config: ClusterConfig, tls: ssl.SSLContext | None) -> dict[in
     return statuses
 
 
-async def ask_status(address: Address, tls: ssl.SSLContext | None = None) -> dict[str, Any]:
-    """Ask a server for its status over its client port; return an empty dictionary if it doesn't send one."""
-    parser, received_bytes = ReplyParser(), 0
-    with trio.move_on_after(PROBE_SECONDS), suppress(OSError, trio.BrokenResourceError, MalformedReplyError):
-        async with await _connect(address, tls) as stream:
-            await stream.send_all(b"".join([*encode_request(GetStatus()), *encode_request(Quit())]))
-            async for chunk in stream:
-                parser.feed(bytes(chunk))
-                received_bytes += len(chunk)
-                if received_bytes > _STATUS_BYTES_MAX:
-                    return {}
-        if isinstance(status := parser.next_item(), Status):
-            return dict(status.values)
-    return {}
+async def ask_status(driver: Driver, address: Address) -> dict[str, Any]:
+    """Ask a server for its status; return an empty dictionary if it doesn't send one.
 
-
-async def _connect(address: Address, tls: ssl.SSLContext | None) -> trio.abc.Stream:
-    """Connect to a server, which may not listen yet. Its port must not stay in use after that."""
-    stream = await trio.open_tcp_stream(address.host, address.port)
-    if is_self_connection(stream.socket):
-        await trio.aclose_forcefully(stream)
-        raise ConnectionRefusedError
-    if tls is not None:
-        return trio.SSLStream(stream, tls, server_hostname=address.host.removesuffix("."), https_compatible=True)
-    return stream
+    This makes one attempt. A client would back off and retry, and notice late that the server has come up.
+    """
+    values: dict[str, Any] = {}
+    servers, until = Servers(driver, (address,)), driver.now() + PROBE_SECONDS
+    with suppress(AttemptError, ClientError), closing(await servers.connect(address, until)) as connection:
+        values.update(expect(Status, await connection.request(GetStatus(), PROBE_SECONDS, 0)).values)
+        # The side that closes first keeps its port for a minute, and another server may be about to listen on ours.
+        await connection.request(Quit(), PROBE_SECONDS, 0)
+    return values

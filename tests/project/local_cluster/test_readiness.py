@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 import trio
 
+from fileserver.client.drivers.asynchronous import AnyioDriver
 from fileserver.config import Address
 from fileserver.lab.bench.local import free_cluster
 from fileserver.local_cluster.readiness import CATCH_UP_SECONDS, CatchUp, ask_status, wait_until_ready, why_no_leader
@@ -32,7 +33,7 @@ def test_whether_all_servers_know_one_leader(statuses: dict[int, dict[str, Any]]
 
 async def test_the_status_of_a_server(nursery: trio.Nursery) -> None:
     port = await nursery.start(serve_alone, "127.0.0.1", 0)
-    assert (await ask_status(Address("127.0.0.1", port)))["leader"] == 1
+    assert (await ask_status(AnyioDriver(), Address("127.0.0.1", port)))["leader"] == 1
 
 
 @pytest.mark.parametrize("reply", [b"", b"ERR_INTERNAL no\r\n", b"STATUS 4\r\nnot \r\n", b"STATUS 2\r\n[]\r\n"])
@@ -43,13 +44,13 @@ async def test_a_server_that_sends_no_status(nursery: trio.Nursery, reply: bytes
         await stream.aclose()
 
     (listener,) = await nursery.start(partial(trio.serve_tcp, serve, 0, host="127.0.0.1"))
-    assert await ask_status(Address("127.0.0.1", listener.socket.getsockname()[1])) == {}
+    assert await ask_status(AnyioDriver(), Address("127.0.0.1", listener.socket.getsockname()[1])) == {}
 
 
 async def test_a_server_that_is_not_running() -> None:
     with trio.socket.socket() as bound:
         await bound.bind(("127.0.0.1", 0))
-        assert await ask_status(Address("127.0.0.1", bound.getsockname()[1])) == {}
+        assert await ask_status(AnyioDriver(), Address("127.0.0.1", bound.getsockname()[1])) == {}
 
 
 def agreed(last_index: int, *applied: int, leader: int = 1, term: int = 2) -> dict[int, dict[str, Any]]:
@@ -113,15 +114,13 @@ async def test_a_cluster_is_not_ready_before_its_servers_have_applied_their_logs
 
 async def test_asking_a_server_that_does_not_listen_yet_leaves_its_port_free(monkeypatch: pytest.MonkeyPatch) -> None:
     """If the system picks that very port for the connection, it leads back to itself."""
-    with socket.socket() as itself:
-        itself.bind(("127.0.0.1", 0))
-        address = Address(*itself.getsockname())
-        itself.connect(itself.getsockname())
-        stream = trio.SocketStream(trio.socket.from_stdlib_socket(itself))
+    connect = socket.socket.connect
 
-        async def open_tcp_stream(*_: object) -> trio.SocketStream:
-            return stream
+    def connect_from_that_port(connecting: socket.socket, place: tuple[str, int]) -> None:
+        connecting.bind(place)
+        connect(connecting, place)
 
-        monkeypatch.setattr(trio, "open_tcp_stream", open_tcp_stream)
-        assert await ask_status(address) == {}
+    address = free_cluster(1).servers[0].client
+    monkeypatch.setattr(socket.socket, "connect", connect_from_that_port)
+    assert await ask_status(AnyioDriver(), address) == {}
     socket.create_server((address.host, address.port)).close()
