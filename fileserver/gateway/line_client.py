@@ -1,28 +1,34 @@
-"""An asyncio client for the line protocol, for many requests at a time to one server.
+"""Relays requests to one server through the client's core, on a pool of connections for each requester.
 
-Content is streamed in both directions, at the pace of the slower side, so its size doesn't matter.
+Nothing is retried: the HTTP client decides that. Content is streamed in both directions, at the pace of the slower
+side, so its size doesn't matter.
 """
 
 from __future__ import annotations
 
 import asyncio
+import math
 import time
-from collections.abc import AsyncIterable, AsyncIterator, Awaitable, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
 from typing import Final, TypeAlias, TypeVar
 
 import attrs
 
-from fileserver.config import ClusterConfig
+from fileserver.client.core.call import Call
+from fileserver.client.core.connection import Connection
+from fileserver.client.core.failures import LateReplyError, NoReplyError
+from fileserver.client.core.messages import ERRORS, Reply, encode, error_in
+from fileserver.client.drivers.asynchronous import AnyioDriver
+from fileserver.client.errors import ProtocolError
+from fileserver.config import Address, ClusterConfig
+from fileserver.gateway.asyncio_channel import AsyncioChannel
 from fileserver.model.answers import Done, Watching
 from fileserver.model.commands import Check, Command, Proposal
-from fileserver.model.errors import Error, Gone, NotFound, WrongVersion
+from fileserver.model.errors import Error
 from fileserver.model.queries import SignIn, StreamQuery
-from fileserver.protocol.encoder import encode_line, encode_request
-from fileserver.protocol.error_parser import AbortedAt
 from fileserver.protocol.replies import encode_error
-from fileserver.protocol.reply_buffer import MalformedReplyError
-from fileserver.protocol.reply_parser import End, Item, Queued, ReplyParser, Streamed
+from fileserver.protocol.reply_parser import End, Item, Queued, Streamed
 from fileserver.protocol.requests import Commit, Introduce, Request
 
 T = TypeVar("T")
@@ -32,17 +38,10 @@ _EXTRA_SECONDS: Final = 5.0
 """How much longer than `request_timeout` a reply may take. Normally the server says itself that time is up."""
 _BYTES_PER_SECOND: Final = 1 << 20
 """Replicating a large content takes longer, by this at most."""
-_KEEPING_CONNECTION: Final = (NotFound, WrongVersion, Gone)
-"""Errors after which the server never closes the connection."""
-_FAILURES: Final = (OSError, EOFError, MalformedReplyError)  # TimeoutError is an OSError.
-
-
-class NoReplyError(Exception):
-    """The server can't be reached, or hasn't replied."""
-
-    def __init__(self, why: str, *, maybe_applied: bool) -> None:
-        super().__init__(why)
-        self.maybe_applied: Final = maybe_applied
+_DRIVER: Final = AnyioDriver()
+_SERVER: Final = Address("server", 0)
+"""What the core's errors call the server. A private connection has no address, and HTTP clients see none."""
+_FAILURES: Final = (NoReplyError, ProtocolError)
 
 
 class Refused(Exception):
@@ -62,7 +61,7 @@ class Upload:
     """Content that is being received."""
 
     size: int
-    chunks: AsyncIterable[bytes] | None
+    chunks: AsyncIterator[bytes] | None
     """None if it is small, and has arrived."""
     content: bytes = b""
     """All of it if it is small, else empty."""
@@ -83,35 +82,25 @@ class Requester:
 class LineConnection:
     """A connection that is lent to one caller at a time. Read all of a reply before the next request."""
 
-    def __init__(
-        self,
-        reader: asyncio.StreamReader,
-        writer: asyncio.StreamWriter,
-        reply_seconds: float,
-        requester: Requester,
-    ) -> None:
-        self.free_since = 0.0
-        """When it was last given back."""
-        self._reader: Final = reader
-        self._writer: Final = writer
-        self._reply_seconds: Final = reply_seconds
-        self._author = b""  # The name to send before the next request, if any.
-        self._early_replies = 0  # How many replies come before that to the next request.
-        self._parser: Final = ReplyParser()
-        self._streamed_bytes = 0  # How much of the last answer's content `chunks` has yet to yield.
-        self._is_busy = False  # A request has been begun, and its reply hasn't arrived.
+    def __init__(self, channel: AsyncioChannel, reply_seconds: float, requester: Requester) -> None:
         self.requester: Final = requester
         """For whom it is."""
+        self.free_since = 0.0
+        """When it was last given back."""
+        self._channel: Final = channel
+        self._connection: Final = Connection(_DRIVER, channel, _SERVER, _SERVER)
+        self._reply_seconds: Final = reply_seconds
+        self._author = b""  # The name to send before the next request, if any.
+        self._streamed_bytes = 0  # How much of the last answer's content `chunks` has yet to yield.
 
     @property
     def is_usable(self) -> bool:
         """Whether another request can be sent."""
-        is_busy = self._is_busy or self._early_replies or not self._parser.is_idle
-        return not (is_busy or self._reader.at_eof() or self._writer.is_closing())
+        return self._connection.is_reusable and self._connection.is_usable()
 
     def close(self) -> None:
         """Close the connection at once. An unfinished request or transaction has no effect then."""
-        self._writer.transport.abort()
+        self._connection.close()
 
     def introduce(self, author: bytes) -> None:
         """Have the changes that follow recorded under this name. Call this before the first request, if at all.
@@ -137,86 +126,27 @@ class LineConnection:
     async def pages(self, query: StreamQuery, expected: type[T]) -> AsyncIterator[T]:
         """Send a query, wait until its answer begins, and return an iterator over the pages. Raises like `ask`."""
 
-        async def all_pages(item: Item) -> AsyncIterator[T]:
+        async def all_pages(item: Reply) -> AsyncIterator[T]:
             while not isinstance(item, End):
                 yield _checked(item, expected)
                 item = await self.receive()
 
         return all_pages(await self._exchange(query, None))
 
-    async def _exchange(self, request: Request, upload: Upload | None) -> Item:
-        self._is_busy = True
-        pieces: list[bytes] = []
-        if self._author:
-            pieces, self._author = encode_request(Introduce(self._author)), b""
-            self._early_replies += 1
-        seconds = self._reply_seconds
-        is_sent = False
-        try:
-            if upload is not None and upload.chunks is not None and isinstance(request, Proposal):
-                self._writer.write(b"".join([*pieces, encode_line(request, upload.size)]))
-                await self._send(upload.chunks)
-                self._writer.write(b"\r\n")
-                seconds += upload.size / _BYTES_PER_SECOND
-            else:
-                self._writer.write(b"".join(pieces + encode_request(request)))
-            is_sent = True
-            async with asyncio.timeout(seconds):
-                item = await self._next_item()
-        except _FAILURES as error:
-            raise NoReplyError(_why(error, seconds), maybe_applied=is_sent and _is_change(request)) from error
-        self._is_busy = isinstance(item, Watching)  # Events may come at any time from now on.
-        if isinstance(item, Streamed):
-            self._streamed_bytes = item.size_bytes
-            return item.item
-        return item
-
-    async def _send(self, content: AsyncIterable[bytes]) -> None:
-        """Send content. If the server replies before the end, it refuses the request."""
-
-        async def send() -> None:
-            async for chunk in content:
-                self._writer.write(chunk)
-                await self._writer.drain()
-
-        sending = asyncio.ensure_future(send())
-        refusal = asyncio.ensure_future(self._next_item())
-        try:
-            await asyncio.wait((sending, refusal), return_when=asyncio.FIRST_COMPLETED)
-            if refusal.done() or isinstance(sending.exception(), OSError):
-                raise ConnectionError(f"it sent {await refusal!r} too early")
-            sending.result()
-        finally:
-            sending.cancel()
-            refusal.cancel()
-            await asyncio.gather(sending, refusal, return_exceptions=True)
-
-    async def _next_item(self) -> Item:
-        """Return what the server sends next. Raises Refused if it is an error."""
-        while True:
-            while (item := self._parser.next_item()) is None:
-                if not (data := await self._reader.read(CHUNK_BYTES)):
-                    raise EOFError
-                self._parser.feed(data)
-            if isinstance(item, AbortedAt):
-                item = item.error
-            if isinstance(item, Error):
-                self._is_busy = self._early_replies > 0 or not isinstance(item, _KEEPING_CONNECTION)
-                raise Refused(item)
-            if not self._early_replies:
-                return item
-            self._early_replies -= 1
-
     async def receive(self) -> Item:
         """Return the next event of a watch, or the reply to a `send`, however long it takes. Raises like `ask`."""
         try:
-            return await self._next_item()
+            item = await self._connection.stream.receive(math.inf, whole=False)
         except _FAILURES as error:
-            raise NoReplyError(_why(error, 0), maybe_applied=False) from error
+            raise NoReplyError(_why(error)) from error
+        if type(item) in ERRORS:
+            self._connection.is_reusable = False
+            raise Refused(error_in(item))
+        return item
 
-    def send(self, request: Request) -> None:
-        """Send a request whose reply `receive` will return."""
-        self._writer.writelines(encode_request(request))
+    async def send(self, request: Request) -> None:
+        """Send a request whose reply `receive` will return. Raises NoReplyError."""
+        await self._connection.stream.send(encode(request), math.inf)
 
     async def chunks(self) -> AsyncIterator[bytes]:
         """Yield the content of the last answer if that was too large to contain it."""
@@ -225,8 +155,74 @@ class LineConnection:
             self._streamed_bytes -= len(chunk)
             yield chunk
 
+    async def _exchange(self, request: Request, upload: Upload | None) -> Reply:
+        """Send a request, and return the first item of its reply."""
+        call = Call(request)
+        call.is_relayed, call.is_change = True, _is_change(request)
+        author, self._author = self._author, b""
+        introduction = [Call(Introduce(author))] if author else []
+        if upload is None or upload.chunks is None:
+            await self._perform([*introduction, call], self._reply_seconds)
+        else:
+            if introduction:  # Its reply would look like a refusal of the content.
+                await self._perform(introduction, self._reply_seconds)
+            await self._upload(call, _Source(upload.size, upload.chunks))
+        reply = call.reply
+        if type(reply) is Streamed:
+            self._streamed_bytes = reply.size_bytes
+            return reply.item
+        if type(reply) is Watching:
+            self._connection.is_reusable = False  # Events may come at any time from now on.
+        return reply
 
-def _checked(item: Item, expected: type[T], *, maybe_applied: bool = False) -> T:
+    async def _perform(self, calls: list[Call], seconds: float) -> None:
+        """Send requests together, and raise the first error."""
+        await self._connection.exchange(calls, seconds, 0)
+        for call in calls:
+            if call.refusal is not None:
+                raise Refused(call.refusal)
+            if isinstance(error := call.error, _FAILURES):
+                last = calls[-1]  # Only this one can be a change.
+                maybe_applied = last.error.maybe_applied if isinstance(last.error, NoReplyError) else last.is_change
+                raise NoReplyError(_why(error, seconds), maybe_applied=maybe_applied) from error
+            if error is not None:
+                raise error
+
+    async def _upload(self, call: Call, source: _Source) -> None:
+        """Send a change with large content. Notice a refusal at once, even while the HTTP client is silent."""
+        call.source = source
+
+        def interrupt() -> None:
+            self._channel.on_arrival = None
+            if not source.is_exhausted:
+                sending.reschedule(0)
+
+        try:
+            async with asyncio.timeout(None) as sending:
+                self._channel.on_arrival = interrupt
+                await self._perform([call], self._reply_seconds + source.size_bytes / _BYTES_PER_SECOND)
+        except TimeoutError:
+            raise NoReplyError(f"no connection to the server: it sent {await self.receive()!r} too early") from None
+        finally:
+            self._channel.on_arrival = None
+
+
+@attrs.define(slots=True)
+class _Source:
+    """Content that can be read only once."""
+
+    size_bytes: int
+    _chunks: AsyncIterator[bytes]
+    is_exhausted: bool = False
+
+    async def read(self, offset: int) -> bytes:
+        while not (chunk := await anext(self._chunks)):
+            pass
+        self.is_exhausted = offset + len(chunk) >= self.size_bytes
+        return chunk
+
+
+def _checked(item: Reply, expected: type[T], *, maybe_applied: bool = False) -> T:
     if not isinstance(item, expected):
         why = f"the server sent {type(item).__name__} instead of {expected.__name__}"
         raise NoReplyError(why, maybe_applied=maybe_applied)
@@ -237,15 +233,17 @@ def _is_change(request: Request) -> bool:
     return not isinstance(request.commands[0], Check) if isinstance(request, Proposal) else isinstance(request, Commit)
 
 
-def _why(error: Exception, seconds: float) -> str:
-    if isinstance(error, TimeoutError) and error.errno is None:
+def _why(error: Exception, seconds: float = 0) -> str:
+    """Explain a failure of the core, or of connecting, to an HTTP client."""
+    cause = error if isinstance(error, OSError) else error.__cause__
+    if isinstance(error, LateReplyError):
         return f"the server hasn't replied for {seconds:.0f} s"
-    if isinstance(error, OSError):
-        return f"no connection to the server: {error.strerror or error}"
-    return str(error) or "the server closed the connection"
+    if isinstance(cause, OSError):
+        return f"no connection to the server: {cause.strerror or cause}"
+    return str(cause or error).removeprefix(f"{_SERVER}: ")
 
 
-Connect: TypeAlias = Callable[[Requester], Awaitable[tuple[asyncio.StreamReader, asyncio.StreamWriter]]]
+Connect: TypeAlias = Callable[[Requester], Awaitable[AsyncioChannel]]
 
 
 class LineClient:
@@ -286,10 +284,10 @@ class LineClient:
                 return connection
             connection.close()
         try:
-            reader, writer = await self._connect(requester)
+            channel = await self._connect(requester)
         except OSError as error:
-            raise NoReplyError(_why(error, 0), maybe_applied=False) from error
-        connection = LineConnection(reader, writer, self._reply_seconds, requester)
+            raise NoReplyError(_why(error)) from error
+        connection = LineConnection(channel, self._reply_seconds, requester)
         if requester.credentials:
             try:  # Wait for the reply: a request that follows a wrong token would be executed as that of `anyone`.
                 await connection.ask(SignIn(*requester.credentials.split(b" ")), Done)

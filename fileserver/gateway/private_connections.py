@@ -8,13 +8,14 @@ from __future__ import annotations
 import asyncio
 import socket
 
-from fileserver.gateway.line_client import CHUNK_BYTES, Requester
+from fileserver.gateway.asyncio_channel import AsyncioChannel
+from fileserver.gateway.line_client import Requester
 from fileserver.server.http.introductions import send_introduction
 
 
 async def connect_privately(
     channel: socket.socket, writer: asyncio.StreamWriter, requester: Requester
-) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
+) -> AsyncioChannel:
     """Return a new connection for the line protocol. ``writer`` is that of the channel. Raises OSError."""
     if writer.transport.get_write_buffer_size():  # The message would end up in the middle of another.
         raise BlockingIOError("the server process doesn't respond")
@@ -23,7 +24,7 @@ async def connect_privately(
         with theirs:
             send_introduction(ours, requester.address, requester.certified_user)
             socket.send_fds(channel, [b"\n"], [theirs.fileno()])
-        return await asyncio.open_connection(sock=ours, limit=CHUNK_BYTES)
+        return (await asyncio.get_running_loop().create_connection(AsyncioChannel, sock=ours))[1]
     except BaseException:
         ours.close()
         raise

@@ -12,7 +12,8 @@ from starlette.requests import ClientDisconnect, Request
 from starlette.responses import JSONResponse, Response
 from starlette.types import Scope
 
-from fileserver.gateway.line_client import LineClient, NoReplyError, Refused
+from fileserver.client.core.failures import NoReplyError
+from fileserver.gateway.line_client import LineClient, Refused
 from fileserver.gateway.server_status import ask_status
 from fileserver.model import errors
 from fileserver.server.http import event_streams

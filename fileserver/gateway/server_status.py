@@ -5,7 +5,8 @@ from __future__ import annotations
 import asyncio
 from typing import Any, Final
 
-from fileserver.gateway.line_client import LineClient, NoReplyError, Refused, Requester
+from fileserver.client.core.failures import NoReplyError
+from fileserver.gateway.line_client import LineClient, Refused, Requester
 from fileserver.model.answers import Status
 from fileserver.model.queries import GetStatus
 

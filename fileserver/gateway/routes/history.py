@@ -5,14 +5,16 @@ from __future__ import annotations
 import asyncio
 import json
 from collections.abc import AsyncIterator, Iterable
+from contextlib import suppress
 from typing import Final
 
 from starlette.requests import Request
 from starlette.responses import Response, StreamingResponse
 
+from fileserver.client.core.failures import NoReplyError
 from fileserver.gateway.arguments import checked_name, header_number, number, parameters
 from fileserver.gateway.content_responses import content_response, headers_of
-from fileserver.gateway.line_client import LineConnection, NoReplyError, Refused
+from fileserver.gateway.line_client import LineConnection, Refused
 from fileserver.gateway.routes.lists import Item, change_of
 from fileserver.model.answers import Done, Entry, EventPage, Progress, Watching
 from fileserver.model.files import remaining_seconds
@@ -67,7 +69,8 @@ async def _events(
             if awaits_progress:
                 return
             awaits_progress = True
-            server.send(GetProgress())
+            with suppress(NoReplyError):  # Receiving fails as well.
+                await server.send(GetProgress())
             continue
         except (Refused, NoReplyError):
             return
@@ -103,7 +106,11 @@ async def _events(
 async def _collect(server: LineConnection) -> list[Item]:
     """Return the changes of the next moment, and end the watch. During the pause, changes cost the server nothing."""
     changes = []
-    asyncio.get_running_loop().call_later(_COLLECT_SECONDS, server.send, Unwatch())
+    with suppress(TimeoutError):
+        async with asyncio.timeout(_COLLECT_SECONDS):
+            while True:
+                changes += _changes(await server.receive())
+    await server.send(Unwatch())
     while not isinstance(received := await server.receive(), Done):
         changes += _changes(received)
     return changes
@@ -111,7 +118,7 @@ async def _collect(server: LineConnection) -> list[Item]:
 
 async def _newest_version(server: LineConnection) -> int:
     watching = await server.ask(Watch(with_content=False), Watching)
-    server.send(Unwatch())
+    await server.send(Unwatch())
     while not isinstance(await server.receive(), Done):
         pass  # A change that has just been made.
     return watching.after

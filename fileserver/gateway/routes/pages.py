@@ -20,9 +20,9 @@ from starlette.responses import JSONResponse, Response
 from starlette.routing import BaseRoute, Route
 
 from fileserver.config import Address, ClusterConfig
+from fileserver.gateway.asyncio_channel import AsyncioChannel, open_channel
 from fileserver.gateway.line_client import LineClient, Requester
 from fileserver.gateway.server_status import ask_status
-from raftnode.network.tls.names import certified_name
 
 _FOLDER: Final = Path(__file__).parents[1] / "page"
 _TYPES: Final = {"css": "text/css", "html": "text/html", "js": "text/javascript", "svg": "image/svg+xml"}
@@ -117,7 +117,6 @@ class ClusterStates:
             self._clients[address] = LineClient(self._config, connect)
         return self._clients[address]
 
-    async def _connect(self, address: Address, _: Requester) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
+    async def _connect(self, address: Address, _: Requester) -> AsyncioChannel:
         """Connect to another server. This server's certificate is also good for a client."""
-        name = None if self._tls is None else certified_name(address.host)
-        return await asyncio.open_connection(address.host, address.port, ssl=self._tls, server_hostname=name)
+        return await open_channel(address.host, address.port, self._tls)

@@ -11,8 +11,9 @@ from starlette.requests import Request
 from starlette.responses import Response
 from starlette.types import Receive, Scope, Send
 
+from fileserver.client.core.failures import NoReplyError
 from fileserver.gateway.authentication import signed_in
-from fileserver.gateway.line_client import LineClient, LineConnection, NoReplyError
+from fileserver.gateway.line_client import LineClient, LineConnection
 from fileserver.gateway.problems import Problem
 
 Handler: TypeAlias = Callable[[Request, LineConnection], Awaitable[Response]]

@@ -117,6 +117,18 @@ def test_a_server_that_refuses_content_halfway() -> None:
     assert (answer.status, answer.headers["retry-after"]) == (503, "5")
 
 
+def test_a_refusal_does_not_wait_for_more_content() -> None:
+    def converse(connection: socket.socket) -> None:
+        for reply in (b"OK\r\n" + NOT_FOUND, b"ERR_BUSY 5 too many uploads\r\n"):
+            connection.recv(1000)
+            connection.sendall(reply)
+        ignore(connection)
+
+    with scripted(converse, request_progress_timeout_us=600_000_000) as web, web.connect() as client:
+        client.sendall(b"PUT /files/x HTTP/1.1\r\nHost: localhost\r\nContent-Length: 1000000\r\n\r\n")
+        assert client.recv(1000).startswith(b"HTTP/1.1 503 ")
+
+
 def test_no_room_for_a_temporary_file(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(tempfile, "tempdir", "/nonexistent")
     with scripted(replying(b"OK\r\n" + NOT_FOUND)) as web:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import json
 import socket
 import subprocess
@@ -18,7 +17,8 @@ import attrs
 
 from fileserver.config import Address, ClusterConfig, ServerConfig
 from fileserver.gateway.app import make_app
-from fileserver.gateway.line_client import CHUNK_BYTES, Requester
+from fileserver.gateway.asyncio_channel import AsyncioChannel, open_channel
+from fileserver.gateway.line_client import Requester
 from fileserver.gateway.serving import make_server
 from fileserver.server.http.limits import ConnectionLimits
 from tests.processes import Process
@@ -110,8 +110,8 @@ def web_next_to(client_port: int, **settings: Any) -> Iterator[Web]:
     config = ClusterConfig(cluster="alone", servers=servers, **{"max_file_bytes": MAX_FILE_BYTES, **settings})
     with socket.create_server(("127.0.0.1", 0)) as listener:
 
-        async def connect(_: Requester) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
-            return await asyncio.open_connection("127.0.0.1", client_port, limit=CHUNK_BYTES)
+        async def connect(_: Requester) -> AsyncioChannel:
+            return await open_channel("127.0.0.1", client_port)
 
         app = make_app(config, 1, NoProbes(), connect)  # type: ignore[arg-type]
         server = make_server(app, ConnectionLimits.of(config))
