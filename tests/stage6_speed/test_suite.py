@@ -226,16 +226,16 @@ def test_a_run_with_its_own_cluster(tmp_path: Path) -> None:
 
 @pytest.mark.slow
 def test_a_suite(tmp_path: Path) -> None:
-    """Two servers, two cases, and the costs of numbered writes and of an idle cluster."""
+    """Two servers, two cases, and the costs of numbered writes, an idle cluster and the Python clients."""
     page, file = tmp_path / "performance.md", tmp_path / "result.json"
-    only = "write-1,read-64-any-server,once,idle-cpu"
+    only = "write-1,read-64-any-server,once,idle-cpu,python-client"
     options = ("--secs", "0.2", "--rounds", "1", "--only", only, "--servers-count", "2")
     done = run_bench("suite", *options, "--write", page, "--json", file)
     assert done.returncode in (0, 1), done.stderr
     result = json.loads(file.read_text())
     assert [each["name"] for each in result["cases"]] == ["write-1", "read-64-any-server"]
     assert all(each["median"]["per_second"] > 0 and each["median"]["errors"] == 0 for each in result["cases"])
-    assert [each["name"] for each in result["growth"]] == [*["once"] * 4, "idle-cpu"]
+    assert [each["name"] for each in result["growth"]] == [*["once"] * 4, "idle-cpu", *["python-client"] * 4]
     assert not any(each["errors"] for each in result["growth"])
     assert {(each["limit"], each["is_ok"]) for each in result["growth"][:4]} == {("none", True)}
     assert "| read-64-any-server |" in page.read_text()
