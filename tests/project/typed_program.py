@@ -11,7 +11,7 @@ import pytest
 import trio
 
 import fileserver.testing
-from fileserver.client import AsyncClient, Change, Client, File, ListedFile, VersionError
+from fileserver.client import AsyncClient, Change, Client, File, Leader, ListedFile, VersionError
 
 
 def use_blocking(cluster: fileserver.testing.Cluster) -> None:
@@ -27,6 +27,10 @@ def use_blocking(cluster: fileserver.testing.Cluster) -> None:
             transaction.cas("a", version, "3")
         with client.lock("lock") as lock:
             assert_type(lock.version, int)
+        with client.election("election", "me"), client.mirror("a") as mirror:
+            assert assert_type(client.leader("election"), Leader | None)
+            assert assert_type(mirror["a"], bytes) == b"12"
+            assert_type(mirror.age_seconds, float)
         assert not client.users.list()
         if TYPE_CHECKING:
             client.write("a", 1)  # type: ignore[arg-type]
@@ -43,6 +47,10 @@ async def use_async(cluster: fileserver.testing.Cluster) -> None:
         assert_type([file async for file in client.scan()], list[ListedFile])
         async with client.transaction() as transaction:
             transaction.cas("a", version, "3")
+        async with client.lock("lock") as lock, client.election("election", "me"), client.mirror("a") as mirror:
+            assert_type(lock.version, int)
+            assert assert_type(await client.leader("election"), Leader | None)
+            assert assert_type(mirror.get("a"), bytes | None) == b"3"
         assert not await client.users.list()
         if TYPE_CHECKING:
             client.delete("a")  # type: ignore[unused-coroutine]
