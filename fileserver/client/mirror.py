@@ -7,19 +7,20 @@ from __future__ import annotations
 
 import logging
 import math
-from collections.abc import Callable
+from collections.abc import Callable, ItemsView, Iterator, KeysView, Mapping, ValuesView
 from copy import copy
 from types import TracebackType
-from typing import Final, NoReturn
+from typing import Any, Final, TypeVar, overload
 
 from fileserver.client.arguments import check_version
 from fileserver.client.core.driver import Task
 from fileserver.client.core.session import Session
 from fileserver.client.drivers.blocking import blocking, run
 from fileserver.client.errors import BadRequestError, DeniedError
-from fileserver.client.snapshot import FileMapping, Snapshot, same_files, updated
+from fileserver.client.snapshot import NO_FILES, Snapshot
 from fileserver.client.watch import Watcher
 
+T = TypeVar("T")
 CONFIRM_SECONDS = 1.0
 """How often a mirror asks whether it is up to date."""
 _POLL_PAUSE_FACTOR: Final = 4
@@ -38,8 +39,8 @@ class Mirroring:
     def __init__(
         self, session: Session, prefix: bytes | str, on_update: Callable[[Snapshot], None] = lambda _: None
     ) -> None:
-        """``on_update`` gets each new snapshot."""
-        self.snapshot = Snapshot()
+        """``on_update`` gets each new snapshot before it replaces `snapshot`."""
+        self.snapshot = NO_FILES
         self.error: Exception | None = None
         """What keeps the mirror from being updated, if that is something other than an unreachable cluster."""
         self._driver: Final = session.driver
@@ -93,7 +94,7 @@ class Mirroring:
             DeniedError: the client has lost its permission. The mirror keeps trying.
         """
         seen = self._seen if since is None else since
-        has_changed = await self._wait_until(lambda: not same_files(seen, self.snapshot), seconds)
+        has_changed = await self._wait_until(lambda: self.snapshot.has_changed_since(seen), seconds)
         if has_changed and since is None:
             self._seen = self.snapshot
         return has_changed
@@ -149,7 +150,7 @@ class Mirroring:
         feed = self._watcher.feed
         if feed.transactions or feed.boundary != self.snapshot.version:
             changes = [change for _ in range(feed.transactions) for change in feed.take_transaction()]
-            snapshot = updated(self.snapshot, changes, feed.boundary)
+            snapshot = self.snapshot.updated(changes, feed.boundary)
             self._on_update(snapshot)
             self.snapshot, self.error, self._confirmed_at = snapshot, None, feed.confirmed_at
             self._announce()
@@ -166,29 +167,66 @@ class Mirroring:
         news.set()
 
 
-class _NotLoaded:
-    """Stands for the files until they are loaded, so that reading them needs no check."""
+class _MirrorBase(Mapping[str, bytes]):
+    """What both kinds of mirror do without waiting.
 
-    def __getitem__(self, _index: int) -> NoReturn:
-        raise RuntimeError(_NOT_LOADED)
+    Single files are read from a plain dictionary, which is faster than a snapshot. While that is being updated, the new
+    snapshot takes its place.
+    """
 
-
-class _MirrorBase(FileMapping):
-    """What both kinds of mirror do without waiting."""
-
-    __slots__ = ("__weakref__", "_core", "_snapshot")
+    __slots__ = ("__weakref__", "_core", "_files", "_snapshot")
 
     def __init__(self, session: Session, prefix: bytes | str) -> None:
         self._core: Final = Mirroring(session, prefix, self._show)
         self._snapshot: Snapshot | None = None
-        self._layers = _NotLoaded()  # type: ignore[assignment]
+        self._files: Any = {}
 
     def __repr__(self) -> str:
         files = self._core.snapshot
         return f"<{type(self).__name__} of {len(files)} files at version {files.version}>"
 
     def _show(self, snapshot: Snapshot) -> None:
-        self._snapshot, self._layers = snapshot, snapshot._layers  # noqa: SLF001 - both are a `FileMapping`
+        files = self._files
+        self._snapshot = self._files = snapshot
+        self._files = snapshot.bring_up_to_date(files, self._core.snapshot)
+
+    def __getitem__(self, name: str | bytes) -> bytes:
+        try:
+            return self._files[name]  # type: ignore[no-any-return]
+        except KeyError:
+            pass
+        return self.snapshot()[name]
+
+    @overload
+    def get(self, name: str | bytes, /) -> bytes | None: ...
+    @overload
+    def get(self, name: str | bytes, /, default: T) -> bytes | T: ...
+    def get(self, name: Any, /, default: Any = None) -> Any:
+        """Return the content of a file, or ``default`` if there is no such file."""
+        if type(name) is str and self._files:
+            return self._files.get(name, default)
+        return self.snapshot().get(name, default)
+
+    def __contains__(self, name: object) -> bool:
+        return name in self._files or ((type(name) is not str or not self._files) and name in self.snapshot())
+
+    def __len__(self) -> int:
+        return len(self.snapshot())
+
+    def __iter__(self) -> Iterator[str]:
+        return iter(self.snapshot())
+
+    def keys(self) -> KeysView[str]:
+        """Return the names as they are now."""
+        return self.snapshot().keys()
+
+    def values(self) -> ValuesView[bytes]:
+        """Return the content of each file as it is now."""
+        return self.snapshot().values()
+
+    def items(self) -> ItemsView[str, bytes]:
+        """Return the names and content as they are now."""
+        return self.snapshot().items()
 
     def snapshot(self) -> Snapshot:
         """Return the files as they are now, in constant time. Use this to read several that belong together."""

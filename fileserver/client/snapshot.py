@@ -1,131 +1,92 @@
-"""Files at one instant, as an immutable mapping that is cheap to read and to derive the next one from.
+"""Files at one instant, as an immutable mapping from which the next one is cheap to derive.
 
 Successive snapshots share a large dictionary, and each has a small one with the differences. An update copies only the
-small one. They are merged when it reaches a few times the square root of the files, which balances the two costs.
+small one. They are merged when it reaches twice the square root of the files, which balances the two costs.
 """
 
 from __future__ import annotations
 
-from collections.abc import ItemsView, Iterable, Iterator, KeysView, Mapping, ValuesView
+from collections.abc import Iterable, Iterator, Mapping
 from math import isqrt
-from typing import Any, Final, TypeAlias, TypeVar, overload
+from typing import Final
 
 from fileserver.client.results import Change
 
-T = TypeVar("T")
-_Layers: TypeAlias = tuple[dict[str, bytes | None], dict[str, bytes], int]
-"""The differences, with None for a file that is gone; the shared files; and how many files there are in all."""
-_NO_FILES: Final[_Layers] = ({}, {}, 0)
 
+class Snapshot(Mapping[str, bytes]):
+    """The content of files by their full names, in order. A name can also be looked up as bytes. It never changes."""
 
-class FileMapping(Mapping[str, bytes]):
-    """The content of files by their full names, in order. A name can also be looked up as bytes."""
+    __slots__ = ("_count", "_recent", "_shared", "version")
 
-    __slots__ = ("_layers",)
-    _layers: _Layers
-
-    def snapshot(self) -> Snapshot:
-        """Return the files as they are now."""
-        raise NotImplementedError
-
-    def __getitem__(self, name: str | bytes) -> bytes:
-        recent, shared, _ = self._layers
-        content = recent[name] if name in recent else shared.get(name)  # type: ignore[arg-type]
-        if content is None and (content := self.get(name)) is None:
-            raise KeyError(name)
-        return content
-
-    @overload
-    def get(self, name: str | bytes, /) -> bytes | None: ...
-    @overload
-    def get(self, name: str | bytes, /, default: T) -> bytes | T: ...
-    def get(self, name: str | bytes, /, default: Any = None) -> Any:
-        """Return the content of a file, or ``default`` if there is no such file."""
-        if type(name) is bytes:
-            name = name.decode(errors="surrogateescape")
-        recent, shared, _ = self._layers
-        content = recent[name] if name in recent else shared.get(name)  # type: ignore[arg-type]
-        return default if content is None else content
-
-    def __contains__(self, name: Any) -> bool:
-        return self.get(name) is not None
-
-    def __len__(self) -> int:
-        return self._layers[2]
-
-    def __iter__(self) -> Iterator[str]:
-        return iter(sorted(_merged(self._layers)))
-
-    def keys(self) -> KeysView[str]:
-        """Return the names as they are now."""
-        return KeysView(self.snapshot())
-
-    def values(self) -> ValuesView[bytes]:
-        """Return the content of each file as it is now."""
-        return ValuesView(self.snapshot())
-
-    def items(self) -> ItemsView[str, bytes]:
-        """Return the names and content as they are now."""
-        return ItemsView(self.snapshot())
-
-
-class Snapshot(FileMapping):
-    """The files of a mirror at one instant. It never changes."""
-
-    __slots__ = ("version",)
-
-    def __init__(self, version: int = 0, layers: _Layers = _NO_FILES) -> None:
-        self._layers = layers
+    def __init__(self, version: int, shared: dict[str, bytes], recent: dict[str, bytes | None], count: int) -> None:
+        """``recent`` overrides ``shared``, with None for a file that is gone. Together they have ``count`` files."""
         self.version: Final = version
         """The cluster's latest version at that instant."""
+        self._shared: Final = shared
+        self._recent: Final = recent
+        self._count: Final = count
 
     def __repr__(self) -> str:
         return f"<Snapshot of {len(self)} files at version {self.version}>"
 
-    def snapshot(self) -> Snapshot:
-        """Return this snapshot itself."""
-        return self
-
-
-def updated(old: Snapshot, changes: Iterable[Change], version: int) -> Snapshot:
-    """Return the snapshot that some changes lead to. It has the `same_files` if they make no difference."""
-    base = old
-    pieces: dict[str, list[bytes]] = {}  # Empty for a file that is gone.
-    for change in changes:
-        name = change.text_name
-        if change.what == "reset":
-            base, pieces = Snapshot(), {}
-        elif change.what != "append":
-            pieces[name] = [change.content] if change.what == "write" else []
-        elif name in pieces:
-            pieces[name].append(change.content)
-        else:
-            pieces[name] = [base.get(name, b""), change.content]
-    contents = ((name, b"".join(each) if each else None) for name, each in pieces.items())
-    differences = {name: content for name, content in contents if content != base.get(name)}
-    layers = base._layers  # noqa: SLF001 - this module's own class
-    if differences:
-        recent, shared, count = layers
-        count += sum((content is not None) - (name in base) for name, content in differences.items())
-        layers = recent | differences, shared, count
-        if len(layers[0]) > 2 * isqrt(count):
-            layers = {}, _merged(layers), count
-    if base is not old and _merged(layers) == _merged(old._layers):  # noqa: SLF001
-        layers = old._layers  # noqa: SLF001
-    return Snapshot(version, layers)
-
-
-def same_files(one: Snapshot, later: Snapshot) -> bool:
-    """Return whether no update has changed any file between two snapshots."""
-    return one._layers is later._layers  # noqa: SLF001 - this module's own class
-
-
-def _merged(layers: _Layers) -> dict[str, bytes]:
-    recent, shared, _ = layers
-    files = shared.copy()
-    for name, content in recent.items():
+    def __getitem__(self, name: str | bytes) -> bytes:
+        text = name.decode(errors="surrogateescape") if isinstance(name, bytes) else name
+        content = self._recent[text] if text in self._recent else self._shared.get(text)
         if content is None:
-            files.pop(name, None)
-        else:
-            files[name] = content
-    return files
+            raise KeyError(name)
+        return content
+
+    def __len__(self) -> int:
+        return self._count
+
+    def __iter__(self) -> Iterator[str]:
+        return iter(sorted(self._merged()))
+
+    def has_changed_since(self, earlier: Snapshot) -> bool:
+        """Return whether an update between two snapshots of one mirror has changed a file. This takes constant time."""
+        return self._recent is not earlier._recent
+
+    def updated(self, changes: Iterable[Change], version: int) -> Snapshot:
+        """Return the snapshot that some changes lead to."""
+        base = self
+        pieces: dict[str, list[bytes]] = {}  # Empty for a file that is gone.
+        for change in changes:
+            name = change.text_name
+            if change.what == "reset":
+                base, pieces = NO_FILES, {}
+            elif change.what != "append":
+                pieces[name] = [change.content] if change.what == "write" else []
+            elif name in pieces:
+                pieces[name].append(change.content)
+            else:
+                pieces[name] = [base.get(name, b""), change.content]
+        contents = {name: b"".join(each) if each else None for name, each in pieces.items()}
+        if base is not self:
+            files = {name: content for name, content in contents.items() if content is not None}
+            if files != self._merged():
+                return Snapshot(version, files, {}, len(files))
+        elif differences := {name: content for name, content in contents.items() if content != self.get(name)}:
+            count = self._count + sum((content is not None) - (name in self) for name, content in differences.items())
+            result = Snapshot(version, self._shared, self._recent | differences, count)
+            return result if len(result._recent) <= 2 * isqrt(count) else Snapshot(version, result._merged(), {}, count)
+        return Snapshot(version, self._shared, self._recent, self._count)
+
+    def bring_up_to_date(self, files: dict[str, bytes], earlier: Snapshot) -> dict[str, bytes]:
+        """Return these files as a dictionary. To save time, reuse ``files``, which has those of an earlier snapshot."""
+        if self._shared is not earlier._shared:
+            return self._merged()
+        return self._overlaid(files) if self.has_changed_since(earlier) else files
+
+    def _merged(self) -> dict[str, bytes]:
+        return self._overlaid(self._shared.copy())
+
+    def _overlaid(self, files: dict[str, bytes]) -> dict[str, bytes]:
+        for name, content in self._recent.items():
+            if content is None:
+                files.pop(name, None)
+            else:
+                files[name] = content
+        return files
+
+
+NO_FILES: Final = Snapshot(0, {}, {}, 0)

@@ -70,7 +70,9 @@ SCENARIOS = {
         before={"account/anna": "70", "account/bob": "30"}, after={"account/anna": "60", "account/bob": "40"}
     ),
     ("transactions.md", "changes.check"): Scenario(after={"shop/orders": "3 apples\n", "shop/last-customer": "anna"}),
-    ("watching.md", "next(changes)"): Scenario(before={"shop/config": "red"}, prints="using b'red'", is_endless=True),
+    ("watching.md", "config.snapshot()"): Scenario(prints="b'3' b'EUR'"),
+    ("watching.md", "in group"): Scenario(prints="['shop/price', 'shop/currency']"),
+    ("watching.md", "config.get("): Scenario(before={"shop/config": "red"}, prints="using b'red'", is_endless=True),
     ("watching.md", "last_version"): Scenario(
         given="last_version = client.write('orders/1', 'old'); client.write('orders/2', 'new'); handle = print",
         prints="orders/2",
