@@ -89,7 +89,7 @@ async def test_when_the_only_known_server_is_replaced(make_cluster):
             fs(old, "members", "add", "2", new)
             cluster.launch(2)
             with Client(old) as client:
-                while not all(each["voter"] for each in client.status()["servers"]):
+                while sum(each["voter"] for each in client.status()["servers"]) < 2:
                     trio.from_thread.run(trio.sleep, 0.05)
             cluster.expect_end(1)
             fs(new, "members", "remove", "1")

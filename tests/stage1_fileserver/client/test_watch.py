@@ -11,7 +11,7 @@ import pytest
 import trio
 
 import fileserver.client
-from fileserver.client import BadRequestError, Change, Client, GoneError, NoSuchFileError, Watch, watch
+from fileserver.client import BadRequestError, Change, Client, GoneError, NoSuchFileError, Watch, subscription, watch
 from fileserver.config import Address
 from fileserver.server.alone import serve_alone
 from tests.stage1_fileserver.client.scripted_server import Script, in_thread, scripted
@@ -36,8 +36,9 @@ def single(version: int) -> bytes:
     return event(version) + b"COMMIT %d\r\n" % version
 
 
-def status(cluster_id: str) -> bytes:
-    values = json.dumps({"leader": 1, "cluster_version": 2, "cluster_id": cluster_id}).encode()
+def status(cluster_id: str, *members: object) -> bytes:
+    servers = [{"client": str(each)} for each in members]
+    values = json.dumps({"leader": 1, "cluster_version": 2, "cluster_id": cluster_id, "servers": servers}).encode()
     return b"STATUS %d\r\n%b\r\n" % (len(values), values)
 
 
@@ -94,6 +95,17 @@ async def test_a_server_that_leaves_hands_its_watchers_over(monkeypatch: pytest.
     async with scripted(modern(b"WATCH 5\r\n" + single(6))) as (successor,):
         farewell = b"ERR_CMD_ERR this connection isn't watching\r\nERR_REDIRECT %b\r\n" % str(successor).encode()
         async with scripted(modern(b"WATCH 5\r\n", farewell)) as addresses:
+            changes = await in_thread(lambda: Client(addresses).watch())
+            assert await outline(changes, 1) == [(6, True)]
+            changes.close()
+
+
+async def test_a_watch_learns_of_new_servers_before_its_own_dies(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(watch, "SILENCE_SECONDS", 0.01)
+    monkeypatch.setattr(subscription, "STATUS_SECONDS", 0)
+    async with scripted(modern(b"WATCH 5\r\n" + single(6))) as (successor,):
+        replies = b"WATCH 5\r\n", b"PROGRESS 5\r\n" + status("1", successor), None
+        async with scripted(Script(*replies, statuses=[status("1", "127.0.0.1:1"), *[None] * 100])) as addresses:
             changes = await in_thread(lambda: Client(addresses).watch())
             assert await outline(changes, 1) == [(6, True)]
             changes.close()
