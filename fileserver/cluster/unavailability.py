@@ -50,6 +50,14 @@ def redirect_to_leader(raft: Raft) -> Redirect | NotApplied:
     return NotApplied(Reason.NO_LEADER) if leader is None else Redirect(str(leader.client))
 
 
+def redirect_to_successor(raft: Raft) -> Redirect | NotApplied:
+    """Tell a client of a removed server to ask the leader, or else any member. It may know no other address."""
+    others = members_of(raft.configuration)
+    others.pop(raft.server_id, None)
+    ranked = sorted(others, key=lambda member: (member != raft.leader_id, member not in raft.configuration.voters))
+    return Redirect(str(others[ranked[0]].client)) if ranked else NotApplied(Reason.NO_LEADER)
+
+
 def upgrade_needed(node: Node, cluster_version: int) -> Invalid:
     """Return the error for a request that needs a higher cluster version than the one in use."""
     old = [each for each in node.raft.configuration.members if (node.supported_version(each) or 0) < cluster_version]

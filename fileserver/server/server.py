@@ -20,7 +20,7 @@ from fileserver.build import build_id
 from fileserver.cluster.cluster_backend import ClusterBackend
 from fileserver.cluster.machine import SUPPORTED
 from fileserver.cluster.members import addresses_of
-from fileserver.cluster.unavailability import redirect_to_leader
+from fileserver.cluster.unavailability import redirect_to_successor
 from fileserver.config import Address, ClusterConfig, ServerConfig
 from fileserver.frontends.client_loop import STOPPING, ClientLoop
 from fileserver.frontends.limits import Limits, raise_open_files_limit
@@ -201,8 +201,8 @@ def _stop_for_client(stopped_by_client: trio.Event, stop_requested: trio.Event) 
 
 
 def _last_error(raft: Raft) -> Error:
-    """Return how the server ends conversations. If it has left the cluster, it sends clients to the leader."""
-    return redirect_to_leader(raft) if raft.is_removed else STOPPING
+    """Return how the server ends conversations. If it has left the cluster, it sends clients to another server."""
+    return redirect_to_successor(raft) if raft.is_removed else STOPPING
 
 
 async def _memcached_listeners(server: ServerConfig) -> Sequence[socket.socket]:
