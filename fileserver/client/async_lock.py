@@ -25,12 +25,13 @@ class _Tenure:
         import anyio  # noqa: PLC0415 - blocking programs needn't wait for this
 
         self.body = anyio.CancelScope()
+        self._cancelled = anyio.get_cancelled_exc_class()
         self._loop_time = anyio.current_time
         self._driver = driver
         self._contender = contender
         self._holding: Holding | None = None
         self._error: Exception | None = None
-        self._is_stopped = False
+        self._is_stopped = driver.event()
         self._is_decided = driver.event()
         self._has_ended = driver.event()
         self._task = driver.spawn(self._run, "lock")
@@ -67,9 +68,9 @@ class _Tenure:
             await self._task.join()
 
     def _stop(self) -> None:
-        if self._is_stopped:
+        if self._is_stopped.is_set():
             return
-        self._is_stopped = True
+        self._is_stopped.set()
         self._contender.stop()
         if self._holding is not None:
             self._holding.stop()
@@ -88,22 +89,30 @@ class _Tenure:
         try:
             holding = self._holding = await self._contender.acquire()
             if holding is not None:
-                if not self._is_stopped:
+                if not self._is_stopped.is_set():
                     self._set_deadline()
                     self._is_decided.set()
-                    await holding.keep(self._set_deadline)
+                    await self._keep(holding)
                 await holding.release()
         except Exception as error:  # noqa: BLE001 - the caller raises it
             self._error = self._error or error
         finally:
-            if self._holding is not None and not self._is_stopped:  # Nothing renews the lock any more.
+            if self._holding is not None and not self._is_stopped.is_set():  # Nothing renews the lock any more.
                 self.body.cancel()
             self._is_decided.set()
             self._has_ended.set()
 
+    async def _keep(self, holding: Holding) -> None:
+        try:
+            await holding.keep(self._set_deadline)
+        except self._cancelled:  # An asyncio program that ends cancels all tasks, so the block is about to end too.
+            if await self._is_stopped.wait(REPLY_SECONDS):
+                await holding.release()
+            raise
+
     def _set_deadline(self) -> None:
         """Let the event loop cancel the body when the lease ends, whatever the renewal is doing then."""
-        if self._holding is not None and not self._is_stopped:
+        if self._holding is not None and not self._is_stopped.is_set():
             self.body.deadline = self._loop_time() + self._holding.seconds_left
 
 

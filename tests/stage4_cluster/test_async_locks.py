@@ -9,7 +9,7 @@ import anyio
 import pytest
 
 from fileserver import testing
-from fileserver.client import AsyncClient, LockLostError, NotAppliedError
+from fileserver.client import AsyncClient, Client, LockLostError, NotAppliedError
 from fileserver.config import Address
 from tests.stage4_cluster.test_async_client import open_sockets, run, tasks_of  # noqa: F401 - `run` is a fixture
 from tests.stage4_cluster.test_locks import LONG, name  # noqa: F401 - `name` is a fixture
@@ -159,6 +159,25 @@ def test_the_cancellations_of_asyncio(cluster, name):
         assert asyncio.all_tasks() == {asyncio.current_task()}
 
     asyncio.run(main())
+
+
+def test_an_asyncio_program_that_ends_releases_the_locks_of_its_tasks(cluster, name):
+    async def main():
+        client, has_begun = AsyncClient(cluster.servers), asyncio.Event()
+
+        async def hold():
+            async with client, client.lock(name, lease_seconds=LONG):
+                has_begun.set()
+                await asyncio.Event().wait()
+
+        tasks = [asyncio.create_task(hold()) for _ in range(3)]
+        await has_begun.wait()
+        await until_queued(client, name, 2)
+        return tasks
+
+    assert all(task.cancelled() for task in asyncio.run(main()))
+    with Client(cluster.servers) as client:
+        assert not client.list(name)
 
 
 def test_hundreds_of_waiters_share_a_few_connections(run, name):
