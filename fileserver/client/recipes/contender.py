@@ -245,6 +245,7 @@ class Contender:
     def _leave_line(self) -> None:
         with suppress(KeyError):
             if first := self._first_in_line(self._waiters.pop(self)[0]):
+                self._place.pass_on(first._place)  # noqa: SLF001 - it is of this class
                 first._woken.set()  # noqa: SLF001 - it is of this class
 
     # Requests

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import math
 import re
+from collections import deque
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from typing import Final
@@ -45,7 +46,8 @@ class Place:
         self._call: Final = call
         self._prefix: Final = lock + _INFIX
         self._seconds: Final = seconds
-        self._is_first = False
+        self._front: deque[int] = deque()
+        """If this waiter was found to be first: the versions in the queue, beginning with its own."""
         self.is_possible = len(self._prefix) + 2 * _RANDOM_BYTES <= NAME_BYTES_MAX
         """False if the waiter has to do without the queue."""
 
@@ -78,15 +80,25 @@ class Place:
 
     def forget(self) -> None:
         """Note that the entry is gone."""
-        self.entry, self.version, self.renew_at, self._is_first = b"", 0, math.inf, False
+        self.entry, self.version, self.renew_at = b"", 0, math.inf
 
     async def predecessor(self) -> bytes | None:
         """Return the entry directly ahead of this waiter, which is the last one if it hasn't joined; None if none."""
-        if self._is_first or not self.is_possible:
+        if not self.is_possible or (self._front and self._front[0] == self.version):  # Nobody can get ahead later.
             return None
-        ahead = [each for each in await self.entries() if each[0] < (self.version or math.inf)]
-        self._is_first = bool(self.version) and not ahead  # Nobody can get ahead later.
-        return max(ahead)[1] if ahead else None
+        entries = await self.entries()
+        if ahead := [each for each in entries if each[0] < (self.version or math.inf)]:
+            return max(ahead)[1]
+        if (self.version, self.entry) in entries:
+            self._front = deque(sorted(version for version, _ in entries))
+        return None
+
+    def pass_on(self, successor: Place) -> None:
+        """After leaving, tell another waiter if it is first now. If each listed the queue, that would be quadratic."""
+        front, self._front = self._front, deque()
+        if len(front) > 1 and front[1] == successor.version:
+            front.popleft()
+            successor._front = front
 
     async def entries(self) -> list[tuple[int, bytes]]:
         """Return the version and the name of every entry; none if the queue can't be listed."""
