@@ -204,3 +204,24 @@ def test_all_waiting_tasks_learn_that_no_server_answers(run):
     with fileserver.testing.cluster() as gone:
         gone.kill()
         run(main, servers=gone.servers)
+
+
+@pytest.mark.parametrize("turns", range(1, 5))
+def test_the_client_works_after_asyncio_has_cancelled_all_tasks(cluster, folder, turns):
+    async def hold(client):
+        async with client.lock(f"{folder}lock"):
+            await asyncio.Event().wait()
+
+    async def main():
+        async with asyncio.timeout(30), AsyncClient(cluster.servers) as client:
+            started = {asyncio.create_task(client.write(f"{folder}first", "x")), asyncio.create_task(hold(client))}
+            for _ in range(turns):
+                await asyncio.sleep(0)
+            tasks = started | asyncio.all_tasks() - {asyncio.current_task()}
+            for task in tasks:
+                task.cancel()
+            await asyncio.wait(tasks)
+            version = await client.write(f"{folder}last", "goodbye")
+            assert (await client.stat(f"{folder}last")).version == version
+
+    asyncio.run(main())

@@ -185,7 +185,9 @@ class _Task:
 
             trio.lowlevel.spawn_system_task(self._run, function, name=name)
         else:
-            task = asyncio.create_task(self._run(function), name=name)
+            coroutine = self._run_under_asyncio(function)
+            coroutine.send(None)  # A task that is cancelled before its first step would run no line at all.
+            task = asyncio.Task(coroutine, name=name)  # The loop's task factory might run it before `spawn` returns.
             _asyncio_tasks.add(task)
             task.add_done_callback(_asyncio_tasks.discard)
 
@@ -194,6 +196,14 @@ class _Task:
 
     async def join(self) -> None:
         await self._ended.wait()
+
+    async def _run_under_asyncio(self, function: Callable[[], Awaitable[None]]) -> None:
+        """Let the function begin, and so clean up, even if the program cancels all tasks right now."""
+        try:
+            await asyncio.sleep(0)
+        except asyncio.CancelledError:
+            self._scope.cancel()
+        await self._run(function)
 
     async def _run(self, function: Callable[[], Awaitable[None]]) -> None:
         try:
