@@ -225,3 +225,13 @@ def test_the_client_works_after_asyncio_has_cancelled_all_tasks(cluster, folder,
             assert (await client.stat(f"{folder}last")).version == version
 
     asyncio.run(main())
+
+
+def test_a_change_that_cannot_be_encoded_does_not_affect_the_next(run, folder):
+    async def main(client):
+        with pytest.raises(BadRequestError):
+            await client.write(f"{folder}file", "never", expires_in_seconds=10**5000)
+        version = await client.write(f"{folder}file", "x")
+        assert (await client.stat(f"{folder}file")).version == version
+
+    run(main)

@@ -149,6 +149,7 @@ class Connection:
                 sent.append((call, self._encode(call, len(sent), pieces)))
             except BadRequestError as error:
                 call.error = error
+                self._identities.forget(len(sent))
         try:
             await self.stream.send(pieces, silence_seconds)
             if sent and sent[0][0].source is not None:

@@ -36,3 +36,7 @@ class Identities:
             client, number = urlsafe_b64encode(self._driver.random_bytes(_RANDOM_BYTES)), 0
         self._last[position] = client, number + 1, now
         return RequestId(client, number + 1)
+
+    def forget(self, position: int) -> None:
+        """Take another name next time, since the last number wasn't sent. The cluster would refuse the one after it."""
+        self._last.pop(position, None)
