@@ -235,3 +235,21 @@ def test_a_change_that_cannot_be_encoded_does_not_affect_the_next(run, folder):
         assert (await client.stat(f"{folder}file")).version == version
 
     run(main)
+
+
+def test_requests_that_make_the_server_hang_up_do_not_use_up_the_time_of_others():
+    async def main(servers):
+        async def work(number):
+            if number % 2:
+                await client.append("file", "x")
+                return
+            with pytest.raises(BadRequestError, match="larger than"):
+                await client.write("large", bytes(1025))
+
+        async with AsyncClient(servers, timeout_seconds=6) as client:
+            async with tasks_of(work, 1600):
+                pass
+            assert (await client.read("file")).content == b"x" * 800
+
+    with fileserver.testing.cluster(max_file_bytes=1024) as small:
+        anyio.run(main, small.servers)

@@ -11,6 +11,7 @@ from fileserver.client.core.call import Call
 from fileserver.client.core.driver import Channel, Driver
 from fileserver.client.core.failures import (
     AttemptError,
+    BatchCutShortError,
     LateReplyError,
     NoConnectionError,
     NoReplyError,
@@ -32,6 +33,7 @@ from fileserver.client.errors import (
 from fileserver.config import Address
 from fileserver.model.answers import DumpHead, EventPage, FilePage, Status
 from fileserver.model.commands import Proposal
+from fileserver.model.errors import Invalid
 from fileserver.model.queries import GetStatus, SignIn
 from fileserver.protocol.encoder import encode_line
 from fileserver.protocol.reply_parser import End, Item, Streamed
@@ -172,7 +174,7 @@ class Connection:
                             if index + 1 == len(sent):  # Nobody needs the other replies.
                                 return None
             except (AttemptError, ClientError) as error:
-                return _fail([call for call, _ in sent[index:]], error)
+                return _fail([call for call, _ in sent[index:]], _blame(error, sent[: index + 1]))
         self.is_reusable = is_reusable
         return None
 
@@ -295,6 +297,13 @@ class Connection:
         except AttemptError:
             return False
         return True
+
+
+def _blame(error: Exception, answered: Sequence[tuple[Call, int]]) -> Exception:
+    """Return the error for the rest of a batch. A server closes the connection after some bad requests."""
+    if type(error) is NoReplyError and any(isinstance(call.refusal, Invalid) for call, _ in answered[-2:]):
+        return BatchCutShortError(f"{error}, after refusing another request")
+    return error
 
 
 def _fail(calls: Sequence[Call], error: Exception) -> None:

@@ -68,6 +68,12 @@ class LateReplyError(NoReplyError):
     """A server that works has the request, but hasn't replied."""
 
 
+class BatchCutShortError(AttemptError):
+    """The server closed the connection after refusing an earlier request. That is no failure of the server."""
+
+    importance = 0
+
+
 class QueuedTooLongError(AttemptError):
     """The request's time ran out while it waited for others of the same client."""
 

@@ -14,7 +14,7 @@ import math
 from collections.abc import Sequence
 
 from fileserver.client.core.driver import Driver
-from fileserver.client.core.failures import AttemptError, LateReplyError, NoConnectionError
+from fileserver.client.core.failures import AttemptError, BatchCutShortError, LateReplyError, NoConnectionError
 from fileserver.client.errors import ClientError, NotAppliedError, OutcomeUnknownError, UnreachableError
 from fileserver.config import Address
 
@@ -96,10 +96,12 @@ class Retries:
             NotAppliedError: there won't be another one.
             OutcomeUnknownError: nor will there, and an earlier one may have changed something.
         """
-        self._failures += 1
-        self._late_replies += isinstance(failure, LateReplyError)
         if failure.maybe_applied:
             self._unsettled = failure
+        if isinstance(failure, BatchCutShortError) and self.left_seconds > 0:
+            return 0.0
+        self._failures += 1
+        self._late_replies += isinstance(failure, LateReplyError)
         if failure.importance >= self._reported.importance:
             self._reported = failure
         self.redirect = failure.redirect

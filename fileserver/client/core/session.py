@@ -17,7 +17,7 @@ from typing import Final, TypeVar
 from fileserver.client.core.call import Call
 from fileserver.client.core.connection import Connection
 from fileserver.client.core.driver import Driver
-from fileserver.client.core.failures import AttemptError, NoConnectionError, NoReplyError
+from fileserver.client.core.failures import AttemptError, BatchCutShortError, NoConnectionError, NoReplyError
 from fileserver.client.core.messages import Reply
 from fileserver.client.core.retries import Patience, Retries
 from fileserver.client.core.servers import Auth, Servers
@@ -175,7 +175,7 @@ class Session:
                 self._patience.learn(connection.reply_seconds)
             self._idle.append(connection)
             return
-        if failure is not None and failure.redirect is None:
+        if failure is not None and failure.redirect is None and not isinstance(failure, BatchCutShortError):
             self.servers.avoid(connection)
         connection.close()
 
