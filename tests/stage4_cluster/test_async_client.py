@@ -2,8 +2,11 @@
 
 import asyncio
 import inspect
+import io
 import os
 import random
+import threading
+import time
 from contextlib import asynccontextmanager, suppress
 from pathlib import Path
 
@@ -12,6 +15,7 @@ import pytest
 
 import fileserver.testing
 from fileserver.client import AsyncClient, BadRequestError, Client, NoSuchFileError, UnreachableError, VersionError
+from fileserver.client.drivers import asynchronous as driver
 from fileserver.client.users import AsyncUsers, Users
 
 
@@ -253,3 +257,49 @@ def test_requests_that_make_the_server_hang_up_do_not_use_up_the_time_of_others(
 
     with fileserver.testing.cluster(max_file_bytes=1024) as small:
         anyio.run(main, small.servers)
+
+
+def test_a_download_that_asyncio_has_cancelled_leaves_the_file_alone(cluster, folder, monkeypatch):
+    monkeypatch.setattr(driver, "_BLOCKED_SECONDS", 60)
+    has_begun = threading.Event()
+
+    class SlowFile(io.BytesIO):
+        def write(self, data):
+            has_begun.set()
+            time.sleep(0.1)
+            return super().write(data)
+
+    async def main():
+        async with AsyncClient(cluster.servers) as client:
+            await client.write(f"{folder}file", "content")
+            file = SlowFile()
+            task = asyncio.create_task(client.read_into(f"{folder}file", file))
+            assert await asyncio.to_thread(has_begun.wait, 60)
+            task.cancel()
+            await asyncio.wait([task])
+            assert file.getvalue() == b"content"  # The write is over, and doesn't come later.
+
+    asyncio.run(main())
+
+
+def test_an_upload_from_a_stalled_pipe_can_be_cancelled(run, folder, monkeypatch):
+    monkeypatch.setattr(driver, "_BLOCKED_SECONDS", 0.01)
+    has_stalled, may_go_on, has_gone_on = threading.Event(), threading.Event(), threading.Event()
+
+    class Pipe:
+        def read(self, _size):
+            has_stalled.set()
+            may_go_on.wait(60)
+            has_gone_on.set()
+            return b""
+
+    async def main(client):
+        async with anyio.create_task_group() as group:
+            group.start_soon(client.write, f"{folder}file", Pipe())
+            assert await anyio.to_thread.run_sync(has_stalled.wait, 60)
+            group.cancel_scope.cancel()
+        assert not has_gone_on.is_set()
+        may_go_on.set()
+        assert not await client.list(folder)
+
+    run(main)

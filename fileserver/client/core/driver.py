@@ -85,7 +85,7 @@ class Driver(Protocol):
         """Return a context in which cleaning up can wait, although the task has been cancelled."""
 
     async def run_blocking(self, function: Callable[[], T]) -> T:
-        """Call a function that may block, such as reading from a file."""
+        """Call a function that may block, such as reading from a file. A cancellation waits briefly for its end."""
 
     async def resolve(self, host: str, until: float) -> tuple[str, ...]:
         """Return the IP addresses of a host. Raises NoConnectionError."""

@@ -43,7 +43,7 @@ async def upload(session: Session, command: Write | Cas | Append, file: Readable
     """Send a command with the content of a file, from its position to its end."""
     source = _FileSource(session.driver)
     try:
-        if (content := await session.driver.run_blocking(partial(source.open, file))) is not None:
+        if (content := await source.open(file)) is not None:
             return await session.call(Proposal((replace(command, content=content),)))
         call = Call(Proposal((command,)))
         call.source, call.is_long = source, True
@@ -63,23 +63,23 @@ class _FileSource:
         self._start = 0
         self._is_temporary = False
 
-    def open(self, file: Readable) -> bytes | None:
+    async def open(self, file: Readable) -> bytes | None:
         """Return the content if it is small. Otherwise prepare to read it."""
-        head = _read(file, LONG_BYTES)
-        if len(head) < LONG_BYTES:
-            return head
+        run_blocking = self._driver.run_blocking
+        piece = await run_blocking(partial(_read, file, LONG_BYTES))
+        if len(piece) < LONG_BYTES:
+            return piece
         if getattr(file, "seekable", bool)():
             self._file = file  # type: ignore[assignment]
-            self._start = self._file.tell() - len(head)
+            self._start = await run_blocking(self._file.tell) - len(piece)
         else:
             from tempfile import TemporaryFile  # noqa: PLC0415 - it takes time, and few need it
 
             self._file, self._is_temporary = TemporaryFile(), True  # noqa: SIM115 - `close` closes it
-            while head:
-                self._file.write(head)
-                head = _read(file, PIECE_BYTES)
-        self._file.seek(0, io.SEEK_END)
-        self.size_bytes = self._file.tell() - self._start
+            while piece:  # A piece at a time, so that a cancellation ends this.
+                await run_blocking(partial(self._file.write, piece))
+                piece = await run_blocking(partial(_read, file, PIECE_BYTES))
+        self.size_bytes = await run_blocking(self._find_end) - self._start
         if self.size_bytes < LONG_BYTES:  # A device such as /dev/zero, or a file that was truncated.
             raise OSError(errno.EINVAL, "the size of the file can't be determined, so it wasn't sent")
         return None
@@ -92,6 +92,10 @@ class _FileSource:
         """Remove the temporary file, if there is one."""
         if self._is_temporary:
             self._file.close()
+
+    def _find_end(self) -> int:
+        self._file.seek(0, io.SEEK_END)
+        return self._file.tell()
 
     def _read_at(self, offset: int) -> bytes:
         if self._file.tell() != self._start + offset:

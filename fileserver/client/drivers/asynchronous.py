@@ -7,6 +7,7 @@ import math
 import os
 import socket
 import ssl
+import threading
 from collections.abc import Awaitable, Callable
 from contextlib import AbstractContextManager
 from functools import partial
@@ -27,6 +28,9 @@ from fileserver.config import Address
 T = TypeVar("T")
 _OPERATIONS_PER_TURN: Final = 16
 """After so many operations on a socket that didn't have to wait, other tasks get a turn."""
+_BLOCKED_SECONDS = 1.0
+"""How long a cancellation waits for a call in a thread, which uses the caller's file. A pipe may block forever."""
+_POLL_SECONDS: Final = 0.002
 _asyncio_tasks: Final[set[asyncio.Task[None]]] = set()
 """The event loop keeps only weak references to them."""
 
@@ -47,7 +51,22 @@ class AnyioDriver(SystemDriver):
         return anyio.CancelScope(shield=True)
 
     async def run_blocking(self, function: Callable[[], T]) -> T:
-        return await anyio.to_thread.run_sync(function)
+        running, is_cancelled = threading.Lock(), False
+
+        def call() -> T:
+            with running:
+                if is_cancelled:
+                    raise InterruptedError
+                return function()
+
+        try:
+            return await anyio.to_thread.run_sync(call, abandon_on_cancel=True)
+        except anyio.get_cancelled_exc_class():
+            is_cancelled = True
+            with anyio.move_on_after(_BLOCKED_SECONDS, shield=True):
+                while running.locked():  # noqa: ASYNC110 - the thread can't set an event of a loop that may have ended
+                    await anyio.sleep(_POLL_SECONDS)
+            raise
 
     async def resolve(self, host: str, until: float) -> tuple[str, ...]:
         if is_ip_address(host):
