@@ -15,6 +15,7 @@ import pytest
 
 import fileserver.testing
 from fileserver.client import AsyncClient, BadRequestError, Client, NoSuchFileError, UnreachableError, VersionError
+from fileserver.client.core import retries
 from fileserver.client.drivers import asynchronous as driver
 from fileserver.client.users import AsyncUsers, Users
 
@@ -241,7 +242,10 @@ def test_a_change_that_cannot_be_encoded_does_not_affect_the_next(run, folder):
     run(main)
 
 
-def test_requests_that_make_the_server_hang_up_do_not_use_up_the_time_of_others():
+def test_requests_that_make_the_server_hang_up_do_not_make_others_back_off(monkeypatch):
+    for name in ("PATIENCE_SECONDS", "_PAUSE_SECONDS_MIN", "_PAUSE_SECONDS_MAX"):
+        monkeypatch.setattr(retries, name, 1000)  # A single pause would exceed the timeout.
+
     async def main(servers):
         async def work(number):
             if number % 2:
@@ -250,10 +254,10 @@ def test_requests_that_make_the_server_hang_up_do_not_use_up_the_time_of_others(
             with pytest.raises(BadRequestError, match="larger than"):
                 await client.write("large", bytes(1025))
 
-        async with AsyncClient(servers, timeout_seconds=6) as client:
-            async with tasks_of(work, 1600):
+        async with AsyncClient(servers) as client:
+            async with tasks_of(work, 20):
                 pass
-            assert (await client.read("file")).content == b"x" * 800
+            assert (await client.read("file")).content == b"x" * 10
 
     with fileserver.testing.cluster(max_file_bytes=1024) as small:
         anyio.run(main, small.servers)
