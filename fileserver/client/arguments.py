@@ -5,6 +5,7 @@ from __future__ import annotations
 import operator
 import re
 from collections.abc import Iterable
+from mmap import mmap
 from typing import TypeAlias
 
 from fileserver.client.errors import BadRequestError
@@ -18,7 +19,7 @@ from fileserver.protocol.telnet import ESCAPE
 
 ServerList: TypeAlias = str | Address | Iterable[str | Address]
 """Text can list several addresses, separated by commas or spaces."""
-Content: TypeAlias = bytes | bytearray | memoryview | str
+Content: TypeAlias = bytes | bytearray | memoryview | mmap | str
 
 _breaks_the_line = re.compile(rb"[\x00-\x20\x7f]").search
 

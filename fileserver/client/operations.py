@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 from contextlib import suppress
+from mmap import mmap
 from typing import Any, Final
 
 from fileserver.client.arguments import (
@@ -34,8 +35,8 @@ from fileserver.model.queries import ChangeMembers, Compare, GetStatus, ListFile
 DEFAULT_TIMEOUT_SECONDS: Final = 20.0
 """Longer than a server's own request_timeout, because its error says more than a timeout here."""
 PAGE_FILES: Final = 1000
-_IN_MEMORY: Final = (bytes, str)
-"""The usual types of content. Ruling them out first is much faster than asking whether something is `Readable`."""
+_IN_MEMORY: Final = (bytes, str, mmap)
+"""Content that is sent whole, although a memory map can also be read. Asking for `Readable` is much slower."""
 
 
 class Operations:

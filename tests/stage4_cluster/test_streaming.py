@@ -2,6 +2,7 @@
 
 import hashlib
 import io
+import mmap
 import random
 import tracemalloc
 
@@ -152,3 +153,10 @@ def test_a_scan_misses_nothing_if_the_last_file_of_a_page_is_deleted(client, mon
         assert file.name == names.pop(0)
         client.delete(file.name)
     assert not names
+
+
+def test_a_memory_map_is_sent_whole_wherever_its_position_is(client):
+    with mmap.mmap(-1, 5) as memory:
+        memory.write(b"hello")
+        client.write("mapped", memory)
+    assert client.read("mapped").content == b"hello"
