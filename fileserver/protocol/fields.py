@@ -65,7 +65,7 @@ def _quota_prefix(word: bytes) -> bytes:
 
 
 def _quota_limit(word: bytes) -> int:
-    limit: int = COUNT.parse(word)
+    limit: int = _number("the quota").parse(word)
     if limit > MAX_EXPTIME_SECONDS:
         raise LineError(f"a quota is at most {MAX_EXPTIME_SECONDS}; 0 means any number")
     return limit

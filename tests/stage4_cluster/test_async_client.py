@@ -307,3 +307,11 @@ def test_an_upload_from_a_stalled_pipe_can_be_cancelled(run, folder, monkeypatch
         assert not await client.list(folder)
 
     run(main)
+
+
+def test_a_negative_quota_is_called_a_quota(run):
+    async def main(client):
+        with pytest.raises(BadRequestError, match="the quota is not a whole number"):
+            await client.users.set_quota("shop/", files_max=-1)
+
+    run(main)
