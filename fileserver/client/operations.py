@@ -84,6 +84,8 @@ class Operations:
 
         Here and in `cas` and `append`, the content can be a binary file object, which is sent in constant memory.
         """
+        if type(content) is bytes:  # The most frequent change saves two calls.
+            return expect(int, await self._session.call(Proposal((write_command(name, content, expires_in_seconds),))))
         return await self._put(write_command(name, _inline(content), expires_in_seconds), content)
 
     async def cas(

@@ -36,7 +36,8 @@ class Patience:
 
     def learn(self, reply_seconds: float) -> None:
         """Take into account how long a reply took."""
-        self.seconds = max(PATIENCE_SECONDS, 2 * reply_seconds, self.seconds / 2)
+        if self.seconds != PATIENCE_SECONDS or 2 * reply_seconds > PATIENCE_SECONDS:  # Rarely, and `max` is slow.
+            self.seconds = max(PATIENCE_SECONDS, 2 * reply_seconds, self.seconds / 2)
 
 
 class Retries:

@@ -36,7 +36,7 @@ class Stream:
             left: bytes | memoryview = data
             while left:
                 self._heard_at, self._in_flight = self._now(), None
-                seconds, count = min(silence_seconds, _LOOK_SECONDS), 0
+                seconds, count = _LOOK_SECONDS if silence_seconds > _LOOK_SECONDS else silence_seconds, 0  # noqa: FURB136 - faster
                 while not count:
                     try:
                         count = await self.channel.send(left, seconds)
@@ -48,7 +48,7 @@ class Stream:
     async def fill(self, silence_seconds: float) -> None:
         """Wait for more bytes, and feed them to the `reader`. Cancelling this loses nothing."""
         self._heard_at, self._in_flight = self._now(), None
-        seconds, chunk = min(silence_seconds, _LOOK_SECONDS), None
+        seconds, chunk = _LOOK_SECONDS if silence_seconds > _LOOK_SECONDS else silence_seconds, None  # noqa: FURB136 - faster
         while chunk is None:
             try:
                 chunk = await self.channel.receive(seconds)
