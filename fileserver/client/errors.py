@@ -42,7 +42,7 @@ class DeniedError(BadRequestError):
 
 
 class NotAppliedError(ClientError):
-    """No server carried out the request in time. Nothing was changed."""
+    """No server executed the request in time. Nothing was changed."""
 
 
 class UnreachableError(NotAppliedError):
