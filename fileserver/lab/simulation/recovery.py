@@ -18,12 +18,13 @@ from fileserver.lab.simulation.cluster.server import SimulatedServer
 from fileserver.lab.simulation.cluster.users import Operator
 from fileserver.lab.simulation.cluster.watching_client import WatchingClient
 from fileserver.lab.simulation.environment import Environment
+from fileserver.lab.simulation.programs.program import Program
 from fileserver.store.formats.snapshot_chunks import CLIENTS, QUOTAS, UPLOAD, USERS
 from fileserver.store.history import CHANGE_BYTES
 from raftnode.disk_tasks.snapshot_keeper import NO_ROOM_PAUSE_US
 from statemachine.roles.candidacy import FOUNDING_PATIENCE
 
-AnyClient: TypeAlias = SimulatedClient | WatchingClient | Operator | ScriptedClient
+AnyClient: TypeAlias = SimulatedClient | WatchingClient | Operator | ScriptedClient | Program
 
 RESTART_US = 2_000_000
 ELECTIONS = 3

@@ -21,6 +21,8 @@ from fileserver.lab.simulation.cluster.verifying_client import VerifyingClient
 from fileserver.lab.simulation.cluster.watching_client import WatchingClient
 from fileserver.lab.simulation.environment import Cluster, Environment
 from fileserver.lab.simulation.options import Load, RunOptions
+from fileserver.lab.simulation.programs.program import Program
+from fileserver.lab.simulation.programs.requests import RequestingProgram
 from fileserver.lab.simulation.recovery import AnyClient, check_recovery
 from fileserver.lab.simulation.runs import settings
 from fileserver.lab.simulation.watcher import Watcher
@@ -75,6 +77,12 @@ class Simulation:
             (VerifyingClient, "verifier", load.verifiers),
         ):
             self.clients += [kind(self.environment, self.servers, f"{name}-{number}") for number in range(count)]
+        self.programs: list[Program] = [
+            kind(self.environment, self.servers, number)
+            for kind, count in ((RequestingProgram, load.programs),)
+            for number in range(count)
+        ]
+        self.clients += self.programs
         self.faults = self.faults_class(self.environment, self.servers)
         self.recovery_us = 0
         """How long after the end of all faults the last server worked again."""
@@ -106,7 +114,9 @@ class Simulation:
         self.recovery_us = check_recovery(self.environment, self.servers, self.clients)
 
     def drop(self) -> None:
-        """End all servers without further checks."""
+        """End all servers and programs without further checks."""
+        for program in self.programs:
+            program.drop()
         for server in self.servers.values():
             server.drop()
 

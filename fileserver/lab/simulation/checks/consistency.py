@@ -28,7 +28,15 @@ import attrs
 from fileserver.lab.replies import Reply
 from fileserver.lab.simulation.checks.history import HistoryChecker, HistoryLimits
 from fileserver.lab.simulation.checks.model import Applied, FilesModel, FileState, Outcome
-from fileserver.lab.simulation.checks.requests import CACHED, LOCK, Request, Violation, bytes_in, in_one_piece
+from fileserver.lab.simulation.checks.requests import (
+    ANY_IDENTITY,
+    CACHED,
+    LOCK,
+    Request,
+    Violation,
+    bytes_in,
+    in_one_piece,
+)
 from fileserver.model.commands import Append, Cas, Command, Delete, Result, Touch, Write, name_in
 from fileserver.model.contents import pieces_of
 from fileserver.model.errors import DENIED, TOO_LARGE, UPLOAD_LOST, Error
@@ -185,7 +193,8 @@ class ConsistencyChecker:
             raise Violation(f"a change was made before it was asked for: {applied}")
         self._ahead_us = min(self._ahead_us, self.model.clock_us - request.called_us)
         sent = tuple(map(self._as_sent, commands))
-        made = sent if proposal.is_transaction else sent[0], proposal.once, applied.client
+        once = ANY_IDENTITY if request.once is ANY_IDENTITY else proposal.once
+        made = sent if proposal.is_transaction else sent[0], once, applied.client
         if made != (request.operation, request.once, request.by):
             raise Violation(f"another change was made than was asked for: {applied} for {request}")
 

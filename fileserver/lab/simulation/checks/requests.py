@@ -14,6 +14,8 @@ from fileserver.model.values import replace
 LOCK = b"lock-1"
 CACHED = b"cache-"
 """The lock, and the prefix of memcached's keys. Their clients have checks of their own, and make no `Request`."""
+ANY_IDENTITY = RequestId(b"", 0)
+"""Stands for the identity that the product's client gives a change."""
 
 Operation: TypeAlias = TransactionCommand | tuple[TransactionCommand, ...] | Read | Stat | ListFiles | Log | ReadEntry
 """A tuple is a transaction. An `Append` has 0 as its limit, since the server sets that."""

@@ -142,50 +142,15 @@ class SimulatedClient(ConnectedClient):
             self.think()
 
     def _judge(self, request: Request, reply: Reply) -> None:
-        word, fields, content = reply.word, reply.fields, reply.content
-        environment, consistency = self._environment, self._environment.consistency
-        environment.note("told", self._number, reply.line)
+        self._environment.note("told", self._number, reply.line)
         if gives_reason(reply, Reason.CLIENT_UNKNOWN):
             self._source.begin_again(request)
-        is_error = word == b"ERR_CMD_ERR" and request.commands and not gives_reason(reply, Reason.OVER_QUOTA)
-        is_over_limit = is_error and not consistency.too_large(request)  # Another server may have a higher one.
-        if request.once is not None and (is_over_limit or word in (b"ERR_BUSY", b"ERR_INTERNAL")):
+        if request.once is not None and (
+            reply.word in (b"ERR_BUSY", b"ERR_INTERNAL") or _is_over_limit(self._environment, request, reply)
+        ):
             self._unsettled.append(request)
-            return
-        environment.record(request, reply)
-        if is_error and not is_over_limit:
-            return
-        if is_over_limit or word == b"ERR_BUSY" or (word == b"ERR_INTERNAL" and fields[:2] == [b"not", b"applied:"]):
-            consistency.refused(request)
-        elif word == b"ERR_INTERNAL" and fields[:2] == [b"outcome", b"unknown:"]:
-            environment.unknown += 1
-        elif request.is_about_the_past:
-            consistency.saw_past(request, reply)
-        elif word == b"OK":
-            version = int(fields[0]) if fields else 0
-            self._source.learn(request.name, version)
-            consistency.changed(request, version)
-        elif word == b"ERR_CMD_ERR" and gives_reason(reply, Reason.OVER_QUOTA):
-            consistency.changed(request, OVER_QUOTA)
-        elif word == b"ERR_DENIED":
-            consistency.denied(request)
-        elif word == b"ERR_VERSION":
-            self._source.learn(request.name, int(fields[0]))
-            consistency.changed(request, WrongVersion(int(fields[0])))
-        elif word == b"ERR_FILE_NOT_FOUND":
-            self._source.learn(request.name, 0)
-            if request.commands:
-                consistency.changed(request, NOT_FOUND)
-            else:
-                consistency.saw_none(request)
-        elif word in (b"CONTENTS", b"STAT"):
-            version, size, exptime = map(int, fields)
-            self._source.learn(request.name, version)
-            consistency.saw(request, version, size, exptime, content if word == b"CONTENTS" else None)
-        elif word == b"LIST":
-            consistency.saw_list(request, [_listed(each) for each in content.splitlines()])
         else:
-            raise Violation(f"a reply that isn't one: {reply.line!r} to {request}")
+            judge(self._environment, self._source, request, reply)
 
 
 class Probe(SimulatedClient):
@@ -215,6 +180,55 @@ class Probe(SimulatedClient):
         if reply.word not in (b"ERR_BUSY", b"ERR_INTERNAL"):
             self._left.pop()
             self.stopped = not self._left
+
+
+def judge(environment: Environment, source: RequestSource, request: Request, reply: Reply) -> None:
+    """Record and check the last reply to a request, and tell the request's source the version in it."""
+    word, fields, content, consistency = reply.word, reply.fields, reply.content, environment.consistency
+    environment.record(request, reply)
+    is_over_limit = _is_over_limit(environment, request, reply)
+    if _is_too_large(request, reply) and not is_over_limit:
+        return
+    if is_over_limit or word == b"ERR_BUSY" or (word == b"ERR_INTERNAL" and fields[:2] == [b"not", b"applied:"]):
+        consistency.refused(request)
+    elif word == b"ERR_INTERNAL" and fields[:2] == [b"outcome", b"unknown:"]:
+        environment.unknown += 1
+    elif request.is_about_the_past:
+        consistency.saw_past(request, reply)
+    elif word == b"OK":
+        version = int(fields[0]) if fields else 0
+        source.learn(request.name, version)
+        consistency.changed(request, version)
+    elif word == b"ERR_CMD_ERR" and gives_reason(reply, Reason.OVER_QUOTA):
+        consistency.changed(request, OVER_QUOTA)
+    elif word == b"ERR_DENIED":
+        consistency.denied(request)
+    elif word == b"ERR_VERSION":
+        source.learn(request.name, int(fields[0]))
+        consistency.changed(request, WrongVersion(int(fields[0])))
+    elif word == b"ERR_FILE_NOT_FOUND":
+        source.learn(request.name, 0)
+        if request.commands:
+            consistency.changed(request, NOT_FOUND)
+        else:
+            consistency.saw_none(request)
+    elif word in (b"CONTENTS", b"STAT"):
+        version, size, exptime = map(int, fields)
+        source.learn(request.name, version)
+        consistency.saw(request, version, size, exptime, content if word == b"CONTENTS" else None)
+    elif word == b"LIST":
+        consistency.saw_list(request, [_listed(each) for each in content.splitlines()])
+    else:
+        raise Violation(f"a reply that isn't one: {reply.line!r} to {request}")
+
+
+def _is_too_large(request: Request, reply: Reply) -> bool:
+    return reply.word == b"ERR_CMD_ERR" and bool(request.commands) and not gives_reason(reply, Reason.OVER_QUOTA)
+
+
+def _is_over_limit(environment: Environment, request: Request, reply: Reply) -> bool:
+    """Return whether a change was refused before it got into the log. Another server may have a higher limit."""
+    return _is_too_large(request, reply) and not environment.consistency.too_large(request)
 
 
 def gives_reason(reply: Reply, reason: Reason) -> bool:

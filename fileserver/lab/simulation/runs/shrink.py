@@ -29,6 +29,7 @@ CALM: Mapping[str, Value] = {
     "big": 0.0,
     "pipelined": 0.0,
     "expires": 0.0,
+    "programs": 0,
     "lockers": 0,
     "memcached": 0,
     "careless": 0,
