@@ -7,11 +7,13 @@ simulated: bytes between clients and servers, messages between servers, the file
 * ``environment``: what servers, clients and faults share.
 * ``server``: a server whose disk and clock outlive its process.
 * ``clients``, ``watching_client``, ``users``: clients of the line protocol; ``request_source`` draws what they ask for.
-* ``lock_client``, ``memcached_client``, ``verifying_client``, ``careless_client``: one feature each, as scripts.
+* ``memcached_client``, ``verifying_client``, ``careless_client``: one feature each, as scripts.
+* ``programs``: the product's own client on a simulated ``driver``: requests, locks, watches and mirrors.
 * ``network``, ``disks``, ``simulated_time``, ``runtime``: what a server finds around it.
 * ``faults``: crashes, partitions, pauses, disk errors and the like.
 * ``options``, ``settings``: what is drawn from the seed, and how to write it on the command line.
 * ``consistency``, ``history``: check files and replies against ``model``, a second and simpler store.
+* ``locks``, ``timeline``: check who holds a lock, and what watches and mirrors show.
 * ``durability``: checks votes and commits, and what servers remember when they restart.
 * ``recovery``: checks that the cluster works again once faults have ended.
 * ``run``, ``campaign``, ``shrink``: run one seed; run many; make a failing run smaller.

@@ -17,6 +17,7 @@ from fileserver.lab.replies import Reply
 from fileserver.lab.simulation.checks.consistency import ConsistencyChecker
 from fileserver.lab.simulation.checks.durability import DurabilityChecker
 from fileserver.lab.simulation.checks.history import HistoryLimits
+from fileserver.lab.simulation.checks.locks import LockChecker
 from fileserver.lab.simulation.checks.lost_majority import Log
 from fileserver.lab.simulation.checks.requests import Request
 from fileserver.lab.simulation.cluster.network import Deliver, SimulatedNetwork
@@ -80,6 +81,7 @@ class Environment:
             self.clocks.fastest_us, HistoryLimits(options.history_bytes, options.history_changes)
         )
         self.consistency.max_file_bytes.add(options.max_file_bytes)
+        self.locks = LockChecker(self.consistency)
         self.initial_names: Iterator[bytes] = (b"file-%d" % number for number in range(load.initial_files))
         """Files that a client has yet to write when the run begins."""
         self.digest = 0

@@ -66,8 +66,10 @@ class Load:
     """The fraction of writes that give the file flags, as memcached's clients do, unless the client is insistent."""
     programs: int = 0
     """The number of programs that make requests with the product's client, and cancel some."""
+    followers: int = 0
+    """The number of programs that follow changes with the product's client: a mirror, a watch, and so on in turn."""
     lockers: int = 0
-    """The number of clients that compete for a lock."""
+    """The number of programs that compete for a lock. Every third one does that as version 0.2.0 did."""
     memcached: int = 0
     """The number of clients that speak memcached's protocol."""
     careless: int = 0

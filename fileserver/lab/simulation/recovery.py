@@ -86,6 +86,8 @@ class _Recovery:
             client.stopped = True
         bound_us = SETTLED_US + self._snapshot_us()
         if not self._loop.run_while(lambda: not self._is_settled(), self._loop.now_us + bound_us):
+            if busy := [each.name for each in self._clients if isinstance(each, Program) and not each.is_idle]:
+                raise Violation(f"{busy} still wait after {bound_us / 1e6:g} s without faults: {self._describe()}")
             raise Violation(f"the servers were not equal within {bound_us / 1e6:g} s: {self._describe()}")
         running = [server for server in self._servers if server.up]
         for server in running:

@@ -6,21 +6,22 @@ and the cluster has to recover (:mod:`fileserver.lab.simulation.recovery`).
 
 from __future__ import annotations
 
+from itertools import cycle
 from typing import ClassVar
 
-from fileserver.client.lease import Lease
 from fileserver.lab.simulation.cluster.careless_client import CarelessClient
 from fileserver.lab.simulation.cluster.clients import SimulatedClient
 from fileserver.lab.simulation.cluster.faults import FaultInjector
-from fileserver.lab.simulation.cluster.lock_client import LockClient
 from fileserver.lab.simulation.cluster.memcached_client import MemcachedClient
 from fileserver.lab.simulation.cluster.network import SimulatedNetwork
 from fileserver.lab.simulation.cluster.server import SimulatedServer
 from fileserver.lab.simulation.cluster.users import Operator, UserClient
 from fileserver.lab.simulation.cluster.verifying_client import VerifyingClient
 from fileserver.lab.simulation.cluster.watching_client import WatchingClient
-from fileserver.lab.simulation.environment import Cluster, Environment
+from fileserver.lab.simulation.environment import Environment
 from fileserver.lab.simulation.options import Load, RunOptions
+from fileserver.lab.simulation.programs.followers import MirroringProgram, ObservingProgram, WatchingProgram
+from fileserver.lab.simulation.programs.locks import LockingProgram, OldLockingProgram
 from fileserver.lab.simulation.programs.program import Program
 from fileserver.lab.simulation.programs.requests import RequestingProgram
 from fileserver.lab.simulation.recovery import AnyClient, check_recovery
@@ -69,8 +70,6 @@ class Simulation:
         self.clients += [UserClient(self.environment, self.servers, user) for user in range(load.users)]
         if load.users:
             self.clients.append(Operator(self.environment, self.servers, load.users))
-        leases: dict[Lease, Cluster] = {}
-        self.clients += [LockClient(self.environment, self.servers, number, leases) for number in range(load.lockers)]
         for kind, name, count in (
             (MemcachedClient, "memcached", load.memcached),
             (CarelessClient, "careless", load.careless),
@@ -79,8 +78,13 @@ class Simulation:
             self.clients += [kind(self.environment, self.servers, f"{name}-{number}") for number in range(count)]
         self.programs: list[Program] = [
             kind(self.environment, self.servers, number)
-            for kind, count in ((RequestingProgram, load.programs),)
-            for number in range(count)
+            for kinds, count in (
+                ((RequestingProgram,), load.programs),
+                ((LockingProgram, LockingProgram, OldLockingProgram), load.lockers),
+                ((ObservingProgram,), min(load.lockers, 1)),
+                ((MirroringProgram, WatchingProgram), load.followers),
+            )
+            for number, kind in zip(range(count), cycle(kinds))
         ]
         self.clients += self.programs
         self.faults = self.faults_class(self.environment, self.servers)

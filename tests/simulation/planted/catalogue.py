@@ -6,6 +6,7 @@ from typing import Final
 
 from tests.simulation.planted import (
     application,
+    client,
     consensus,
     disk,
     features,
@@ -37,6 +38,7 @@ BUGS: Final[dict[str, type[BuggyServer]]] = {
         replies,
         features,
         proposals,
+        client,
     )
     for bug in vars(module).values()
     if isinstance(bug, type) and issubclass(bug, BuggyServer) and bug.__module__ == module.__name__

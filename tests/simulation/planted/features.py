@@ -1,4 +1,4 @@
-"""Bugs in locks, memcached's commands, verify, signing in, settings and upgrades. Most of them were once real."""
+"""Bugs in memcached's commands, verify, signing in, settings and upgrades. Most of them were once real."""
 
 from __future__ import annotations
 
@@ -9,14 +9,12 @@ from unittest.mock import patch
 
 import cbor2
 
-from fileserver.client.lease import Lease
 from fileserver.cluster import comparison
 from fileserver.cluster.machine import SUPPORTED
 from fileserver.frontends.transactions import Transaction
 from fileserver.lab.simulation.checks.model import proposals_in
-from fileserver.lab.simulation.cluster import lock_client
 from fileserver.lab.simulation.cluster.server import AnyConnection
-from fileserver.model.commands import Checkpoint, Proposal, Result, Touch
+from fileserver.model.commands import Checkpoint, Result
 from fileserver.model.contents import PART_BYTES, pieces_of
 from fileserver.model.errors import invalid
 from fileserver.model.files import File
@@ -32,50 +30,9 @@ from tests.simulation.planted.buggy_machine import ApplicationBug, BuggyMachine
 from tests.simulation.planted.buggy_server import BuggyServer
 
 _QUIET = "faults=none clients=1 watchers=0"
-_LOCKS = f"{_QUIET} lockers=4"
 _CARELESS = f"{_QUIET} careless=2 users=1"
 _VERIFY = f"{_QUIET} verifiers=1"
 _SETTINGS = "faults=settings snapshot-log-bytes=330 history-bytes=2000 history-changes=20"
-
-
-class LeaseCountedFromReply(BuggyServer):
-    """A client that reads its reply late relies on a lock that another one has."""
-
-    conditions = _LOCKS
-
-    def patched(self) -> AbstractContextManager[object]:
-        """Start the lease when it is granted."""
-        loop = self.environment.loop
-
-        class Late(Lease):
-            def granted(self, result: int) -> None:
-                self.request(loop.now_us / 1e6)
-                super().granted(result)
-
-        return patch.object(lock_client, "Lease", Late)
-
-
-class RenewalWithoutVersion(BuggyServer):
-    """A former holder's renewal shortens the lease of the present one, and a third client gets the lock."""
-
-    conditions = f"{_QUIET} lockers=8"
-    first_seed = 6
-
-    def patched(self) -> AbstractContextManager[object]:
-        """Renew with a plain touch, and only then compare the versions."""
-
-        class Unconditional(Lease):
-            def request(self, now: float) -> Proposal:
-                request = super().request(now)
-                return Proposal((Touch(self.name, self.seconds),)) if self.version else request
-
-            def granted(self, result: int) -> None:
-                if self.version in (0, result):
-                    super().granted(result)
-                else:
-                    self.end()
-
-        return patch.object(lock_client, "Lease", Unconditional)
 
 
 class VerifyHashesFirstPiece(BuggyServer):

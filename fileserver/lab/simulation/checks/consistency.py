@@ -66,10 +66,14 @@ class ConsistencyChecker:
         self._ahead_us = math.inf
         """The smallest lead of cluster time over true time at any change so far. It may not grow."""
         self.model = FilesModel()
+        self.models = [self.model]
+        """One for each cluster, if a majority was lost."""
         self.past = HistoryChecker(self.model, clock_bound_us, self._history_limits)
         self.max_file_bytes: set[int] = set()
         """The limits that any server has had."""
         self.applied_index = 0
+        self.unmarked_version = 0
+        """The last change in cluster version 1, which doesn't record where transactions end."""
         self.known_index = 0
         """The highest index that a client can know."""
         self.replies = 0
@@ -138,6 +142,7 @@ class ConsistencyChecker:
     def forget_log(self) -> None:
         """Begin again without entries, since a majority has lost them. What clients have asked for stays known."""
         self.model = FilesModel()
+        self.models.append(self.model)
         limits_vary = self.past.limits_vary
         self.past = HistoryChecker(self.model, self._clock_bound_us, self._history_limits)
         self.past.limits_vary = limits_vary

@@ -132,6 +132,8 @@ class FilesModel:
         self.users = UsersModel()
         self.changes: dict[int, PastChange] = {}
         """By version."""
+        self.transactions: list[range] = []
+        """The versions that were given out together. A single change or expiry is a transaction of its own."""
         self._quotas: dict[bytes, tuple[int, int]] = {}
         """The most bytes and files for each prefix, 0 for any number."""
         self._client = b""
@@ -151,6 +153,7 @@ class FilesModel:
             deadline_us = self.past[name][-1].deadline_us
             self._become(index, name, 0, b"", 0)
             self._record(EventKind.EXPIRE, name, b"", attrs.evolve(self.past[name][-1], clock_us=deadline_us))
+            self.transactions.append(range(self.version, self.version + 1))
 
     def apply(self, index: int, clock_us: int, session: int, payload: bytes) -> list[Applied]:
         """Execute a batch, and return the outcome of each proposal."""
@@ -205,6 +208,8 @@ class FilesModel:
             if any(old < new > most > 0 for old, new, most in zip(earlier, self._used(prefix), limits, strict=True)):
                 outcome = OVER_QUOTA
         if isinstance(outcome, int):
+            if versions := range(before[0] + 1, self.version + 1):
+                self.transactions.append(versions)
             return self.version if proposal.is_transaction else outcome
         self._return_to(before)
         return Aborted(outcome, position) if proposal.is_transaction else outcome

@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from random import Random
 
+from fileserver.lab.simulation.checks.locks import LockChecker
 from fileserver.lab.simulation.checks.lost_majority import continue_from
 from fileserver.lab.simulation.cluster.server import SimulatedServer
 from fileserver.lab.simulation.environment import Cluster, Environment
@@ -56,6 +57,7 @@ def recover(environment: Environment, survivor: SimulatedServer, rng: Random) ->
     between = [b""] * (new.members.index - 1 - len(log))
     log = *log, *between, new
     continue_from(log, environment.consistency)
+    environment.locks = LockChecker(environment.consistency)
     environment.cluster = Cluster((environment.config.server(survivor.server_id),), log)
     survivor.enter(environment.cluster, new.cluster_id)
     survivor.start()

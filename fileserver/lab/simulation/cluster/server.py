@@ -181,6 +181,8 @@ class WatchedMachine:
     def _check_state(self, index: int) -> None:
         """Compare the whole state, but not after every entry: reading it completes what the store had put off."""
         server = self._server
+        if self._store.cluster_version == FIRST_VERSION.number:
+            self._consistency.unmarked_version = max(self._consistency.unmarked_version, self._store.version)
         self._consistency.past.applied(index, self._store.history)
         if index % server.environment.options.state_checked_every == 0:
             self._consistency.state_is(server.server_id, index, self._store, server.node.replica.history)

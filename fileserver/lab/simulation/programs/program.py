@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import Final
+from typing import ClassVar, Final
 
 from fileserver.client.core.pipelining import PipeliningSession
 from fileserver.client.core.session import Session
@@ -19,11 +19,13 @@ THINK_US_MAX: Final = 2_000_000
 class Program:
     """A process that runs `_round` again and again until it is stopped, and must then leave nothing behind."""
 
+    is_endless: ClassVar[bool] = False
+
     def __init__(self, environment: Environment, servers: Mapping[int, SimulatedServer], name: str) -> None:
         """Prepare a program that uses these servers."""
         self.stopped = False
         self._environment: Final = environment
-        self._name: Final = name
+        self.name: Final = name
         self._driver: Final = SimulatedDriver(environment, servers, f"{name} {environment.seed}")
         self._rng: Final = self._driver.rng
         kind = self._rng.choice((Session, PipeliningSession, PipeliningSession))
@@ -39,7 +41,7 @@ class Program:
 
     def think(self) -> None:
         """Start the program."""
-        self._driver.spawn(self._main, self._name)
+        self._driver.spawn(self._main, self.name)
 
     def hurry(self) -> None:
         """End the faults of the process and its connections."""
@@ -51,13 +53,13 @@ class Program:
         self._driver.kill()
 
     async def _main(self) -> None:
-        while not self.stopped:
+        while self.is_endless or not self.stopped:
             await self._driver.sleep(self._rng.randrange(min(self._environment.load.think_us, THINK_US_MAX)) / 1e6)
             await self._round()
         await self._session.close()
         if len(self._driver.tasks) > 1 or self._driver.channels:
             tasks = [task.name for task in self._driver.tasks]
-            raise Violation(f"{self._name} ends with the tasks {tasks} and {len(self._driver.channels)} connections")
+            raise Violation(f"{self.name} ends with the tasks {tasks} and {len(self._driver.channels)} connections")
 
     def _tell(self, kind: str, what: str) -> None:
-        self._environment.tell(kind, self._name, what)
+        self._environment.tell(kind, self.name, what)

@@ -219,6 +219,7 @@ SETTINGS: Mapping[str, Setting] = {
         Setting("users", _Part.LOAD, "users", _Whole(0, 1_000)),
         Setting("flagged", _Part.LOAD, "flagged", _Share()),
         Setting("programs", _Part.LOAD, "programs", _Whole(0, 1_000)),
+        Setting("followers", _Part.LOAD, "followers", _Whole(0, 1_000)),
         Setting("lockers", _Part.LOAD, "lockers", _Whole(0, 1_000)),
         Setting("memcached", _Part.LOAD, "memcached", _Whole(0, 1_000)),
         Setting("careless", _Part.LOAD, "careless", _Whole(0, 1_000)),
@@ -237,7 +238,8 @@ def draw(seed: int) -> Scenario:
     rng = Random(f"options {seed}")
     options, load = RunOptions.draw(rng), Load.draw(rng)
     options = attrs.evolve(options, old_servers=rng.choice((0.0, 0.0, 0.5, 1.0)))
-    load = attrs.evolve(load, greedy=rng.choice((0.0, 0.0, 0.03)), programs=rng.choice((0, 0, 1)))
+    load = attrs.evolve(load, greedy=rng.choice((0.0, 0.0, 0.03)))
+    load = attrs.evolve(load, programs=rng.choice((0, 0, 0, 1)), followers=rng.choice((0, 0, 0, 2)))
     for kind, share in MORE_FAULTS.items():
         if Random(f"{kind.value} {seed}").random() < share:
             options = attrs.evolve(options, faults=(*options.faults, kind))

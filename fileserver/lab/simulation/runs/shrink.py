@@ -30,6 +30,7 @@ CALM: Mapping[str, Value] = {
     "pipelined": 0.0,
     "expires": 0.0,
     "programs": 0,
+    "followers": 0,
     "lockers": 0,
     "memcached": 0,
     "careless": 0,
