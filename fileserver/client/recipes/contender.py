@@ -158,8 +158,10 @@ class Contender:
         except VersionError:
             return None
         except NoSuchFileError:
+            has_entry_expired = bool(self._place.version)
             self._place.forget()
-            return None
+            # It is still this contender's turn. If requests are slow, a new entry would expire as well.
+            return await self._take() if has_entry_expired else None
         except BadRequestError as error:
             if not await self._may_pass(error):
                 raise
