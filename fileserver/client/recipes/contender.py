@@ -198,7 +198,11 @@ class Contender:
                 await self._place.renew()
                 if not self._place.version:
                     break
-            change = await watcher.wait(self._seconds_to_wait())  # It also reports files with longer names.
+            try:
+                change = await watcher.wait(self._seconds_to_wait())  # It also reports files with longer names.
+            except BadRequestError:  # The watch has moved to a server without a history.
+                self._can_watch = False
+                return self._close_watch()
             if change is not None and (change.name == name or change.what == "reset"):
                 break
         return None

@@ -90,7 +90,12 @@ class Observer:
             return self.leader if await self._is_closed.wait(_POLL_SECONDS) else await self._read()
         if self._must_read:
             return await self._read()
-        change = await self._watcher.wait(math.inf)
+        try:
+            change = await self._watcher.wait(math.inf)
+        except BadRequestError:  # The watch has moved to a server without a history.
+            self._watcher.close()
+            self._watcher = None
+            return self.leader
         if change is not None and change.name == self._name and change.version > self._version:
             if change.what == "write":
                 return Leader(change.content, change.version)

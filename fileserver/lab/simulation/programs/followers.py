@@ -169,7 +169,7 @@ class ObservingProgram(Program):
 
     async def _round(self) -> None:
         observer, consistency = Observer(self._session, LOCK), self._environment.consistency
-        with suppress(NotAppliedError, BadRequestError):  # Servers may restart without a history.
+        with suppress(NotAppliedError):
             while await observer.advance():
                 leader = self._leader = observer.leader
                 if leader is None:
