@@ -202,7 +202,7 @@ def _listed(reply: Reply) -> Iterator[ListedFile]:
     return (
         ListedFile(name, version, size_bytes, deadline_us // MICROSECONDS)
         for page in expect(list, reply)
-        for name, (version, deadline_us, size_bytes, _, _) in expect(FilePage, page).files
+        for name, (version, deadline_us, size_bytes, _, _, _) in expect(FilePage, page).files
     )
 
 

@@ -12,7 +12,7 @@ client may write something newer in the meantime. For uploads, the time counts f
 from __future__ import annotations
 
 import json
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from typing import Final, assert_never
 
@@ -31,6 +31,7 @@ from fileserver.model.commands import Result, name_in
 from fileserver.model.errors import Busy, Error, Invalid, NotApplied, OutcomeUnknown, Reason, WrongVersion, invalid
 from fileserver.model.queries import ChangeMembers, Compare, MoveLeader
 from fileserver.model.values import replace
+from fileserver.model.versions import REAL_FILES_SINCE
 from fileserver.service.answer_times import AnswerTimes
 from fileserver.service.backend import ClockCallback
 from fileserver.service.batches import Barrier, ChangeBatch, QueryBatch
@@ -78,8 +79,11 @@ class ClusterBackend:
     Whoever runs it calls ``turn``, at the latest at the node's deadline, and runs ``watch`` as a task.
     """
 
-    def __init__(self, config: ClusterConfig, node: Node, store: Store, runtime: Runtime) -> None:
-        """``store`` is what the node's machine changes."""
+    def __init__(
+        self, config: ClusterConfig, node: Node, store: Store, runtime: Runtime, date_us: Callable[[], int]
+    ) -> None:
+        """``store`` is what the node's machine changes. ``date_us`` reads the wall clock, for the dates of files."""
+        self._date_us: Final = date_us
         self.store: Final = store
         self.answer_times: Final = AnswerTimes()
         self.memory: Final = MemoryWatch()
@@ -127,8 +131,16 @@ class ClusterBackend:
             self._give_up_late_requests()
         self._node.turn(self)
         self.comparison.notice_checkpoint()
+        if not self.store.first_date_us:
+            self._date_older_files()
         if self._clock_waiters:
             self._clock_waiters.tell(self.store.clock_us)
+
+    def _date_older_files(self) -> None:
+        """Let the leader propose an empty batch after an upgrade. Its date becomes that of the existing files."""
+        is_due = self.store.cluster_version >= REAL_FILES_SINCE and self.store.files and self._node.raft.is_leader
+        if is_due and self._next_batch is None and not self._changes and self.refusal() is None:
+            self.submit(ChangeBatch(lambda _batch, _results: None))
 
     async def watch(self) -> None:
         """Answer requests that have waited too long, until cancelled."""
@@ -154,7 +166,9 @@ class ClusterBackend:
         return submission
 
     def _submission(self, batch: ChangeBatch, lane: Lane, since_us: int) -> Submission:
-        submission = Submission(batch.encode(self.store.cluster_version), partial(self._applied, batch), lane)
+        submission = Submission(
+            batch.encode(self.store.cluster_version, self._date_us()), partial(self._applied, batch), lane
+        )
         self._changes[batch] = _Changes(submission, since_us)
         return submission
 

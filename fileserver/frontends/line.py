@@ -18,6 +18,7 @@ from fileserver.model.queries import (
     Dump,
     GetProgress,
     GetStatus,
+    Info,
     ListFiles,
     Log,
     Query,
@@ -47,7 +48,7 @@ from fileserver.service.scheduler import QUERY_COST
 from fileserver.service.service import Service, cost_of
 from fileserver.service.watches import Subscription
 
-_READS: Final = frozenset({Read, Stat, ReadRange, ReadEntry, ListFiles, Log})
+_READS: Final = frozenset({Read, Stat, Info, ReadRange, ReadEntry, ListFiles, Log})
 """The queries that share a group. The others are rare, or change how later requests are treated."""
 _WATCHING: Final = encode_error(invalid("this connection is watching; send unwatch first"))
 _NOT_WATCHING: Final = encode_error(invalid("this connection isn't watching"))

@@ -6,6 +6,7 @@ from typing import Final
 
 from fileserver.model.commands import Command, Proposal, RequestId, TransactionCommand, Write
 from fileserver.model.errors import Busy, Error, Reason, invalid
+from fileserver.model.files import flags_of
 from fileserver.model.queries import AdminQuery
 from fileserver.protocol.requests import BadRequest, Request
 from fileserver.service.upload_memory import UploadMemory
@@ -44,7 +45,7 @@ class Transaction:
             return self._refuse(_NOT_ALLOWED)
         if request.once is not None:
             return self._refuse("once belongs in front of commit, not in front of a change in a transaction")
-        if isinstance(command, Write) and command.attributes:
+        if isinstance(command, Write) and flags_of(command.attributes):
             return self._refuse("flags can't be set in a transaction")
         if len(self._commands) >= REQUESTS_MAX:
             return self._refuse(f"a transaction has at most {REQUESTS_MAX} requests")

@@ -40,12 +40,22 @@ class Excerpt:
     file: File
     clock_us: int
     content: Content
+    with_details: bool = False
 
 
 @value
 class Metadata:
     """A file whose content the client doesn't want."""
 
+    file: File
+    clock_us: int
+
+
+@value
+class Details:
+    """A file with its date and attributes, whose content the client doesn't want."""
+
+    name: Name
     file: File
     clock_us: int
 
@@ -100,12 +110,14 @@ class Progress:
     version: int
 
 
-Answer: TypeAlias = Done | Contents | Excerpt | Metadata | Files | Entry | Users | Quotas | Status | Watching | Progress
+Answer: TypeAlias = (
+    Done | Contents | Excerpt | Metadata | Details | Files | Entry | Users | Quotas | Status | Watching | Progress
+)
 
 
 @value
 class FilePage:
-    """The next files of a list or dump, sorted by name."""
+    """The next files of a list, by path, or of a dump, by name."""
 
     files: Sequence[tuple[Name, File]]
     clock_us: int

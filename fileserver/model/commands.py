@@ -13,9 +13,10 @@ import attrs
 
 from fileserver.model.contents import Content, size_of
 from fileserver.model.errors import Error
-from fileserver.model.files import FLAGS_MAX, Attributes, Exptime, File, Name
+from fileserver.model.files import FLAGS_MAX, SHORT_NAME_BYTES_MAX, Attributes, Exptime, File, Name, with_flags
 from fileserver.model.users import Author
 from fileserver.model.values import value
+from fileserver.model.versions import REAL_FILES_SINCE
 
 T = TypeVar("T")
 
@@ -27,6 +28,10 @@ EXPIRE_NOW: Final = -2
 """As the exptime of a `Fetch`: delete the file."""
 FLUSHED_AT_ONCE: Final = 1000
 """The most files that one `Flush` deletes, which takes a few milliseconds."""
+BY_PREFIX_FILES_MAX: Final = 5000
+"""The most files that one proposal can rename or delete by prefix. The server does nothing else meanwhile."""
+PREFIXES_MAX: Final = 10
+"""The most commands of one proposal that work on a prefix."""
 
 
 class Declaration(NamedTuple):
@@ -114,6 +119,40 @@ class Check:
 
     name: Name
     if_version: int
+
+
+@command(22, "copy", since=2)
+class Copy:
+    """Create or replace a file with the content of another. It never expires. The result is its version."""
+
+    name: Name
+    target: Name
+    attributes: Attributes = ()
+    keeps_attributes: bool = True
+    """Whether the copy has the attributes of the original instead of `attributes`."""
+
+
+@command(23, "rename", since=2, needs_memory=False)
+class Rename:
+    """Move a file with its date, attributes and expiry, replacing the target. The result is its new version."""
+
+    name: Name
+    target: Name
+
+
+@command(24, "rename-all", since=2)
+class RenameAll:
+    """Replace a prefix in the names of all files that have it. The result is their number."""
+
+    name: Name
+    target: Name
+
+
+@command(25, "delete-all", since=2, needs_memory=False)
+class DeleteAll:
+    """Delete all files with a prefix. The result is their number."""
+
+    name: Name
 
 
 # For memcached's clients. A file's new flags are ``flags & keep_flags | add_flags``.
@@ -218,6 +257,8 @@ class ImportFile:
     version: int
     exptime: Exptime = 0
     attributes: Attributes = ()
+    modified_us: int = 0
+    """0 if the backup has no dates."""
 
 
 @command(17, "import")
@@ -263,7 +304,7 @@ class DropUpload:
     upload: int
 
 
-TransactionCommand: TypeAlias = Write | Cas | Delete | Append | Touch | Check
+TransactionCommand: TypeAlias = Write | Cas | Delete | Append | Touch | Check | Copy | Rename | RenameAll | DeleteAll
 """The commands that clients can combine in a transaction."""
 Command: TypeAlias = (
     TransactionCommand
@@ -335,6 +376,19 @@ class Proposal:
             content = getattr(each, "content", b"")
             size += len(content) if type(content) is bytes else size_of(content)
         return size
+
+    @property
+    def needed_version(self) -> int:
+        """The lowest cluster version that has these commands with these fields."""
+        needed = 1
+        for each in self.commands:
+            attributes = getattr(each, "attributes", ())
+            is_new = attributes and (self.is_transaction or with_flags(0, attributes))
+            is_long = len(name_in(each)) > SHORT_NAME_BYTES_MAX and type(each) is not SetQuota
+            if is_new or is_long or getattr(each, "modified_us", 0):
+                needed = max(needed, REAL_FILES_SINCE)
+            needed = max(needed, DECLARATIONS[type(each)].since)
+        return needed
 
 
 @value

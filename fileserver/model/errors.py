@@ -21,6 +21,10 @@ class Reason(Enum):
     # The store has refused a proposal
     TOO_LARGE = "the file would become larger than the limit"
     OVER_QUOTA = "the quota for such files is used up; delete some, or ask an admin for more"
+    TOO_MANY_FILES = "more than {} files would be renamed or deleted at once: do it in parts, with longer prefixes"
+    TOO_MANY_PREFIXES = "a transaction can rename or delete at most {} prefixes"
+    EMPTY_PREFIX = "the prefix is empty, which would affect all files: name a folder"
+    PATH_TOO_LONG = "a new path would be longer than {} bytes: choose a shorter prefix"
     NOT_A_NUMBER = "the file doesn't contain a number"
     NUMBER_PASSED = "this client has made its change number {} already; numbers must increase"
     CLIENT_UNKNOWN = "the cluster doesn't remember this client; go on under a new name, from number 1"

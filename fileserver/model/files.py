@@ -7,7 +7,7 @@ from typing import Final, NamedTuple, TypeAlias
 from fileserver.model.contents import Content
 
 Name: TypeAlias = bytes
-"""The name of a file in UTF-8, or a prefix of names. The store accepts any bytes; the protocols are stricter."""
+"""The escaped path of a file, or a prefix of names. The store accepts any bytes; the protocols are stricter."""
 Exptime: TypeAlias = int
 """The seconds until a file expires; 0 means never."""
 Attributes: TypeAlias = tuple[tuple[str, str], ...]
@@ -16,23 +16,31 @@ Attributes: TypeAlias = tuple[tuple[str, str], ...]
 Unlike a dict, a tuple lets the garbage collector ignore the file.
 """
 
-NAME_BYTES_MAX: Final = 250
-"""The longest name that clients can use."""
-STORED_NAME_BYTES_MAX: Final = 255
-"""The longest name or prefix that the log can hold."""
+PATH_BYTES_MAX: Final = 1024
+NAME_BYTES_MAX: Final = 3 * PATH_BYTES_MAX
+"""The length of a name whose path is all escapes (:mod:`fileserver.model.names`)."""
+SHORT_NAME_BYTES_MAX: Final = 250
+"""The longest name in cluster version 1, and the longest key of memcached."""
+QUOTA_PREFIX_BYTES_MAX: Final = 255
 ATTRIBUTES_BYTES_MAX: Final = 8 * 1024
-"""The most that a command can set, counting keys and values in UTF-8."""
+"""The most that a command can set, counting keys and values in UTF-8, without memcached's flags."""
 MAX_FILE_BYTES_DEFAULT: Final = 64 * 1024 * 1024
 MAX_EXPTIME_SECONDS: Final = 10**12
 """The highest exptime. Deadlines in microseconds fit into 63 bits with it."""
 VERSION_MAX: Final = 2**63 - 1
 """Replaces higher versions in requests. No file has it."""
 MICROSECONDS: Final = 1_000_000
+DATE_US_MAX: Final = 253_402_300_799 * MICROSECONDS
+"""The end of the year 9999."""
 
 FLAGS_ATTRIBUTE: Final = "memcached-flags"
 """The attribute with memcached's flags as a decimal number. It is absent if they are 0."""
 FLAGS_MAX: Final = (1 << 34) - 1
 """All flags: the 32 bits that clients set, and two marks of the meta commands."""
+CHECKSUM_PREFIX: Final = "checksum-"
+"""Attributes whose keys begin like this describe the content, and are removed when part of it changes."""
+MTIME_ATTRIBUTE: Final = "mtime"
+"""When the local file that was uploaded had been modified, in seconds since 1970. It is removed like a checksum."""
 
 
 class File(NamedTuple):
@@ -45,10 +53,16 @@ class File(NamedTuple):
     size: int
     content: Content
     attributes: Attributes = ()
+    modified_us: int = 0
+    """When the content was last changed, in microseconds since 1970; 0 if that isn't known."""
 
     def exptime(self, clock_us: int) -> Exptime:
         """Return the seconds that the file has left."""
         return remaining_seconds(self.deadline_us, clock_us)
+
+
+FOLDER: Final = File(0, 0, 0, b"")
+"""Stands for a folder in a listing."""
 
 
 def deadline_after(exptime: Exptime, clock_us: int) -> int:
@@ -70,3 +84,13 @@ def with_flags(flags: int, attributes: Attributes = ()) -> Attributes:
     """Return the attributes with memcached's flags replaced."""
     others = [pair for pair in attributes if pair[0] != FLAGS_ATTRIBUTE]
     return tuple(sorted([*others, (FLAGS_ATTRIBUTE, str(flags))]) if flags else others)
+
+
+def after_edit(attributes: Attributes) -> Attributes:
+    """Return the attributes that are still true after a change to part of the content."""
+    return tuple(pair for pair in attributes if not pair[0].startswith(CHECKSUM_PREFIX) and pair[0] != MTIME_ATTRIBUTE)
+
+
+def attributes_bytes(attributes: Attributes) -> int:
+    """Return how much attributes count against `ATTRIBUTES_BYTES_MAX`. Raises UnicodeError for a lone surrogate."""
+    return sum(len((key + text).encode()) for key, text in attributes if key != FLAGS_ATTRIBUTE)

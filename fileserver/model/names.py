@@ -1,16 +1,31 @@
-"""Names of files as other protocols write them."""
+"""Paths, and the names that stand for them.
+
+A path is any UTF-8. Its name is a form without white space and control characters, which become ``%XX``. A ``%``
+becomes ``%25`` only where it would otherwise be read as such an escape. So each path has one name and each name one
+path, and most are the same. The store, the log and permissions use names.
+"""
 
 from __future__ import annotations
 
 import re
 from functools import cache
 from typing import Final
-from urllib.parse import quote
+from urllib.parse import quote, unquote_to_bytes
+
+from fileserver.model.files import NAME_BYTES_MAX, PATH_BYTES_MAX, Name
 
 _is_plain: Final = re.compile(rb"[!-~]+").fullmatch
 _LAST_SPACE: Final = 0x3000
 _UNDECODED_BYTES: Final = range(0xDC80, 0xDD00)
 """How the error handler ``surrogateescape`` represents bytes that aren't UTF-8."""
+_PERCENT: Final = ord("%")
+_AFTER_PERCENT: Final = (
+    rb"(?:[01][0-9A-F]|20|7F|C2%(?:[89][0-9A-F]|A0)|E1%9A%80|E2%80%(?:8[0-9A]|A[89F])|E2%81%9F|E3%80%80)"
+)
+"""The rest of the escape of any forbidden character."""
+_ESCAPE: Final = re.compile(rb"%%%b|%%25(?=(?:25)*%b)" % (_AFTER_PERCENT, _AFTER_PERCENT))
+_AMBIGUOUS_PERCENT: Final = re.compile(rb"%%(?=(?:25)*%b)" % _AFTER_PERCENT)
+_ESCAPE_BYTES: Final = b"%0123456789ABCDEF"
 
 
 def is_forbidden(character: str) -> bool:
@@ -23,11 +38,37 @@ def is_forbidden(character: str) -> bool:
     )
 
 
-def stored_name(name: bytes) -> bytes:
-    """Return the name of the file that another protocol calls ``name``.
+def name_of(path: bytes) -> Name:
+    """Return the name of the file with this path."""
+    return stored_name(_AMBIGUOUS_PERCENT.sub(b"%25", path) if _PERCENT in path else path)
 
-    Characters that names can't contain are percent-encoded: ``my file`` becomes ``my%20file``.
+
+def path_of(name: Name) -> bytes:
+    """Return the path of the file with this name."""
+    return _ESCAPE.sub(_unescape, name) if _PERCENT in name else name
+
+
+def _unescape(escape: re.Match[bytes]) -> bytes:
+    return unquote_to_bytes(escape[0])
+
+
+def is_too_long(name: Name) -> bool:
+    """Return whether the path of a name has more than `PATH_BYTES_MAX`."""
+    return len(name) > PATH_BYTES_MAX and (len(name) > NAME_BYTES_MAX or len(path_of(name)) > PATH_BYTES_MAX)
+
+
+def stem_of(prefix: bytes) -> bytes:
+    """Return a prefix of names or paths without an end that could be part of an escape.
+
+    A stem selects the same files in both forms. The rest may not: the name ``a%20b`` begins with ``a%``, but its path
+    doesn't.
     """
+    percent_at = prefix.find(b"%", len(prefix.rstrip(_ESCAPE_BYTES)))
+    return prefix if percent_at < 0 else prefix[:percent_at]
+
+
+def stored_name(name: bytes) -> Name:
+    """Return a name that was given with white space or control characters as they are: ``a b`` becomes ``a%20b``."""
     if _is_plain(name):
         return name
     return name.decode("utf-8", "surrogateescape").translate(_escapes()).encode()

@@ -27,11 +27,20 @@ class ReadRange:
     start: int
     length: int
     version: int | None = None
+    with_details: bool = False
+    """Whether the answer has the date and the attributes."""
 
 
 @value
 class Stat:
     """Ask for the `Metadata` of a file."""
+
+    name: Name
+
+
+@value
+class Info:
+    """Ask for the `Details` of a file."""
 
     name: Name
 
@@ -111,11 +120,15 @@ class Compare:
 
 @value
 class ListFiles:
-    """Ask for `FilePage` parts with the files whose names start with a prefix, as they are at one instant."""
+    """Ask for `FilePage` parts with the files whose names start with a prefix, at one instant and by path."""
 
     prefix: Name = b""
     start: Name = b""
     limit: int | None = None
+    with_details: bool = False
+    """Whether the files have their dates and attributes."""
+    with_folders: bool = False
+    """Whether `FOLDER` stands for all files that have the same name up to the next ``/`` after the prefix."""
 
 
 @value
@@ -125,6 +138,8 @@ class Dump:
     prefix: Name = b""
     with_settings: bool = False
     """Whether to include the users and quotas, as a backup does."""
+    with_details: bool = False
+    """Whether the files have their dates and attributes."""
 
 
 @value
@@ -159,7 +174,7 @@ AdminQuery: TypeAlias = Stop | ChangeMembers | MoveLeader | Compare
 """These need all permissions, and are answered with `Done`."""
 StreamQuery: TypeAlias = ListFiles | Dump | Log
 SimpleQuery: TypeAlias = (
-    Read | ReadRange | Stat | ReadMany | ReadEntry | SignIn | ListUsers | ListQuotas | GetStatus | AdminQuery
+    Read | ReadRange | Stat | Info | ReadMany | ReadEntry | SignIn | ListUsers | ListQuotas | GetStatus | AdminQuery
 )
 """These have one answer."""
 Query: TypeAlias = SimpleQuery | StreamQuery | Watch | GetProgress

@@ -11,7 +11,7 @@ from typing import Final
 
 import attrs
 
-from fileserver.model.files import MAX_EXPTIME_SECONDS, STORED_NAME_BYTES_MAX, Name
+from fileserver.model.files import MAX_EXPTIME_SECONDS, QUOTA_PREFIX_BYTES_MAX, Name
 from fileserver.model.quotas import Quota
 from fileserver.model.users import REQUESTS, SETTINGS_BYTES_MAX, USER_BYTES_MAX, User
 
@@ -69,6 +69,6 @@ def why_not_storable(text: bytes) -> str | None:
         return "the name or the settings of a user are too long"
     for quota in settings.quotas:
         is_in_range = all(0 <= most <= MAX_EXPTIME_SECONDS for most in (quota.bytes_max, quota.files_max))
-        if not is_in_range or len(quota.prefix) > STORED_NAME_BYTES_MAX:
+        if not is_in_range or len(quota.prefix) > QUOTA_PREFIX_BYTES_MAX:
             return "a quota is out of range, or its prefix is too long"
     return None

@@ -9,7 +9,8 @@ version  what is new
 1        everything in release 0.2.0
 2        batches of typed proposals; the command `ReportDigest`; clients without any permission can't commit empty
          transactions; an import accepts files with any version below the store's; the history records
-         where transactions end, for `subscribe`
+         where transactions end, for `subscribe`, and keeps replaced content; dates, attributes and long names;
+         `Copy`, `Rename`, `RenameAll` and `DeleteAll`
 =======  ==========================================================================================================
 """
 
@@ -24,5 +25,7 @@ SUPPORTED_VERSION: Final = max(FIRST_RELEASES)
 TYPED_BATCHES_SINCE: Final = 2
 EMPTY_TRANSACTIONS_CHECKED_SINCE: Final = 2
 SUBSCRIPTIONS_SINCE: Final = 2
+REAL_FILES_SINCE: Final = 2
+"""Files have dates, attributes and long names, and the history keeps replaced content."""
 RECENT_IMPORTS_SINCE: Final = 2
 """An import accepts files with any version below the store's, as a backup of a recently restored cluster has them."""

@@ -11,8 +11,10 @@ from typing import Any, Final
 
 from fileserver.model.commands import Command, ImportFile, Proposal, RequestId, Write
 from fileserver.model.contents import pieces_of
-from fileserver.model.files import VERSION_MAX, flags_of, with_flags
+from fileserver.model.files import VERSION_MAX, flags_of
 from fileserver.model.queries import ListFiles, Read
+from fileserver.model.values import replace
+from fileserver.protocol.details import encode_attributes
 from fileserver.protocol.fields import NUMBYTES
 from fileserver.protocol.grammar import RULES, Rule
 from fileserver.protocol.requests import Begin, Commit, Request
@@ -59,6 +61,8 @@ def _plain_write(write: Command, once: RequestId | None) -> list[bytes] | None:
     name, content = write.name, write.content
     if write.exptime or write.attributes or type(content) is not bytes or len(content) > _JOINED_BYTES_MAX:
         return None
+    if type(write) is ImportFile and write.modified_us:
+        return None
     if not _is_plain(name) or (once is not None and not _is_plain(once.client)):
         return None
     if type(write) is ImportFile:  # A restore sends one for each file.
@@ -68,10 +72,12 @@ def _plain_write(write: Command, once: RequestId | None) -> list[bytes] | None:
 
 
 def _encode(request: Any, once: RequestId | None) -> list[bytes]:
-    if type(request) is ListFiles and (request.start or request.limit is not None):
+    if type(request) is ListFiles and (
+        request.start or request.limit is not None or request.with_details != request.with_folders
+    ):
         # A page needs a count, and a start in front of its prefix.
         limit = VERSION_MAX if request.limit is None else request.limit
-        request = ListFiles(request.prefix, request.start or request.prefix, limit)
+        request = replace(request, start=request.start or request.prefix, limit=limit)
     rule = _rule_for(request)
     if not rule.content_attribute:
         return [_line(rule, request, once, 0)]
@@ -96,10 +102,10 @@ def _line(rule: Rule, request: Any, once: RequestId | None, content_bytes: int) 
             words.append(encode(value))
     words.append(rule.word)
     words.reverse()
-    if attributes := getattr(request, "attributes", ()):
-        flags = flags_of(attributes)
-        if not rule.flags or once is not None or attributes != with_flags(flags):
-            raise ValueError(f"the line protocol can't set these attributes with this {rule.word.decode()}")
+    attributes = getattr(request, "attributes", ())
+    if flags := flags_of(attributes):
+        if not rule.flags or once is not None:
+            raise ValueError(f"the line protocol can't set flags with this {rule.word.decode()}")
         words[:0] = b"flags", b"%d" % flags
     if once is not None:
         if not rule.once:
@@ -108,4 +114,8 @@ def _line(rule: Rule, request: Any, once: RequestId | None, content_bytes: int) 
     line = b" ".join(words)
     if line.split() != words or ESCAPE[0] in line:
         raise ValueError(f"a field of {rule.word.decode()} is empty, or contains white space or the byte FF")
+    modified_us = getattr(request, "modified_us", 0)
+    if len(attributes) > bool(flags) or modified_us or not getattr(request, "keeps_attributes", True):
+        encoded, date = encode_attributes(attributes), b" %d" % modified_us if modified_us else b""
+        return b"attributes %d%b\r\n%b\r\n%b\r\n" % (len(encoded), date, encoded, line)
     return line + b"\r\n"

@@ -7,12 +7,20 @@ from collections.abc import Callable
 from typing import Any, Final, NamedTuple
 
 from fileserver.model.commands import ANY_VERSION
-from fileserver.model.files import FLAGS_MAX, MAX_EXPTIME_SECONDS, NAME_BYTES_MAX, STORED_NAME_BYTES_MAX, VERSION_MAX
-from fileserver.model.names import is_forbidden
+from fileserver.model.files import (
+    DATE_US_MAX,
+    FLAGS_MAX,
+    MAX_EXPTIME_SECONDS,
+    PATH_BYTES_MAX,
+    QUOTA_PREFIX_BYTES_MAX,
+    VERSION_MAX,
+)
+from fileserver.model.names import is_forbidden, is_too_long
 from fileserver.model.users import USER_BYTES_MAX
 
+_DIGITS_MAX: Final = 30
 _ANY: Final = b"*"
-_is_ascii_name: Final = re.compile(rb"[!-~]{1,%d}" % NAME_BYTES_MAX).fullmatch
+_is_ascii_name: Final = re.compile(rb"[!-~]{1,%d}" % PATH_BYTES_MAX).fullmatch
 
 
 class LineError(ValueError):
@@ -39,8 +47,8 @@ def _same(word: bytes) -> bytes:
 def _file_name(word: bytes) -> bytes:
     if _is_ascii_name(word):
         return word
-    if len(word) > NAME_BYTES_MAX:
-        raise LineError(f"the name is longer than {NAME_BYTES_MAX} bytes")
+    if is_too_long(word):
+        raise LineError(f"the path is longer than {PATH_BYTES_MAX} bytes")
     try:
         text = word.decode()
     except UnicodeDecodeError:
@@ -57,8 +65,8 @@ def _client_name(word: bytes) -> bytes:
 
 
 def _quota_prefix(word: bytes) -> bytes:
-    if len(word) > STORED_NAME_BYTES_MAX:
-        raise LineError(f"the prefix is longer than {STORED_NAME_BYTES_MAX} bytes")
+    if len(word) > QUOTA_PREFIX_BYTES_MAX:
+        raise LineError(f"the prefix is longer than {QUOTA_PREFIX_BYTES_MAX} bytes")
     if b"\r" in word:  # Backups have a line for each quota.
         raise LineError("the prefix contains a carriage return")
     return word
@@ -71,20 +79,25 @@ def _quota_limit(word: bytes) -> int:
     return limit
 
 
+def whole_number(digits: bytes) -> int:
+    """Return a decimal number, or something above `VERSION_MAX` if it is higher. Python refuses very long ones."""
+    return int(digits if len(digits) <= _DIGITS_MAX else digits.lstrip(b"0")[:_DIGITS_MAX] or b"0")
+
+
 def _number(subject: str) -> Field:
     """Return a field for any whole number. Those above `VERSION_MAX` count as that."""
 
     def parse(word: bytes) -> int:
         if not word.isdigit():
             raise LineError(f"{subject} is not a whole number")
-        return min(int(word), VERSION_MAX)
+        return min(whole_number(word), VERSION_MAX)
 
     return Field(parse)
 
 
 def _number_between(least: int, most: int, complaint: str) -> Field:
     def parse(word: bytes) -> int:
-        if not word.isdigit() or not least <= (number := int(word)) <= most:
+        if not word.isdigit() or not least <= (number := whole_number(word)) <= most:
             raise LineError(f"{complaint} from {least} to {most}")
         return number
 
@@ -113,6 +126,7 @@ SERVER_ID: Final = _number("the id of the server")
 EXPTIME: Final = _number_between(0, MAX_EXPTIME_SECONDS, "the exptime is not a whole number of seconds")
 REQUEST_NUMBER: Final = _number_between(1, VERSION_MAX, "the number of the change is not a whole number")
 FLAGS: Final = _number_between(0, FLAGS_MAX, "the flags are not a whole number")
+DATE: Final = _number_between(0, DATE_US_MAX, "the date is not a whole number of microseconds")
 QUOTA_LIMIT: Final = Field(_quota_limit)
 QUOTA_PREFIX: Final = Field(_quota_prefix, _same)
 NUMBYTES: Final = Field(lambda _: b"")

@@ -15,9 +15,11 @@ from fileserver.model.files import with_flags
 from fileserver.model.settings import why_not_storable
 from fileserver.model.users import SETTINGS_BYTES_MAX
 from fileserver.protocol import requests
+from fileserver.protocol.details import JSON_BYTES_MAX
 from fileserver.protocol.fields import (
     CLIENT,
     COUNT,
+    DATE,
     EXPTIME,
     FLAGS,
     NAME,
@@ -33,6 +35,7 @@ from fileserver.protocol.fields import (
     WORD,
     Field,
     LineError,
+    whole_number,
 )
 from fileserver.protocol.requests import Request
 
@@ -110,7 +113,7 @@ class Rule:
         if not words[at].isdigit():
             why = "numbytes is not a whole number, or the name contains a space"
             raise self._misuse(why, prefix, is_end_unknown=True)
-        size_bytes, bytes_max = int(words[at]), self._content_bytes_max or max_file_bytes
+        size_bytes, bytes_max = whole_number(words[at]), self._content_bytes_max or max_file_bytes
         if size_bytes > bytes_max:
             raise LineError(f"content is larger than {bytes_max} bytes", is_end_unknown=True)
         return size_bytes
@@ -134,7 +137,7 @@ class Rule:
             values["attributes"] = with_flags(FLAGS.parse(words[1]))
         return values
 
-    def build(self, values: dict[str, Any], content: Content = b"") -> Request:
+    def build(self, values: dict[str, Any], content: Content = b"") -> Request | requests.SetDetails:
         """Return the request that consists of a parsed line and its content."""
         if self.content_attribute == "content":
             values["content"] = content
@@ -156,7 +159,9 @@ RULES: Final = {rule.word: rule for rule in (
     Rule("read <name> [<version>]", queries.Read, "read a file, or a version of it",
          name=NAME, version=VERSION),
     Rule("range <name> <first> <count> [<version>]", queries.ReadRange, "read some bytes; the first is 0",
-         name=NAME, start=COUNT, length=COUNT, version=VERSION),
+         name=NAME, start=COUNT, length=COUNT, version=VERSION, fixed={"with_details": False}),
+    Rule("fetch <name> <first> <count> [<version>]", queries.ReadRange,
+         name=NAME, start=COUNT, length=COUNT, version=VERSION, fixed={"with_details": True}),
     Rule("write <name> <numbytes> [<exptime>]", commands.Write, "create or replace a file",
          name=NAME, content=NUMBYTES, exptime=EXPTIME, once=True, flags=True),
     Rule("cas <name> <version> <numbytes> [<exptime>]", commands.Cas, "replace this version; 0: create",
@@ -167,14 +172,32 @@ RULES: Final = {rule.word: rule for rule in (
          name=NAME, if_version=VERSION, once=True),
     Rule("touch <name> <exptime>", commands.Touch, "change when a file expires",
          name=NAME, exptime=EXPTIME, once=True),
+    Rule("copy <name> <target>", commands.Copy, "copy a file",
+         name=NAME, target=NAME, once=True),
+    Rule("rename <name> <target>", commands.Rename, "rename a file",
+         name=NAME, target=NAME, once=True),
+    Rule("rename-all <prefix> <target>", commands.RenameAll, "rename a folder",
+         name=NAME, target=NAME, once=True),
+    Rule("delete-all <prefix>", commands.DeleteAll, "delete a folder",
+         name=NAME, once=True),
+    Rule("attributes <numbytes> [<date>]", requests.SetDetails,
+         content=NUMBYTES, modified_us=DATE, content_bytes_max=JSON_BYTES_MAX),
+    Rule("info <name>", queries.Info, "describe a file as JSON",
+         name=NAME),
+    Rule("dir [<prefix>]", queries.ListFiles, "list one folder as JSON",
+         prefix=WORD, fixed={"start": b"", "limit": None, "with_details": True, "with_folders": True}),
+    Rule("dir-page <count> [<from> [<prefix>]]", queries.ListFiles,
+         limit=COUNT, start=WORD, prefix=WORD, fixed={"with_details": True, "with_folders": True}),
+    Rule("info-page <count> [<from> [<prefix>]]", queries.ListFiles,
+         limit=COUNT, start=WORD, prefix=WORD, fixed={"with_details": True, "with_folders": False}),
     Rule("stat <name>", queries.Stat, "show version, size and expiry",
          name=NAME),
     Rule("list [<prefix>]", queries.ListFiles, "list files, all or by prefix",
-         prefix=WORD, fixed={"start": b"", "limit": None}),
+         prefix=WORD, fixed={"start": b"", "limit": None, "with_details": False, "with_folders": False}),
     Rule("page <count> [<from> [<prefix>]]", queries.ListFiles, "list some files, from a name on",
-         limit=COUNT, start=WORD, prefix=WORD),
+         limit=COUNT, start=WORD, prefix=WORD, fixed={"with_details": False, "with_folders": False}),
     Rule("dump [<prefix>]", queries.Dump, "list files with their contents",
-         prefix=WORD, fixed={"with_settings": False}),
+         prefix=WORD, fixed={"with_settings": False, "with_details": False}),
     Rule("log [<from> [<to> [<prefix>]]]", queries.Log, "list changes, all or by version",
          first=VERSION, last=VERSION, prefix=WORD),
     Rule("entry <version>", queries.ReadEntry, "show what a change wrote",
@@ -204,7 +227,9 @@ RULES: Final = {rule.word: rule for rule in (
     Rule("quit", requests.Quit, "close the connection"),
     Rule("stop", queries.Stop, "shut this server down"),
 
-    Rule("backup", queries.Dump, fixed={"prefix": b"", "with_settings": True}),
+    Rule("backup", queries.Dump, fixed={"prefix": b"", "with_settings": True, "with_details": False}),
+    Rule("export [<prefix>]", queries.Dump, prefix=WORD, fixed={"with_settings": False, "with_details": True}),
+    Rule("export-all", queries.Dump, fixed={"prefix": b"", "with_settings": True, "with_details": True}),
     Rule("import <backup> <version>", commands.BeginImport, name=NAME, last_version=VERSION),
     Rule("import-file <name> <version> <numbytes> [<exptime>]", commands.ImportFile,
          name=NAME, version=VERSION, content=NUMBYTES, exptime=EXPTIME, flags=True),

@@ -13,15 +13,17 @@ from __future__ import annotations
 import re
 from typing import Any, Final
 
-from fileserver.model.commands import Proposal, RequestId, Write
-from fileserver.model.contents import PART_BYTES
-from fileserver.model.files import MAX_FILE_BYTES_DEFAULT
+from fileserver.model.commands import Cas, Copy, ImportFile, Proposal, RequestId, Write
+from fileserver.model.contents import PART_BYTES, bytes_of
+from fileserver.model.files import MAX_FILE_BYTES_DEFAULT, flags_of, with_flags
 from fileserver.model.queries import Read
+from fileserver.model.values import replace
 from fileserver.protocol import byte_counts
+from fileserver.protocol.details import parse_attributes
 from fileserver.protocol.fields import LineError
 from fileserver.protocol.grammar import TLS_HANDSHAKE, Rule, find_rule
 from fileserver.protocol.input_buffer import InputBuffer
-from fileserver.protocol.requests import LINE_BYTES_MAX, BadRequest, Introduce, Request
+from fileserver.protocol.requests import LINE_BYTES_MAX, BadRequest, Introduce, Request, SetDetails
 from fileserver.protocol.telnet import ESCAPE, match_sequences
 
 _CR: Final = b"\r"
@@ -43,6 +45,7 @@ class RequestParser(InputBuffer):
 
     __slots__ = (
         "_content_bytes",
+        "_details",
         "_fault",
         "_line",
         "_line_has_cr",
@@ -61,12 +64,13 @@ class RequestParser(InputBuffer):
         self._rule: Rule | None = None  # Of the request whose content is being read.
         self._values: dict[str, Any] = {}  # What its line says.
         self._fault = ""  # What is wrong with that request.
+        self._details: SetDetails | BadRequest | None = None  # For the next request.
         self._content_bytes = 0  # The size of its content.
 
     @property
     def in_request(self) -> bool:
         """True when a request has begun to arrive and is not complete."""
-        return self._rule is not None or self._position < len(self._data) or bool(self._line)
+        return self._rule is not None or self._position < len(self._data) or bool(self._line or self._details)
 
     @property
     def why_incomplete(self) -> str:
@@ -82,7 +86,7 @@ class RequestParser(InputBuffer):
         while position < len(data) and len(requests) < count_max:
             # This shortcut for complete reads and writes saves a tenth of a server's processor time.
             # It never decides that a request is malformed.
-            if self._rule is None and not self._line and (match := _match_plain(data, position)):
+            if self._rule is None and not (self._line or self._details) and (match := _match_plain(data, position)):
                 start = match.end()
                 if name := match[1]:
                     requests.append(Read(name))
@@ -104,11 +108,17 @@ class RequestParser(InputBuffer):
             data, position, self._position = self._data, self._position, 0
             if request is None:
                 break
-            requests.append(request)
+            if isinstance(request, SetDetails):
+                self._details = BadRequest("attributes were sent twice", False) if self._details else request
+            elif self._details is not None:
+                requests.append(_with_details(request, self._details))
+                self._details = None
+            else:
+                requests.append(request)
         self._data = data[position:]
         return requests
 
-    def _next_request(self) -> Request | None:
+    def _next_request(self) -> Request | SetDetails | None:
         if self._rule is not None:
             return self._continue_content(self._rule)
         data, start = self._data, self._position
@@ -167,7 +177,7 @@ class RequestParser(InputBuffer):
         self._line = b""
         return line
 
-    def _begin_content(self, prefix: tuple[str, ...], rule: Rule, words: list[bytes]) -> Request | None:
+    def _begin_content(self, prefix: tuple[str, ...], rule: Rule, words: list[bytes]) -> Request | SetDetails | None:
         self._content_bytes = self._missing_bytes = rule.content_bytes(prefix, words, self._max_file_bytes)
         try:
             self._values = rule.parse(prefix, words, self._max_file_bytes)
@@ -177,7 +187,7 @@ class RequestParser(InputBuffer):
         self._rule = rule
         return self._continue_content(rule)
 
-    def _continue_content(self, rule: Rule) -> Request | None:
+    def _continue_content(self, rule: Rule) -> Request | SetDetails | None:
         line_end = self._line_end_after_content()
         if line_end is None:
             return None
@@ -186,6 +196,8 @@ class RequestParser(InputBuffer):
         content = self._take_content(line_end)
         fault, self._fault = self._fault, ""
         values, self._values, self._rule = self._values, {}, None
+        if fault and rule.kind is SetDetails:  # The change that follows must not be made without them.
+            return self._stop(fault)
         return BadRequest(fault, False) if fault else rule.build(values, content)
 
     def _has_counted_cr(self) -> bool:
@@ -209,3 +221,24 @@ class RequestParser(InputBuffer):
         super().close()
         self._line = b""
         self._rule = None
+        self._details = None
+
+
+def _with_details(request: Request, details: SetDetails | BadRequest) -> Request:
+    """Return a request with the attributes that were sent in front of it."""
+    if isinstance(request, BadRequest) or isinstance(details, BadRequest):
+        return request if isinstance(request, BadRequest) else details  # type: ignore[return-value]
+    command = request.commands[0] if isinstance(request, Proposal) else None
+    if not isinstance(request, Proposal) or not isinstance(command, Write | Cas | Copy | ImportFile):
+        return BadRequest("attributes must be followed by write, cas or copy", False)
+    try:
+        attributes = with_flags(flags_of(command.attributes), parse_attributes(bytes_of(details.content)))
+    except ValueError as error:
+        return BadRequest(str(error), False)
+    if isinstance(command, ImportFile):
+        command = replace(command, modified_us=details.modified_us)
+    elif details.modified_us:
+        return BadRequest("only an import can set the date of a file; use the attribute mtime", False)
+    elif isinstance(command, Copy):
+        command = replace(command, keeps_attributes=False)
+    return Proposal((replace(command, attributes=attributes),), request.once)

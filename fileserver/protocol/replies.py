@@ -13,6 +13,7 @@ from typing import Final, assert_never
 from fileserver.model.answers import (
     Answer,
     Contents,
+    Details,
     Done,
     DumpHead,
     Entry,
@@ -28,7 +29,7 @@ from fileserver.model.answers import (
     Users,
     Watching,
 )
-from fileserver.model.commands import Aborted, Proposal, Result
+from fileserver.model.commands import Aborted, DeleteAll, Proposal, RenameAll, Result
 from fileserver.model.contents import Content, pieces_of, size_of
 from fileserver.model.errors import (
     OVER_QUOTA,
@@ -46,8 +47,9 @@ from fileserver.model.errors import (
 )
 from fileserver.model.events import Event, EventKind
 from fileserver.model.files import MICROSECONDS, File, flags_of, remaining_seconds
-from fileserver.model.queries import Dump, ListFiles, StreamQuery
+from fileserver.model.queries import Dump, Log, StreamQuery
 from fileserver.model.users import TOKEN, User
+from fileserver.protocol.details import encode_attributes, encode_entry
 from fileserver.protocol.help import help_text
 
 OK: Final = b"OK\r\n"
@@ -103,7 +105,8 @@ def encode_results(results: Sequence[Result], proposals: Sequence[Proposal]) -> 
 
 def _encode_result(result: Result, proposal: Proposal) -> bytes:
     if isinstance(result, int):
-        return b"OK %d\r\n" % result if result or proposal.is_transaction else OK
+        has_number = result or proposal.is_transaction or isinstance(proposal.commands[0], RenameAll | DeleteAll)
+        return b"OK %d\r\n" % result if has_number else OK
     if isinstance(result, File):  # The client has reused the number of a request that had such a result.
         return b"OK %d\r\n" % result.version
     if not isinstance(result, Aborted):
@@ -118,7 +121,7 @@ def encode_answer(answer: Answer) -> bytes | Sequence[bytes]:
     """Return the reply to a query, in pieces if it may be long."""
     if type(answer) is not Contents:  # A class pattern would slow down the most frequent answer.
         return _encode_other_answer(answer)  # type: ignore[arg-type]
-    version, deadline_us, size, content, _ = answer.file
+    version, deadline_us, size, content, _, _ = answer.file
     exptime = remaining_seconds(deadline_us, answer.clock_us) if deadline_us else 0
     if size <= JOINED_BYTES_MAX and type(content) is bytes:
         return b"CONTENTS %d %d %d\r\n%b\r\n" % (version, size, exptime, content)
@@ -126,14 +129,17 @@ def encode_answer(answer: Answer) -> bytes | Sequence[bytes]:
 
 
 def _encode_other_answer(
-    answer: Done | Excerpt | Metadata | Files | Entry | Users | Quotas | Status | Watching | Progress,
+    answer: Done | Excerpt | Metadata | Details | Files | Entry | Users | Quotas | Status | Watching | Progress,
 ) -> bytes | Sequence[bytes]:
     match answer:
         case Metadata(file, clock_us):
             return b"STAT %d %d %d\r\n" % (file.version, file.size, file.exptime(clock_us))
-        case Excerpt(file, clock_us, content):
+        case Details(name, file, clock_us):
+            return b"".join(_sized(b"INFO", [encode_entry(name, file, clock_us)]))
+        case Excerpt(file, clock_us, content, with_details):
             numbers = file.version, size_of(content), file.exptime(clock_us), file.size
-            return _with_content(b"CONTENTS %d %d %d %d\r\n" % numbers, content)
+            details = _details(file) if with_details else b""
+            return _with_content(b"CONTENTS %d %d %d %d%b\r\n" % (*numbers, details), content)
         case Done():
             return OK
         case Entry(event):
@@ -182,6 +188,7 @@ def encode_stream(
     A list or log begins with its size, so all of it comes at the end. An error ends the reply in place of that.
     """
     is_dump = isinstance(query, Dump)
+    with_details = not isinstance(query, Log) and query.with_details
     collected: list[bytes] = []
     for part in parts:
         match part:
@@ -191,9 +198,9 @@ def encode_stream(
                 yield encode_dump_head(part)
             case FilePage():
                 if is_dump:
-                    yield encode_dumped_files(part)
+                    yield encode_dumped_files(part, with_details=with_details)
                 else:
-                    collected.append(encode_listed_files(part))
+                    collected.append(_entry_lines(part) if with_details else encode_listed_files(part))
                     yield ()
             case EventPage(events, clock_us):
                 collected.append(b"".join([_log_line(event, clock_us) for event in events]))
@@ -201,7 +208,8 @@ def encode_stream(
             case _:
                 yield (encode_error(part),)
                 return
-    yield (END,) if is_dump else _sized(b"LIST" if isinstance(query, ListFiles) else b"LOG", collected)
+    word = b"LOG" if isinstance(query, Log) else b"DIR" if with_details else b"LIST"
+    yield (END,) if is_dump else _sized(word, collected)
 
 
 def encode_dump_head(head: DumpHead) -> Sequence[bytes]:
@@ -216,19 +224,31 @@ def encode_listed_files(page: FilePage) -> bytes:
     return b"".join(
         [
             b"%b %d %d %d\n" % (name, version, size, remaining_seconds(deadline_us, clock_us) if deadline_us else 0)
-            for name, (version, deadline_us, size, _, _) in page.files
+            for name, (version, deadline_us, size, _, _, _) in page.files
         ]
     )
 
 
-def encode_dumped_files(page: FilePage) -> list[bytes]:
+def _entry_lines(page: FilePage) -> bytes:
+    return b"".join([encode_entry(name, file, page.clock_us) + b"\n" for name, file in page.files])
+
+
+def _details(file: File) -> bytes:
+    """Return the end of a line that has a file's date and attributes."""
+    return b" @%d %b" % (file.modified_us, encode_attributes(file.attributes))
+
+
+def encode_dumped_files(page: FilePage, *, with_details: bool = False) -> list[bytes]:
     """Return the part of a dump that has these files."""
     pieces: list[bytes] = []
     joined: list[bytes] = []
-    for name, (version, deadline_us, size, content, attributes) in page.files:
+    for name, file in page.files:
+        version, deadline_us, size, content, attributes, _ = file
         exptime = remaining_seconds(deadline_us, page.clock_us) if deadline_us else 0
         if attributes and (flags := flags_of(attributes)):
             name = b"%b %d" % (name, flags)
+        if with_details:
+            name += _details(file)
         if size <= JOINED_BYTES_MAX and type(content) is bytes:
             joined.append(b"FILE %d %d %d %b\r\n%b\r\n" % (version, size, exptime, name, content))
         else:

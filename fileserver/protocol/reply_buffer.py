@@ -8,7 +8,8 @@ from typing import Final
 
 from fileserver.model.contents import PART_BYTES
 
-LINE_BYTES_MAX: Final = 8192
+LINE_BYTES_MAX: Final = 100_000
+"""Some lines have a file's attributes."""
 """The longest line of a reply."""
 _SHOWN_BYTES_MAX: Final = 80
 

@@ -7,7 +7,7 @@ reply                                 items
 ====================================  ==================================================================================
 ``OK``, ``OK <version>``, ``QUEUED``  `Done`, the version, `Queued`
 an error                              an `Error`; `AbortedAt` if it names the file at which a transaction was refused
-``LIST``, ``LOG``                     a `FilePage` or `EventPage` for the lines that have arrived, and so on; then `End`
+``LIST``, ``DIR``, ``LOG``            a `FilePage` or `EventPage` for the lines that have arrived, and so on; then `End`
 ``DUMP``                              `DumpHead`, `FilePage` items and `End`; an error may cut it short
 ``EVENT``, ``CHANGE``                 an `EventPage` with one event
 ``COMMIT``                            an `EventPage` with one commit and no event
@@ -32,6 +32,7 @@ from fileserver.model.answers import (
     DONE,
     Answer,
     Contents,
+    Details,
     DumpHead,
     Entry,
     EventPage,
@@ -48,10 +49,11 @@ from fileserver.model.answers import (
 from fileserver.model.contents import PART_BYTES
 from fileserver.model.errors import Error
 from fileserver.model.events import Event
-from fileserver.model.files import MICROSECONDS, File, Name, with_flags
+from fileserver.model.files import MICROSECONDS, Attributes, File, Name, with_flags
 from fileserver.model.quotas import Quota
 from fileserver.model.users import LEVELS, REQUESTS, TOKEN, User
 from fileserver.model.values import value
+from fileserver.protocol.details import parse_attributes, parse_entry
 from fileserver.protocol.error_parser import AbortedAt, parse_error
 from fileserver.protocol.replies import EVENT_WORDS, NO_SETTINGS, NOBODY
 from fileserver.protocol.reply_buffer import LINE_BYTES_MAX, MalformedReplyError, ReplyBuffer, malformed
@@ -121,8 +123,8 @@ def _items(buffer: ReplyBuffer) -> Iterator[Item | None]:
     """Yield the items of all replies. The functions for single replies return their last item instead."""
     while True:
         if record := buffer.record(_CONTENTS_LINE):  # A shortcut for the most frequent reply with content.
-            (version, size, exptime, file_size), content = record
-            yield _contents(version, size, exptime, file_size, content)
+            (version, size, exptime, file_size, date, encoded), content = record
+            yield _contents(version, size, exptime, file_size, date, encoded, content)
             continue
         if (line := buffer.line()) is None:
             yield None
@@ -257,6 +259,7 @@ _PLACEHOLDERS: Final = {
     b"<size>": rb"(\d{1,20})",
     b"<word>": rb"([^ \n]{1,4096})",
     b"<prefix>": rb"([^ \n]*)",
+    b"<json>": rb"(\{[^\n]*\})",
     b"<kind>": b"(%b)" % b"|".join(_KINDS),
     b"[": b"(?:",
     b"]": b")?",
@@ -272,10 +275,33 @@ def _form(usage: bytes, build: Callable[..., Any] = tuple, *, is_file: bool = Fa
     return _Form(re.compile(b"^%b$" % pattern, re.MULTILINE), build, size_at, is_file)
 
 
-def _contents(version: bytes, size: bytes, exptime: bytes, file_size: bytes, content: bytes) -> Contents | Excerpt:
+def _contents(
+    version: bytes, size: bytes, exptime: bytes, file_size: bytes, date: bytes, encoded: bytes, content: bytes
+) -> Contents | Excerpt:
     if file_size:
-        return Excerpt(File(int(version), int(exptime) * MICROSECONDS, int(file_size), b""), 0, content)
-    return Contents(_file((int(version), int(exptime) * MICROSECONDS, int(size), content, ())), 0)
+        file = File(
+            int(version), int(exptime) * MICROSECONDS, int(file_size), b"", _attributes(encoded), int(date or 0)
+        )
+        return Excerpt(file, 0, content, bool(date))
+    return Contents(_file((int(version), int(exptime) * MICROSECONDS, int(size), content, (), 0)), 0)
+
+
+def _attributes(encoded: bytes) -> Attributes:
+    try:
+        return parse_attributes(encoded) if encoded else ()
+    except ValueError as error:
+        raise MalformedReplyError(str(error)) from error
+
+
+def _entry_page(lines: bytes) -> FilePage:
+    try:
+        return FilePage([*map(parse_entry, lines.split(b"\n"))], 0)
+    except ValueError as error:
+        raise MalformedReplyError(str(error)) from error
+
+
+def _details(_size: bytes, content: bytes) -> Details:
+    return Details(*_entry_page(content).files[0], 0)
 
 
 def _metadata(version: bytes, size: bytes, exptime: bytes) -> Metadata:
@@ -283,14 +309,14 @@ def _metadata(version: bytes, size: bytes, exptime: bytes) -> Metadata:
 
 
 def _dumped_file(fields: tuple[bytes, ...], content: bytes) -> tuple[Name, File]:
-    version, size, exptime, name, flags = fields
-    attributes = with_flags(int(flags)) if flags else ()
-    return name, _file((int(version), int(exptime) * MICROSECONDS, int(size), content, attributes))
+    version, size, exptime, name, flags, date, encoded = fields
+    attributes = with_flags(int(flags), _attributes(encoded)) if flags else _attributes(encoded)
+    return name, _file((int(version), int(exptime) * MICROSECONDS, int(size), content, attributes, int(date or 0)))
 
 
 def _file_page(lines: bytes) -> FilePage:
     files = [
-        (name, _file((int(version), int(exptime) * MICROSECONDS, int(size), b"", ())))
+        (name, _file((int(version), int(exptime) * MICROSECONDS, int(size), b"", (), 0)))
         for name, version, size, exptime in _LISTED_FILE.rows(lines)
     ]
     return FilePage(files, 0)
@@ -351,8 +377,9 @@ def _user(name: bytes, rows: list[list[bytes]]) -> User:
 _FORMS: Final = {
     b"OK": _form(b"OK[ <n>]", lambda version: int(version) if version else DONE),
     b"QUEUED": _form(b"QUEUED", Queued),
-    b"CONTENTS": _form(b"CONTENTS <n> <size> <n>[ <n>]", _contents, is_file=True),
+    b"CONTENTS": _form(b"CONTENTS <n> <size> <n>[ <n>][ @<n> <json>]", _contents, is_file=True),
     b"STAT": _form(b"STAT <n> <n> <n>", _metadata),
+    b"INFO": _form(b"INFO <size>", _details),
     b"ENTRY": _form(b"ENTRY <n> <kind> <size> <word>", _entry, is_file=True),
     b"WATCH": _form(b"WATCH <n>", lambda after: Watching(int(after))),
     b"PROGRESS": _form(b"PROGRESS <n>", lambda version: Progress(int(version))),
@@ -364,11 +391,13 @@ _FORMS: Final = {
     b"QUOTAS": _form(b"QUOTAS <size>", _quotas),
     b"HELP": _form(b"HELP <size>", lambda _size, text: HelpText(text)),
 }
-_LISTINGS: Final[dict[bytes, Callable[[bytes], Part]]] = {b"LIST": _file_page, b"LOG": _event_page}
+_LISTINGS: Final[dict[bytes, Callable[[bytes], Part]]] = {b"LIST": _file_page, b"DIR": _entry_page, b"LOG": _event_page}
 _SIZED: Final = _form(rb"\w+ <size>")
 _DUMP: Final = _form(b"DUMP <n> <n>")
 _FILE: Final = _form(
-    b"FILE <n> <size> <n> <word>[ <n>]", lambda *row: FilePage([_dumped_file(row[:-1], row[-1])], 0), is_file=True
+    b"FILE <n> <size> <n> <word>[ <n>][ @<n> <json>]",
+    lambda *row: FilePage([_dumped_file(row[:-1], row[-1])], 0),
+    is_file=True,
 )
 _CONTENTS_LINE: Final = _FORMS[b"CONTENTS"].with_line_end()
 _FILE_LINE: Final = _FILE.with_line_end()

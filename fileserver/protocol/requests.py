@@ -5,10 +5,11 @@ from __future__ import annotations
 from typing import Final, TypeAlias
 
 from fileserver.model.commands import Proposal, RequestId
+from fileserver.model.contents import Content
 from fileserver.model.queries import Query
 from fileserver.model.values import value
 
-LINE_BYTES_MAX: Final = 499
+LINE_BYTES_MAX: Final = 8191
 """The longest request line, not counting its line end."""
 
 
@@ -49,6 +50,16 @@ class Help:
 @value
 class Quit:
     """Close the connection."""
+
+
+@value
+class SetDetails:
+    """Give the file of the next request these attributes. The two are one request with one reply."""
+
+    content: Content
+    """A JSON object."""
+    modified_us: int = 0
+    """Only for an import."""
 
 
 @value

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import logging
 import socket
+import time
 from collections import deque
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
@@ -63,7 +64,8 @@ class AloneBackend:
         while self._batches:
             batch = self._batches.popleft()
             self._changes += 1
-            batch.applied(store.apply(clock_us, self.session, BytesIO(batch.encode(SUPPORTED_VERSION))))
+            payload = batch.encode(SUPPORTED_VERSION, time.time_ns() // 1000)
+            batch.applied(store.apply(clock_us, self.session, BytesIO(payload)))
         self._clock_waiters.tell(clock_us)
 
     def deadline_us(self) -> int:

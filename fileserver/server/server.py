@@ -132,7 +132,7 @@ async def _serve(
         with closing(storage), audit_log(directory) if config.audit_log else nullcontext() as record:
             await trio.to_thread.run_sync(opened)
             access = AccessControl(store, await trio.to_thread.run_sync(write_operator_token, directory), record)
-            backend = ClusterBackend(config, node, store, runtime)
+            backend = ClusterBackend(config, node, store, runtime, lambda: time.time_ns() // 1000)
             service = Service(backend, runtime.now_us, loop.wake, access, may_stop=config.allow_stop)
             listeners = await trio.to_thread.run_sync(listen, listening.client.host, listening.client.port)
             http_listeners = await trio.to_thread.run_sync(listen, listening.http.host, listening.http.port)

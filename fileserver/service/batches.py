@@ -47,13 +47,13 @@ class ChangeBatch:
         self.content_bytes += later.content_bytes
         self._groups += later._groups
 
-    def encode(self, cluster_version: int) -> bytes:
-        """Return the batch as the log holds it.
+    def encode(self, cluster_version: int, date_us: int = 0) -> bytes:
+        """Return the batch as the log holds it, with the date that its files get.
 
         The parsers reject fields that the log can't hold. If a bug lets one through, only its client is affected.
         """
         try:
-            return encode_batch(self.proposals, cluster_version)
+            return encode_batch(self.proposals, cluster_version, date_us=date_us)
         except ValueError:
             groups, self._groups, self.proposals = self._groups, [], []
         for recipient, proposals in groups:
@@ -64,7 +64,7 @@ class ChangeBatch:
             else:
                 self._groups.append((recipient, proposals))
                 self.proposals += proposals
-        return encode_batch(self.proposals, cluster_version)
+        return encode_batch(self.proposals, cluster_version, date_us=date_us)
 
     def split(self, results: Sequence[Result]) -> Iterator[tuple[Recipient, Sequence[Proposal], Sequence[Result]]]:
         """Yield each recipient with its proposals and their results."""

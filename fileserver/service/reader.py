@@ -9,6 +9,7 @@ from fileserver.model.answers import (
     DONE,
     Answer,
     Contents,
+    Details,
     Entry,
     Excerpt,
     Files,
@@ -26,6 +27,7 @@ from fileserver.model.queries import (
     ChangeMembers,
     Compare,
     GetStatus,
+    Info,
     ListQuotas,
     ListUsers,
     MoveLeader,
@@ -67,6 +69,11 @@ class Reader:
             case Stat():
                 found = self._read(caller, query.name, None, "stat")
                 return Metadata(found.file, found.clock_us) if isinstance(found, Contents) else found
+            case Info():
+                found = self._read(caller, query.name, None, "info")
+                if not isinstance(found, Contents):
+                    return found
+                return Details(query.name, self._store.dated(found.file), found.clock_us)
             case ReadMany():
                 return self._read_many(caller, query.names)
             case ReadRange():
@@ -74,7 +81,10 @@ class Reader:
                 if not isinstance(found, Contents):
                     return found
                 content = part_of(found.file.content, query.start, query.start + query.length)
-                return Excerpt(found.file, found.clock_us, content)
+                # The history doesn't know the dates of earlier versions.
+                is_current = query.version is None or self._store.lookup(query.name) == found.file
+                file = self._store.dated(found.file) if is_current else found.file
+                return Excerpt(file, found.clock_us, content, query.with_details)
             case ReadEntry():
                 return self._read_entry(caller, query.version)
             case SignIn():
@@ -139,6 +149,9 @@ class Reader:
     # The history
 
     def _read_past(self, name: Name, version: int) -> Contents | Error:
+        replaced = self._store.history.replaced
+        if replaced is not None and (file := replaced.find(name, version)):
+            return Contents(file, 0)
         event = self._event(version)
         if not isinstance(event, Event):
             return event

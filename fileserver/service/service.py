@@ -128,7 +128,7 @@ class Service:
     def refusal(self, proposal: Proposal) -> Error | None:
         """Return why a proposal can't be accepted now, if so."""
         declarations = [DECLARATIONS[type(command)] for command in proposal.commands]
-        since = max((each.since for each in declarations), default=1)
+        since = proposal.needed_version
         if since > self.store.cluster_version:
             return self._backend.upgrade_needed(since)
         refusal = self._refusal

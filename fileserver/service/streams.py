@@ -11,12 +11,13 @@ from __future__ import annotations
 
 from collections.abc import Generator
 from contextlib import closing
+from functools import partial
 from itertools import islice
 from typing import Final, TypeAlias, assert_never
 
 from fileserver.model.answers import DumpHead, EventPage, FilePage, Part
 from fileserver.model.errors import IMPORTING, Busy, Error, Gone, Reason
-from fileserver.model.files import Name
+from fileserver.model.files import File, Name
 from fileserver.model.queries import Dump, ListFiles, Log, StreamQuery
 from fileserver.model.settings import ClusterSettings
 from fileserver.service.access import AccessControl
@@ -34,6 +35,8 @@ SAVED_BYTES_MAX: Final = 1 << 30
 """How much memory all dumps together may take for old content."""
 _LOG_PAGE_ITEMS: Final = PAGE_ITEMS // 2
 """An event takes about twice as long as a file."""
+_DETAILS_COST: Final = 4
+"""How many times as long a file takes in JSON."""
 _OPENING_COST: Final = 20 * ITEM_COST
 _RETRY_SECONDS: Final = 10
 _TITLES: Final = {ListFiles: "list", Dump: "dump", Log: "log"}
@@ -106,12 +109,20 @@ class Streams:
     def _list(self, caller: Caller, query: ListFiles, prefixes: tuple[Name, ...]) -> _Pages:
         clock_us = self._backend.clock_us()
         left = self._store.files if query.limit is None else query.limit
-        with closing(self._store.view(prefixes, query.start)) as view:
-            while left and (files := view.next_slice(min(PAGE_ITEMS, left))):
+        # A page without a start repeats its prefix there, which as a path may come after some of its files.
+        start = b"" if query.start == query.prefix else query.start
+        cost = ITEM_COST * (_DETAILS_COST if query.with_details else 1)
+        items = PAGE_ITEMS // _DETAILS_COST if query.with_details else PAGE_ITEMS
+        with closing(self._store.table.view_by_path(prefixes, start)) as view:
+            read = partial(view.next_entries, prefix=query.prefix) if query.with_folders else view.next_slice
+            while left and (files := read(min(items, left))):
                 left -= len(files)
-                caller.account.cost += ITEM_COST * len(files)
-                yield FilePage(files, clock_us)
+                caller.account.cost += cost * len(files)
+                yield FilePage(self._dated(files) if query.with_details else files, clock_us)
         return None
+
+    def _dated(self, files: list[tuple[Name, File]]) -> list[tuple[Name, File]]:
+        return [(name, self._store.dated(file)) for name, file in files]
 
     def _log(self, caller: Caller, query: Log, prefixes: tuple[Name, ...]) -> _Pages:
         store, clock_us = self._store, self._backend.clock_us()
@@ -138,7 +149,7 @@ class Streams:
             yield DumpHead(store.version, sum(map(store.count, prefixes)), settings)
             while files := view.next_slice(PAGE_ITEMS, PAGE_BYTES):
                 caller.account.cost += ITEM_COST * len(files)
-                yield FilePage(files, clock_us)
+                yield FilePage(self._dated(files) if query.with_details else files, clock_us)
             if view not in self._dumps:
                 yield Busy(Reason.DUMP_TOO_SLOW, retry_seconds=_RETRY_SECONDS)
         finally:

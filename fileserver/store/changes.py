@@ -12,12 +12,14 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from heapq import merge
+from itertools import islice
 from typing import TypeAlias
 
+from fileserver.model.commands import BY_PREFIX_FILES_MAX, PREFIXES_MAX
 from fileserver.model.contents import Content, join_contents, size_of
-from fileserver.model.errors import DENIED, IMPORTING, OVER_QUOTA, UPLOAD_LOST
+from fileserver.model.errors import DENIED, IMPORTING, OVER_QUOTA, UPLOAD_LOST, Invalid, Reason
 from fileserver.model.events import EventKind
-from fileserver.model.files import Attributes, Exptime, File, Name, deadline_after
+from fileserver.model.files import Attributes, Exptime, File, Name, after_edit, deadline_after
 from fileserver.model.users import Rights
 from fileserver.store.checkpoint import CheckpointState
 from fileserver.store.refused import Refused
@@ -32,7 +34,18 @@ _Effect: TypeAlias = tuple[EventKind | None, Name, File | None, File | None]
 class Changes:
     """The uncommitted changes of one proposal. The methods raise `Refused`."""
 
-    __slots__ = ("_client", "_effects", "_is_upload_lost", "_overlay", "_state", "_version", "rights", "session")
+    __slots__ = (
+        "_client",
+        "_effects",
+        "_is_upload_lost",
+        "_overlay",
+        "_selected",
+        "_selections",
+        "_state",
+        "_version",
+        "rights",
+        "session",
+    )
 
     def __init__(self, state: State, session: int, rights: Rights, client: bytes, *, is_upload_lost: bool) -> None:
         self.session = session
@@ -42,6 +55,7 @@ class Changes:
         self._is_upload_lost = is_upload_lost
         self._version = state.version
         self._overlay: dict[Name, File | None] = {}
+        self._selections = self._selected = 0
         self._effects: list[_Effect] = []
 
     # Files
@@ -63,18 +77,38 @@ class Changes:
         created = sorted(name for name in self._overlay if name.startswith(prefix) and name not in table.files)
         return ((name, file) for name in merge(table.names_with(prefix), created) if (file := self._lookup(name)))
 
+    def select(self, prefix: Name) -> list[tuple[Name, File]]:
+        """Return all files with a prefix as `scan` does, unless that is more work than a proposal may cause."""
+        if not prefix:
+            raise Refused(Invalid(Reason.EMPTY_PREFIX))
+        self._authorize(prefix, self.rights.write)
+        self._selections += 1
+        if self._selections > PREFIXES_MAX:
+            raise Refused(Invalid(Reason.TOO_MANY_PREFIXES, (PREFIXES_MAX,)))
+        files = [*islice(self.scan(prefix), BY_PREFIX_FILES_MAX + 1)]
+        self._selected += len(files)
+        if self._selected > BY_PREFIX_FILES_MAX:
+            raise Refused(Invalid(Reason.TOO_MANY_FILES, (BY_PREFIX_FILES_MAX,)))
+        return files
+
     def put(self, name: Name, content: Content, deadline_us: int, attributes: Attributes) -> File:
         """Create or replace a file, and return it."""
         old = self.open(name)
-        new = File(self._version + 1, deadline_us, size_of(content), content, attributes)
+        new = File(self._version + 1, deadline_us, size_of(content), content, attributes, self._state.date_us)
         self._add(EventKind.WRITE, name, old, new)
+        return new
+
+    def link(self, name: Name, file: File) -> File:
+        """Create or replace a file with all that another one has except its version, and return it."""
+        new = File(self._version + 1, *file[1:])
+        self._add(EventKind.WRITE, name, self.open(name), new)
         return new
 
     def append(self, name: Name, content: Content, deadline_us: int, attributes: Attributes) -> File:
         """Add content to the end of a file, or create it, and return it."""
         old = self.open(name)
         whole = join_contents(old.content if old else b"", content)
-        new = File(self._version + 1, deadline_us, size_of(whole), whole, attributes)
+        new = File(self._version + 1, deadline_us, size_of(whole), whole, after_edit(attributes), self._state.date_us)
         self._add(EventKind.APPEND, name, old, new)
         return new
 
@@ -82,7 +116,7 @@ class Changes:
         """Change the deadline and attributes of a file, which must exist. It keeps its version."""
         old = self.open(name)
         assert old is not None, "the handler has checked this"
-        self._add(None, name, old, File(old.version, deadline_us, old.size, old.content, attributes))
+        self._add(None, name, old, File(old.version, deadline_us, old.size, old.content, attributes, old.modified_us))
 
     def delete(self, name: Name) -> None:
         """Delete a file, which must exist."""
@@ -129,6 +163,8 @@ class Changes:
         if self._version > state.version + 1 and history.transactions is not None:
             history.transactions.add(state.version + 1, self._version)
         for kind, name, old, new in self._effects:
+            if old is not None and kind is not None and kind is not EventKind.APPEND:
+                history.add_replaced(name, old)
             if new is None:
                 table.remove(name)
                 history.add_removal(EventKind.DELETE, name, state.clock_us, self._client)

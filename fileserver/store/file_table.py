@@ -1,12 +1,12 @@
-"""The files of a store, indexed by name and by deadline.
+"""The files of a store, indexed by name, by path and by deadline.
 
 Theory of operation
     One dictionary holds the files. The sorted names, the deadlines and the totals are derived from it and updated with
     every change. Open views (:mod:`fileserver.store.views`) get the old file before it changes.
 
 Invariants
-    ``names`` holds all keys of ``files``, and ``deadlines`` one entry for each file that expires. ``content_bytes``
-    is the sum of all sizes and ``digest`` the sum of all fingerprints, those of attributes included.
+    ``names`` and ``by_path`` hold all keys of ``files``, and ``deadlines`` one entry for each file that expires.
+    ``content_bytes`` is the sum of all sizes and ``digest`` the sum of all fingerprints, those of attributes included.
 """
 
 from __future__ import annotations
@@ -17,17 +17,18 @@ from typing import Final
 from zlib import crc32
 
 import attrs
-from sortedcontainers import SortedList
+from sortedcontainers import SortedKeyList, SortedList
 
 from fileserver.model.contents import Content
-from fileserver.model.files import FLAGS_ATTRIBUTE, FLAGS_MAX, STORED_NAME_BYTES_MAX, Attributes, File, Name
+from fileserver.model.files import FLAGS_ATTRIBUTE, FLAGS_MAX, NAME_BYTES_MAX, Attributes, File, Name
+from fileserver.model.names import path_of
 from fileserver.model.quotas import Quota
 from fileserver.store.stored_file import NO_FILE, StoredFile, as_file, size_in
-from fileserver.store.views import StoreView
+from fileserver.store.views import PathView, StoreView
 
 DUE_FILES_SEARCHED: Final = 1000
 """The most files that `FileTable.last_due_us` looks at."""
-_LAST_SUFFIX: Final = b"\xff" * STORED_NAME_BYTES_MAX
+_LAST_SUFFIX: Final = b"\xff" * NAME_BYTES_MAX
 
 
 def fingerprint(version: int, deadline_us: int) -> int:
@@ -53,6 +54,8 @@ class FileTable:
 
     files: dict[Name, StoredFile] = attrs.field(factory=dict, init=False)
     names: SortedList = attrs.field(factory=SortedList, init=False)
+    by_path: SortedKeyList = attrs.field(factory=lambda: SortedKeyList(key=path_of), init=False)
+    """The names in the order of listings. Snapshots and checkpoints have the order of names, as in earlier releases."""
     deadlines: SortedList = attrs.field(factory=SortedList, init=False)
     """A tuple (deadline in microseconds, version, name) for each file that expires."""
     views: list[StoreView] = attrs.field(factory=list, init=False)
@@ -70,6 +73,10 @@ class FileTable:
     def view(self, prefixes: tuple[Name, ...], start: Name) -> StoreView:
         """Open a view of the files whose names start with one of the prefixes, from the name ``start`` on."""
         return StoreView(prefixes, start, self.files, self.names, self.views)
+
+    def view_by_path(self, prefixes: tuple[Name, ...], start: Name) -> PathView:
+        """Open a view as `view` does, but in order of path."""
+        return PathView(prefixes, start, self.files, self.by_path, self.views)
 
     def names_with(self, prefix: Name) -> Iterator[Name]:
         """Yield the names that start with ``prefix``, in order. The table must not change meanwhile."""
@@ -94,8 +101,9 @@ class FileTable:
             view.save(name, old)
         if old is NO_FILE:
             self.names.add(name)
-        old_version, old_deadline_us, old_size, _, old_attributes = old
-        version, deadline_us, size, content, attributes = file
+            self.by_path.add(name)
+        old_version, old_deadline_us, old_size, _, old_attributes, _ = old
+        version, deadline_us, size, content, attributes, modified_us = file
         if old_deadline_us:
             self.deadlines.remove((old_deadline_us, old_version, name))
         if deadline_us:
@@ -106,32 +114,45 @@ class FileTable:
         self.digest += fingerprint(version - old_version, deadline_us - old_deadline_us)
         if attributes != old_attributes:
             self.digest += attributes_fingerprint(name, attributes) - attributes_fingerprint(name, old_attributes)
-        self.files[name] = (version, deadline_us, size, content, attributes)
+        self.files[name] = (version, deadline_us, size, content, attributes, modified_us)
 
     def put_all(
-        self, names: Sequence[Name], versions: range, deadlines: Sequence[int], contents: Sequence[bytes]
-    ) -> None:
-        """Create or replace files without attributes. ``deadlines`` may be empty if none of them expires."""
-        files, views = self.files, self.views
+        self,
+        names: Sequence[Name],
+        versions: range,
+        deadlines: Sequence[int],
+        contents: Sequence[bytes],
+        modified_us: int,
+        oldest_version: int,
+    ) -> list[tuple[Name, StoredFile]]:
+        """Create or replace files without attributes, and return the replaced ones from before ``oldest_version``.
+
+        ``deadlines`` may be empty if none of the files expires.
+        """
+        files, views, replaced = self.files, self.views, []
         for name, version, deadline_us, content in zip(names, versions, deadlines or repeat(0), contents):  # noqa: B905
-            old_version, old_deadline_us, old_size, _, old_attributes = files.get(name, NO_FILE)
+            old_version, old_deadline_us, old_size, _, old_attributes, _ = files.get(name, NO_FILE)
             size = len(content)
-            if not old_version or deadline_us or old_deadline_us or old_attributes or views:
-                self.put(name, (version, deadline_us, size, content, ()))
+            if old_version < oldest_version or deadline_us or old_deadline_us or old_attributes or views:
+                if 0 < old_version < oldest_version:
+                    replaced.append((name, files[name]))
+                self.put(name, (version, deadline_us, size, content, (), modified_us))
                 continue
             # What is left of `put`, which takes twice as long. Most changes of a busy server come here.
-            files[name] = (version, 0, size, content, ())
+            files[name] = (version, 0, size, content, (), modified_us)
             self.digest += version - old_version
             if size != old_size:
                 self.content_bytes += size - old_size
                 for quota in self.quotas.values():
                     quota.add(name, size - old_size, 0)
+        return replaced
 
     def remove(self, name: Name) -> None:
         """Remove a file, which must exist."""
         self.put(name, NO_FILE)
         del self.files[name]
         self.names.remove(name)
+        self.by_path.remove(name)
         for view in self.views:
             view.name_removed(name)
 
@@ -185,10 +206,10 @@ class FileTable:
                     return int(deadline_us)
         return 0
 
-    def expire(self, files: int) -> list[tuple[int, int, Name]]:
-        """Remove the files that expire first, and return their deadlines, versions and names in this order."""
-        due: list[tuple[int, int, Name]] = self.deadlines[:files]
-        for _, _, name in due:
+    def expire(self, files: int) -> list[tuple[Name, File]]:
+        """Remove the files that expire first, and return them in this order."""
+        due = [(name, as_file(self.files[name])) for _, _, name in self.deadlines[:files]]
+        for name, _ in due:
             self.remove(name)
         return due
 
@@ -201,6 +222,7 @@ class FileTable:
         deadlines: Sequence[int],
         sizes: Sequence[int],
         contents: Sequence[Content],
+        dates: Sequence[int],
     ) -> None:
         """Add files from a snapshot, without their attributes. Call `finish_loading` after the last of them."""
         self.content_bytes += sum(sizes)
@@ -208,7 +230,7 @@ class FileTable:
         if any(deadlines):
             expiring = zip(deadlines, versions, names, strict=True)
             self.deadlines.update([deadline for deadline in expiring if deadline[0]])
-        self.files.update(zip(names, zip(versions, deadlines, sizes, contents, repeat(())), strict=True))
+        self.files.update(zip(names, zip(versions, deadlines, sizes, contents, repeat(()), dates), strict=True))
 
     def load_attributes(self, name: Name, attributes: Attributes) -> None:
         """Add attributes from a snapshot. Raises KeyError if there is no such file."""
@@ -217,3 +239,4 @@ class FileTable:
     def finish_loading(self) -> None:
         """Index the names, which takes much longer if done chunk by chunk."""
         self.names.update(self.files)
+        self.by_path.update(self.files)

@@ -17,7 +17,9 @@ from fileserver.model.commands import (
     Check,
     Checkpoint,
     Command,
+    Copy,
     Delete,
+    DeleteAll,
     DropUpload,
     EndImport,
     Extend,
@@ -27,6 +29,8 @@ from fileserver.model.commands import (
     Increment,
     Prepend,
     RemoveUser,
+    Rename,
+    RenameAll,
     ReportDigest,
     SetQuota,
     SetUser,
@@ -36,7 +40,18 @@ from fileserver.model.commands import (
 )
 from fileserver.model.contents import Content, bytes_of, join_contents, size_of
 from fileserver.model.errors import IMPORTING, NOT_FOUND, TOO_LARGE, Invalid, Reason, WrongVersion
-from fileserver.model.files import FLAGS_MAX, Attributes, Exptime, File, deadline_after, flags_of, with_flags
+from fileserver.model.files import (
+    FLAGS_MAX,
+    PATH_BYTES_MAX,
+    Attributes,
+    Exptime,
+    File,
+    after_edit,
+    deadline_after,
+    flags_of,
+    with_flags,
+)
+from fileserver.model.names import is_too_long
 from fileserver.model.settings import ClusterSettings
 from fileserver.model.versions import RECENT_IMPORTS_SINCE
 from fileserver.store.changes import Changes
@@ -68,6 +83,17 @@ def handle(command: Command, changes: Changes) -> int | File:  # noqa: C901 - on
             return file.version
         case Check():
             _require_version_or_absence(changes.read(command.name), command.if_version)
+        case Copy():
+            return _copy(command, changes)
+        case Rename():
+            return _rename(command, changes)
+        case RenameAll():
+            return _rename_all(command, changes)
+        case DeleteAll():
+            files = changes.select(command.name)
+            for name, _ in files:
+                changes.delete(name)
+            return len(files)
         case StagePiece():
             changes.uploads.add(changes.session, command.upload, command.content)
         case DropUpload():
@@ -142,6 +168,41 @@ def _append(command: Append, changes: Changes) -> int:
     return changes.append(command.name, command.content, deadline_us, file.attributes if file else ()).version
 
 
+def _copy(command: Copy, changes: Changes) -> int:
+    changes.open(command.target)
+    file = _require_version(changes.read(command.name), ANY_VERSION)
+    attributes = file.attributes if command.keeps_attributes else command.attributes
+    return changes.put(command.target, file.content, 0, attributes).version
+
+
+def _rename(command: Rename, changes: Changes) -> int:
+    changes.open(command.target)
+    file = _require_version(changes.open(command.name), ANY_VERSION)
+    if command.target == command.name:
+        return file.version
+    version = changes.link(command.target, file).version
+    changes.delete(command.name)
+    return version
+
+
+def _rename_all(command: RenameAll, changes: Changes) -> int:
+    """Rename all files at once: where one prefix begins with the other, a file may take the name of another."""
+    if not command.target:
+        raise Refused(Invalid(Reason.EMPTY_PREFIX))
+    changes.open(command.target)
+    files = changes.select(command.name)
+    targets = {command.target + name[len(command.name) :]: file for name, file in files}
+    if any(map(is_too_long, targets)):
+        raise Refused(Invalid(Reason.PATH_TOO_LONG, (PATH_BYTES_MAX,)))
+    if command.target != command.name:
+        for name, file in targets.items():
+            changes.link(name, file)
+        for name, _ in files:
+            if name not in targets:
+                changes.delete(name)
+    return len(files)
+
+
 # memcached
 
 
@@ -160,7 +221,8 @@ def _prepend(command: Prepend, changes: Changes) -> int:
     file = _require_version(changes.open(command.name), command.if_version)
     _require_room(file, command.content, command.size_max)
     content = join_contents(command.content, file.content)
-    return changes.put(command.name, content, file.deadline_us, _new_flags(file, command.keep_flags, 0)).version
+    attributes = after_edit(_new_flags(file, command.keep_flags, 0))
+    return changes.put(command.name, content, file.deadline_us, attributes).version
 
 
 def _increment(command: Increment, changes: Changes) -> File:
@@ -169,7 +231,8 @@ def _increment(command: Increment, changes: Changes) -> File:
     if number is None or amount is None or not 0 <= number < _NUMBERS:
         raise Refused(Invalid(Reason.NOT_A_NUMBER))
     content = b"%d" % (max(0, number + amount) % _NUMBERS)
-    return changes.put(command.name, content, _new_deadline_us(file, command.exptime, changes), file.attributes)
+    deadline_us = _new_deadline_us(file, command.exptime, changes)
+    return changes.put(command.name, content, deadline_us, after_edit(file.attributes))
 
 
 def _number(content: Content) -> int | None:
@@ -221,8 +284,9 @@ def _import_file(command: ImportFile, state: State) -> int:
     if file is None:
         deadline_us = deadline_after(command.exptime, state.unfinished_import.since_us)
         if not 0 < deadline_us <= state.clock_us:
-            size = size_of(command.content)
-            state.table.put(command.name, File(command.version, deadline_us, size, command.content, command.attributes))
+            content, modified_us = command.content, command.modified_us or state.date_us
+            file = File(command.version, deadline_us, size_of(content), content, command.attributes, modified_us)
+            state.table.put(command.name, file)
     else:
         _require_version(file, command.version)
         state.table.put(command.name, file._replace(attributes=command.attributes or file.attributes))

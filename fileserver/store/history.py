@@ -15,6 +15,10 @@ Theory of operation
     `changes_min` are always known. The contents of a run that a file no longer has are counted as a whole, those
     of a current run only as far as it was appended. This follows from the log alone, so it is the same on every server.
 
+    What a change has replaced stays as long as that change's own content (:mod:`fileserver.store.replaced`). It has a
+    budget of the same size. To keep that, changes go too, but only after `GRACE_US`: otherwise watchers would miss the
+    deletion of a large file.
+
 Invariants
     ``first_version <= first_with_content``. The changes from ``first_version`` on are kept, and from
     ``first_with_content`` on also their contents. Both are the first versions of rows.
@@ -23,20 +27,23 @@ Invariants
 from __future__ import annotations
 
 from bisect import bisect_right
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from typing import Final, NamedTuple, TypeAlias
 
 import attrs
 
 from fileserver.model.contents import PART_BYTES, Content, part_of
 from fileserver.model.events import Event, EventKind
-from fileserver.model.files import File, Name
+from fileserver.model.files import SHORT_NAME_BYTES_MAX, File, Name
+from fileserver.store.replaced import ReplacedContent
+from fileserver.store.stored_file import NO_FILE, StoredFile
 from fileserver.store.transaction_spans import TransactionSpans
 
 HISTORY_BYTES_DEFAULT: Final = 64 << 20
 CHANGES_MIN: Final = 1000
 CHANGE_BYTES: Final = 150
 """What a change takes besides its content, about."""
+GRACE_US: Final = 5_000_000
 WRITES_MAX: Final = 256
 """The most changes in one row."""
 ROWS_DROPPED: Final = 256
@@ -75,6 +82,11 @@ class Run(NamedTuple):
         return self.end - self.start if self.is_current else self.end
 
 
+def _extra_bytes(name: Name) -> int:
+    """Return what a name takes beyond `CHANGE_BYTES`. Those in a `WritesRow` are short."""
+    return max(len(name) - SHORT_NAME_BYTES_MAX, 0)
+
+
 @attrs.define(eq=False, repr=False)
 class History:
     """The changes of one store. The attributes are for reading only."""
@@ -99,6 +111,8 @@ class History:
     """The current run of each file that has one."""
     transactions: TransactionSpans | None = attrs.field(default=None, init=False)
     """None until `record_transactions`."""
+    replaced: ReplacedContent | None = attrs.field(default=None, init=False)
+    """None until `keep_replaced`."""
 
     # Recording. Each method gives the change the next version.
 
@@ -110,6 +124,7 @@ class History:
         self.runs.clear()
         self.run_of.clear()
         self.kept_bytes = 0
+        self.replaced = self.replaced and ReplacedContent()
         self.first_version = self.first_with_content = self.next_version = version
         self._trim_transactions()
 
@@ -118,6 +133,16 @@ class History:
         if self.transactions is None:
             self.transactions = TransactionSpans()
             self.transactions.add(self.first_version, self.next_version - 1)
+
+    def keep_replaced(self) -> None:
+        """Keep replaced content from now on, unless that is done already."""
+        self.replaced = self.replaced or ReplacedContent()
+
+    def add_replaced(self, name: Name, old: StoredFile) -> None:
+        """Note that a change has replaced or removed a file."""
+        version, _, size, content, _, _ = old
+        if version < self.first_with_content and self.replaced is not None:
+            self.replaced.add(name, version, size, content)
 
     def add_writes(
         self,
@@ -143,7 +168,7 @@ class History:
         """Add a change that has given a file new content."""
         self._end_run(name)
         row = (int(EventKind.WRITE), name, file.content, 0, file.size, file.deadline_us, clock_us, client)
-        self._add(row, 1, file.size)
+        self._add(row, 1, file.size + _extra_bytes(name))
 
     def add_append(self, name: Name, file: File, start: int, clock_us: int, client: bytes) -> None:
         """Add an append that has led to this file, whose size was ``start`` before."""
@@ -155,12 +180,12 @@ class History:
         run_start = start if run is None else run.start
         self.runs[number] = Run(file.content, run_start, file.size, self.next_version, is_current=True)
         row = (int(EventKind.APPEND), name, number, start, file.size, file.deadline_us, clock_us, client)
-        self._add(row, 1, file.size - start)
+        self._add(row, 1, file.size - start + _extra_bytes(name))
 
     def add_removal(self, kind: EventKind, name: Name, clock_us: int, client: bytes = b"") -> None:
         """Add a deletion or an expiry."""
         self._end_run(name)
-        self._add((int(kind), name, b"", 0, 0, 0, clock_us, client), 1, 0)
+        self._add((int(kind), name, b"", 0, 0, 0, clock_us, client), 1, _extra_bytes(name))
 
     def _add(self, row: Row, changes: int, size: int) -> None:
         if self.limit_bytes:
@@ -178,12 +203,21 @@ class History:
         self.kept_bytes += run.cost - self.runs[number].cost
         self.runs[number] = run
 
-    def trim(self) -> None:
-        """Drop what exceeds the limits. To be called after every batch."""
+    def next_trim_us(self) -> int | None:
+        """Return when `trim` has to be called even if nothing changes; None if never."""
+        if self.replaced is None or self.replaced.size_bytes <= self.limit_bytes or self._gone == len(self.rows):
+            return None
+        row = self.rows[self._gone]
+        return (row[3] if len(row) == WRITES_FIELDS else row[6]) + GRACE_US
+
+    def trim(self, files: Mapping[Name, StoredFile], clock_us: int) -> None:
+        """Drop what exceeds the limits, given the current files and time. To be called after every batch."""
         if not self.limit_bytes:
             self.restart(self.next_version)  # A snapshot may have brought changes from before, or from another server.
             return
-        while self.kept_bytes > self.limit_bytes:
+        while self.kept_bytes > self.limit_bytes or (self.next_trim_us() or clock_us + 1) <= clock_us:
+            if self.replaced is not None:
+                self._move_to_replaced(self._gone, self.replaced, files)
             self._drop_content(self._gone)
             self._gone += 1
             self.first_with_content = self._start(self._gone)
@@ -201,6 +235,30 @@ class History:
     def _start(self, row: int) -> int:
         return self._starts[row] if row < len(self._starts) else self.next_version
 
+    def _move_to_replaced(self, place: int, replaced: ReplacedContent, files: Mapping[Name, StoredFile]) -> None:
+        """Drop what the changes of a row have replaced, and keep their own content if later ones have replaced it."""
+        row, version = self.rows[place], self._starts[place]
+        if len(row) == WRITES_FIELDS:
+            kept, growth = replaced.by_name, 0
+            # Every write of a busy server passes through here, so `discard` and `add` are inlined.
+            for name, content, size in zip(row[0], row[1] or (), row[2]):  # noqa: B905
+                if name in kept:
+                    growth -= kept.pop(name)[1]
+                if files.get(name, NO_FILE)[0] != version:
+                    kept[name] = version, size, content
+                    growth += size
+                version += 1
+            replaced.size_bytes += growth
+            return
+        kind, name, written, _, end, *_ = row
+        replaced.discard(name)
+        if isinstance(written, int):
+            run = self.runs[written]
+            if run.last_version == version and not run.is_current:
+                replaced.add(name, version, end, run.content)
+        elif kind == EventKind.WRITE and written is not None and files.get(name, NO_FILE)[0] != version:
+            replaced.add(name, version, end, written)
+
     def _drop_content(self, place: int) -> None:
         row = self.rows[place]
         if len(row) == WRITES_FIELDS:
@@ -209,7 +267,7 @@ class History:
             self.rows[place] = names, None, sizes, clock_us, deadlines, clients
             return
         what, name, content, start, end, *others = row
-        self.kept_bytes -= CHANGE_BYTES
+        self.kept_bytes -= CHANGE_BYTES + _extra_bytes(name)
         if isinstance(content, int):
             run = self.runs[content]
             if run.last_version > self._starts[place]:
@@ -271,6 +329,7 @@ class History:
         copy.runs, copy.run_of = self.runs.copy(), self.run_of.copy()
         copy.kept_bytes = self.kept_bytes
         copy.transactions = self.transactions and self.transactions.copy()
+        copy.replaced = self.replaced and self.replaced.copy()
         return copy
 
     def numbered_rows(self) -> Iterator[tuple[int, Row]]:
@@ -301,7 +360,7 @@ class History:
             if row[1] is not None:
                 self.kept_bytes += sum(row[2]) + CHANGE_BYTES * len(row[2])
         elif row[2] is not None:
-            self.kept_bytes += CHANGE_BYTES + (0 if isinstance(row[2], int) else row[4] - row[3])
+            self.kept_bytes += CHANGE_BYTES + _extra_bytes(row[1]) + (0 if isinstance(row[2], int) else row[4] - row[3])
         self._gone += version < self.first_with_content
 
     def check_loaded(self) -> None:

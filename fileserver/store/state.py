@@ -22,6 +22,10 @@ class State:
     """The last version used; 0 for a new store."""
     clock_us: int = attrs.field(default=0, init=False)
     """The cluster clock when the last batch was applied, in microseconds."""
+    date_us: int = attrs.field(default=0, init=False)
+    """The date of the batch that is being applied, by the clock of the server that proposed it; 0 if it has none."""
+    first_date_us: int = attrs.field(default=0, init=False)
+    """The first date that a batch had. It stands for the dates of older files."""
     table: FileTable = attrs.field(factory=FileTable, init=False, repr=False)
     uploads: Uploads = attrs.field(factory=Uploads, init=False, repr=False)
     clients: ClientTable = attrs.field(factory=ClientTable, init=False, repr=False)

@@ -34,7 +34,7 @@ from fileserver.model.commands import Result
 from fileserver.model.events import EventKind
 from fileserver.model.files import File, Name
 from fileserver.model.quotas import Quota
-from fileserver.model.versions import SUBSCRIPTIONS_SINCE
+from fileserver.model.versions import REAL_FILES_SINCE, SUBSCRIPTIONS_SINCE
 from fileserver.store.executor import execute_batch
 from fileserver.store.formats.batches import Payload, decode_batch
 from fileserver.store.formats.snapshot import StoreRestore, StoreSnapshot
@@ -69,8 +69,10 @@ class Store(State):
         """
         batch = decode_batch(payload, self.cluster_version)
         self.advance(clock_us)
+        self.date_us = batch.date_us
+        self.first_date_us = self.first_date_us or batch.date_us
         results = execute_batch(self, session, batch)
-        self.history.trim()
+        self.history.trim(self.table.files, self.clock_us)
         return results
 
     def advance(self, clock_us: int) -> None:
@@ -79,6 +81,8 @@ class Store(State):
             self.clock_us = clock_us
             self._expire(self.table.count_due(clock_us))
             self._totals_before_expiry = None
+            if self.history.next_trim_us() is not None:
+                self.history.trim(self.table.files, clock_us)
 
     def begin_to_advance(self, clock_us: int) -> bool:
         """Prepare for `advance` if many files are due by ``clock_us``: expire some of them, and return False.
@@ -94,16 +98,19 @@ class Store(State):
 
     def _expire(self, files: int) -> None:
         if files:
-            for deadline_us, _, name in self.table.expire(files):
-                self.history.add_removal(EventKind.EXPIRE, name, deadline_us)
+            for name, file in self.table.expire(files):
+                self.history.add_replaced(name, file)
+                self.history.add_removal(EventKind.EXPIRE, name, file.deadline_us)
             self.version += files
-            self.history.trim()
+            self.history.trim(self.table.files, self.clock_us)
 
     def upgrade(self, cluster_version: int) -> None:
         """Use a higher cluster version from now on. Snapshots of the store neither contain nor change it."""
         self.cluster_version = cluster_version
         if cluster_version >= SUBSCRIPTIONS_SINCE:
             self.history.record_transactions()
+        if cluster_version >= REAL_FILES_SINCE:
+            self.history.keep_replaced()
 
     def end_session(self, session: int) -> None:
         """Drop the unfinished uploads of a session that has ended."""
@@ -119,6 +126,10 @@ class Store(State):
     def lookup(self, name: Name) -> File | None:
         """Return a file, or None if it doesn't exist. Its deadline is later than `clock_us`."""
         return self.table.get(name)
+
+    def dated(self, file: File) -> File:
+        """Return a file with the date of the upgrade if it is older than that."""
+        return file if file.modified_us or not file.version else file._replace(modified_us=self.first_date_us)
 
     def find_version(self, names: Iterable[Name]) -> Callable[[int], File | None]:
         """Return a function that finds a version among these files, or else in the history."""
@@ -147,8 +158,9 @@ class Store(State):
         return self.table.quotas.values()
 
     def next_deadline_us(self) -> int | None:
-        """Return when the next file expires, in microseconds of the cluster clock; None if none does."""
-        return self.table.next_deadline_us()
+        """Return when the next file expires or replaced content goes, on the cluster clock; None if never."""
+        deadline_us, trim_us = self.table.next_deadline_us(), self.history.next_trim_us()
+        return deadline_us if trim_us is None else min(trim_us, deadline_us or trim_us)
 
     def last_due_us(self, prefixes: tuple[Name, ...], clock_us: int) -> int:
         """Return the latest deadline up to ``clock_us`` of a file with one of the prefixes; 0 if there is none.

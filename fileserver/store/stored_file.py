@@ -10,14 +10,14 @@ from typing import Final, TypeAlias
 from fileserver.model.contents import Content
 from fileserver.model.files import Attributes, File
 
-StoredFile: TypeAlias = tuple[int, int, int, Content, Attributes]
+StoredFile: TypeAlias = tuple[int, int, int, Content, Attributes, int]
 """The fields of a `File` as a plain tuple.
 
 Python's garbage collector soon ignores plain tuples of numbers and strings. It would visit every `File` each time,
 which takes 0.4 s for a million files: longer than an election timeout.
 """
 
-NO_FILE: Final[StoredFile] = (0, 0, 0, b"", ())
+NO_FILE: Final[StoredFile] = (0, 0, 0, b"", (), 0)
 """Stands for a file that doesn't exist. Compare with ``is``."""
 
 as_file: Final[Callable[[StoredFile], File]] = partial(tuple.__new__, File)

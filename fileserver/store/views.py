@@ -22,17 +22,20 @@ from __future__ import annotations
 from bisect import bisect_right
 from collections.abc import Iterable, Iterator, Mapping
 from functools import partial
+from heapq import merge
 from itertools import accumulate, islice, repeat, takewhile
 from typing import Final
 
 import attrs
-from sortedcontainers import SortedList
+from sortedcontainers import SortedKeyList, SortedList
 
-from fileserver.model.files import File
+from fileserver.model.files import FOLDER, File
+from fileserver.model.names import path_of, stem_of
 from fileserver.store.stored_file import NO_FILE, StoredFile, as_file, size_in
 
 SAVED_FILE_BYTES: Final = 300
 """The memory that a saved record takes, in addition to its content."""
+_AFTER_SLASH: Final = b"0"
 
 
 @attrs.define(eq=False)
@@ -98,10 +101,12 @@ class StoreView:
 
     def save(self, name: bytes, record: StoredFile) -> None:
         """Save the record of a file that is about to change. Called by the table."""
-        is_to_come = name >= self._start if self._cursor is None else name > self._cursor
-        if is_to_come and name not in self._saved and name.startswith(self._prefixes):
+        if name.startswith(self._prefixes) and self._is_to_come(name) and name not in self._saved:
             self._saved[name] = record
             self.saved_bytes += size_in(record) + SAVED_FILE_BYTES
+
+    def _is_to_come(self, name: bytes) -> bool:
+        return name >= self._start if self._cursor is None else name > self._cursor
 
     def _forget(self, names: Iterable[bytes]) -> None:
         """Drop the saved records of files that have been read."""
@@ -147,6 +152,68 @@ class StoreView:
             if len(found) == limit:
                 break
         return found
+
+
+@attrs.define(eq=False)
+class PathView(StoreView):
+    """A view in order of path, which can also show a folder in place of all files in it."""
+
+    _next_path: bytes = attrs.field(default=b"", init=False)
+    """The lowest path that is still to come."""
+
+    def __attrs_post_init__(self) -> None:
+        """Ask the table for old records."""
+        self._open_views.append(self)
+        self._removed_names = SortedKeyList(key=path_of)
+        self._next_path = path_of(self._start)
+
+    def next_slice(self, limit: int, limit_bytes: int | None = None) -> list[tuple[bytes, File]]:
+        """Return the next files, at least one and at most ``limit``; nothing at the end or if the view is closed."""
+        assert limit_bytes is None, "listings have no content"
+        files = [] if self.closed else [*islice(self._files(), limit)]
+        if files:
+            self._next_path = path_of(files[-1][0]) + b"\0"
+        else:
+            self.close()
+        return files
+
+    def next_entries(self, limit: int, prefix: bytes) -> list[tuple[bytes, File]]:
+        """Return a slice in which `FOLDER` stands for the files with a further slash after ``prefix``.
+
+        It takes as long as it has entries, however many files are in its folders.
+        """
+        entries: list[tuple[bytes, File]] = []
+        files = iter(()) if self.closed else self._files()
+        while len(entries) < limit and (entry := next(files, None)):
+            if end := entry[0].find(b"/", len(prefix)) + 1:
+                entry = entry[0][:end], FOLDER
+                self._next_path = path_of(entry[0])[:-1] + _AFTER_SLASH
+                files = self._files()
+            else:
+                self._next_path = path_of(entry[0]) + b"\0"
+            entries.append(entry)
+        if not entries:
+            self.close()
+        return entries
+
+    def _is_to_come(self, name: bytes) -> bool:
+        return path_of(name) >= self._next_path
+
+    def _files(self) -> Iterator[tuple[bytes, File]]:
+        """Yield the files that are still to come. The table must not change meanwhile."""
+        indexes = (self._names, self._removed_names) if self._removed_names else (self._names,)
+        ranges = [self._range(index, prefix) for prefix in self._prefixes for index in indexes]
+        saved, records, previous = self._saved, self._records, None
+        for name in ranges[0] if len(ranges) == 1 else merge(*ranges, key=path_of):
+            record = saved.get(name) or records[name]
+            if record is not NO_FILE and name != previous:  # A file that was created again is in both indexes.
+                yield name, as_file(record)
+            previous = name
+
+    def _range(self, index: SortedKeyList, prefix: bytes) -> Iterator[bytes]:
+        stem = path_of(stem_of(prefix))
+        names = index.irange_key(max(stem, self._next_path), stem + b"\xff\xff", inclusive=(True, False))
+        return filter(partial(_begins_with, prefix), names)
 
 
 def _begins_with(prefix: bytes, name: bytes) -> bool:

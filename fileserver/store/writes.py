@@ -13,7 +13,7 @@ import attrs
 
 from fileserver.model.commands import Cas, Proposal, RequestId, Write
 from fileserver.model.contents import PART_BYTES
-from fileserver.model.files import Exptime, Name
+from fileserver.model.files import SHORT_NAME_BYTES_MAX, Exptime, Name
 from fileserver.model.users import Author
 
 
@@ -25,6 +25,7 @@ def run_type(proposal: Proposal) -> type[Write | Cas] | None:
     is_plain = (
         (type(command) is Write or type(command) is Cas)
         and not command.attributes
+        and len(command.name) <= SHORT_NAME_BYTES_MAX
         and type(command.content) is bytes
         and len(command.content) <= PART_BYTES
         and (proposal.once is None or proposal.once.number != 0)

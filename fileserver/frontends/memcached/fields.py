@@ -7,12 +7,12 @@ from typing import Final
 
 from fileserver.frontends.memcached.replies import client_error
 from fileserver.model.commands import EXPIRE_NOW
-from fileserver.model.files import MAX_EXPTIME_SECONDS, NAME_BYTES_MAX, VERSION_MAX, Name
+from fileserver.model.files import MAX_EXPTIME_SECONDS, SHORT_NAME_BYTES_MAX, VERSION_MAX, Name
 from fileserver.model.names import stored_name
 
 NUMBER_MAX: Final = (1 << 64) - 1
 _DIGITS_MAX: Final = 20
-_KEY_TOO_LONG: Final = f"the key is longer than {NAME_BYTES_MAX} bytes"
+_KEY_TOO_LONG: Final = f"the key is longer than {SHORT_NAME_BYTES_MAX} bytes"
 _RELATIVE_SECONDS_MAX: Final = 30 * 24 * 3600
 """A greater exptime is a date."""
 
@@ -27,18 +27,15 @@ class BadLine(Exception):
 
 def check_keys(keys: Sequence[bytes]) -> None:
     """Raise BadLine if a key is too long."""
-    if max(map(len, keys), default=0) > NAME_BYTES_MAX:
+    if max(map(len, keys), default=0) > SHORT_NAME_BYTES_MAX:
         raise BadLine(_KEY_TOO_LONG)
 
 
 def name_of(key: bytes) -> Name:
     """Return the name of the file that has this key."""
-    if not 0 < len(key) <= NAME_BYTES_MAX:
+    if not 0 < len(key) <= SHORT_NAME_BYTES_MAX:
         raise BadLine(_KEY_TOO_LONG if key else "the key is empty")
-    name = stored_name(key)
-    if len(name) > NAME_BYTES_MAX:
-        raise BadLine(f"{_KEY_TOO_LONG}, with its special characters percent-encoded")
-    return name
+    return stored_name(key)
 
 
 def number_of(word: bytes, what: str, most: int = NUMBER_MAX) -> int:

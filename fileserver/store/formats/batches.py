@@ -24,6 +24,8 @@ Theory of operation
     A command is ``[tag, *fields]``, as declared in :mod:`fileserver.model.commands`. Fields of the type `Content` have
     only the size; their bytes follow the CBOR array, so that they are copied no more than necessary.
 
+    Kind 129 is followed by the date of the batch, in microseconds since 1970; its count is 8.
+
     Before `TYPED_BATCHES_SINCE`, batches have the format of :mod:`fileserver.store.formats.legacy`.
 
 Invariants
@@ -43,7 +45,7 @@ import cbor2
 
 from fileserver.model.commands import DECLARATIONS, Cas, Command, Proposal, RequestId, Upload
 from fileserver.model.contents import PART_BYTES, as_content, pieces_of, size_of
-from fileserver.model.files import MAX_EXPTIME_SECONDS
+from fileserver.model.files import DATE_US_MAX, MAX_EXPTIME_SECONDS
 from fileserver.model.users import ANONYMOUS, Author
 from fileserver.model.versions import TYPED_BATCHES_SINCE
 from fileserver.store.formats import legacy
@@ -66,6 +68,8 @@ _SECTION: Final = struct.Struct("<BI")
 _EXPTIMES, _AUTHORS, _CREDENTIALS, _ONCE, _CAS = 1, 2, 4, 8, 16
 _RUN_KINDS: Final = frozenset(kind for kind in range(32) if kind & (_AUTHORS | _CREDENTIALS) != _CREDENTIALS)
 _ROWS: Final = 128
+_DATE: Final = 129
+_DATE_SECTION: Final = struct.Struct("<BIQ")
 _ROWS_DEPTH: Final = 7
 """The section, a proposal, its commands, a command, its attributes, an attribute, and a string."""
 
@@ -80,7 +84,16 @@ class BadBatch(ValueError):
     """The payload of a log entry isn't a valid batch. No part of it was executed."""
 
 
-def encode_batch(proposals: Sequence[Proposal], cluster_version: int, *, compress: bool = True) -> bytes:
+class Batch(list[Proposal | Writes]):
+    """The proposals of a log entry."""
+
+    date_us = 0
+    """When it was proposed, in microseconds since 1970; 0 if it doesn't say."""
+
+
+def encode_batch(
+    proposals: Sequence[Proposal], cluster_version: int, *, compress: bool = True, date_us: int = 0
+) -> bytes:
     """Encode a batch for a cluster with this version, and compress it if that is allowed and worthwhile.
 
     Raises:
@@ -88,7 +101,7 @@ def encode_batch(proposals: Sequence[Proposal], cluster_version: int, *, compres
     """
     if cluster_version < TYPED_BATCHES_SINCE:
         return legacy.encode_batch(proposals, cluster_version, compress=compress)
-    parts = [_PLAIN]
+    parts = [_PLAIN, _DATE_SECTION.pack(_DATE, 8, min(date_us, DATE_US_MAX))] if date_us > 0 else [_PLAIN]
     content_bytes = 0
     try:
         for command_type, group in groupby(proposals, run_type):
@@ -169,7 +182,7 @@ def _encode_rows(proposals: Iterable[Proposal], parts: list[bytes], cluster_vers
     return sum(map(len, pieces))
 
 
-def decode_batch(payload: Payload, cluster_version: int) -> list[Proposal | Writes]:
+def decode_batch(payload: Payload, cluster_version: int) -> Batch:
     """Decode and check a batch.
 
     Raises:
@@ -179,17 +192,19 @@ def decode_batch(payload: Payload, cluster_version: int) -> list[Proposal | Writ
     mark = read(1)
     try:
         if mark == legacy.BATCH_MARK:
-            return legacy.decode_batch(payload)
+            return Batch(legacy.decode_batch(payload))
         if mark not in (_PLAIN, _COMPRESSED) or cluster_version < TYPED_BATCHES_SINCE:
             raise ValueError(f"cluster version {cluster_version} has no batches that start with 0x{mark.hex()}")
         if mark == _COMPRESSED:
             (size,) = _SIZE.unpack(read(_SIZE.size))
             read = BytesIO(decompress_block(read(), size)).read
-        batch: list[Proposal | Writes] = []
+        batch = Batch()
         # Reads past the end return too little, but then the end mark is missing too.
         while (head := read(_SECTION.size)) != _END:
             kind, count = _SECTION.unpack(head)
-            if kind == _ROWS:
+            if kind == _DATE and count == 8:
+                batch.date_us = min(int.from_bytes(read(8), "little"), DATE_US_MAX)
+            elif kind == _ROWS:
                 batch += _decode_rows(read(count), read, cluster_version)
             else:
                 batch.append(_decode_run(kind, count, read))

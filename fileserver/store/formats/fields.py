@@ -19,7 +19,8 @@ from fileserver.model.files import (
     FLAGS_ATTRIBUTE,
     FLAGS_MAX,
     MAX_EXPTIME_SECONDS,
-    STORED_NAME_BYTES_MAX,
+    NAME_BYTES_MAX,
+    attributes_bytes,
 )
 
 _INT_LIMIT: Final = 1 << 63
@@ -33,7 +34,7 @@ def _is_int(field: Any) -> bool:
 
 
 def _is_name(field: Any) -> bool:
-    return type(field) is bytes and len(field) <= STORED_NAME_BYTES_MAX
+    return type(field) is bytes and len(field) <= NAME_BYTES_MAX
 
 
 def are_attributes(field: Any) -> bool:
@@ -49,7 +50,7 @@ def are_attributes(field: Any) -> bool:
 def _are_new_attributes(field: Any) -> bool:
     if field == ():
         return True
-    return are_attributes(field) and sum(len((key + text).encode()) for key, text in field) <= ATTRIBUTES_BYTES_MAX
+    return are_attributes(field) and attributes_bytes(field) <= ATTRIBUTES_BYTES_MAX
 
 
 _CHECKS: Final[Mapping[object, Callable[[Any], bool]]] = {

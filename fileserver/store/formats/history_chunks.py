@@ -12,6 +12,7 @@ Theory of operation
                  clients if both are empty
     ``WRITES``   the same, if any row of writes has all six fields; since cluster version 2
     ``SPANS``    the first and last versions of transactions, in turn
+    REPLACED     a name, a version and its content for each row (:mod:`fileserver.store.replaced`)
     ===========  =====================================================================================================
 
     What the files have isn't repeated: instead of a content that a file still has there is `SHARED`. A content in
@@ -28,10 +29,12 @@ import cbor2
 
 from fileserver.model.contents import PART_BYTES, Content, pieces_of, size_of
 from fileserver.model.events import EventKind
+from fileserver.store.formats.shared_content import PieceReader, PieceWriter
 from fileserver.store.formats.snapshot_chunks import (
     CHANGES,
     HISTORY,
     IN_PIECES,
+    REPLACED,
     RUN,
     SHARED,
     SPANS,
@@ -41,6 +44,7 @@ from fileserver.store.formats.snapshot_chunks import (
     require_numbers,
 )
 from fileserver.store.history import WRITES_FIELDS, History, Row, Run
+from fileserver.store.replaced import ReplacedContent
 from fileserver.store.transaction_spans import TransactionSpans
 
 RUN_FIELDS: Final = 4
@@ -50,7 +54,7 @@ _ROW_BYTES: Final = 60
 """The most that a change takes besides its name and content."""
 
 
-def history_chunks(history: History, current_versions: Container[int]) -> Iterator[bytes]:
+def history_chunks(history: History, current_versions: Container[int], writer: PieceWriter) -> Iterator[bytes]:
     """Encode a history. The changes with ``current_versions`` share their contents with files."""
     head = HISTORY, history.next_version, history.first_version, history.first_with_content, len(history.runs)
     if history.transactions is None:
@@ -66,7 +70,7 @@ def history_chunks(history: History, current_versions: Container[int]) -> Iterat
         if run.is_current:
             yield cbor2.dumps((*fields, names[number]))
         else:
-            yield from piece_chunks(pieces_of(run.content) if run.content else ())
+            yield from piece_chunks(pieces_of(run.content) if run.content else (), writer)
             yield cbor2.dumps(fields)
     rows: list[Sequence[Any]] = []
     chunk_bytes = 0
@@ -75,11 +79,42 @@ def history_chunks(history: History, current_versions: Container[int]) -> Iterat
         if rows and (pieces or chunk_bytes + size_bytes > PART_BYTES):
             yield _rows_chunk(rows)
             rows, chunk_bytes = [], 0
-        yield from piece_chunks(pieces)
+        yield from piece_chunks(pieces, writer)
         rows.append(encoded)
         chunk_bytes += size_bytes
     if rows:
         yield _rows_chunk(rows)
+    if history.replaced is not None:
+        yield from _replaced_chunks(history.replaced, writer)
+
+
+def _replaced_chunks(replaced: ReplacedContent, writer: PieceWriter) -> Iterator[bytes]:
+    rows: list[Sequence[Any]] = []
+    chunk_bytes = 0
+    for name, (version, size, content) in replaced.by_name.items():
+        if rows and chunk_bytes + size > PART_BYTES:
+            yield cbor2.dumps((REPLACED, *rows))
+            rows, chunk_bytes = [], 0
+        if isinstance(content, tuple):
+            yield from piece_chunks(content, writer)
+        rows.append((name, version, *writer.encode([IN_PIECES if isinstance(content, tuple) else content])))
+        chunk_bytes += len(name) + size + _ROW_BYTES
+    if rows:
+        yield cbor2.dumps((REPLACED, *rows))
+
+
+def load_replaced(
+    history: History, fields: Sequence[Any], reader: PieceReader, take_pieces: Callable[[], Content]
+) -> None:
+    """Add the rows of a ``REPLACED`` to a history."""
+    if history.replaced is None:
+        raise BadSnapshot("a history of cluster version 1 has replaced content")
+    for name, version, field in fields:
+        require_numbers(version)
+        (content,) = (take_pieces(),) if field == IN_PIECES else reader.decode([field])
+        if type(name) is not bytes or not isinstance(content, bytes | tuple) or name in history.replaced.by_name:
+            raise BadSnapshot("a row of replaced content is damaged")
+        history.replaced.add(name, version, size_of(content), content)
 
 
 def _rows_chunk(rows: Sequence[Sequence[Any]]) -> bytes:
@@ -118,7 +153,8 @@ def begin_history(history: History, fields: Sequence[Any]) -> tuple[int, int]:
     if not 0 < first_version <= first_with_content <= next_version:
         raise BadSnapshot("the versions of the history are out of order")
     history.begin_loading(next_version, first_version, first_with_content)
-    history.transactions = TransactionSpans() if optional else None
+    if optional:
+        history.transactions, history.replaced = TransactionSpans(), ReplacedContent()
     return runs, transactions
 
 

@@ -87,7 +87,7 @@ def encode_result(result: Result) -> Any:
     match result:
         case int():
             return result
-        case File(version, deadline_us, size, content, attributes):
+        case File(version, deadline_us, size, content, attributes, _):
             is_kept = size <= CONTENT_BYTES_MAX and size_of(content) == size
             return (version, deadline_us, size, content if is_kept else None), flags_of(attributes)
         case Aborted(error, position):

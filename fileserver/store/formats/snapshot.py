@@ -23,6 +23,7 @@ import cbor2
 
 from fileserver.model.contents import PART_BYTES, Content, content_of, size_of
 from fileserver.model.files import Attributes, File, with_flags
+from fileserver.model.versions import REAL_FILES_SINCE
 from fileserver.store.formats import legacy
 from fileserver.store.formats.columns import unpack_numbers
 from fileserver.store.formats.fields import are_attributes
@@ -32,12 +33,15 @@ from fileserver.store.formats.history_chunks import (
     decode_row,
     decode_run,
     history_chunks,
+    load_replaced,
     load_spans,
 )
+from fileserver.store.formats.shared_content import PieceReader, PieceWriter
 from fileserver.store.formats.snapshot_chunks import (
     ATTRIBUTES,
     CHANGES,
     CLIENTS,
+    DATE,
     END,
     FILE_OVERHEAD_BYTES,
     FILES,
@@ -48,6 +52,7 @@ from fileserver.store.formats.snapshot_chunks import (
     IN_PIECES,
     PIECES,
     QUOTAS,
+    REPLACED,
     RUN,
     SPANS,
     UPLOAD,
@@ -104,6 +109,8 @@ class StoreSnapshot:
         self._limits = state.table.limits()
         self._view = state.table.view((b"",), b"")
         self._history = state.history.copy()
+        self._first_date_us = state.first_date_us
+        self._writer = PieceWriter(shares=state.cluster_version >= REAL_FILES_SINCE)
         self._chunks = self._all_chunks()
 
     def __iter__(self) -> Iterator[bytes]:
@@ -121,8 +128,10 @@ class StoreSnapshot:
 
     def _all_chunks(self) -> Iterator[bytes]:
         yield cbor2.dumps(self._header)
+        if self._first_date_us:
+            yield cbor2.dumps((DATE, self._first_date_us))
         for staged in self._uploads:
-            yield from piece_chunks(staged.pieces)
+            yield from piece_chunks(staged.pieces, self._writer)
             yield cbor2.dumps((UPLOAD, staged.session, staged.upload, staged.size))
         clients = iter(self._clients.items())
         while some := list(islice(clients, CLIENTS_PER_CHUNK)):
@@ -131,33 +140,33 @@ class StoreSnapshot:
         yield from quota_chunks(self._limits)
         current_versions: set[int] = set()
         while files := self._view.next_slice(FILES_PER_CHUNK):
-            yield from _file_chunks(files)
+            yield from _file_chunks(files, self._writer)
             yield from attribute_chunks(files)
             current_versions.update([file.version for _, file in files])
-        yield from history_chunks(self._history, current_versions)
+        yield from history_chunks(self._history, current_versions, self._writer)
         yield cbor2.dumps((END,))
 
 
-def _file_chunks(files: list[tuple[bytes, File]]) -> Iterator[bytes]:
+def _file_chunks(files: list[tuple[bytes, File]], writer: PieceWriter) -> Iterator[bytes]:
     """Encode files. A rope is written in pieces first, so its file has to be the first of a chunk."""
     start = chunk_bytes = 0
     for place, (name, file) in enumerate(files):
         is_rope = type(file.content) is tuple
         if chunk_bytes and (is_rope or chunk_bytes >= PART_BYTES):
-            yield _file_chunk(files[start:place])
+            yield _file_chunk(files[start:place], writer)
             start, chunk_bytes = place, 0
         if is_rope:
-            yield from piece_chunks(file.content)  # type: ignore[arg-type]
+            yield from piece_chunks(file.content, writer)  # type: ignore[arg-type]
         chunk_bytes += len(name) + FILE_OVERHEAD_BYTES + (0 if is_rope else file.size)
-    yield _file_chunk(files[start:])
+    yield _file_chunk(files[start:], writer)
 
 
-def _file_chunk(files: list[tuple[bytes, File]]) -> bytes:
+def _file_chunk(files: list[tuple[bytes, File]], writer: PieceWriter) -> bytes:
     names, stored = zip(*files, strict=True)
-    versions, deadlines, _, contents, _ = zip(*stored, strict=True)
+    versions, deadlines, _, contents, _, dates = zip(*stored, strict=True)
     if type(contents[0]) is tuple:
         contents = IN_PIECES, *contents[1:]
-    return encode_files(names, versions, deadlines, contents)
+    return encode_files(names, versions, deadlines, writer.encode(contents), dates)
 
 
 @attrs.define(eq=False)
@@ -175,6 +184,7 @@ class StoreRestore:
     _transactions_left: int = attrs.field(default=0, init=False)
     _pieces: list[bytes] = attrs.field(factory=list, init=False, repr=False)
     """Pieces of the next file or upload."""
+    _reader: PieceReader = attrs.field(factory=PieceReader, init=False, repr=False)
     _last_name: bytes | None = attrs.field(default=None, init=False)
     _ended: bool = attrs.field(default=False, init=False)
 
@@ -210,7 +220,8 @@ class StoreRestore:
             raise BadSnapshot("the totals in the header don't match the files")
         if not self._has_history:
             state.history.restart(state.version + 1)
-        state.history.trim()  # Its limits may be lower than those of the server that made the snapshot.
+        # Its limits may be lower than those of the server that made the snapshot.
+        state.history.trim(state.table.files, state.clock_us)
         state.table.finish_loading()
         for quota in self._quotas:
             state.table.set_quota(*quota)
@@ -226,7 +237,12 @@ class StoreRestore:
         self._state.version, self._state.clock_us = version, clock_us
         self._state.unfinished_import = Import(*unfinished) if unfinished else None
 
+    def _read_date(self, fields: list[Any]) -> None:
+        require_numbers(*fields)
+        (self._state.first_date_us,) = fields
+
     def _read_pieces(self, fields: list[Any]) -> None:
+        fields = self._reader.decode(fields)
         for piece in fields:
             if type(piece) is not bytes or not 0 < len(piece) <= PART_BYTES:
                 raise BadSnapshot(f"a piece is not a byte string of 1 to {PART_BYTES} bytes")
@@ -252,7 +268,7 @@ class StoreRestore:
             self._quotas.append((prefix, bytes_max, files_max))
 
     def _read_files(self, fields: list[Any]) -> None:
-        names, versions, deadlines, contents = decode_files(fields)
+        names, versions, deadlines, contents, dates = decode_files(fields, self._reader)
         if self._last_name is not None and names[0] <= self._last_name:
             raise BadSnapshot("the files are not in order of name")
         self._last_name = names[-1]
@@ -267,7 +283,7 @@ class StoreRestore:
             sizes[0] = len(contents[0])
         if self._pieces:
             raise BadSnapshot("there are pieces that belong to no file")
-        self._state.table.load(names, versions, deadlines, sizes, contents)
+        self._state.table.load(names, versions, deadlines, sizes, contents, dates)
 
     def _read_flags(self, fields: list[Any]) -> None:
         names, column = fields
@@ -312,6 +328,9 @@ class StoreRestore:
         load_spans(self._begun_history(), fields)
         self._transactions_left -= len(fields) // 2
 
+    def _read_replaced(self, fields: list[Any]) -> None:
+        load_replaced(self._begun_history(), fields, self._reader, self._take_content)
+
     def _content_of_file(self, name: bytes) -> Content:
         file = self._state.table.get(name)
         if file is None:
@@ -352,6 +371,8 @@ class StoreRestore:
         CHANGES: _read_changes,
         WRITES: _read_changes,
         SPANS: _read_spans,
+        DATE: _read_date,
+        REPLACED: _read_replaced,
         END: _read_end,
     }
     """The method for each kind of chunk."""

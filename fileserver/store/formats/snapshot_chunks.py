@@ -12,13 +12,16 @@ Theory of operation
     ``USERS``       the last credential, and for each user an array of name, credential and settings
     ``QUOTAS``      for each quota an array of prefix, maximum bytes and files
     ``FILES``       names (array), versions, deadlines (:mod:`fileserver.store.formats.columns`), content (array). The
-                    first content can be `IN_PIECES`: then it is in the pieces before the chunk
+                    first content can be `IN_PIECES`: then it is in the pieces before the chunk. If any file has a
+                    date, these follow as a column
+    ``DATE``        the date that stands for those of older files, if there is one
     ``FLAGGED``     names of earlier files whose only attribute is memcached's flags (array), flags (column)
     ``ATTRIBUTES``  for each earlier file with other attributes an array of its name and ``[key, value]`` pairs; since
                     cluster version 2
     ``END``         nothing; a snapshot without this chunk is incomplete
     ==============  ==================================================================================================
 
+    Here and in ``PIECES``, a number can stand for earlier content (:mod:`fileserver.store.formats.shared_content`).
     The digest is that of :class:`fileserver.store.file_table.FileTable`.
 """
 
@@ -32,10 +35,11 @@ from typing import Any, Final, TypeAlias
 import cbor2
 
 from fileserver.model.contents import PART_BYTES
-from fileserver.model.files import File, flags_of
+from fileserver.model.files import SHORT_NAME_BYTES_MAX, File, flags_of
 from fileserver.store.clients import LastChange
 from fileserver.store.formats.columns import pack_numbers, unpack_numbers
 from fileserver.store.formats.results import decode_result, encode_result
+from fileserver.store.formats.shared_content import PieceReader, PieceWriter
 from fileserver.store.users import UserTable
 
 FORMAT: Final = 4
@@ -54,20 +58,22 @@ QUOTAS: Final = 12
 WRITES: Final = 13
 ATTRIBUTES: Final = 14
 SPANS: Final = 15
+DATE: Final = 16
+REPLACED: Final = 17
 IN_PIECES: Final = -1
 """Replaces the first content of a chunk if that is in the pieces before it."""
 
 SHARED: Final = 0
 """Replaces the content of a change that is also that of a file."""
 
-FILE_OVERHEAD_BYTES: Final = 5 + 8 + 8 + 5
+FILE_OVERHEAD_BYTES: Final = 5 + 8 + 8 + 8 + 5
 """The most that a file takes in a chunk besides its name and content."""
-_ATTRIBUTE_ROWS_PER_CHUNK: Final = 16
+_ATTRIBUTE_ROWS_PER_CHUNK: Final = 8
 _USER_OVERHEAD_BYTES: Final = 100
 _QUOTAS_PER_CHUNK: Final = 256
 
-FileColumns: TypeAlias = tuple[list[bytes], list[int], list[int], list[Any]]
-"""Names, versions, deadlines and contents; the first content may be `IN_PIECES`."""
+FileColumns: TypeAlias = tuple[list[bytes], list[int], list[int], list[Any], list[int]]
+"""Names, versions, deadlines, content and dates; the first content may be `IN_PIECES`."""
 
 
 class BadSnapshot(ValueError):
@@ -75,10 +81,15 @@ class BadSnapshot(ValueError):
 
 
 def encode_files(
-    names: Sequence[bytes], versions: Sequence[int], deadlines: Sequence[int], contents: Sequence[bytes | int]
+    names: Sequence[bytes],
+    versions: Sequence[int],
+    deadlines: Sequence[int],
+    contents: Sequence[bytes | int],
+    dates: Sequence[int] = (),
 ) -> bytes:
     """Encode a chunk of files, which are in order of name."""
-    return cbor2.dumps((FILES, names, pack_numbers(versions), pack_numbers(deadlines), contents))
+    optional = (pack_numbers(dates),) if any(dates) else ()
+    return cbor2.dumps((FILES, names, pack_numbers(versions), pack_numbers(deadlines), contents, *optional))
 
 
 def attribute_chunks(files: Iterable[tuple[bytes, File]]) -> Iterator[bytes]:
@@ -86,7 +97,7 @@ def attribute_chunks(files: Iterable[tuple[bytes, File]]) -> Iterator[bytes]:
     flagged: dict[bytes, int] = {}
     rows = []
     for name, file in files:
-        if len(file.attributes) == 1 and (flags := flags_of(file.attributes)):
+        if len(file.attributes) == 1 and len(name) <= SHORT_NAME_BYTES_MAX and (flags := flags_of(file.attributes)):
             flagged[name] = flags
         elif file.attributes:
             rows.append((name, *file.attributes))
@@ -146,10 +157,10 @@ def decode_clients(fields: Sequence[Any]) -> tuple[list[bytes], list[LastChange]
     return names, list(zip(*columns, strict=True))
 
 
-def piece_chunks(pieces: Sequence[bytes]) -> Iterator[bytes]:
+def piece_chunks(pieces: Sequence[bytes], writer: PieceWriter) -> Iterator[bytes]:
     """Encode the pieces of a content, two to a chunk."""
     for start in range(0, len(pieces), 2):
-        yield cbor2.dumps((PIECES, *pieces[start : start + 2]))
+        yield cbor2.dumps((PIECES, *writer.encode(pieces[start : start + 2])))
 
 
 def decode_chunk(chunk: bytes) -> tuple[int, list[Any]]:
@@ -163,9 +174,10 @@ def decode_chunk(chunk: bytes) -> tuple[int, list[Any]]:
     return fields[0], fields[1:]
 
 
-def decode_files(fields: Sequence[Any]) -> FileColumns:
+def decode_files(fields: Sequence[Any], reader: PieceReader) -> FileColumns:
     """Decode the fields of a chunk of files. Can raise TypeError and ValueError as well as BadSnapshot."""
-    names, versions, deadlines, contents = fields
+    names, versions, deadlines, contents, *optional = fields
+    (dates,) = optional or (0,)
     if type(names) is not list or type(contents) is not list or len(names) != len(contents):
         raise BadSnapshot("the columns of a chunk of files have different lengths")
     count = len(names)
@@ -173,11 +185,17 @@ def decode_files(fields: Sequence[Any]) -> FileColumns:
         raise BadSnapshot("a file name is not a byte string")
     if any(name >= next_name for name, next_name in pairwise(names)):
         raise BadSnapshot("the files are not in order of name")
-    first, *others = contents
+    first, *others = contents = reader.decode(contents)
     is_in_pieces = type(first) is int and first == IN_PIECES
     if not (is_in_pieces or type(first) is bytes) or not set(map(type, others)) <= {bytes}:
         raise BadSnapshot("the content of a file is not a byte string")
-    return names, unpack_numbers(versions, count), unpack_numbers(deadlines, count), contents
+    return (
+        names,
+        unpack_numbers(versions, count),
+        unpack_numbers(deadlines, count),
+        contents,
+        unpack_numbers(dates, count),
+    )
 
 
 def require_numbers(*numbers: Any) -> None:

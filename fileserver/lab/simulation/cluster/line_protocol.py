@@ -5,7 +5,21 @@ from __future__ import annotations
 from typing import assert_never
 
 from fileserver.lab.simulation.checks.requests import Operation, Request, bytes_in
-from fileserver.model.commands import ANY_VERSION, KEEP_EXPTIME, Append, Cas, Check, Delete, Touch, Write
+from fileserver.model.commands import (
+    ANY_VERSION,
+    DECLARATIONS,
+    KEEP_EXPTIME,
+    Append,
+    Cas,
+    Check,
+    Copy,
+    Delete,
+    DeleteAll,
+    Rename,
+    RenameAll,
+    Touch,
+    Write,
+)
 from fileserver.model.files import flags_of
 from fileserver.model.queries import ListFiles, Log, Read, ReadEntry, Stat
 
@@ -31,6 +45,10 @@ def _encode(what: Operation, once: bytes = b"") -> bytes:
             return b"%b%b %b%b" % (once, type(what).__name__.lower().encode(), what.name, version)
         case Touch():
             return b"%btouch %b %d" % (once, what.name, what.exptime)
+        case Copy() | Rename() | RenameAll():
+            return b"%b%b %b %b" % (once, DECLARATIONS[type(what)].title.encode(), what.name, what.target)
+        case DeleteAll():
+            return b"%bdelete-all %b" % (once, what.name)
         case Read():
             return b"read %b" % what.name + (b" %d" % what.version if what.version else b"")
         case Stat():

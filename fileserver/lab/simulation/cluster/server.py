@@ -532,7 +532,7 @@ class SimulatedServer:
                 if error.path in distrusted:
                     raise
                 distrusted.append(error.path)
-        self.backend = WatchedBackend(config_of(self.options), self.node, self.store, self.runtime)
+        self.backend = WatchedBackend(config_of(self.options), self.node, self.store, self.runtime, lambda: 0)
         self._updated.clear()
         self._clients.clear()
         self._busy_ticks = 0

@@ -1,0 +1,102 @@
+"""A file's date and attributes in JSON, in both directions. Nothing here shows memcached's flags."""
+
+from __future__ import annotations
+
+import json
+from datetime import UTC, datetime, timedelta
+from functools import lru_cache
+from typing import Any, Final
+
+from fileserver.model.files import (
+    ATTRIBUTES_BYTES_MAX,
+    DATE_US_MAX,
+    FLAGS_ATTRIBUTE,
+    FOLDER,
+    MICROSECONDS,
+    Attributes,
+    File,
+    Name,
+    attributes_bytes,
+)
+from fileserver.model.names import path_of
+
+JSON_BYTES_MAX: Final = 100_000
+"""Enough for the longest name and the most attributes, with all their escapes."""
+_EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
+_MICROSECOND: Final = timedelta(microseconds=1)
+_to_json: Final = json.JSONEncoder(ensure_ascii=False).encode
+
+
+def date_of(date_us: int) -> datetime | None:
+    """Return a date in UTC; None for 0."""
+    return _EPOCH + min(date_us, DATE_US_MAX) * _MICROSECOND if date_us > 0 else None
+
+
+@lru_cache(maxsize=256)
+def format_date(date_us: int) -> str | None:
+    """Return a date as RFC 3339 has it; None for 0."""
+    date = date_of(date_us)
+    return None if date is None else date.isoformat(timespec="microseconds").replace("+00:00", "Z")
+
+
+def encode_attributes(attributes: Attributes) -> bytes:
+    """Return a JSON object in one line."""
+    return _to_json({key: text for key, text in attributes if key != FLAGS_ATTRIBUTE}).encode() if attributes else b"{}"
+
+
+def parse_attributes(encoded: bytes) -> Attributes:
+    """Return the attributes in a JSON object. Raises ValueError, which explains the problem."""
+    try:
+        return () if encoded == b"{}" else attributes_of(json.loads(encoded))
+    except (json.JSONDecodeError, UnicodeDecodeError, RecursionError):
+        raise ValueError("the attributes aren't valid JSON") from None
+
+
+def attributes_of(values: Any) -> Attributes:
+    """Return a dictionary as attributes. Raises ValueError, which explains the problem."""
+    if not isinstance(values, dict) or not all(isinstance(each, str) for pair in values.items() for each in pair):
+        raise ValueError("the attributes must be an object whose keys and values are strings")
+    if "" in values or FLAGS_ATTRIBUTE in values:
+        raise ValueError(f"the key of an attribute can't be empty or {FLAGS_ATTRIBUTE}")
+    attributes = tuple(sorted(values.items()))
+    try:
+        size_bytes = attributes_bytes(attributes)
+    except UnicodeError:
+        raise ValueError("the attributes aren't valid UTF-8") from None
+    if size_bytes > ATTRIBUTES_BYTES_MAX:
+        raise ValueError(f"the attributes have {size_bytes} bytes; {ATTRIBUTES_BYTES_MAX} are allowed")
+    return attributes
+
+
+def encode_entry(name: Name, file: File, clock_us: int) -> bytes:
+    """Return a file or `FOLDER` as a JSON object in one line."""
+    path = path_of(name)
+    names = _to_json(name.decode("utf-8", "replace")), _to_json(path.decode("utf-8", "replace"))
+    if not file.version:
+        return f'{{"name": {names[0]}, "path": {names[1]}, "folder": true}}'.encode()
+    modified = format_date(file.modified_us)
+    return (
+        f'{{"name": {names[0]}, "path": {names[1]}, "version": {file.version}, "size": {file.size}, '
+        f'"expires_in": {file.exptime(clock_us) or "null"}, "modified": {_to_json(modified) if modified else "null"}, '
+        '"attributes": '
+    ).encode() + b"%b}" % encode_attributes(file.attributes)
+
+
+def parse_entry(line: bytes) -> tuple[Name, File]:
+    """Return what `encode_entry` was given, without content and for the clock 0. Raises ValueError."""
+    try:
+        values = json.loads(line.decode())
+        name = values["name"].encode()
+        if values.get("folder"):
+            return name, FOLDER
+        modified_us = _microseconds(values["modified"]) if values["modified"] else 0
+        deadline_us = int(values["expires_in"] or 0) * MICROSECONDS
+        attributes = tuple(sorted(values["attributes"].items()))
+        return name, File(int(values["version"]), deadline_us, int(values["size"]), b"", attributes, modified_us)
+    except (KeyError, TypeError, AttributeError, OverflowError, RecursionError) as error:
+        raise ValueError(f"not the description of a file: {error}") from error
+
+
+@lru_cache(maxsize=256)
+def _microseconds(date: str) -> int:
+    return (datetime.fromisoformat(date) - _EPOCH) // _MICROSECOND

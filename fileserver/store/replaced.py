@@ -1,0 +1,39 @@
+"""Content that a change in the history has replaced, although the change that wrote it is no longer there.
+
+For each name that is at most one version: the one before the oldest change of that name whose content is kept.
+"""
+
+from __future__ import annotations
+
+import attrs
+
+from fileserver.model.contents import Content
+from fileserver.model.files import File, Name
+
+
+@attrs.define(repr=False)
+class ReplacedContent:
+    """The replaced content of one history."""
+
+    by_name: dict[Name, tuple[int, int, Content]] = attrs.field(factory=dict)
+    """The version, the size and the content."""
+    size_bytes: int = 0
+
+    def add(self, name: Name, version: int, size: int, content: Content) -> None:
+        """Keep a version of a file. No other one of that name may be there."""
+        self.by_name[name] = version, size, content
+        self.size_bytes += size
+
+    def discard(self, name: Name) -> None:
+        """Drop what is kept for a name, if anything."""
+        if kept := self.by_name.pop(name, None):
+            self.size_bytes -= kept[1]
+
+    def find(self, name: Name, version: int) -> File | None:
+        """Return a version of a file if it is kept."""
+        kept_version, size, content = self.by_name.get(name, (-1, 0, b""))
+        return File(version, 0, size, content) if kept_version == version else None
+
+    def copy(self) -> ReplacedContent:
+        """Return a copy that shares the content."""
+        return ReplacedContent(self.by_name.copy(), self.size_bytes)
