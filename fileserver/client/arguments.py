@@ -4,24 +4,25 @@ from __future__ import annotations
 
 import operator
 import re
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from mmap import mmap
 from typing import TypeAlias
 
 from fileserver.client.errors import BadRequestError
 from fileserver.config import Address
-from fileserver.model.commands import ANY_VERSION, KEEP_EXPTIME, Append, Cas, Delete, Touch, Write
-from fileserver.model.files import NAME_BYTES_MAX
-from fileserver.model.names import is_forbidden
+from fileserver.model import names
+from fileserver.model.commands import ANY_VERSION, KEEP_EXPTIME, Append, Cas, Copy, Delete, Touch, Write
+from fileserver.model.files import PATH_BYTES_MAX, Attributes
+from fileserver.model.names import is_forbidden, is_too_long, path_of, stored_name
 from fileserver.model.users import USER_BYTES_MAX
+from fileserver.protocol.details import attributes_of
 from fileserver.protocol.fields import EXPTIME, VERSION, Field, LineError
-from fileserver.protocol.telnet import ESCAPE
 
 ServerList: TypeAlias = str | Address | Iterable[str | Address]
 """Text can list several addresses, separated by commas or spaces."""
 Content: TypeAlias = bytes | bytearray | memoryview | mmap | str
 
-_breaks_the_line = re.compile(rb"[\x00-\x20\x7f]").search
+_is_plain = re.compile(rb"[!-~]{1,%d}" % PATH_BYTES_MAX).fullmatch
 
 
 def parse_servers(servers: ServerList) -> tuple[Address, ...]:
@@ -54,20 +55,38 @@ def check_timeout(seconds: float) -> float:
 
 
 def encode_name(name: bytes | str) -> bytes:
-    """Encode a name. Only what would break the request line is refused here; the server checks the rest."""
+    """Encode a name, escaping white space and control characters."""
     if not isinstance(name, str | bytes | bytearray | memoryview):
         raise TypeError(f"a name must be str or bytes, not {type(name).__name__}")
     try:
         encoded = name.encode() if isinstance(name, str) else bytes(name)
     except UnicodeEncodeError:
         raise BadRequestError(f"a name must be valid UTF-8: {name!a}") from None
-    if not 1 <= len(encoded) <= NAME_BYTES_MAX:
-        raise BadRequestError(f"a name must have 1 to {NAME_BYTES_MAX} bytes, not {len(encoded)}")
-    if _breaks_the_line(encoded):
-        raise BadRequestError(f"a name can't have white space or control characters: {encoded!r}")
-    if ESCAPE in encoded:
-        raise BadRequestError("the name is not valid UTF-8")
+    if not _is_plain(encoded):
+        try:
+            encoded.decode()
+        except UnicodeDecodeError as error:
+            if error.reason != "unexpected end of data":  # A prefix may end in the middle of a character.
+                raise BadRequestError("the name is not valid UTF-8") from None
+            encoded = stored_name(encoded[: error.start]) + encoded[error.start :]
+        else:
+            encoded = stored_name(encoded)
+        if not encoded or is_too_long(encoded):
+            raise BadRequestError(f"a path must have 1 to {PATH_BYTES_MAX} bytes, not {len(path_of(encoded))}")
     return encoded
+
+
+def name_of(path: bytes | str) -> str:
+    """Return the name of the file with this path. They differ only in white space, control characters and ``%``."""
+    return names.name_of(path.encode() if isinstance(path, str) else path).decode()
+
+
+def encode_attributes(attributes: Mapping[str, str] | None) -> Attributes:
+    """Return attributes as a command has them."""
+    try:
+        return attributes_of(dict(attributes)) if attributes else ()
+    except ValueError as error:
+        raise BadRequestError(str(error)) from None
 
 
 def encode_prefix(prefix: bytes | str) -> bytes:
@@ -78,7 +97,8 @@ def encode_prefix(prefix: bytes | str) -> bytes:
 def encode_client(name: bytes | str) -> bytes:
     """Encode the name of a client. It is checked here, because it is sent together with the first change."""
     encoded = encode_name(name)
-    if len(encoded) > USER_BYTES_MAX or any(map(is_forbidden, encoded.decode("utf-8", "surrogateescape"))):
+    text = name if isinstance(name, str) else bytes(name).decode("utf-8", "surrogateescape")
+    if len(encoded) > USER_BYTES_MAX or any(map(is_forbidden, text)):
         raise BadRequestError(f"a client's name must have 1 to {USER_BYTES_MAX} bytes of printable UTF-8: {name!r}")
     return encoded
 
@@ -124,15 +144,34 @@ def _not_negative(field: Field, number: int) -> int:
 # Commands, for clients and transactions
 
 
-def write_command(name: bytes | str, content: Content, expires_in_seconds: int) -> Write:
+def write_command(
+    name: bytes | str, content: Content, expires_in_seconds: int, attributes: Mapping[str, str] | None = None
+) -> Write:
     """Return the command that creates or replaces a file."""
-    return Write(encode_name(name), encode_content(content), check_seconds(expires_in_seconds or 0))
+    return Write(
+        encode_name(name),
+        encode_content(content),
+        check_seconds(expires_in_seconds or 0),
+        encode_attributes(attributes) if attributes else (),
+    )
 
 
-def cas_command(name: bytes | str, version: int, content: Content, expires_in_seconds: int) -> Cas:
+def cas_command(
+    name: bytes | str,
+    version: int,
+    content: Content,
+    expires_in_seconds: int,
+    attributes: Mapping[str, str] | None = None,
+) -> Cas:
     """Return the command that replaces a version of a file."""
     encoded, if_version = encode_name(name), check_version(version)
-    return Cas(encoded, encode_content(content), if_version, check_seconds(expires_in_seconds or 0))
+    return Cas(
+        encoded,
+        encode_content(content),
+        if_version,
+        check_seconds(expires_in_seconds or 0),
+        encode_attributes(attributes) if attributes else (),
+    )
 
 
 def append_command(name: bytes | str, content: Content, expires_in_seconds: int | None) -> Append:
@@ -149,3 +188,8 @@ def delete_command(name: bytes | str, version: int | None) -> Delete:
 def touch_command(name: bytes | str, expires_in_seconds: int) -> Touch:
     """Return the command that sets when a file expires."""
     return Touch(encode_name(name), check_seconds(expires_in_seconds))
+
+
+def copy_command(name: bytes | str, target: bytes | str, attributes: Mapping[str, str] | None) -> Copy:
+    """Return the command that copies a file, with its own attributes unless others are given."""
+    return Copy(encode_name(name), encode_name(target), encode_attributes(attributes), attributes is None)

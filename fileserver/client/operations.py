@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
 from mmap import mmap
 from typing import Any, Final
@@ -12,6 +12,7 @@ from fileserver.client.arguments import (
     append_command,
     cas_command,
     check_version,
+    copy_command,
     delete_command,
     encode_client,
     encode_name,
@@ -27,7 +28,7 @@ from fileserver.client.errors import NoSuchFileError, VersionError
 from fileserver.client.recipes.election import read_leader
 from fileserver.client.results import File, Leader, ListedFile, LoggedChange, logged
 from fileserver.model.answers import Contents, EventPage, FilePage, Metadata, Status
-from fileserver.model.commands import Append, Cas, Checkpoint, Proposal, Write
+from fileserver.model.commands import Append, Cas, Checkpoint, Command, DeleteAll, Proposal, Rename, RenameAll, Write
 from fileserver.model.contents import bytes_of
 from fileserver.model.files import MICROSECONDS
 from fileserver.model.queries import ChangeMembers, Compare, GetStatus, ListFiles, Log, MoveLeader, Read, Stat
@@ -79,17 +80,32 @@ class Operations:
         file = expect(Metadata, await self._session.call(Stat(encode_name(name)))).file
         return File(file.version, file.size, file.deadline_us // MICROSECONDS)
 
-    async def write(self, name: bytes | str, content: Content | Readable, *, expires_in_seconds: int = 0) -> int:
+    async def write(
+        self,
+        name: bytes | str,
+        content: Content | Readable,
+        *,
+        expires_in_seconds: int = 0,
+        attributes: Mapping[str, str] | None = None,
+    ) -> int:
         """Create or replace a file and return its version.
 
         Here and in `cas` and `append`, the content can be a binary file object, which is sent in constant memory.
         """
         if type(content) is bytes:  # The most frequent change saves two calls.
-            return expect(int, await self._session.call(Proposal((write_command(name, content, expires_in_seconds),))))
-        return await self._put(write_command(name, _inline(content), expires_in_seconds), content)
+            return expect(
+                int, await self._session.call(Proposal((write_command(name, content, expires_in_seconds, attributes),)))
+            )
+        return await self._put(write_command(name, _inline(content), expires_in_seconds, attributes), content)
 
     async def cas(
-        self, name: bytes | str, version: int, content: Content | Readable, *, expires_in_seconds: int = 0
+        self,
+        name: bytes | str,
+        version: int,
+        content: Content | Readable,
+        *,
+        expires_in_seconds: int = 0,
+        attributes: Mapping[str, str] | None = None,
     ) -> int:
         """Replace a file if it has the given version, and return the new one. Version 0 means: if there is no file.
 
@@ -97,7 +113,7 @@ class Operations:
             VersionError: the file has another version.
             NoSuchFileError: there is no file, and ``version`` isn't 0.
         """
-        return await self._put(cas_command(name, version, _inline(content), expires_in_seconds), content)
+        return await self._put(cas_command(name, version, _inline(content), expires_in_seconds, attributes), content)
 
     async def append(
         self, name: bytes | str, content: Content | Readable, *, expires_in_seconds: int | None = None
@@ -119,7 +135,43 @@ class Operations:
 
     async def touch(self, name: bytes | str, expires_in_seconds: int) -> int:
         """Set when a file expires, 0 for never, and return its version. Raises NoSuchFileError."""
-        return expect(int, await self._session.call(Proposal((touch_command(name, expires_in_seconds),))))
+        return await self._change(touch_command(name, expires_in_seconds))
+
+    async def copy(self, name: bytes | str, target: bytes | str, *, attributes: Mapping[str, str] | None = None) -> int:
+        """Create or replace ``target`` with a file's content, and return its version. Raises NoSuchFileError.
+
+        The copy never expires, and has the attributes of the original unless others are given.
+        """
+        return await self._change(copy_command(name, target, attributes))
+
+    async def rename(self, name: bytes | str, target: bytes | str) -> int:
+        """Move a file with its date, attributes and expiry, and return its new version. Raises NoSuchFileError.
+
+        A file called ``target`` is replaced.
+        """
+        return await self._change(Rename(encode_name(name), encode_name(target)))
+
+    async def rename_all(self, prefix: bytes | str, target: bytes | str) -> int:
+        """Replace a prefix in the names of up to 5,000 files at one instant, and return their number."""
+        return await self._change(RenameAll(encode_name(prefix), encode_name(target)))
+
+    async def delete_all(self, prefix: bytes | str) -> int:
+        """Delete up to 5,000 files with a prefix at one instant, and return their number."""
+        return await self._change(DeleteAll(encode_name(prefix)))
+
+    async def info(self, name: bytes | str) -> FileInfo:
+        """Return all that is known about a file except its content. Raises NoSuchFileError."""
+        details = expect(Details, await self._session.call(Info(encode_name(name))))
+        return described(details.name, details.file)
+
+    async def dir(self, prefix: bytes | str = b"", *, recursive: bool = False) -> tuple[FileInfo, ...]:
+        """Return the files and folders in a folder such as ``"photos/"``, at one instant and sorted by path.
+
+        With ``recursive``, return all files below it, and no folders.
+        """
+        query = ListFiles(encode_prefix(prefix), with_details=True, with_folders=not recursive)
+        pages = expect(list, await self._session.call(query))
+        return tuple(described(name, file) for page in pages for name, file in expect(FilePage, page).files)
 
     async def list(self, prefix: bytes | str = b"") -> tuple[ListedFile, ...]:
         """Return the files whose names start with a prefix, sorted by name."""
@@ -185,6 +237,10 @@ class Operations:
     async def compare(self, checkpoint: str, digest: str) -> None:
         """Tell a server the digest of most servers. If its own is another one, it stops."""
         await self._session.call(Compare(encode_client(checkpoint), digest.encode()))
+
+    async def _change(self, command: Command) -> int:
+        """Send a command whose result is a number."""
+        return expect(int, await self._session.call(Proposal((command,))))
 
     async def _put(self, command: Write | Cas | Append, content: Content | Readable) -> int:
         """Send a command that has content, and return the file's version."""

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from types import TracebackType
 
 from fileserver.client.arguments import (
@@ -9,6 +10,7 @@ from fileserver.client.arguments import (
     append_command,
     cas_command,
     check_version,
+    copy_command,
     delete_command,
     encode_name,
     touch_command,
@@ -17,7 +19,7 @@ from fileserver.client.arguments import (
 from fileserver.client.core.messages import expect
 from fileserver.client.core.session import Session
 from fileserver.client.drivers.blocking import run
-from fileserver.model.commands import Check, Proposal, TransactionCommand
+from fileserver.model.commands import Check, DeleteAll, Proposal, Rename, RenameAll, TransactionCommand
 
 
 class _Changes:
@@ -37,13 +39,28 @@ class _Changes:
         """Require that a file has this version; 0 means that there is none."""
         self._commands.append(Check(encode_name(name), check_version(version)))
 
-    def write(self, name: bytes | str, content: Content, *, expires_in_seconds: int = 0) -> None:
+    def write(
+        self,
+        name: bytes | str,
+        content: Content,
+        *,
+        expires_in_seconds: int = 0,
+        attributes: Mapping[str, str] | None = None,
+    ) -> None:
         """Create or replace a file."""
-        self._commands.append(write_command(name, content, expires_in_seconds))
+        self._commands.append(write_command(name, content, expires_in_seconds, attributes))
 
-    def cas(self, name: bytes | str, version: int, content: Content, *, expires_in_seconds: int = 0) -> None:
+    def cas(
+        self,
+        name: bytes | str,
+        version: int,
+        content: Content,
+        *,
+        expires_in_seconds: int = 0,
+        attributes: Mapping[str, str] | None = None,
+    ) -> None:
         """Replace a file, and require that it has this version; 0 means that there is none."""
-        self._commands.append(cas_command(name, version, content, expires_in_seconds))
+        self._commands.append(cas_command(name, version, content, expires_in_seconds, attributes))
 
     def append(self, name: bytes | str, content: Content, *, expires_in_seconds: int | None = None) -> None:
         """Add to the end of a file. Without ``expires_in_seconds`` its expiry stays the same."""
@@ -56,6 +73,22 @@ class _Changes:
     def touch(self, name: bytes | str, expires_in_seconds: int) -> None:
         """Set when a file expires, 0 for never, and require that it exists."""
         self._commands.append(touch_command(name, expires_in_seconds))
+
+    def copy(self, name: bytes | str, target: bytes | str, *, attributes: Mapping[str, str] | None = None) -> None:
+        """Copy a file, and require that it exists."""
+        self._commands.append(copy_command(name, target, attributes))
+
+    def rename(self, name: bytes | str, target: bytes | str) -> None:
+        """Rename a file, and require that it exists."""
+        self._commands.append(Rename(encode_name(name), encode_name(target)))
+
+    def rename_all(self, prefix: bytes | str, target: bytes | str) -> None:
+        """Replace a prefix in the names of all files that have it."""
+        self._commands.append(RenameAll(encode_name(prefix), encode_name(target)))
+
+    def delete_all(self, prefix: bytes | str) -> None:
+        """Delete all files with a prefix."""
+        self._commands.append(DeleteAll(encode_name(prefix)))
 
 
 class Transaction(_Changes):
