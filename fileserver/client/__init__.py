@@ -4,6 +4,7 @@ Both get their methods from :mod:`~fileserver.client.operations`. :mod:`fileserv
 one of the :mod:`~fileserver.client.drivers` does the I/O. ``bulk`` is a client for whole clusters.
 """
 
+from fileserver.client.arguments import name_of
 from fileserver.client.async_client import AsyncClient
 from fileserver.client.async_lock import AsyncHeldLock, AsyncLeaderWatch, AsyncLock
 from fileserver.client.client import Client
@@ -24,7 +25,7 @@ from fileserver.client.errors import (
 from fileserver.client.lock import HeldLock, LeaderWatch, Lock
 from fileserver.client.mirror import AsyncMirror, Mirror
 from fileserver.client.operations import DEFAULT_TIMEOUT_SECONDS
-from fileserver.client.results import Change, File, Leader, ListedFile, LoggedChange
+from fileserver.client.results import Change, File, FileInfo, Leader, ListedFile, LoggedChange
 from fileserver.client.snapshot import Snapshot
 from fileserver.client.transactions import AsyncTransaction, Transaction
 from fileserver.client.watch import AsyncWatch, Watch
@@ -47,6 +48,7 @@ __all__ = [
     "ClientError",
     "DeniedError",
     "File",
+    "FileInfo",
     "GoneError",
     "HeldLock",
     "Leader",
@@ -67,4 +69,5 @@ __all__ = [
     "UnreachableError",
     "VersionError",
     "Watch",
+    "name_of",
 ]

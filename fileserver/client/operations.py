@@ -26,12 +26,12 @@ from fileserver.client.core.session import Session
 from fileserver.client.core.transfers import Readable, Writable, download, upload
 from fileserver.client.errors import NoSuchFileError, VersionError
 from fileserver.client.recipes.election import read_leader
-from fileserver.client.results import File, Leader, ListedFile, LoggedChange, logged
-from fileserver.model.answers import Contents, EventPage, FilePage, Metadata, Status
+from fileserver.client.results import File, FileInfo, Leader, ListedFile, LoggedChange, described, logged
+from fileserver.model.answers import Contents, Details, EventPage, FilePage, Metadata, Status
 from fileserver.model.commands import Append, Cas, Checkpoint, Command, DeleteAll, Proposal, Rename, RenameAll, Write
 from fileserver.model.contents import bytes_of
 from fileserver.model.files import MICROSECONDS
-from fileserver.model.queries import ChangeMembers, Compare, GetStatus, ListFiles, Log, MoveLeader, Read, Stat
+from fileserver.model.queries import ChangeMembers, Compare, GetStatus, Info, ListFiles, Log, MoveLeader, Read, Stat
 
 DEFAULT_TIMEOUT_SECONDS: Final = 20.0
 """Longer than a server's own request_timeout, because its error says more than a timeout here."""

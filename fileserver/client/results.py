@@ -2,13 +2,36 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
+from datetime import datetime
+
 import attrs
 
+from fileserver.model import files
 from fileserver.model.contents import bytes_of
 from fileserver.model.events import Event, EventKind
 from fileserver.model.files import MICROSECONDS
+from fileserver.model.names import path_of
+from fileserver.protocol.details import date_of
 
 _WHAT = {kind: kind.name.lower() for kind in EventKind}
+
+
+class _Named:
+    """A result with the name of a file."""
+
+    __slots__ = ()
+    name: bytes
+
+    @property
+    def text_name(self) -> str:
+        """The name as text. Names are always valid UTF-8."""
+        return self.name.decode()
+
+    @property
+    def path(self) -> str:
+        """The name without its escapes: ``a b`` for ``a%20b``."""
+        return path_of(self.name).decode()
 
 
 @attrs.frozen(slots=True)
@@ -24,7 +47,7 @@ class File:
 
 
 @attrs.frozen(slots=True)
-class ListedFile:
+class ListedFile(_Named):
     """An entry in the result of `list`."""
 
     name: bytes
@@ -32,14 +55,28 @@ class ListedFile:
     size_bytes: int
     expires_in_seconds: int
 
+
+@attrs.frozen(slots=True)
+class FileInfo(_Named):
+    """The result of `info`, or an entry in that of `dir`."""
+
+    name: bytes
+    version: int
+    """0 for a folder."""
+    size_bytes: int
+    expires_in_seconds: int
+    modified: datetime | None
+    """When the content was last changed, in UTC. None for a folder, and until all servers run 0.3.0 or later."""
+    attributes: Mapping[str, str] = attrs.field(hash=False)
+
     @property
-    def text_name(self) -> str:
-        """The name as text. Names are always valid UTF-8."""
-        return self.name.decode()
+    def is_folder(self) -> bool:
+        """Whether it stands for all files whose names start with `name`."""
+        return not self.version
 
 
 @attrs.frozen(slots=True)
-class Change:
+class Change(_Named):
     """A change that was watched."""
 
     version: int
@@ -55,14 +92,9 @@ class Change:
     ends_transaction: bool = attrs.field(default=True, eq=False)
     """False if the watch has more changes that were made at the same instant, or more files after a ``reset``."""
 
-    @property
-    def text_name(self) -> str:
-        """The name as text. Names are always valid UTF-8."""
-        return self.name.decode()
-
 
 @attrs.frozen(slots=True)
-class LoggedChange:
+class LoggedChange(_Named):
     """An entry in the result of `Client.log`."""
 
     version: int
@@ -75,11 +107,6 @@ class LoggedChange:
     client: str
     """Who made the change; empty if that isn't known."""
 
-    @property
-    def text_name(self) -> str:
-        """The name as text. Names are always valid UTF-8."""
-        return self.name.decode()
-
 
 @attrs.frozen(slots=True)
 class Leader:
@@ -88,6 +115,12 @@ class Leader:
     value: bytes
     version: int
     """A fencing token: higher than that of every earlier leader."""
+
+
+def described(name: bytes, file: files.File) -> FileInfo:
+    """Return the result for a file or folder in a reply with details."""
+    seconds = file.deadline_us // MICROSECONDS
+    return FileInfo(name, file.version, file.size, seconds, date_of(file.modified_us), dict(file.attributes))
 
 
 def watched(event: Event, *, ends_transaction: bool) -> Change:
