@@ -97,7 +97,7 @@ def test_touch_changes_the_expiry_and_nothing_else() -> None:
     assert run(store, touch(b"x", 9), clock_us=SECOND_US) == [1]
     after = store.lookup(b"x")
     assert after is not None
-    assert after == (before.version, 10 * SECOND_US, before.size, before.content, ())
+    assert after == before._replace(deadline_us=10 * SECOND_US)
     assert run(store, touch(b"x", 0)) == [1]
     assert store.next_deadline_us() is None
     assert store.version == 1

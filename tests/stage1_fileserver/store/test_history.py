@@ -85,7 +85,7 @@ class HistoryMachine(RuleBasedStateMachine):
 
     @rule()
     def trim(self) -> None:
-        self.history.trim()
+        self.history.trim({}, 0)
         assert self.history.kept_bytes <= LIMIT_BYTES
         assert self.history.first_version <= max(1, len(self.made) - 4)
 
@@ -125,7 +125,7 @@ def test_a_growing_log_file_is_kept_once() -> None:
         start = size_of(content)
         content = join_contents(content, b"line\n")
         history.add_append(b"log", file_with(content), start, 0, b"")
-    history.trim()
+    history.trim({}, 0)
     assert history.first_with_content == 1
     assert history.kept_bytes == 2000 * (5 + CHANGE_BYTES)
 
@@ -141,7 +141,7 @@ def test_nothing_is_kept_without_a_limit() -> None:
     history = History(0)
     history.add_writes((b"a", b"b"), (b"", b""), (0, 0), 0, (), ())
     history.add_append(b"a", file_with(b"x"), 0, 0, b"")
-    history.trim()
+    history.trim({}, 0)
     assert history.first_version == history.first_with_content == history.next_version == 4
     assert history.kept_bytes == 0
 
