@@ -23,7 +23,7 @@ class State:
     clock_us: int = attrs.field(default=0, init=False)
     """The cluster clock when the last batch was applied, in microseconds."""
     date_us: int = attrs.field(default=0, init=False)
-    """The date of the batch that is being applied, by the clock of the server that proposed it; 0 if it has none."""
+    """The date of the last batch that had one. A server that hasn't applied the upgrade yet proposes without dates."""
     first_date_us: int = attrs.field(default=0, init=False)
     """The first date that a batch had. It stands for the dates of older files."""
     table: FileTable = attrs.field(factory=FileTable, init=False, repr=False)

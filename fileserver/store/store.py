@@ -69,7 +69,7 @@ class Store(State):
         """
         batch = decode_batch(payload, self.cluster_version)
         self.advance(clock_us)
-        self.date_us = batch.date_us
+        self.date_us = batch.date_us or self.date_us
         self.first_date_us = self.first_date_us or batch.date_us
         results = execute_batch(self, session, batch)
         self.history.trim(self.table.files, self.clock_us)
@@ -126,6 +126,11 @@ class Store(State):
     def lookup(self, name: Name) -> File | None:
         """Return a file, or None if it doesn't exist. Its deadline is later than `clock_us`."""
         return self.table.get(name)
+
+    @property
+    def lacks_date(self) -> bool:
+        """Whether there are files from before the upgrade, and no batch has had a date since."""
+        return not self.first_date_us and self.cluster_version >= REAL_FILES_SINCE and self.files > 0
 
     def dated(self, file: File) -> File:
         """Return a file with the date of the upgrade if it is older than that."""

@@ -109,7 +109,7 @@ class StoreSnapshot:
         self._limits = state.table.limits()
         self._view = state.table.view((b"",), b"")
         self._history = state.history.copy()
-        self._first_date_us = state.first_date_us
+        self._dates = state.first_date_us, state.date_us
         self._writer = PieceWriter(shares=state.cluster_version >= REAL_FILES_SINCE)
         self._chunks = self._all_chunks()
 
@@ -128,8 +128,8 @@ class StoreSnapshot:
 
     def _all_chunks(self) -> Iterator[bytes]:
         yield cbor2.dumps(self._header)
-        if self._first_date_us:
-            yield cbor2.dumps((DATE, self._first_date_us))
+        if any(self._dates):
+            yield cbor2.dumps((DATE, *self._dates))
         for staged in self._uploads:
             yield from piece_chunks(staged.pieces, self._writer)
             yield cbor2.dumps((UPLOAD, staged.session, staged.upload, staged.size))
@@ -239,7 +239,7 @@ class StoreRestore:
 
     def _read_date(self, fields: list[Any]) -> None:
         require_numbers(*fields)
-        (self._state.first_date_us,) = fields
+        self._state.first_date_us, self._state.date_us = fields
 
     def _read_pieces(self, fields: list[Any]) -> None:
         fields = self._reader.decode(fields)
