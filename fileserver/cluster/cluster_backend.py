@@ -31,7 +31,6 @@ from fileserver.model.commands import Result, name_in
 from fileserver.model.errors import Busy, Error, Invalid, NotApplied, OutcomeUnknown, Reason, WrongVersion, invalid
 from fileserver.model.queries import ChangeMembers, Compare, MoveLeader
 from fileserver.model.values import replace
-from fileserver.model.versions import REAL_FILES_SINCE
 from fileserver.service.answer_times import AnswerTimes
 from fileserver.service.backend import ClockCallback
 from fileserver.service.batches import Barrier, ChangeBatch, QueryBatch
@@ -110,6 +109,7 @@ class ClusterBackend:
         self._bulk_progress_us = 0
         """When a step of an upload was last applied."""
         self._queries: dict[QueryBatch, _Queries] = {}
+        self._undated_queries: list[QueryBatch] = []
         self._clock_waiters = ClockWaiters()
         self._unavailable: NotApplied | None = None
         """Why no request could be answered in time, if that is certain."""
@@ -131,16 +131,25 @@ class ClusterBackend:
             self._give_up_late_requests()
         self._node.turn(self)
         self.comparison.notice_checkpoint()
-        if not self.store.first_date_us:
+        if self._undated_queries or not self.store.first_date_us:
             self._date_older_files()
         if self._clock_waiters:
             self._clock_waiters.tell(self.store.clock_us)
 
     def _date_older_files(self) -> None:
         """Let the leader propose an empty batch after an upgrade. Its date becomes that of the existing files."""
-        is_due = self.store.cluster_version >= REAL_FILES_SINCE and self.store.files and self._node.raft.is_leader
-        if is_due and self._next_batch is None and not self._changes and self.refusal() is None:
-            self.submit(ChangeBatch(lambda _batch, _results: None))
+        if not self._awaits_date:
+            waiting, self._undated_queries = self._undated_queries, []
+            for batch in waiting:
+                if batch in self._queries:  # Otherwise it has timed out.
+                    self._barrier_passed(batch)
+        elif self._node.raft.is_leader and not self._changes:
+            self._node.submit(self._submission(ChangeBatch(lambda _batch, _results: None), Lane.SMALL, self._now_us()))
+
+    @property
+    def _awaits_date(self) -> bool:
+        """Whether older files are about to get their date. Reads wait for that, but not for room on a full disk."""
+        return self.store.lacks_date and not self._node.refuses_changes
 
     async def watch(self) -> None:
         """Answer requests that have waited too long, until cancelled."""
@@ -166,9 +175,8 @@ class ClusterBackend:
         return submission
 
     def _submission(self, batch: ChangeBatch, lane: Lane, since_us: int) -> Submission:
-        submission = Submission(
-            batch.encode(self.store.cluster_version, self._date_us()), partial(self._applied, batch), lane
-        )
+        payload = batch.encode(self.store.cluster_version, max(self._date_us(), 1))  # 0 would mean no date.
+        submission = Submission(payload, partial(self._applied, batch), lane)
         self._changes[batch] = _Changes(submission, since_us)
         return submission
 
@@ -244,8 +252,11 @@ class ClusterBackend:
         self._node.read_barrier(passed)
 
     def _barrier_passed(self, batch: QueryBatch) -> None:
-        self._finish_queries(batch)
-        batch.ready()
+        if batch.barrier is Barrier.READ and self._awaits_date:
+            self._undated_queries.append(batch)
+        else:
+            self._finish_queries(batch)
+            batch.ready()
 
     def _finish_queries(self, batch: QueryBatch) -> _Queries:
         queries = self._queries.pop(batch)
