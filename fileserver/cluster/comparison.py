@@ -87,7 +87,7 @@ class Comparison:
         self.checkpoint, self.digest, self.files = checkpoint.name, None, 0
         digest = blake2b(checkpoint.summary, digest_size=DIGEST_BYTES)
         while files := checkpoint.view.next_slice(SLICE_FILES, SLICE_BYTES):
-            await self._runtime.run_blocking(_add, digest, files)
+            await self._runtime.run_blocking(_add, digest, files, checkpoint.covers_details)
             self.files += len(files)
         if self._store.checkpoint is checkpoint:  # Otherwise a later one has ended the view.
             self._report(checkpoint, digest.hexdigest())
@@ -104,8 +104,11 @@ class Comparison:
             self._node.submit(Submission(encode_batch([proposal], self._store.cluster_version), reported))
 
 
-def _add(digest: blake2b, files: Sequence[tuple[bytes, File]]) -> None:
+def _add(digest: blake2b, files: Sequence[tuple[bytes, File]], covers_details: bool) -> None:
     for name, file in files:
         digest.update(b"%d %b %d %d " % (len(name), name, file.version, file.size))
+        if covers_details:
+            # Not `repr`, which depends on the Unicode version of this Python.
+            digest.update(b"%d %d %a " % (file.deadline_us, file.modified_us, file.attributes))
         for piece in pieces_of(file.content):
             digest.update(piece)

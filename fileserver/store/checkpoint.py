@@ -19,5 +19,7 @@ class CheckpointState:
     summary: bytes
     """Whatever isn't in the view: the version, the clock, users and quotas."""
     view: StoreView
+    covers_details: bool
+    """Whether the digest includes each file's deadline, date and attributes. Cluster version 1 leaves them out."""
     digests: dict[int, bytes] = attrs.field(factory=dict)
     """The digest that each server has reported so far, by its id."""

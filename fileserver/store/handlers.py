@@ -53,7 +53,7 @@ from fileserver.model.files import (
 )
 from fileserver.model.names import is_too_long
 from fileserver.model.settings import ClusterSettings
-from fileserver.model.versions import RECENT_IMPORTS_SINCE
+from fileserver.model.versions import REAL_FILES_SINCE, RECENT_IMPORTS_SINCE
 from fileserver.store.changes import Changes
 from fileserver.store.checkpoint import CheckpointState
 from fileserver.store.imports import IMPORTED_VERSION_MAX, SKIPPED_VERSIONS, Import
@@ -315,7 +315,10 @@ def _checkpoint(command: Checkpoint, state: State) -> None:
         state.checkpoint.view.close()
     table = state.table
     summary = f"{state.version} {state.clock_us} {table.digest:x} {state.users.digest:x} {sorted(table.limits())}"
-    state.checkpoint = CheckpointState(command.name, summary.encode(), table.view((b"",), b""))
+    covers_details = state.cluster_version >= REAL_FILES_SINCE
+    if covers_details:
+        summary += f" {state.first_date_us} {state.date_us}"
+    state.checkpoint = CheckpointState(command.name, summary.encode(), table.view((b"",), b""), covers_details)
 
 
 def _report_digest(command: ReportDigest, checkpoint: CheckpointState | None) -> None:
