@@ -12,8 +12,9 @@ Theory of operation
                  clients if both are empty
     ``WRITES``   the same, if any row of writes has all six fields; since cluster version 2
     ``SPANS``    the first and last versions of transactions, in turn
-    REPLACED     a name, a version and its content for each row (:mod:`fileserver.store.replaced`)
     ===========  =====================================================================================================
+
+    ``REPLACED`` comes last, with a name, a version and its content for each row (:mod:`fileserver.store.replaced`).
 
     What the files have isn't repeated: instead of a content that a file still has there is `SHARED`. A content in
     pieces is in the chunks before; its row is the first of a chunk and has `IN_PIECES`.

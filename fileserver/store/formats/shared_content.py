@@ -21,7 +21,7 @@ class PieceWriter:
         """``shares`` is false if the snapshot must be readable for cluster version 1."""
         self._shares: Final = shares
         self._numbers: Final[dict[int, int]] = {}
-        self._pieces: Final[list[bytes]] = []  # Keeps their ids from being reused.
+        """By id. All pieces existed when the snapshot began, so no two have the same, even if one is freed since."""
 
     def encode(self, pieces: Iterable[Any]) -> list[Any]:
         """Return the pieces, or their numbers. What isn't a byte string is left as it is."""
@@ -33,11 +33,9 @@ class PieceWriter:
         ]
 
     def _number(self, piece: bytes) -> bytes | int:
-        number = self._numbers.setdefault(id(piece), len(self._pieces))
-        if number < len(self._pieces):
-            return number
-        self._pieces.append(piece)
-        return piece
+        count = len(self._numbers)
+        number = self._numbers.setdefault(id(piece), count)
+        return number if number < count else piece
 
 
 class PieceReader:

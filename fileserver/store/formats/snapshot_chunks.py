@@ -35,7 +35,7 @@ from typing import Any, Final, TypeAlias
 import cbor2
 
 from fileserver.model.contents import PART_BYTES
-from fileserver.model.files import SHORT_NAME_BYTES_MAX, File, flags_of
+from fileserver.model.files import SHORT_NAME_BYTES_MAX, File, attributes_bytes, flags_of
 from fileserver.store.clients import LastChange
 from fileserver.store.formats.columns import pack_numbers, unpack_numbers
 from fileserver.store.formats.results import decode_result, encode_result
@@ -68,7 +68,8 @@ SHARED: Final = 0
 
 FILE_OVERHEAD_BYTES: Final = 5 + 8 + 8 + 8 + 5
 """The most that a file takes in a chunk besides its name and content."""
-_ATTRIBUTE_ROWS_PER_CHUNK: Final = 8
+_ATTRIBUTES_PER_CHUNK: Final = 256
+_ATTRIBUTE_BYTES_PER_CHUNK: Final = PART_BYTES // 2
 _USER_OVERHEAD_BYTES: Final = 100
 _QUOTAS_PER_CHUNK: Final = 256
 
@@ -95,16 +96,22 @@ def encode_files(
 def attribute_chunks(files: Iterable[tuple[bytes, File]]) -> Iterator[bytes]:
     """Encode the attributes of some hundred files."""
     flagged: dict[bytes, int] = {}
-    rows = []
+    rows: list[Sequence[Any]] = []
+    count = size_bytes = 0
     for name, file in files:
         if len(file.attributes) == 1 and len(name) <= SHORT_NAME_BYTES_MAX and (flags := flags_of(file.attributes)):
             flagged[name] = flags
         elif file.attributes:
             rows.append((name, *file.attributes))
+            count += len(file.attributes)
+            size_bytes += len(name) + attributes_bytes(file.attributes)
+            if count >= _ATTRIBUTES_PER_CHUNK or size_bytes >= _ATTRIBUTE_BYTES_PER_CHUNK:
+                yield cbor2.dumps((ATTRIBUTES, *rows))
+                rows, count, size_bytes = [], 0, 0
+    if rows:
+        yield cbor2.dumps((ATTRIBUTES, *rows))
     if flagged:
         yield cbor2.dumps((FLAGGED, [*flagged], pack_numbers([*flagged.values()])))
-    for start in range(0, len(rows), _ATTRIBUTE_ROWS_PER_CHUNK):
-        yield cbor2.dumps((ATTRIBUTES, *rows[start : start + _ATTRIBUTE_ROWS_PER_CHUNK]))
 
 
 def user_chunks(users: UserTable) -> Iterator[bytes]:
