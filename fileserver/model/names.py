@@ -26,6 +26,8 @@ _AFTER_PERCENT: Final = (
 _ESCAPE: Final = re.compile(rb"%%%b|%%25(?=(?:25)*%b)" % (_AFTER_PERCENT, _AFTER_PERCENT))
 _AMBIGUOUS_PERCENT: Final = re.compile(rb"%%(?=(?:25)*%b)" % _AFTER_PERCENT)
 _ESCAPE_BYTES: Final = b"%0123456789ABCDEF"
+_ESCAPED_RANGES: Final = (b"\0", b"!"), (b"%", b"&"), (b"\x7f", b"\x80"), (b"\xc2", b"\xc3"), (b"\xe1", b"\xe4")
+"""The bytes that a path can have where its name has a ``%``."""
 
 
 def is_forbidden(character: str) -> bool:
@@ -65,6 +67,13 @@ def stem_of(prefix: bytes) -> bytes:
     """
     percent_at = prefix.find(b"%", len(prefix.rstrip(_ESCAPE_BYTES)))
     return prefix if percent_at < 0 else prefix[:percent_at]
+
+
+def path_ranges(prefix: Name) -> list[tuple[bytes, bytes]]:
+    """Return ascending half-open ranges that include the paths of all names with a prefix, and few others."""
+    stem = stem_of(prefix)
+    path = path_of(stem)
+    return [(path + start, path + end) for start, end in (((b"", b"\xff\xff"),) if stem == prefix else _ESCAPED_RANGES)]
 
 
 def stored_name(name: bytes) -> Name:

@@ -23,14 +23,14 @@ from bisect import bisect_right
 from collections.abc import Iterable, Iterator, Mapping
 from functools import partial
 from heapq import merge
-from itertools import accumulate, islice, repeat, takewhile
+from itertools import accumulate, chain, islice, repeat, takewhile
 from typing import Final
 
 import attrs
 from sortedcontainers import SortedKeyList, SortedList
 
 from fileserver.model.files import FOLDER, File
-from fileserver.model.names import path_of, stem_of
+from fileserver.model.names import path_of, path_ranges
 from fileserver.store.stored_file import NO_FILE, StoredFile, as_file, size_in
 
 SAVED_FILE_BYTES: Final = 300
@@ -160,11 +160,12 @@ class PathView(StoreView):
 
     _next_path: bytes = attrs.field(default=b"", init=False)
     """The lowest path that is still to come."""
+    _saved_names: SortedKeyList = attrs.field(factory=lambda: SortedKeyList(key=path_of), init=False, repr=False)
+    """The keys of `_saved`, in order of path."""
 
     def __attrs_post_init__(self) -> None:
         """Ask the table for old records."""
         self._open_views.append(self)
-        self._removed_names = SortedKeyList(key=path_of)
         self._next_path = path_of(self._start)
 
     def next_slice(self, limit: int, limit_bytes: int | None = None) -> list[tuple[bytes, File]]:
@@ -173,6 +174,7 @@ class PathView(StoreView):
         files = [] if self.closed else [*islice(self._files(), limit)]
         if files:
             self._next_path = path_of(files[-1][0]) + b"\0"
+            self._forget_passed()
         else:
             self.close()
         return files
@@ -192,28 +194,53 @@ class PathView(StoreView):
             else:
                 self._next_path = path_of(entry[0]) + b"\0"
             entries.append(entry)
-        if not entries:
+        if entries:
+            self._forget_passed()
+        else:
             self.close()
         return entries
+
+    def save(self, name: bytes, record: StoredFile) -> None:
+        """Save the record of a file that is about to change. Called by the table."""
+        count = len(self._saved)
+        StoreView.save(self, name, record)
+        if len(self._saved) > count:
+            self._saved_names.add(name)
+
+    def name_removed(self, name: bytes) -> None:
+        """Do nothing: the name is among the saved ones if it is needed."""
+
+    def close(self) -> None:
+        """Stop saving changes. Can be called more than once."""
+        StoreView.close(self)
+        self._saved_names.clear()
+
+    def _forget_passed(self) -> None:
+        passed = self._saved_names.bisect_key_left(self._next_path)
+        for name in self._saved_names[:passed]:
+            self.saved_bytes -= size_in(self._saved.pop(name)) + SAVED_FILE_BYTES
+        del self._saved_names[:passed]
 
     def _is_to_come(self, name: bytes) -> bool:
         return path_of(name) >= self._next_path
 
     def _files(self) -> Iterator[tuple[bytes, File]]:
         """Yield the files that are still to come. The table must not change meanwhile."""
-        indexes = (self._names, self._removed_names) if self._removed_names else (self._names,)
+        indexes = (self._names, self._saved_names) if self._saved else (self._names,)
         ranges = [self._range(index, prefix) for prefix in self._prefixes for index in indexes]
         saved, records, previous = self._saved, self._records, None
         for name in ranges[0] if len(ranges) == 1 else merge(*ranges, key=path_of):
             record = saved.get(name) or records[name]
-            if record is not NO_FILE and name != previous:  # A file that was created again is in both indexes.
+            if record is not NO_FILE and name != previous:  # A file that has changed is in both indexes.
                 yield name, as_file(record)
             previous = name
 
     def _range(self, index: SortedKeyList, prefix: bytes) -> Iterator[bytes]:
-        stem = path_of(stem_of(prefix))
-        names = index.irange_key(max(stem, self._next_path), stem + b"\xff\xff", inclusive=(True, False))
-        return filter(partial(_begins_with, prefix), names)
+        ranges = (
+            index.irange_key(max(start, self._next_path), end, inclusive=(True, False))
+            for start, end in path_ranges(prefix)
+        )
+        return filter(partial(_begins_with, prefix), chain.from_iterable(ranges))
 
 
 def _begins_with(prefix: bytes, name: bytes) -> bool:
