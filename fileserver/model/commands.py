@@ -383,7 +383,7 @@ class Proposal:
         needed = 1
         for each in self.commands:
             attributes = getattr(each, "attributes", ())
-            is_new = attributes and (self.is_transaction or with_flags(0, attributes))
+            is_new = attributes and (self.is_transaction or self.once is not None or with_flags(0, attributes))
             is_long = len(name_in(each)) > SHORT_NAME_BYTES_MAX and type(each) is not SetQuota
             if is_new or is_long or getattr(each, "modified_us", 0):
                 needed = max(needed, REAL_FILES_SINCE)

@@ -12,6 +12,7 @@ Invariants
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from functools import lru_cache
 from itertools import repeat
 from typing import Final
 from zlib import crc32
@@ -46,6 +47,17 @@ def attributes_fingerprint(name: Name, attributes: Attributes) -> int:
         for key, text in attributes
     )
     return (crc32(name) + 1) * total << 160
+
+
+@lru_cache(maxsize=256)
+def _shared_key(key: str) -> str:
+    return key
+
+
+@lru_cache(maxsize=256)
+def _shared_attribute(attribute: tuple[str, str]) -> tuple[str, str]:
+    """Return an equal attribute that shares memory with recent ones. Most files have the same keys, type and mode."""
+    return _shared_key(attribute[0]), attribute[1]
 
 
 @attrs.define(eq=False, repr=False)
@@ -112,7 +124,10 @@ class FileTable:
             quota.add(name, size - old_size, bool(version) - bool(old_version))
         self.content_bytes += size - old_size
         self.digest += fingerprint(version - old_version, deadline_us - old_deadline_us)
-        if attributes != old_attributes:
+        if attributes == old_attributes:
+            attributes = old_attributes
+        else:
+            attributes = tuple(map(_shared_attribute, attributes))
             self.digest += attributes_fingerprint(name, attributes) - attributes_fingerprint(name, old_attributes)
         self.files[name] = (version, deadline_us, size, content, attributes, modified_us)
 
@@ -129,22 +144,23 @@ class FileTable:
 
         ``deadlines`` may be empty if none of the files expires.
         """
-        files, views, replaced = self.files, self.views, []
+        files, views, replaced, version_growth = self.files, self.views, [], 0
         for name, version, deadline_us, content in zip(names, versions, deadlines or repeat(0), contents):  # noqa: B905
             old_version, old_deadline_us, old_size, _, old_attributes, _ = files.get(name, NO_FILE)
             size = len(content)
-            if old_version < oldest_version or deadline_us or old_deadline_us or old_attributes or views:
-                if 0 < old_version < oldest_version:
-                    replaced.append((name, files[name]))
+            if old_version < oldest_version and old_version:
+                replaced.append((name, files[name]))
+            if not old_version or deadline_us or old_deadline_us or old_attributes or views:
                 self.put(name, (version, deadline_us, size, content, (), modified_us))
                 continue
             # What is left of `put`, which takes twice as long. Most changes of a busy server come here.
             files[name] = (version, 0, size, content, (), modified_us)
-            self.digest += version - old_version
+            version_growth += version - old_version
             if size != old_size:
                 self.content_bytes += size - old_size
                 for quota in self.quotas.values():
                     quota.add(name, size - old_size, 0)
+        self.digest += version_growth
         return replaced
 
     def remove(self, name: Name) -> None:

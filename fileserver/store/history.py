@@ -28,6 +28,7 @@ from __future__ import annotations
 
 from bisect import bisect_right
 from collections.abc import Iterator, Mapping
+from itertools import count
 from typing import Final, NamedTuple, TypeAlias
 
 import attrs
@@ -35,7 +36,7 @@ import attrs
 from fileserver.model.contents import PART_BYTES, Content, part_of
 from fileserver.model.events import Event, EventKind
 from fileserver.model.files import SHORT_NAME_BYTES_MAX, File, Name
-from fileserver.store.replaced import ReplacedContent
+from fileserver.store.replaced import NOTHING_KEPT, ReplacedContent
 from fileserver.store.stored_file import NO_FILE, StoredFile
 from fileserver.store.transaction_spans import TransactionSpans
 
@@ -241,13 +242,12 @@ class History:
         if len(row) == WRITES_FIELDS:
             kept, growth = replaced.by_name, 0
             # Every write of a busy server passes through here, so `discard` and `add` are inlined.
-            for name, content, size in zip(row[0], row[1] or (), row[2]):  # noqa: B905
-                if name in kept:
+            for name, own in zip(row[0], zip(count(version), row[2], row[1] or ())):  # noqa: B905
+                if files.get(name, NO_FILE)[0] != own[0]:
+                    growth += own[1] - kept.get(name, NOTHING_KEPT)[1]
+                    kept[name] = own
+                elif name in kept:
                     growth -= kept.pop(name)[1]
-                if files.get(name, NO_FILE)[0] != version:
-                    kept[name] = version, size, content
-                    growth += size
-                version += 1
             replaced.size_bytes += growth
             return
         kind, name, written, _, end, *_ = row

@@ -5,10 +5,14 @@ For each name that is at most one version: the one before the oldest change of t
 
 from __future__ import annotations
 
+from typing import Final
+
 import attrs
 
 from fileserver.model.contents import Content
 from fileserver.model.files import File, Name
+
+NOTHING_KEPT: Final = (-1, 0, b"")
 
 
 @attrs.define(repr=False)
@@ -20,9 +24,9 @@ class ReplacedContent:
     size_bytes: int = 0
 
     def add(self, name: Name, version: int, size: int, content: Content) -> None:
-        """Keep a version of a file. No other one of that name may be there."""
+        """Keep a version of a file, instead of any other."""
+        self.size_bytes += size - self.by_name.get(name, NOTHING_KEPT)[1]
         self.by_name[name] = version, size, content
-        self.size_bytes += size
 
     def discard(self, name: Name) -> None:
         """Drop what is kept for a name, if anything."""
@@ -31,7 +35,7 @@ class ReplacedContent:
 
     def find(self, name: Name, version: int) -> File | None:
         """Return a version of a file if it is kept."""
-        kept_version, size, content = self.by_name.get(name, (-1, 0, b""))
+        kept_version, size, content = self.by_name.get(name, NOTHING_KEPT)
         return File(version, 0, size, content) if kept_version == version else None
 
     def copy(self) -> ReplacedContent:
