@@ -37,6 +37,11 @@ def _is_name(field: Any) -> bool:
     return type(field) is bytes and len(field) <= NAME_BYTES_MAX
 
 
+def _is_short(field: Any) -> bool:
+    """Return whether a value fits into a column of strings, which has one byte for each size."""
+    return type(field) is bytes and len(field) < 1 << 8
+
+
 def are_attributes(field: Any) -> bool:
     """Return whether a value consists of pairs of strings in order of key, and has valid flags or none."""
     return (
@@ -81,9 +86,9 @@ def check_proposal(proposal: Proposal, cluster_version: int) -> None:
             raise ValueError(f"a proposal that isn't a transaction has {len(commands)} commands")
     elif not _IN_TRANSACTIONS.issuperset(map(type, commands)):
         raise ValueError("a transaction has a command that can't be part of one")
-    if once is not None and not (_is_name(once.client) and _is_int(once.number)):
+    if once is not None and not (_is_short(once.client) and _is_int(once.number)):
         raise ValueError(f"invalid request id: {once!r:.80}")
-    if author is not None and not (_is_name(author.name) and _is_int(author.credential)):
+    if author is not None and not (_is_short(author.name) and _is_int(author.credential)):
         raise ValueError(f"invalid author: {author!r:.80}")
     if proposal.upload is not None:
         _check_upload(proposal, proposal.upload.number, proposal.upload.sizes)

@@ -15,11 +15,15 @@ from fileserver.model.commands import (
     Cas,
     Check,
     Command,
+    Copy,
     Delete,
+    DeleteAll,
     DropUpload,
     EndImport,
     ImportFile,
     Proposal,
+    Rename,
+    RenameAll,
     RequestId,
     Result,
     SetQuota,
@@ -81,6 +85,22 @@ def check(name: bytes, version: int) -> Proposal:
     return propose(Check(name, version))
 
 
+def copy(name: bytes, target: bytes) -> Proposal:
+    return propose(Copy(name, target))
+
+
+def rename(name: bytes, target: bytes) -> Proposal:
+    return propose(Rename(name, target))
+
+
+def rename_all(prefix: bytes, target: bytes) -> Proposal:
+    return propose(RenameAll(prefix, target))
+
+
+def delete_all(prefix: bytes) -> Proposal:
+    return propose(DeleteAll(prefix))
+
+
 def part(upload: int, piece: bytes) -> Proposal:
     return propose(StagePiece(upload, piece))
 
@@ -133,9 +153,10 @@ def decoded(payload: bytes, cluster_version: int = SUPPORTED_VERSION) -> list[Pr
     return [each for item in batch for each in (item.proposals() if isinstance(item, Writes) else [item])]
 
 
-def run(store: Store, *proposals: Proposal, clock_us: int = 0, session: int = 1) -> list[Result]:
+def run(store: Store, *proposals: Proposal, clock_us: int = 0, session: int = 1, date_us: int = 0) -> list[Result]:
     """Apply the proposals as one batch."""
-    return list(store.apply(clock_us, session, BytesIO(encode_batch(proposals, store.cluster_version))))
+    payload = encode_batch(proposals, store.cluster_version, date_us=date_us)
+    return list(store.apply(clock_us, session, BytesIO(payload)))
 
 
 def restored(chunks: Iterable[bytes], cluster_version: int = SUPPORTED_VERSION) -> Store:

@@ -26,7 +26,7 @@ from fileserver.model.commands import (
     Write,
 )
 from fileserver.model.contents import PART_BYTES, cut
-from fileserver.model.files import FLAGS_ATTRIBUTE, FLAGS_MAX, MAX_EXPTIME_SECONDS, with_flags
+from fileserver.model.files import FLAGS_ATTRIBUTE, FLAGS_MAX, MAX_EXPTIME_SECONDS, NAME_BYTES_MAX, with_flags
 from fileserver.model.users import Author
 from fileserver.store.formats.batches import BadBatch, Writes, decode_batch
 from tests.stage1_fileserver.store.store_commands import (
@@ -145,8 +145,8 @@ def test_typed_batches_need_cluster_version_2() -> None:
 @pytest.mark.parametrize(
     ("proposal", "message"),
     [
-        (write(b"n" * 256), "name|range"),
-        (delete(b"n" * 256), "invalid name"),
+        (write(b"n" * (NAME_BYTES_MAX + 1)), "invalid name"),
+        (delete(b"n" * (NAME_BYTES_MAX + 1)), "invalid name"),
         (delete(b"n", 2**63), "invalid if_version"),
         (write(b"n", exptime=MAX_EXPTIME_SECONDS + 1), "exptime"),
         (cas(b"n", 0, exptime=MAX_EXPTIME_SECONDS + 1), "exptime"),
