@@ -29,7 +29,13 @@ class Subscription:
     """A connection to a server that marks the ends of transactions."""
 
     def __init__(
-        self, session: Session, connection: Connection, feed: Feed, prefix: bytes, patience_seconds: float
+        self,
+        session: Session,
+        connection: Connection,
+        feed: Feed,
+        prefix: bytes,
+        patience_seconds: float,
+        with_content: bool,
     ) -> None:
         """``patience_seconds`` is how long the server may be silent when it owes a reply."""
         self.connection: Final = connection
@@ -42,6 +48,7 @@ class Subscription:
         self._feed: Final = feed
         self._prefix: Final = prefix
         self._patience_seconds: Final = patience_seconds
+        self._with_content: Final = with_content
         self._unsent: Final[list[bytes]] = []
         self._is_sending = False
         self._expected: Final[deque[tuple[Request, Callable[[Item], object]]]] = deque()
@@ -108,7 +115,8 @@ class Subscription:
         return False
 
     def _begin(self) -> None:
-        self._request(Watch(self._feed.resume_after, self._prefix, with_commits=True), self._on_watching)
+        watch = Watch(self._feed.resume_after, self._prefix, self._with_content, with_commits=True)
+        self._request(watch, self._on_watching)
 
     def _on_watching(self, reply: Item) -> None:
         self._feed.advance(expect(Watching, reply).after)

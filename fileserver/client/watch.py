@@ -40,15 +40,25 @@ class Watcher:
     """The changes of the files with one prefix. Cancelling a wait loses none."""
 
     def __init__(
-        self, session: Session, prefix: bytes | str, after: int | None, *, confirm_seconds: float = math.inf
+        self,
+        session: Session,
+        prefix: bytes | str,
+        after: int | None,
+        *,
+        confirm_seconds: float = math.inf,
+        with_content: bool = True,
     ) -> None:
-        """``confirm_seconds`` says how often to renew the feed's ``confirmed_at``, if that is needed."""
+        """``confirm_seconds`` says how often to renew the feed's ``confirmed_at``, if that is needed.
+
+        Unless ``with_content``, changes may lack their content, and no files follow a ``reset``.
+        """
         self._subscription: Subscription | None = None
         self._is_closed = False
         self._session: Final = session
         self._now: Final = session.driver.now
         self._prefix: Final = encode_prefix(prefix)
         self._confirm_seconds: Final = confirm_seconds
+        self._with_content: Final = with_content
         self._patience_seconds = _PATIENCE_SECONDS
         self._cluster_id: object = None
         self.feed: Final = Feed(None if after is None else check_version(after))
@@ -145,7 +155,7 @@ class Watcher:
         self._cluster_id = cluster_id
         if not self.is_loaded:
             await self._load_files(connection)
-        arguments = self._session, connection, self.feed, self._prefix, self._patience_seconds
+        arguments = self._session, connection, self.feed, self._prefix, self._patience_seconds, self._with_content
         subscription: Subscription
         if connection.status.get("cluster_version", 1) >= SUBSCRIPTIONS_SINCE:
             subscription = Subscription(*arguments)
@@ -158,6 +168,10 @@ class Watcher:
 
     async def _load_files(self, connection: Connection) -> None:
         session, asked_at = self._session, self._session.driver.lease_time()
+        if not self._with_content:
+            self.feed.reset((), 0, asked_at)
+            self.feed.position, self.is_loaded = None, True
+            return
         silence_seconds = min(SILENCE_SECONDS + self._patience_seconds, session.timeout_seconds)
         reply = await connection.request(queries.Dump(self._prefix), silence_seconds, session.timeout_seconds)
         head, *pages = expect(list, reply)
