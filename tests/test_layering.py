@@ -21,6 +21,7 @@ FOLDERS = {
         "protocol",
         "client",
         "backup",
+        "sync",
         "service",
         "frontends",
         "cluster",

@@ -40,6 +40,7 @@ from fileserver.cli.fs_commands.leader import leader
 from fileserver.cli.fs_commands.lock import lock
 from fileserver.cli.fs_commands.members import members
 from fileserver.cli.fs_commands.stop import stop
+from fileserver.cli.fs_commands.sync import get, put
 from fileserver.cli.fs_commands.users import quota, users
 from fileserver.cli.fs_commands.verify import verify
 from fileserver.cli.terminal import is_terminal, visible
@@ -342,6 +343,8 @@ def status(context: click.Context, as_json: bool) -> None:
 
 for command in (certificates, stop, members, leader, verify, log, revert, lock, backup, restore, copy, users, quota):
     main.add_command(command)
+main.add_command(put)
+main.add_command(get)
 
 if __name__ == "__main__":
     main(prog_name="bin/fs")

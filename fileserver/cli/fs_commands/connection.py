@@ -9,6 +9,7 @@ import sys
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
 from pathlib import Path
+from typing import Any
 
 import click
 from click.core import ParameterSource
@@ -33,13 +34,21 @@ _STATUS_SECONDS = 2.0
 @contextmanager
 def connected(context: click.Context) -> Iterator[Client]:
     """Connect to the servers from the command line; end the program with one line and an exit status on an error."""
+    arguments = client_arguments(context)
+    with explained_errors(), Client(**arguments) as client:
+        yield client
+
+
+def client_arguments(context: click.Context) -> dict[str, Any]:
+    """Return the arguments for a `Client` or an `AsyncClient` that follow from the command line."""
     auth = auth_for(context)
     servers = context.obj["servers"]
     if os.environ.pop("QUINTET_JUST_INSTALLED", None):
         is_default = context.find_root().get_parameter_source("servers") is ParameterSource.DEFAULT
         servers = first_run.wait_for_cluster(default_servers if is_default else lambda: servers)
-    with explained_errors(), _client(servers, context.obj["timeout"], tls_for(context, servers), auth) as client:
-        yield client
+    with explained_errors():
+        tls = tls_for(context, servers)
+    return {"servers": servers, "timeout_seconds": context.obj["timeout"], "name": _author(), "tls": tls, "auth": auth}
 
 
 def tls_for(context: click.Context, servers: Sequence[Address]) -> TlsFiles | None:
@@ -139,8 +148,8 @@ def bulk_client(
     return BulkClient(servers, context.obj["timeout"], tls or tls_for(context, servers), auth)
 
 
-def _client(servers: Sequence[Address], timeout_seconds: float, tls: TlsFiles | None, auth: Auth | None) -> Client:
-    """Return a client whose name in the history is the user's, unless QUINTET_CLIENT has another one."""
+def _author() -> bytes:
+    """Return the client's name in the history: the user's, unless QUINTET_CLIENT has another one."""
     name = os.environ.get("QUINTET_CLIENT")
     if name is None:
         try:
@@ -148,4 +157,4 @@ def _client(servers: Sequence[Address], timeout_seconds: float, tls: TlsFiles | 
         except (OSError, KeyError):  # The user has an id, but no name.
             user = str(os.getuid())
         name = "".join(each for each in f"{user}@{socket.gethostname()}" if "!" <= each <= "~")[:USER_BYTES_MAX]
-    return Client(servers, timeout_seconds=timeout_seconds, name=os.fsencode(name), tls=tls, auth=auth)
+    return os.fsencode(name)

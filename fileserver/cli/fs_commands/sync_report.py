@@ -1,0 +1,138 @@
+"""What ``put`` and ``get`` print: changes, failures, a summary, and a progress bar on terminals."""
+
+from __future__ import annotations
+
+import json
+import sys
+from collections import Counter
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Final, TextIO
+
+from fileserver.cli.common import discard_output
+from fileserver.cli.terminal import is_terminal, one_line
+from fileserver.sync.transfer import Action
+
+if TYPE_CHECKING:
+    from rich.progress import Progress
+
+_COUNTS: Final = ("transferred", "bytes", "unchanged", "deleted", "failed")
+
+
+class PrintedReport:
+    """A `Report` for people or, as JSON, for programs."""
+
+    def __init__(self, paths_of: Callable[[bytes], tuple[bytes, bytes]], *, lists: bool, as_json: bool) -> None:
+        """``paths_of`` returns the whole paths of source and target for a relative one."""
+        self.counts: Final = Counter[str]()
+        self._paths_of: Final = paths_of
+        self._lists: Final = lists
+        self._as_json: Final = as_json
+        self._failures: set[tuple[bytes, str]] = set()
+        self._earlier_failures: set[tuple[bytes, str]] = set()
+        self._bar: Progress | None = None
+        self._files = self._done_files = 0
+        self.shows_bar = is_terminal(sys.stderr)
+
+    def expect(self, files: int, size_bytes: int) -> None:
+        """Show a new bar."""
+        self.hide_bar()
+        if self.shows_bar and files:
+            self._files, self._done_files = files, 0
+            self._bar = _new_bar()
+            self._bar.add_task(f"0 of {files:,} files", total=size_bytes or None)
+            self._bar.start()
+
+    def advance(self, files: int, size_bytes: int) -> None:
+        """Move the bar."""
+        if (bar := self._bar) is not None:
+            self._done_files += files
+            bar.update(
+                bar.task_ids[0], advance=size_bytes, description=f"{self._done_files:,} of {self._files:,} files"
+            )
+
+    def hide_bar(self) -> None:
+        """Remove the bar, and restore the cursor."""
+        bar, self._bar = self._bar, None
+        if bar is not None:
+            bar.stop()
+
+    def changed(self, action: Action, path: bytes, size_bytes: int) -> None:
+        """Count a change, and list it if that was asked for."""
+        if action == "delete":
+            self.counts["deleted"] += 1
+        else:
+            self.counts["transferred"] += 1
+            self.counts["bytes"] += size_bytes
+        if self._as_json:
+            self._print_json(action=action, path=_text(self._paths_of(path)[1]), size=size_bytes)
+        elif self._lists:
+            self._print(f"{action} {_text(self._paths_of(path)[1])}", sys.stdout)
+
+    def unchanged(self) -> None:
+        """Count a file that was skipped."""
+        self.counts["unchanged"] += 1
+
+    def failed(self, path: bytes, why: str) -> None:
+        """Print a failure, unless the previous run had it too."""
+        failure = path, why
+        if failure not in self._failures and failure not in self._earlier_failures:
+            source = _text(self._paths_of(path)[0])
+            self.warn(f"{source}: {why}" if source else why)
+            if self._as_json:
+                self._print_json(action="fail", path=source, reason=why)
+        self._failures.add(failure)
+        self.counts["failed"] = len(self._failures)
+
+    def warn(self, text: str) -> None:
+        """Print a line on standard error."""
+        self._print(text, sys.stderr)
+
+    def summarize(self, *, is_dry_run: bool) -> None:
+        """Print the counts."""
+        self.hide_bar()
+        counts = self.counts
+        if self._as_json:
+            self._print_json(action="summary", dry_run=is_dry_run, **{key: counts[key] for key in _COUNTS})
+            return
+        parts = [f"{counts['transferred']:,} transferred ({counts['bytes']:,} bytes)"]
+        parts += [f"{counts[key]:,} {key}" for key in ("unchanged", "deleted", "failed") if counts[key]]
+        self._print(", ".join(parts) + (" (dry run: nothing was changed)" if is_dry_run else ""), sys.stdout)
+
+    def begin_run(self) -> None:
+        """Count from zero again."""
+        self.counts.clear()
+        self._earlier_failures, self._failures = self._failures, set()
+
+    def _print_json(self, **values: object) -> None:
+        self._print(json.dumps(values), sys.stdout)
+
+    def _print(self, line: str, stream: TextIO) -> None:
+        line = one_line(line, stream)
+        if self._bar is not None and is_terminal(stream):
+            self._bar.console.out(line, highlight=False)
+            return
+        try:
+            print(line, file=stream, flush=True)
+        except BrokenPipeError:  # A reader such as `head` has exited. The transfer has to go on.
+            if stream is sys.stdout:
+                discard_output()
+
+
+def _text(path: bytes) -> str:
+    return path.decode("utf-8", "backslashreplace")
+
+
+def _new_bar() -> Progress:
+    from rich import console, progress  # noqa: PLC0415 - it takes time, and only terminals need it
+
+    return progress.Progress(
+        progress.TextColumn("{task.description}"),
+        progress.BarColumn(),
+        progress.DownloadColumn(),
+        progress.TransferSpeedColumn(),
+        progress.TimeRemainingColumn(),
+        console=console.Console(stderr=True),
+        transient=True,
+        redirect_stdout=False,
+        redirect_stderr=False,
+    )

@@ -1,0 +1,78 @@
+"""Keeps a local directory up to date.
+
+A watch only says when to look. Each download compares the directory with a listing of one instant, so it never ends in
+the middle of a transaction, and it doesn't matter which changes the watch has missed.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Awaitable, Callable
+from typing import Final, NoReturn
+
+import anyio
+
+from fileserver.client import AsyncWatch, BadRequestError, ClientError, NoSuchFileError
+from fileserver.sync.download import Download
+from fileserver.sync.transfer import Transfer, reason_for
+
+_QUIET_SECONDS: Final = 0.1
+"""Changes belong to one group until there is such a pause,"""
+_GROUP_SECONDS_MAX: Final = 2.0
+"""or for this long."""
+_RETRY_SECONDS: Final = 1.0
+
+
+async def follow(transfer: Transfer, download: Download, after_run: Callable[[bool], Awaitable[None]]) -> NoReturn:
+    """Download after each group of changes. ``after_run`` is told whether the directory is complete.
+
+    Errors are reported and outlasted. Only those of the very first download are raised, since they point to a mistake.
+    """
+    watch: AsyncWatch | None = None
+    is_first = True
+    try:
+        while True:
+            is_complete = False
+            try:
+                if not transfer.client.keeps_attributes:
+                    await transfer.client.check_version()
+                watch = watch or await _begin_watch(transfer)  # Before the listing, so that no change falls in between.
+                is_complete = await download.run()
+            except NoSuchFileError as error:
+                transfer.report.failed(b"", f"{error}; waiting for it")
+            except (ClientError, OSError) as error:
+                if is_first:
+                    raise
+                transfer.report.failed(b"", f"{reason_for(error)}; trying again")
+            is_first = False
+            await after_run(is_complete)
+            if watch is None:
+                await anyio.sleep(_RETRY_SECONDS)
+            elif not await _await_changes(watch, math.inf if is_complete else _RETRY_SECONDS):
+                await watch.close()
+                watch = None
+    finally:
+        if watch is not None:
+            await watch.close()
+
+
+async def _begin_watch(transfer: Transfer) -> AsyncWatch | None:
+    """Return a watch; None if the cluster keeps no history, and has to be polled."""
+    try:
+        return await transfer.client.track(transfer.path).__aenter__()
+    except BadRequestError:
+        return None
+
+
+async def _await_changes(watch: AsyncWatch, seconds: float) -> bool:
+    """Wait for a group of changes, or until the time is up. Return whether the watch can still be used."""
+    until = math.inf
+    try:
+        while anyio.current_time() < until and (changes := await watch.wait_for_transaction(seconds)):
+            if changes[0].what == "reset":
+                return False
+            seconds, until = _QUIET_SECONDS, min(until, anyio.current_time() + _GROUP_SECONDS_MAX)
+    except ClientError:
+        await anyio.sleep(_RETRY_SECONDS)
+        return False
+    return True
