@@ -155,10 +155,11 @@ def _write_all(state: State, writes: Writes) -> range | None:
             return None
     deadlines = tuple(map(deadline_after, writes.exptimes, repeat(clock_us))) if writes.exptimes else ()
     state.version += len(names)
-    oldest_version = state.history.first_with_content
-    for name, old in state.table.put_all(names, versions, deadlines, writes.contents, state.date_us, oldest_version):
-        state.history.add_replaced(name, old)
-    state.history.add_writes(names, writes.contents, writes.sizes, clock_us, deadlines, authors)
+    history = state.history
+    old = state.table.put_all(names, versions, deadlines, writes.contents, state.date_us, history.first_with_content)
+    if old and history.replaced is not None:
+        history.replaced.add_new(old)
+    history.add_writes(names, writes.contents, writes.sizes, clock_us, deadlines, authors)
     return versions
 
 

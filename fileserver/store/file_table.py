@@ -24,6 +24,7 @@ from fileserver.model.contents import Content
 from fileserver.model.files import FLAGS_ATTRIBUTE, FLAGS_MAX, NAME_BYTES_MAX, Attributes, File, Name
 from fileserver.model.names import path_of
 from fileserver.model.quotas import Quota
+from fileserver.store.replaced import Kept
 from fileserver.store.stored_file import NO_FILE, StoredFile, as_file, size_in
 from fileserver.store.views import PathView, StoreView
 
@@ -139,17 +140,18 @@ class FileTable:
         contents: Sequence[bytes],
         modified_us: int,
         oldest_version: int,
-    ) -> list[tuple[Name, StoredFile]]:
+    ) -> dict[Name, Kept]:
         """Create or replace files without attributes, and return the replaced ones from before ``oldest_version``.
 
         ``deadlines`` may be empty if none of the files expires.
         """
-        files, views, replaced, version_growth = self.files, self.views, [], 0
+        files, views, version_growth = self.files, self.views, 0
+        replaced: dict[Name, Kept] = {}
         for name, version, deadline_us, content in zip(names, versions, deadlines or repeat(0), contents):  # noqa: B905
-            old_version, old_deadline_us, old_size, _, old_attributes, _ = files.get(name, NO_FILE)
+            old_version, old_deadline_us, old_size, old_content, old_attributes, _ = files.get(name, NO_FILE)
             size = len(content)
             if old_version < oldest_version and old_version:
-                replaced.append((name, files[name]))
+                replaced[name] = old_version, old_size, old_content
             if not old_version or deadline_us or old_deadline_us or old_attributes or views:
                 self.put(name, (version, deadline_us, size, content, (), modified_us))
                 continue

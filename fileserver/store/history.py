@@ -28,7 +28,6 @@ from __future__ import annotations
 
 from bisect import bisect_right
 from collections.abc import Iterator, Mapping
-from itertools import count
 from typing import Final, NamedTuple, TypeAlias
 
 import attrs
@@ -242,12 +241,13 @@ class History:
         if len(row) == WRITES_FIELDS:
             kept, growth = replaced.by_name, 0
             # Every write of a busy server passes through here, so `discard` and `add` are inlined.
-            for name, own in zip(row[0], zip(count(version), row[2], row[1] or ())):  # noqa: B905
-                if files.get(name, NO_FILE)[0] != own[0]:
-                    growth += own[1] - kept.get(name, NOTHING_KEPT)[1]
-                    kept[name] = own
-                elif name in kept:
-                    growth -= kept.pop(name)[1]
+            for name, size, content in zip(row[0], row[2], row[1] or ()):  # noqa: B905
+                if files.get(name, NO_FILE)[0] == version:
+                    growth -= kept.pop(name, NOTHING_KEPT)[1]
+                else:
+                    growth += size - kept.get(name, NOTHING_KEPT)[1]
+                    kept[name] = version, size, content
+                version += 1
             replaced.size_bytes += growth
             return
         kind, name, written, _, end, *_ = row

@@ -5,13 +5,16 @@ For each name that is at most one version: the one before the oldest change of t
 
 from __future__ import annotations
 
-from typing import Final
+from operator import itemgetter
+from typing import Final, TypeAlias
 
 import attrs
 
 from fileserver.model.contents import Content
 from fileserver.model.files import File, Name
 
+Kept: TypeAlias = tuple[int, int, Content]
+"""The version, the size and the content."""
 NOTHING_KEPT: Final = (-1, 0, b"")
 
 
@@ -19,14 +22,18 @@ NOTHING_KEPT: Final = (-1, 0, b"")
 class ReplacedContent:
     """The replaced content of one history."""
 
-    by_name: dict[Name, tuple[int, int, Content]] = attrs.field(factory=dict)
-    """The version, the size and the content."""
+    by_name: dict[Name, Kept] = attrs.field(factory=dict)
     size_bytes: int = 0
 
     def add(self, name: Name, version: int, size: int, content: Content) -> None:
         """Keep a version of a file, instead of any other."""
         self.size_bytes += size - self.by_name.get(name, NOTHING_KEPT)[1]
         self.by_name[name] = version, size, content
+
+    def add_new(self, by_name: dict[Name, Kept]) -> None:
+        """Keep versions of files for which nothing is kept yet."""
+        self.by_name.update(by_name)
+        self.size_bytes += sum(map(itemgetter(1), by_name.values()))
 
     def discard(self, name: Name) -> None:
         """Drop what is kept for a name, if anything."""
