@@ -21,7 +21,7 @@ from fileserver.client.drivers.blocking import BlockingDriver, run
 from fileserver.config import Address, ClusterConfig
 from fileserver.local_cluster import directory as cluster_directory
 from fileserver.local_cluster.certificates import client_files
-from fileserver.local_cluster.readiness import Statuses, ask_status, why_no_leader
+from fileserver.local_cluster.readiness import Statuses, ask_status, awaiting_upgrade, why_no_leader
 from fileserver.server.programs import how_it_ended
 from fileserver.server.server_log import LOG_NAME
 
@@ -178,8 +178,8 @@ class LocalCluster:
             time.sleep(POLL_SECONDS)
 
     def await_ready(self) -> None:
-        """Wait until all servers know the leader. Raises NotReady."""
-        self.leader()
+        """Wait until all servers know the leader and accept all commands. Raises NotReady."""
+        self.await_statuses(_why_not_ready)
 
     def leader_address(self) -> Address:
         """Return the leader's address for clients. Raises NotReady."""
@@ -189,6 +189,11 @@ class LocalCluster:
         """Return how much memory a server uses now."""
         pages = Path(f"/proc/{self.pid(server_id)}/statm").read_text().split()[1]
         return int(pages) * os.sysconf("SC_PAGE_SIZE")
+
+
+def _why_not_ready(statuses: Statuses) -> str | None:
+    obstacle = _why_no_running_leader(statuses)
+    return obstacle or ("the cluster version hasn't risen" if awaiting_upgrade(statuses) else None)
 
 
 def _why_no_running_leader(statuses: Statuses) -> str | None:

@@ -3,7 +3,8 @@
 The cluster can serve as soon as all servers know the same leader. A server that sends its status accepts connections on
 all ports, so there is no need to try them. After a restart some servers may still be applying their logs, and would
 show an older state. The cluster isn't called ready before they have caught up, or for `CATCH_UP_SECONDS` at most, since
-a long log can take minutes.
+a long log can take minutes. That includes the entry which raises the cluster version: until then, a new cluster would
+refuse newer commands.
 """
 
 from __future__ import annotations
@@ -82,6 +83,12 @@ def why_no_leader(statuses: Statuses) -> str | None:
     return None
 
 
+def awaiting_upgrade(statuses: Statuses) -> list[int]:
+    """Return the servers that don't use the highest cluster version yet that all of these support."""
+    supported = min(status.get("supported_version", 1) for status in statuses.values())
+    return [server_id for server_id, status in statuses.items() if status.get("cluster_version", 1) < supported]
+
+
 @attrs.define(slots=True)
 class CatchUp:
     """Which servers have yet to apply the entries that the leader's log had when all servers first knew it."""
@@ -106,7 +113,10 @@ class CatchUp:
         if leader != self._leader:  # A new leader may lack entries of the old one that were never committed.
             self._leader = leader
             self._last_index = statuses[first["leader"]]["last_index"]
-        self.behind = tuple(each for each, status in statuses.items() if status["applied_index"] < self._last_index)
+        outdated = awaiting_upgrade(statuses)
+        self.behind = tuple(
+            each for each, status in statuses.items() if status["applied_index"] < self._last_index or each in outdated
+        )
         return None if now_seconds >= self._began_at + CATCH_UP_SECONDS else self.described()
 
     def described(self) -> str | None:

@@ -78,6 +78,16 @@ def test_catching_up_delays_ready_for_a_limited_time() -> None:
     assert catch_up.described() == "server 2 is still catching up"
 
 
+def test_a_cluster_is_not_ready_before_its_version_has_risen() -> None:
+    statuses = {
+        each: {**status, "supported_version": 2, "cluster_version": 2} for each, status in agreed(9, 9, 9).items()
+    }
+    statuses[2]["cluster_version"] = 1
+    assert CatchUp().obstacle(statuses, 100.0) == "server 2 is still catching up"
+    statuses[2]["supported_version"] = statuses[1]["cluster_version"] = 1
+    assert CatchUp().obstacle(statuses, 100.0) is None, "it can't rise"
+
+
 def test_entries_that_only_the_old_leader_had_do_not_count() -> None:
     catch_up = CatchUp()
     assert catch_up.obstacle(agreed(90, 80, 80), 100.0) is not None
