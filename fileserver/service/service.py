@@ -7,7 +7,7 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Final
 
-from fileserver.model.commands import DECLARATIONS, Proposal, Result
+from fileserver.model.commands import DECLARATIONS, DeleteAll, Proposal, RenameAll, Result
 from fileserver.model.contents import PART_BYTES
 from fileserver.model.errors import Error, NotApplied, Reason
 from fileserver.model.queries import AdminQuery, Compare, GetStatus, Query, SignIn, Stop
@@ -25,12 +25,15 @@ from fileserver.service.uploads import Uploads
 from fileserver.service.watches import Watches
 
 _MEMORY_REASONS: Final = (Reason.MEMORY_FULL, Reason.MEMORY_FULL_ELSEWHERE)
+_BY_PREFIX: Final = frozenset({RenameAll, DeleteAll})
 
 
 def cost_of(proposal: Proposal) -> int:
-    """Return what a proposal costs in a group. One that has to be uploaded exceeds every budget."""
+    """Return what a proposal costs in a group. Uploads and changes by prefix exceed every budget."""
     size = proposal.content_bytes
-    return BUDGET_MAX + 1 if size > PART_BYTES else CHANGE_COST + size // REPLICATED_BYTES_PER_COST
+    if size > PART_BYTES or type(proposal.commands[0]) in _BY_PREFIX:
+        return BUDGET_MAX + 1
+    return CHANGE_COST + size // REPLICATED_BYTES_PER_COST
 
 
 class Service:
