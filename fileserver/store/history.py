@@ -144,6 +144,11 @@ class History:
         if version < self.first_with_content and self.replaced is not None:
             self.replaced.add(name, version, size, content)
 
+    def discard_replaced(self, name: Name) -> None:
+        """Note that a file was created without a change."""
+        if self.replaced is not None:
+            self.replaced.discard(name)
+
     def add_writes(
         self,
         names: tuple[Name, ...],
