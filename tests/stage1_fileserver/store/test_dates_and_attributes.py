@@ -1,0 +1,153 @@
+"""Dates, attributes and long names, in the log and in snapshots."""
+
+from __future__ import annotations
+
+import sys
+from itertools import islice, product
+from string import ascii_letters, digits, punctuation
+
+import cbor2
+import pytest
+
+from fileserver.model.commands import ANY_VERSION, Extend, ImportFile, Increment, Prepend, Proposal, Write
+from fileserver.model.contents import PART_BYTES, pieces_of
+from fileserver.model.files import ATTRIBUTES_BYTES_MAX, NAME_BYTES_MAX, SHORT_NAME_BYTES_MAX
+from fileserver.store.formats.snapshot import CHUNK_BYTES_MAX
+from fileserver.store.formats.snapshot_chunks import END, REPLACED, BadSnapshot
+from fileserver.store.history import History
+from tests.stage1_fileserver.store.store_commands import (
+    append,
+    begin_import,
+    cas,
+    copy,
+    delete,
+    delete_all,
+    encode,
+    import_file,
+    new_store,
+    once,
+    propose,
+    quota,
+    rename,
+    restored,
+    run,
+    together,
+    touch,
+    write,
+)
+
+MODE = (("mode", "644"),)
+ALL = (("checksum-md5", "0"), *MODE, ("mtime", "1"))
+
+
+@pytest.mark.parametrize(
+    ("proposal", "date_us", "attributes"),
+    [
+        (write(b"a"), 9, ()),
+        (cas(b"a", 1), 9, ()),
+        (append(b"a", b"2"), 9, MODE),
+        (propose(Extend(b"a", b"2", ANY_VERSION, 9)), 9, MODE),
+        (propose(Prepend(b"a", b"2", ANY_VERSION, 9)), 9, MODE),
+        (propose(Increment(b"a", b"1", ANY_VERSION)), 9, MODE),
+        (touch(b"a", 60), 5, ALL),
+    ],
+)
+def test_the_date_and_checksums_follow_the_content(proposal: Proposal, date_us: int, attributes: tuple) -> None:
+    store = new_store()
+    run(store, propose(Write(b"a", b"1", 0, ALL)), date_us=5)
+    run(store, proposal, date_us=9)
+    for each in (store, restored(store.snapshot())):
+        assert (each.lookup(b"a").modified_us, each.lookup(b"a").attributes) == (date_us, attributes)
+
+
+def test_older_files_have_the_first_date_after_the_upgrade() -> None:
+    store = new_store(cluster_version=1)
+    run(store, write(b"old"), date_us=3)
+    assert not store.lacks_date
+    store.upgrade(2)
+    assert store.lacks_date
+    run(store, date_us=5)
+    run(store, rename(b"old", b"renamed"), date_us=9)
+    for each in (store, restored(store.snapshot())):
+        assert not each.lacks_date
+        assert each.dated(each.lookup(b"renamed")).modified_us == 5
+        run(each, write(b"from a server that lags"))
+        assert each.dated(each.lookup(b"from a server that lags")).modified_us == 9
+
+
+def test_an_import_keeps_dates_if_the_backup_has_them() -> None:
+    store = new_store()
+    run(store, begin_import(b"x", 2), propose(ImportFile(b"a", b"", 1, 0, (), 3)), import_file(b"b", 2), date_us=9)
+    assert [store.lookup(name).modified_us for name in (b"a", b"b")] == [3, 9]
+
+
+@pytest.mark.parametrize(
+    ("proposal", "version"),
+    [
+        (write(b"n" * SHORT_NAME_BYTES_MAX, flags=1), 1),
+        (quota(b"n" * 255, 1), 1),
+        (write(b"n" * 256), 2),
+        (propose(Write(b"n", b"", 0, MODE)), 2),
+        (together(write(b"n", flags=1)), 2),
+        (once(b"job", 1, write(b"n", flags=1)), 2),
+        (together(write(b"n"), delete_all(b"n")), 2),
+    ],
+)
+def test_a_proposal_knows_which_cluster_version_can_hold_it(proposal: Proposal, version: int) -> None:
+    assert proposal.needed_version == version
+    assert encode(proposal, cluster_version=version)
+    if version > 1:
+        with pytest.raises(ValueError, match=r"version|range"):
+            encode(proposal, cluster_version=1)
+
+
+def test_chunks_have_room_for_the_longest_names_and_the_most_attributes() -> None:
+    keys = map("".join, product(sorted(ascii_letters + digits + punctuation), repeat=2))
+    many = tuple((key, "") for key in islice(keys, ATTRIBUTES_BYTES_MAX // 2))
+    long = (("k", "v" * (ATTRIBUTES_BYTES_MAX - 1)),)
+    store = new_store(History(1 << 20))
+    names = [b"%03d" % number + b"%20" * (NAME_BYTES_MAX // 3 - 1) for number in range(200)]
+    for number, name in enumerate(names):
+        content = bytes(PART_BYTES if number % 30 == 29 else 1)
+        run(store, propose(Write(name, content, 0, many if number < 3 else long)), date_us=number)
+    run(store, *map(delete, names[:100:2]), *[write(name) for name in names[101::2]])
+    chunks = [*store.snapshot()]
+    assert max(map(len, chunks)) <= CHUNK_BYTES_MAX
+    again = restored(chunks)
+    assert again.view().next_slice(200) == store.view().next_slice(200)
+    assert (again.history.kept_bytes, again.history.replaced) == (store.history.kept_bytes, store.history.replaced)
+
+
+@pytest.mark.parametrize("size", [20_000, 3 * PART_BYTES])
+def test_copies_share_their_content_in_a_snapshot_and_after_it(size: int) -> None:
+    store = new_store(History(1000))
+    run(store, write(b"original", bytes(size)), *[copy(b"original", b"%d" % number) for number in range(20)])
+    run(store, delete(b"original"))
+    chunks = [*store.snapshot()]
+    assert sum(map(len, chunks)) < 2 * size
+    again = restored(chunks)
+    files = [again.lookup(b"0"), again.lookup(b"19"), again.history.replaced.find(b"original", 1)]
+    assert len({tuple(map(id, pieces_of(file.content))) for file in files}) == 1
+
+
+def test_a_snapshot_holds_no_content_that_it_has_written() -> None:
+    store = new_store(History(0))
+    run(store, *[write(b"%04d" % number, bytes(2000)) for number in range(1200)])
+    content, snapshot = store.lookup(b"0000").content, store.snapshot()
+    references = sys.getrefcount(content)
+    chunks = [*islice(snapshot, 12)]
+    assert sys.getrefcount(content) == references
+    run(store, *[write(b"%04d" % number, b"x" * 2000) for number in range(1200)])
+    assert {file.content for _, file in restored([*chunks, *snapshot]).view().next_slice(1200)} == {bytes(2000)}
+
+
+@pytest.mark.parametrize(
+    ("version", "rows"),
+    [(1, [(b"a", 1, b"")]), (2, [("a", 1, b"")]), (2, [(b"a", 1, 7)]), (2, [(b"a", 1, b"")] * 2)],
+)
+def test_damaged_replaced_content_is_refused(version: int, rows: list) -> None:
+    store = new_store(cluster_version=version)
+    run(store, write(b"a"))
+    *chunks, _ = store.snapshot()
+    with pytest.raises(BadSnapshot):
+        restored([*chunks, cbor2.dumps((REPLACED, *rows)), cbor2.dumps((END,))])

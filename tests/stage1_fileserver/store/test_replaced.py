@@ -1,0 +1,115 @@
+"""Replaced content can be read for as long as the change that replaced it is in the history."""
+
+from __future__ import annotations
+
+from hypothesis import given, settings
+from hypothesis import strategies as st
+
+from fileserver.model.contents import PART_BYTES
+from fileserver.model.events import EventKind
+from fileserver.store.history import GRACE_US, History
+from fileserver.store.store import Store
+from tests.stage1_fileserver.store.store_commands import (
+    SECOND_US,
+    append,
+    begin_import,
+    content_of_file,
+    copy,
+    delete,
+    delete_all,
+    end_import,
+    import_file,
+    joined,
+    new_store,
+    rename,
+    rename_all,
+    restored,
+    run,
+    together,
+    write,
+)
+
+LIMIT_BYTES = 1500
+names = st.sampled_from([b"a/1", b"a/2", b"b/1", b"c"])
+prefixes = st.sampled_from([b"a/", b"b/"])
+contents = st.builds(bytes.__mul__, st.sampled_from([b"x", b"y"]), st.sampled_from([0, 1, 300, 1100, PART_BYTES + 1]))
+commands = st.one_of(
+    st.builds(write, names, contents),
+    st.builds(write, names, contents, st.sampled_from([0, 2])),
+    st.builds(append, names, contents),
+    st.builds(delete, names),
+    st.builds(copy, names, names),
+    st.builds(rename, names, names),
+    st.builds(rename_all, prefixes, prefixes),
+    st.builds(delete_all, prefixes),
+)
+proposals = commands | st.builds(together, commands, commands)
+steps = st.tuples(st.lists(proposals, max_size=3), st.sampled_from([0, 0, SECOND_US, GRACE_US]), st.booleans())
+
+
+def read(store: Store, name: bytes, version: int) -> bytes | None:
+    file = store.history.replaced.find(name, version) or store.find_version([name])(version)
+    return None if file is None else joined(file.content)
+
+
+def reloaded(store: Store) -> Store:
+    again = new_store(History(LIMIT_BYTES))
+    restore = again.begin_restore()
+    for chunk in store.snapshot():
+        restore.feed(chunk)
+    restore.finish()
+    return again
+
+
+@given(st.lists(steps, min_size=5, max_size=25))
+@settings(max_examples=100, deadline=None)
+def test_replaced_content_lasts_exactly_as_long_as_its_change(steps: list) -> None:
+    """The model is a store that forgets nothing. The twin is a replica that is restored from snapshots."""
+    model, store, twin = new_store(History(1 << 40)), new_store(History(LIMIT_BYTES)), new_store(History(LIMIT_BYTES))
+    for batch, pause_us, restores in steps:
+        clock_us = store.clock_us + pause_us
+        for each in (model, store, twin):
+            run(each, *batch, clock_us=clock_us)
+        twin = reloaded(twin) if restores else twin
+        first = store.history.first_with_content
+        assert (twin.history.first_with_content, twin.history.replaced) == (first, store.history.replaced)
+        events = [*model.history.changes(1, model.version + 1)]
+        for event in events:
+            successor = next((each for each in events[event.version :] if each.name == event.name), None)
+            expected, found = read(model, event.name, event.version), read(store, event.name, event.version)
+            if successor is None or event.version >= first:
+                assert found == expected
+            elif successor.version < first:
+                assert found is None
+            else:  # An append replaces nothing.
+                assert found == expected or (found is None and successor.kind is EventKind.APPEND)
+        replaced = store.history.replaced
+        assert replaced.size_bytes == sum(size for _, size, _ in replaced.by_name.values())
+        assert replaced.size_bytes <= LIMIT_BYTES or clock_us < store.next_deadline_us() <= clock_us + GRACE_US
+
+
+def test_a_large_deleted_file_leaves_the_memory_without_further_changes() -> None:
+    store = new_store(History(LIMIT_BYTES))
+    run(store, write(b"large", bytes(2000)))
+    run(store, delete(b"large"), clock_us=7)
+    assert store.next_deadline_us() == 7 + GRACE_US
+    store.advance(6 + GRACE_US)
+    assert read(store, b"large", 1) == bytes(2000)
+    store.advance(7 + GRACE_US)
+    assert (read(store, b"large", 1), store.next_deadline_us()) == (None, None)
+
+
+def test_cluster_version_1_keeps_nothing() -> None:
+    store = new_store(History(LIMIT_BYTES), cluster_version=1)
+    run(store, write(b"a", bytes(2000)))
+    run(store, write(b"a"))
+    store.upgrade(2)
+    assert read(store, b"a", 1) is None
+
+
+def test_a_file_that_was_imported_twice_is_counted_once() -> None:
+    store = new_store()
+    run(store, begin_import(b"x", 1), import_file(b"a", 1, b"old", exptime=1))
+    run(store, import_file(b"a", 1, b"old"), end_import(b"x"), write(b"a", b"new"), clock_us=SECOND_US)
+    assert (read(store, b"a", 1), content_of_file(store, b"a")) == (b"old", b"new")
+    assert restored(store.snapshot()).history.replaced == store.history.replaced
