@@ -4,14 +4,13 @@ from __future__ import annotations
 
 from typing import Final
 
-from fileserver.model.commands import Command, Proposal, RequestId, TransactionCommand, Write
+from fileserver.model.commands import TRANSACTION_COMMANDS_MAX, Command, Proposal, RequestId, TransactionCommand, Write
 from fileserver.model.errors import Busy, Error, Reason, invalid
 from fileserver.model.files import flags_of
 from fileserver.model.queries import AdminQuery
 from fileserver.protocol.requests import BadRequest, Request
 from fileserver.service.upload_memory import UploadMemory
 
-REQUESTS_MAX: Final = 1000
 _NOT_ALLOWED: Final = "only changes of files and checks can be part of a transaction; end it by commit or abort"
 _MEMORY_FULL: Final = Busy(Reason.UPLOAD_MEMORY_FULL, retry_seconds=5)
 
@@ -47,8 +46,8 @@ class Transaction:
             return self._refuse("once belongs in front of commit, not in front of a change in a transaction")
         if isinstance(command, Write) and flags_of(command.attributes):
             return self._refuse("flags can't be set in a transaction")
-        if len(self._commands) >= REQUESTS_MAX:
-            return self._refuse(f"a transaction has at most {REQUESTS_MAX} requests")
+        if len(self._commands) >= TRANSACTION_COMMANDS_MAX:
+            return self._refuse(f"a transaction has at most {TRANSACTION_COMMANDS_MAX} requests")
         if self.size_bytes + size > self._max_bytes:
             return self._refuse(f"the contents of a transaction have at most {self._max_bytes} bytes")
         if size and not self._memory.has_room(self.size_bytes):

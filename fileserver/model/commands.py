@@ -28,6 +28,7 @@ EXPIRE_NOW: Final = -2
 """As the exptime of a `Fetch`: delete the file."""
 FLUSHED_AT_ONCE: Final = 1000
 """The most files that one `Flush` deletes, which takes a few milliseconds."""
+TRANSACTION_COMMANDS_MAX: Final = 1000
 BY_PREFIX_FILES_MAX: Final = 5000
 """The most files that one proposal can rename or delete by prefix. The server does nothing else meanwhile."""
 PREFIXES_MAX: Final = 10
@@ -146,6 +147,8 @@ class RenameAll:
 
     name: Name
     target: Name
+    merges: bool = True
+    """Whether files may have the prefix `target` already. If not, the first of them causes `WrongVersion`."""
 
 
 @command(25, "delete-all", since=2, needs_memory=False)

@@ -191,6 +191,8 @@ def _rename_all(command: RenameAll, changes: Changes) -> int:
         raise Refused(Invalid(Reason.EMPTY_PREFIX))
     changes.open(command.target)
     files = changes.select(command.name)
+    if files and not command.merges and (existing := next(changes.scan(command.target), None)):
+        raise Refused(WrongVersion(existing[1].version))
     targets = {command.target + name[len(command.name) :]: file for name, file in files}
     if any(map(is_too_long, targets)):
         raise Refused(Invalid(Reason.PATH_TOO_LONG, (PATH_BYTES_MAX,)))

@@ -6,7 +6,7 @@ import json
 from collections.abc import Iterator, Mapping
 from typing import Any, Final
 
-from fileserver.frontends.transactions import REQUESTS_MAX
+from fileserver.model.commands import TRANSACTION_COMMANDS_MAX
 from fileserver.model.users import SETTINGS_BYTES_MAX, hash_token
 from fileserver.protocol.grammar import RULES
 from tests.fuzzing.server import templates
@@ -56,7 +56,7 @@ _FIELDS: Final = {
     "many_changes": Field(
         (b"write a/1 1\r\nx\r\ncheck a/1 *\r\ndelete a/1\r\nappend a/1 1\r\ny\r\ntouch a/1 3600\r\n",),
         [
-            request * (REQUESTS_MAX + step)
+            request * (TRANSACTION_COMMANDS_MAX + step)
             for request in (b"append a/2 200\r\n%b\r\n" % bytes(200), b"check a/2 0\r\n", b"touch a/2 3600\r\n")
             for step in (0, 1)
         ],

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from fileserver.frontends.transactions import REQUESTS_MAX
+from fileserver.model.commands import TRANSACTION_COMMANDS_MAX
 from fileserver.model.contents import PART_BYTES
 from fileserver.service.upload_memory import UPLOAD_MEMORY_BYTES
 from tests.stage1_fileserver.fake_backend import Client
@@ -77,7 +77,9 @@ def test_large_contents(client: Client) -> None:
 
 
 def test_limits(client: Client) -> None:
-    *_, last_queued, refused, commit = asks(client, b"begin", *[b"delete x"] * (REQUESTS_MAX + 1), b"commit")
+    *_, last_queued, refused, commit = asks(
+        client, b"begin", *[b"delete x"] * (TRANSACTION_COMMANDS_MAX + 1), b"commit"
+    )
     assert last_queued == b"QUEUED"
     assert refused.startswith(b"ERR_CMD_ERR a transaction has at most")
     assert commit.startswith(b"ERR_CMD_ERR")
