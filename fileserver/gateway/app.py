@@ -18,11 +18,12 @@ from fileserver.gateway import problems
 from fileserver.gateway.authentication import session_route
 from fileserver.gateway.line_client import Connect, LineClient
 from fileserver.gateway.request_guard import Guard
-from fileserver.gateway.routes import commands, files, history, lists
+from fileserver.gateway.routes import commands, files, folders, history, lists, moves
 from fileserver.gateway.routes.openapi import DESCRIPTION
 from fileserver.gateway.routes.pages import page_routes
 from fileserver.gateway.routes.probes import Probes
 from fileserver.gateway.routes.resources import Handler, Resource
+from fileserver.gateway.server_status import ClusterVersion
 from fileserver.gateway.uploads import Limits
 
 
@@ -42,13 +43,15 @@ def make_app(
 
     file: dict[str, Handler] = {
         **readable(files.read),
-        "PUT": partial(files.write, limits=limits),
+        "PUT": partial(files.write, limits=limits, cluster=ClusterVersion()),
         "POST": partial(files.append, limits=limits),
         "PATCH": files.touch,
         "DELETE": files.delete,
+        "MOVE": moves.move,
+        "COPY": moves.copy,
     }
     resources: dict[str, dict[str, Handler]] = {
-        "/files": readable(lists.list_files),
+        "/files": {**readable(lists.list_files), "DELETE": folders.delete},
         "/files/{name:name}": file,
         "/log": readable(lists.list_changes),
         "/log/{version}": readable(history.read_change),

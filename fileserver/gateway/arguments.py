@@ -7,14 +7,18 @@ from http import HTTPStatus
 from typing import Final
 from urllib.parse import parse_qsl, unquote_to_bytes
 
+import attrs
 from starlette.requests import Request
 
 from fileserver.gateway.problems import Problem
-from fileserver.model.files import MAX_EXPTIME_SECONDS, NAME_BYTES_MAX
-from fileserver.model.names import stored_name
+from fileserver.model.files import MAX_EXPTIME_SECONDS, PATH_BYTES_MAX, Name
+from fileserver.model.names import is_too_long, name_of, path_of, stem_of, stored_name
 from fileserver.model.users import USER_BYTES_MAX
 
 _DIGITS_MAX: Final = 18
+_FILES: Final = b"/files/"
+_COMPARED_BYTES_MAX: Final = PATH_BYTES_MAX + 4
+"""Longer than any path, even without an incomplete character at its end."""
 
 
 def parameters(request: Request, *known: str) -> Mapping[str, bytes]:
@@ -23,6 +27,10 @@ def parameters(request: Request, *known: str) -> Mapping[str, bytes]:
     Raises Problem for any other than ``known``: a misspelt one would otherwise be ignored without a word.
     """
     query: bytes = request.scope["query_string"]
+    return _parse_query(query, known) if query else {}
+
+
+def _parse_query(query: bytes, known: tuple[str, ...]) -> Mapping[str, bytes]:
     fields = parse_qsl(query.decode("latin-1"), keep_blank_values=True, encoding="latin-1")  # so that no byte is lost
     found: dict[str, bytes] = {}
     for name, value in fields:
@@ -52,30 +60,80 @@ def _whole(name: str, text: bytes) -> int:
     return int(text)
 
 
-def checked_name(name: bytes) -> bytes:
-    """Return the name of a file as the line protocol has it. Raises Problem."""
-    stored = stored_name(name) if len(name) <= NAME_BYTES_MAX else name
-    if not stored:
-        raise Problem(HTTPStatus.BAD_REQUEST, "the name of the file is missing")
-    if len(stored) > NAME_BYTES_MAX:
-        raise Problem(HTTPStatus.BAD_REQUEST, f"the name has {len(stored)} bytes; {NAME_BYTES_MAX} are allowed")
-    return stored
+def checked_name(path: bytes) -> Name:
+    """Return the name of the file with this path. Raises Problem."""
+    if not path:
+        raise Problem(HTTPStatus.BAD_REQUEST, "the path of the file is missing")
+    if len(path) > PATH_BYTES_MAX or is_too_long(name := name_of(path)):
+        raise Problem(HTTPStatus.BAD_REQUEST, f"the path is longer than {PATH_BYTES_MAX} bytes, which is the limit")
+    return name
 
 
-def name_filter(given: Mapping[str, bytes], key: str) -> bytes:
-    """Return a parameter that names are compared with, such as a prefix. What no name is long enough for is cut off."""
-    return stored_name(given.get(key, b"")[: NAME_BYTES_MAX + 1])
+def compared_path(name: Name) -> bytes:
+    """Return the path of a name that others are compared with, cut off where no path is long enough to differ."""
+    return path_of(name)[:_COMPARED_BYTES_MAX].decode("utf-8", "ignore").encode()
 
 
-def file_and_parameters(request: Request, *known: str) -> tuple[bytes, Mapping[str, bytes]]:
-    """Return the name of the file in ``/files/<name>`` or ``/files/?name=``, and the parameters. Raises Problem.
+@attrs.frozen(slots=True)
+class Prefix:
+    """A prefix of paths. Servers select by prefixes of names, which differ where this ends in part of an escape."""
 
-    The second form is for names such as ``..`` and ``a//b``, which browsers and proxies change in a path.
+    path: bytes
+    stem: Name
+    """The prefix of names to ask a server for. Unless `is_exact`, it also selects other files."""
+
+    @classmethod
+    def parse(cls, given: Mapping[str, bytes]) -> Prefix:
+        """Return the parameter ``prefix``, which is empty if it is missing."""
+        path = compared_path(name_of(given.get("prefix", b"")[:_COMPARED_BYTES_MAX]))
+        return cls(path, name_of(stem_of(path)))
+
+    @property
+    def is_exact(self) -> bool:
+        """Whether `stem` selects only the files with this prefix."""
+        return stem_of(self.path) == self.path
+
+    def selects(self, name: Name) -> bool:
+        """Return whether the path of a file begins with this prefix."""
+        return path_of(name).startswith(self.path)
+
+
+def file_and_parameters(request: Request, *known: str) -> tuple[Name, Mapping[str, bytes]]:
+    """Return the name of the file in ``/files/<path>`` or ``/files/?name=<path>``, and the parameters. Raises Problem.
+
+    The second form is for paths such as ``..`` and ``a//b``, which browsers and proxies would change in the first.
     """
     path = unquote_to_bytes(request.scope["raw_path"])  # The decoded path has lost bytes that aren't UTF-8.
-    name = path.removeprefix(b"/files/")
-    given = parameters(request, *known) if name else parameters(request, *known, "name")
-    return checked_name(name or given.get("name", b"")), given
+    path = path.removeprefix(_FILES)
+    given = parameters(request, *known) if path else parameters(request, *known, "name")
+    return checked_name(path or given.get("name", b"")), given
+
+
+def destination(request: Request) -> bytes:
+    """Return the path of the file in ``Destination``, a URL in one of the forms of `file_and_parameters`.
+
+    Whatever precedes ``/files/`` is the host, which the guard has checked, or the place of the cluster behind a proxy.
+
+    Raises:
+        Problem: it is missing or isn't the URL of a file.
+    """
+    header = request.headers.get("destination", "")
+    url, _, query = header.encode("latin-1").partition(b"?")
+    if not url.startswith(b"/"):
+        url = b"/" + url.partition(b"://")[2].partition(b"/")[2]
+    _, files, path = url.partition(_FILES)
+    if not files or "#" in header or (path and query) or len(request.headers.getlist("destination")) > 1:
+        why = f"Destination must be a percent-encoded URL such as /files/new%20name; it is {header!r}"
+        raise Problem(HTTPStatus.BAD_REQUEST, why)
+    return unquote_to_bytes(path) or _parse_query(query, ("name",)).get("name", b"")
+
+
+def may_overwrite(request: Request) -> bool:
+    """Return what ``Overwrite`` says (RFC 4918, section 10.6). Raises Problem."""
+    header = request.headers.get("overwrite", "T")
+    if header.upper() not in ("T", "F"):
+        raise Problem(HTTPStatus.BAD_REQUEST, f"Overwrite must be T or F; it is {header!r}")
+    return header.upper() == "T"
 
 
 def expires_in(request: Request, given: Mapping[str, bytes]) -> int | None:

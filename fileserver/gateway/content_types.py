@@ -1,10 +1,12 @@
-"""The types under which contents are served: only ones that browsers show without running anything."""
+"""The types under which content is stored and served. Browsers never get one that they would run."""
 
 from __future__ import annotations
 
 import codecs
 import re
 from typing import Final
+
+from fileserver.model.files import Attributes
 
 BEGINNING_BYTES: Final = 512
 """How much of a content its type depends on."""
@@ -24,10 +26,41 @@ _IMAGES: Final = (
     (re.compile(rb"\x00\x00\x01\x00[^\x00]\x00"), "image/x-icon"),
 )
 _has_binary_character: Final = re.compile(rb"[\x00-\x08\x0e-\x1a\x1c-\x1f]").search
+_ATTRIBUTE: Final = "content-type"
+_TYPE_BYTES_MAX: Final = 255
+_TOKEN: Final = r"[\w!#$&^.+-]++"
+# No commas: browsers would take what follows one for the type.
+_match_type: Final = re.compile(rf"({_TOKEN}/{_TOKEN})(?: *+;[ -+\--~]*+)?(?<! )", re.ASCII).fullmatch
+_DEFAULTS: Final = ("application/x-www-form-urlencoded", "application/octet-stream", "multipart/form-data")
+"""What curl and other clients send if their user names no type."""
+_is_active: Final = re.compile(r"html|[/+]xml$|xsl|script|/css$|wasm|flash|^multipart/|/unknown$").search
+"""Whether a browser would run such content, or the web page could load it as a script or style."""
+DOWNLOADED: Final = ("application/pdf", "audio/", "video/")
+"""Browsers would open these in a viewer, which `HEADERS` blocks."""
 
 
-def type_of(beginning: bytes) -> str:
-    """Guess the type of a content from its first `BEGINNING_BYTES`."""
+def _essence(media_type: str) -> str | None:
+    """Return a type in lower case and without its parameters; None if it is malformed or says nothing."""
+    match = _match_type(media_type) if len(media_type) <= _TYPE_BYTES_MAX else None
+    return None if match is None or match[1].lower() in _DEFAULTS else match[1].lower()
+
+
+def attributes_for(media_type: str | None) -> Attributes:
+    """Return the attributes of a file that is uploaded with this ``Content-Type``."""
+    return ((_ATTRIBUTE, media_type),) if media_type and _essence(media_type) else ()
+
+
+def type_of(beginning: bytes, attributes: Attributes = ()) -> str:
+    """Return the type to serve: the stored one if that is harmless, else a guess from the first `BEGINNING_BYTES`."""
+    stored = dict(attributes).get(_ATTRIBUTE, "") if attributes else ""
+    essence = stored and _essence(stored)
+    if not essence or _is_active(essence):
+        return _guess(beginning)
+    # Without a charset, browsers would garble UTF-8.
+    return TEXT if stored == "text/plain" and _guess(beginning) == TEXT else stored
+
+
+def _guess(beginning: bytes) -> str:
     for pattern, name in _IMAGES:
         if pattern.match(beginning):
             return name

@@ -23,10 +23,11 @@ from fileserver.client.drivers.asynchronous import AnyioDriver
 from fileserver.client.errors import ProtocolError
 from fileserver.config import Address, ClusterConfig
 from fileserver.gateway.asyncio_channel import AsyncioChannel
-from fileserver.model.answers import Done, Watching
+from fileserver.model.answers import Done, DumpHead, FilePage, Watching
 from fileserver.model.commands import Check, Command, Proposal
 from fileserver.model.errors import Error
-from fileserver.model.queries import SignIn, StreamQuery
+from fileserver.model.files import File, Name
+from fileserver.model.queries import Dump, SignIn, StreamQuery
 from fileserver.protocol.replies import encode_error
 from fileserver.protocol.reply_parser import End, Item, Queued, Streamed
 from fileserver.protocol.requests import Commit, Introduce, Request
@@ -133,6 +134,17 @@ class LineConnection:
 
         return all_pages(await self._exchange(query, None))
 
+    async def dump(self, query: Dump) -> AsyncIterator[tuple[Name, File]]:
+        """Yield the files of a dump. Large content isn't in them, but comes from `chunks`. Raises like `ask`."""
+        await self.ask(query, DumpHead)
+        while not isinstance(item := await self.receive(), End):
+            if isinstance(item, Streamed):
+                self._streamed_bytes, item = item.size_bytes, item.item
+            for each in _checked(item, FilePage).files:
+                yield each
+            async for _ in self.chunks():  # The caller has skipped the file.
+                pass
+
     async def receive(self) -> Item:
         """Return the next event of a watch, or the reply to a `send`, however long it takes. Raises like `ask`."""
         try:
@@ -230,7 +242,9 @@ def _checked(item: Reply, expected: type[T], *, maybe_applied: bool = False) -> 
 
 
 def _is_change(request: Request) -> bool:
-    return not isinstance(request.commands[0], Check) if isinstance(request, Proposal) else isinstance(request, Commit)
+    if isinstance(request, Proposal):
+        return request.is_transaction or not isinstance(request.commands[0], Check)
+    return isinstance(request, Commit)
 
 
 def _why(error: Exception, seconds: float = 0) -> str:

@@ -102,7 +102,7 @@ def handlers(client: LineClient) -> Mapping[Any, Callable[[Request, Any], Awaita
         detail = error.detail
         if error.status_code == HTTPStatus.NOT_FOUND:
             path = request.scope["path"]
-            detail = f"there is nothing at {path}; files are at /files/<name>, and /openapi.json lists the rest"
+            detail = f"there is nothing at {path}; files are at /files/<path>, and /openapi.json lists the rest"
         return Problem(HTTPStatus(error.status_code), detail, error.headers).response(request.scope)
 
     async def failed(request: Request, _error: Exception) -> Response:

@@ -9,7 +9,7 @@ from http import HTTPStatus
 from typing import Final
 
 from starlette.datastructures import Headers
-from starlette.middleware.cors import CORSMiddleware
+from starlette.middleware.cors import ALL_METHODS, CORSMiddleware
 from starlette.types import ASGIApp, Receive, Scope, Send
 
 from fileserver.config import ClusterConfig
@@ -20,7 +20,9 @@ from fileserver.gateway.server_status import ask_status
 from fileserver.server.http.origins import Origins
 
 _LEARN_AGAIN_SECONDS: Final = 1.0
-_EXPOSED: Final = ("ETag", "Expires-In", "Retry-After")
+_EXPOSED: Final = ("ETag", "Expires-In", "Retry-After", "File-Count", "Content-Disposition")
+_METHODS: Final = (*ALL_METHODS, "MOVE", "COPY")
+_OTHER_HOST: Final = "Destination has the host of another cluster or an unknown proxy; send only /files/<path>"
 
 
 class Guard:
@@ -51,9 +53,19 @@ class Guard:
             elif too_many := scope["state"].get(TOO_MANY):
                 retry = {"Retry-After": "1", "Connection": "close"}
                 app = Problem(HTTPStatus.SERVICE_UNAVAILABLE, too_many, retry).response(scope)
+            elif scope["method"] in ("MOVE", "COPY") and not await self._is_own_destination(headers):
+                app = Problem(HTTPStatus.BAD_REQUEST, _OTHER_HOST).response(scope)
             if refusal is None and self._origins.is_own(origin := headers.get("origin", ""), headers.get("host", "")):
-                app = CORSMiddleware(app, [origin], ["*"], ["*"], allow_credentials=True, expose_headers=_EXPOSED)
+                app = CORSMiddleware(app, [origin], _METHODS, ["*"], allow_credentials=True, expose_headers=_EXPOSED)
         await app(scope, receive, send)
+
+    async def _is_own_destination(self, headers: Headers) -> bool:
+        """Return whether ``Destination`` names no host or one of this cluster. A redirect leaves it as it was."""
+        url = headers.get("destination", "")
+        if url.startswith("/") or "://" not in url or self._origins.is_own_url(url, headers):
+            return True
+        await self._learn()
+        return self._origins.is_own_url(url, headers)
 
     async def _learn(self) -> None:
         """Ask for the members of the cluster, unless that was done a moment ago."""

@@ -1,4 +1,4 @@
-"""``/files/<name>``: one file."""
+"""``/files/<path>``: one file."""
 
 from __future__ import annotations
 
@@ -12,15 +12,18 @@ from starlette.responses import Response
 
 from fileserver.gateway import content_types, uploads
 from fileserver.gateway.arguments import author, expires_in, file_and_parameters, number
-from fileserver.gateway.content_responses import content_response, headers_of
+from fileserver.gateway.content_responses import add_type, content_response, headers_of
 from fileserver.gateway.line_client import LineConnection, Refused, Upload
-from fileserver.gateway.preconditions import CONDITIONAL, Preconditions, requested_range
+from fileserver.gateway.preconditions import Preconditions, has_conditions, requested_range
 from fileserver.gateway.problems import Problem
-from fileserver.model.answers import Contents, Done, Excerpt, Metadata
+from fileserver.gateway.server_status import ClusterVersion
+from fileserver.model.answers import Details, Done, Excerpt, Metadata
 from fileserver.model.commands import ANY_VERSION, KEEP_EXPTIME, Append, Cas, Check, Delete, Touch, Write
 from fileserver.model.contents import bytes_of
 from fileserver.model.errors import Gone, NotFound, WrongVersion
-from fileserver.model.queries import Read, ReadRange, Stat
+from fileserver.model.files import VERSION_MAX, Attributes
+from fileserver.model.queries import Info, ReadRange, Stat
+from fileserver.model.versions import REAL_FILES_SINCE
 from fileserver.protocol.requests import Begin, Commit
 
 
@@ -28,9 +31,10 @@ async def read(request: Request, server: LineConnection) -> Response:
     """Answer a GET or HEAD."""
     name, given = file_and_parameters(request, "version")
     version = number(given, "version")
-    if request.method == "GET" and not any(header in request.headers for header in CONDITIONAL):
-        answer = await server.ask(Read(name, version), Contents)
-        return await content_response(server, answer.file.content, answer.file.size, _headers(answer, version))
+    if request.method == "GET" and not has_conditions(request.headers, or_range=True):
+        answer = await server.ask(ReadRange(name, 0, VERSION_MAX, version, with_details=True), Excerpt)
+        file, headers = answer.file, _headers(answer, version)
+        return await content_response(server, answer.content, file.size, headers, attributes=file.attributes)
     while True:
         try:
             return await _read_conditionally(request, server, name, version)
@@ -40,25 +44,28 @@ async def read(request: Request, server: LineConnection) -> Response:
             # The file has changed since its conditions were checked, and that version isn't kept.
 
 
-def _headers(answer: Contents | Excerpt, wanted_version: int | None) -> dict[str, str]:
+def _headers(answer: Excerpt, wanted_version: int | None) -> dict[str, str]:
     """Return the headers for a file. Only the current version has an expiry."""
-    return headers_of(answer.file.version, answer.file.exptime(answer.clock_us) if wanted_version is None else 0)
+    file = answer.file
+    return headers_of(file.version, file.exptime(answer.clock_us) if wanted_version is None else 0, file.modified_us)
 
 
 async def _read_conditionally(request: Request, server: LineConnection, name: bytes, version: int | None) -> Response:
     """Look at the file first, and then read what is wanted of that version."""
     conditions = Preconditions.parse(request.headers)
-    beginning = await server.ask(ReadRange(name, 0, content_types.BEGINNING_BYTES, version), Excerpt)
-    media_type = content_types.type_of(bytes_of(beginning.content))
-    current, size, headers = beginning.file.version, beginning.file.size, _headers(beginning, version)
-    conditions.check_match(current)
-    if conditions.is_known(current):
+    query = ReadRange(name, 0, content_types.BEGINNING_BYTES, version, with_details=True)
+    beginning = await server.ask(query, Excerpt)
+    file, size, headers = beginning.file, beginning.file.size, _headers(beginning, version)
+    media_type = content_types.type_of(bytes_of(beginning.content), file.attributes)
+    conditions.check_unchanged(file)
+    if conditions.is_known(file):
         return Response(status_code=HTTPStatus.NOT_MODIFIED, headers=headers)
     if request.method == "HEAD":
-        return Response(headers={**headers, "Content-Type": media_type, "Content-Length": str(size)})
-    part = requested_range(request.headers, current, size)
+        add_type(headers, media_type)
+        return Response(headers={**headers, "Content-Length": str(size)})
+    part = requested_range(request.headers, file)
     first, length = part or (0, size)
-    content = (await server.ask(ReadRange(name, first, length, current), Excerpt)).content
+    content = (await server.ask(ReadRange(name, first, length, file.version), Excerpt)).content
     if part is None:
         return await content_response(server, content, length, headers, media_type)
     headers["Content-Range"] = f"bytes {first}-{first + length - 1}/{size}"
@@ -66,7 +73,7 @@ async def _read_conditionally(request: Request, server: LineConnection, name: by
 
 
 @attrs.frozen(slots=True)
-class _Before:
+class Before:
     """A file before it is changed."""
 
     version: int | None
@@ -76,44 +83,50 @@ class _Before:
     """Which version the change has to find; see :meth:`Preconditions.required_version`."""
 
 
-async def _look(request: Request, server: LineConnection, name: bytes, *, may_create: bool = True) -> _Before:
+async def look(request: Request, server: LineConnection, name: bytes, *, may_create: bool = True) -> Before:
     """Look at a file that is to be changed. Raises Problem if the request's conditions aren't met."""
     conditions = Preconditions.parse(request.headers)
-    version, size = None, 0
     try:
-        file = (await server.ask(Stat(name), Metadata)).file
-        version, size = file.version, file.size
+        if conditions.unmodified_since is None:
+            file = (await server.ask(Stat(name), Metadata)).file
+        else:
+            file = (await server.ask(Info(name), Details)).file
     except Refused as refusal:
         if not (may_create and isinstance(refusal.error, NotFound)):
             raise
-    conditions.check(version)
-    return _Before(version, size, conditions.required_version(version))
+        conditions.check(None)
+        return Before(None, 0, conditions.required_version(None))
+    conditions.check(file)
+    return Before(file.version, file.size, conditions.required_version(file))
 
 
 def _changed(version: int, *, existed: bool) -> Response:
     return Response(status_code=HTTPStatus.OK if existed else HTTPStatus.CREATED, headers={"ETag": f'"{version}"'})
 
 
-async def write(request: Request, server: LineConnection, limits: uploads.Limits) -> Response:
+async def write(request: Request, server: LineConnection, limits: uploads.Limits, cluster: ClusterVersion) -> Response:
     """Answer a PUT."""
     name, given = file_and_parameters(request, "expires_in")
     seconds = expires_in(request, given) or 0
     server.introduce(author(request))
-    before = await _look(request, server, name)
+    before = await look(request, server, name)
+    attributes = content_types.attributes_for(request.headers.get("content-type"))
+    if attributes and not await cluster.has_reached(REAL_FILES_SINCE, server):
+        attributes = ()  # During a rolling upgrade, the file is stored as the last release would store it.
     async with uploads.received(request, limits) as upload:
         existed = before.version is not None
         if before.required is not None:
             with _existing_file():
-                version = await server.change(Cas(name, upload.content, before.required, seconds), upload)
+                version = await server.change(Cas(name, upload.content, before.required, seconds, attributes), upload)
         elif upload.chunks is None:
-            return await _create_or_replace(server, name, upload.content, seconds, exists=existed)
+            return await _create_or_replace(server, name, upload.content, seconds, attributes, exists=existed)
         else:
-            version = await server.change(Write(name, b"", seconds), upload)
+            version = await server.change(Write(name, b"", seconds, attributes), upload)
     return _changed(version, existed=existed)
 
 
 async def _create_or_replace(
-    server: LineConnection, name: bytes, content: bytes, seconds: int, *, exists: bool
+    server: LineConnection, name: bytes, content: bytes, seconds: int, attributes: Attributes, *, exists: bool
 ) -> Response:
     """Write a file so that of several clients who do it at the same time, only one is told that it is new.
 
@@ -121,7 +134,7 @@ async def _create_or_replace(
     """
     while True:
         try:
-            version = await server.change(Cas(name, content, ANY_VERSION if exists else 0, seconds))
+            version = await server.change(Cas(name, content, ANY_VERSION if exists else 0, seconds, attributes))
         except Refused as refusal:
             if not isinstance(refusal.error, WrongVersion | NotFound):
                 raise
@@ -137,7 +150,7 @@ async def append(request: Request, server: LineConnection, limits: uploads.Limit
         raise Problem(HTTPStatus.BAD_REQUEST, "POST needs ?append after the name; use PUT to write a whole file")
     seconds = expires_in(request, given)
     server.introduce(author(request))
-    before = await _look(request, server, name)
+    before = await look(request, server, name)
     async with uploads.received(request, limits, before.size) as upload:
         command = Append(name, upload.content, limits.file_bytes, KEEP_EXPTIME if seconds is None else seconds)
         version = await _conditionally(server, before.required, command, upload)
@@ -152,7 +165,7 @@ async def touch(request: Request, server: LineConnection) -> Response:
         raise Problem(HTTPStatus.BAD_REQUEST, "PATCH needs Expires-In: the seconds from now, or 0 for never")
     if "transfer-encoding" in request.headers or request.headers.get("content-length", "0") != "0":
         raise Problem(HTTPStatus.BAD_REQUEST, "PATCH changes only when a file expires; use PUT or POST for content")
-    before = await _look(request, server, name, may_create=False)
+    before = await look(request, server, name, may_create=False)
     await _conditionally(server, before.required, Touch(name, seconds))
     return Response(headers={"ETag": f'"{before.version}"'})
 
@@ -190,7 +203,7 @@ async def delete(request: Request, server: LineConnection) -> Response:
     name, _ = file_and_parameters(request)
     server.introduce(author(request))
     required = None
-    if any(header in request.headers for header in CONDITIONAL):
-        required = (await _look(request, server, name, may_create=False)).required
+    if has_conditions(request.headers):
+        required = (await look(request, server, name, may_create=False)).required
     await server.change(Delete(name, ANY_VERSION if required is None else required))
     return Response(status_code=HTTPStatus.NO_CONTENT)

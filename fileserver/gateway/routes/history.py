@@ -12,7 +12,7 @@ from starlette.requests import Request
 from starlette.responses import Response, StreamingResponse
 
 from fileserver.client.core.failures import NoReplyError
-from fileserver.gateway.arguments import checked_name, header_number, number, parameters
+from fileserver.gateway.arguments import Prefix, header_number, number, parameters
 from fileserver.gateway.content_responses import content_response, headers_of
 from fileserver.gateway.line_client import LineConnection, Refused
 from fileserver.gateway.routes.lists import Item, change_of
@@ -43,8 +43,8 @@ async def watch(request: Request, server: LineConnection) -> Response:
     last_id, after = header_number(request, "Last-Event-ID"), number(given, "after")
     if last_id is not None:
         after = last_id  # A browser that connects again repeats the query as it was.
-    prefix = checked_name(given["prefix"]) if given.get("prefix") else b""
-    watching = await server.ask(Watch(after, prefix, with_content=False), Watching)
+    prefix = Prefix.parse(given)
+    watching = await server.ask(Watch(after, prefix.stem, with_content=False), Watching)
     # Proxies would hold events back while they compress or buffer the stream.
     headers = {"Cache-Control": "no-store, no-transform", "X-Accel-Buffering": "no"}
     pause_seconds, latest = number(given, "pause") or 0, number(given, "latest") or 0
@@ -53,7 +53,7 @@ async def watch(request: Request, server: LineConnection) -> Response:
 
 
 async def _events(
-    server: LineConnection, version: int, prefix: bytes, pause_seconds: int, latest: int
+    server: LineConnection, version: int, prefix: Prefix, pause_seconds: int, latest: int
 ) -> AsyncIterator[str]:
     """Yield changes until the client or the server has gone. Clients continue by themselves after the last id.
 
@@ -79,7 +79,7 @@ async def _events(
             awaits_progress = False
             yield f": nothing new\nid: {received.version}\n\n"
         elif not pause_seconds:
-            yield "".join(map(_event, _changes(received)))
+            yield _selected(_changes(received), prefix)
         else:
             try:
                 changes = [*_changes(received), *await _collect(server)]
@@ -87,7 +87,7 @@ async def _events(
                 if latest and (skipped := len(changes) - latest) > 0:
                     yield _skipped(changes[skipped - 1]["version"], skipped)
                     del changes[:skipped]
-                yield "".join(map(_event, merged(changes)))
+                yield _selected(merged(changes), prefix)
                 left_seconds: float = pause_seconds
                 while left_seconds > KEEP_ALIVE_SECONDS:
                     await asyncio.sleep(KEEP_ALIVE_SECONDS)
@@ -98,7 +98,7 @@ async def _events(
                 if latest and (skipped := await _newest_version(server) - latest - after) > 0:
                     after += skipped
                     yield _skipped(after, skipped)
-                await server.ask(Watch(after, prefix, with_content=False), Watching)
+                await server.ask(Watch(after, prefix.stem, with_content=False), Watching)
             except (Refused, NoReplyError):
                 return
 
@@ -144,6 +144,14 @@ def _changes(received: object) -> list[Item]:
         {**change_of(each, now_us), "expires_in": remaining_seconds(each.deadline_us, now_us) or None}
         for each in received.events
     ]
+
+
+def _selected(changes: Iterable[Item], prefix: Prefix) -> str:
+    """Return the events for the changes with a prefix. Of the others that its stem selects, only the id is sent."""
+    return "".join(
+        _event(each) if each["path"].encode().startswith(prefix.path) else f"id: {each['version']}\n\n"
+        for each in changes
+    )
 
 
 def _skipped(version: int, count: int) -> str:

@@ -4,80 +4,108 @@ from __future__ import annotations
 
 import json
 from collections.abc import AsyncIterator, Callable
+from http import HTTPStatus
 from typing import Any, Final, TypeAlias, TypeVar
 
 import attrs
 from starlette.requests import Request
 from starlette.responses import Response, StreamingResponse
 
-from fileserver.gateway.arguments import name_filter, number, parameters
+from fileserver.gateway.arguments import Prefix, compared_path, number, parameters
 from fileserver.gateway.line_client import LineConnection
+from fileserver.gateway.problems import Problem
+from fileserver.gateway.routes.archives import download
 from fileserver.model.answers import EventPage, FilePage
 from fileserver.model.events import Event
-from fileserver.model.files import MICROSECONDS, NAME_BYTES_MAX
+from fileserver.model.files import FOLDER, MICROSECONDS
+from fileserver.model.names import name_of, path_of, stored_name
 from fileserver.model.queries import ListFiles, Log
+from fileserver.protocol.details import format_date
 
 T = TypeVar("T")
 _ALL: Final = 10**15
-_PREFIX_BYTES_MAX: Final = 200
-"""Longer prefixes would make the request line too long. They are compared here."""
+_to_json: Final = json.JSONEncoder(ensure_ascii=False).encode
 Item: TypeAlias = dict[str, Any]
 
 
 @attrs.define(slots=True)
 class _Page:
-    """The files of a response: up to ``limit`` with this prefix whose names come after ``after``."""
+    """The entries of a response: up to ``limit`` files and folders with this prefix, after the path ``after``."""
 
-    prefix: bytes
+    prefix: Prefix
     after: bytes
     limit: int
+    folders: list[str] | None
+    """None if the list has the files of all folders instead."""
     last_name: str | None = None
     has_more: bool = False
 
+    def query(self) -> ListFiles:
+        """Return the query for the entries. Lists are in order of path, so those with the prefix come first."""
+        start = name_of(max(self.prefix.path, self.after))
+        # `after` itself may be in the list, and one more entry tells whether there is a next page.
+        return ListFiles(self.prefix.stem, start, self.limit + 2, True, with_folders=self.folders is not None)
+
     def take(self, page: FilePage) -> list[Item]:
-        """Return those of the next files that belong to the response."""
+        """Return those of the next files that belong to the response, and keep the folders for the `end`."""
         files: list[Item] = []
         for name, file in page.files:
-            if name <= self.after or not name.startswith(self.prefix):
+            path = path_of(name)
+            if path <= self.after or not path.startswith(self.prefix.path):
                 continue
             if not self.limit:
                 self.has_more = True
                 break
             self.limit -= 1
             self.last_name = name.decode()
-            expires_in = file.exptime(page.clock_us) or None
-            files.append({"name": self.last_name, "version": file.version, "size": file.size, "expires_in": expires_in})
+            if self.folders is not None and file == FOLDER:
+                self.folders.append(path.decode())
+                continue
+            files.append(
+                {
+                    "name": self.last_name,
+                    "path": path.decode(),
+                    "version": file.version,
+                    "size": file.size,
+                    "expires_in": file.exptime(page.clock_us) or None,
+                    "modified": format_date(file.modified_us),
+                }
+            )
         return files
+
+    def end(self) -> Item:
+        """Return what follows the files."""
+        folders = {} if self.folders is None else {"folders": self.folders}
+        return {**folders, "next": self.last_name if self.has_more else None}
 
 
 async def list_files(request: Request, server: LineConnection) -> Response:
-    """List files by name."""
-    given = parameters(request, "prefix", "after", "limit")
-    limit = number(given, "limit")
-    page = _Page(name_filter(given, "prefix"), name_filter(given, "after"), _ALL if limit is None else limit)
-    start = _cut(max(page.prefix, page.after), NAME_BYTES_MAX) or b"!"
-    # `after` itself may be in the list, and one more file tells whether there is a next page.
-    pages = await server.pages(ListFiles(_cut(page.prefix, _PREFIX_BYTES_MAX), start, page.limit + 2), FilePage)
-    return _response(pages, "files", page.take, lambda: {"next": page.last_name if page.has_more else None})
+    """List files by path. ``after`` and ``next`` are names, since programs for release 0.2.0 pass those."""
+    given = parameters(request, "prefix", "after", "limit", "delimiter", "format")
+    form, delimiter, limit = given.get("format"), given.get("delimiter"), number(given, "limit")
+    if form == b"zip":
+        return await download(request, server)
+    if form and form != b"json":
+        raise Problem(HTTPStatus.BAD_REQUEST, f"format must be json or zip; it is {form.decode('utf-8', 'replace')!r}")
+    if delimiter and delimiter != b"/":
+        raise Problem(HTTPStatus.BAD_REQUEST, f"delimiter must be /; it is {delimiter.decode('utf-8', 'replace')!r}")
+    after = compared_path(stored_name(given.get("after", b"")))
+    page = _Page(Prefix.parse(given), after, _ALL if limit is None else limit, [] if delimiter else None)
+    return _response(await server.pages(page.query(), FilePage), "files", page.take, page.end)
 
 
 async def list_changes(request: Request, server: LineConnection) -> Response:
     """List changes, oldest first."""
     given = parameters(request, "from", "to", "prefix", "client")
     first, last = number(given, "from"), number(given, "to")
-    prefix, client = name_filter(given, "prefix"), name_filter(given, "client")
-    pages = await server.pages(Log(first or 0, last or 0, _cut(prefix, _PREFIX_BYTES_MAX)), EventPage)
+    prefix, client = Prefix.parse(given), stored_name(given.get("client", b""))
+    pages = await server.pages(Log(first or 0, last or 0, prefix.stem), EventPage)
 
     def changes(page: EventPage) -> list[Item]:
-        wanted = [each for each in page.events if each.name.startswith(prefix) and client in (b"", each.client)]
+        wanted = [each for each in page.events if prefix.selects(each.name) and client in (b"", each.client)]
         return [change_of(each, page.clock_us) for each in wanted]
 
     return _response(pages, "changes", changes, dict)
-
-
-def _cut(name: bytes, size_max: int) -> bytes:
-    """Return the beginning of a name, in whole characters."""
-    return name[:size_max].decode("utf-8", "ignore").encode()
 
 
 def change_of(event: Event, clock_us: int) -> Item:
@@ -86,6 +114,7 @@ def change_of(event: Event, clock_us: int) -> Item:
         "version": event.version,
         "what": event.kind.name.lower(),
         "name": event.name.decode(),
+        "path": path_of(event.name).decode(),
         "size": event.size,
         "age": (clock_us - event.clock_us) // MICROSECONDS,
         "client": event.client.decode() or None,
@@ -100,8 +129,8 @@ def _response(pages: AsyncIterator[T], key: str, take: Callable[[T], list[Item]]
         separator = ""
         async for page in pages:
             if items := take(page):
-                yield separator + ",\n".join(json.dumps(item, ensure_ascii=False) for item in items)
+                yield separator + ",\n".join(map(_to_json, items))
                 separator = ",\n"
-        yield "".join(["]", *(f', "{name}": {json.dumps(value)}' for name, value in end().items()), "}"])
+        yield "".join(["]", *(f', "{name}": {_to_json(value)}' for name, value in end().items()), "}"])
 
     return StreamingResponse(body(), headers={"Cache-Control": "no-cache"}, media_type="application/json")

@@ -13,7 +13,7 @@ from starlette.types import Receive, Scope, Send
 
 from fileserver.client.core.failures import NoReplyError
 from fileserver.gateway.authentication import signed_in
-from fileserver.gateway.line_client import LineClient, LineConnection
+from fileserver.gateway.line_client import LineClient, LineConnection, Refused
 from fileserver.gateway.problems import Problem
 
 Handler: TypeAlias = Callable[[Request, LineConnection], Awaitable[Response]]
@@ -43,7 +43,7 @@ class Resource:
             response = await handler(request, server)
             try:
                 await response(scope, receive, send)
-            except NoReplyError:
+            except (NoReplyError, Refused):
                 return  # The response has begun. The connection is closed, so the client notices that it is incomplete.
 
 

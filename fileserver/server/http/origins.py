@@ -69,7 +69,7 @@ class Origins:
         if site in {"same-origin", "none"}:
             return None
         if site is None and origin is None:
-            is_foreign = path.partition("?")[0] in _CHANGING_GETS and self._is_of_other_page(headers, host)
+            is_foreign = path.partition("?")[0] in _CHANGING_GETS and self._is_of_other_page(headers)
             return _FOREIGN if is_foreign else None
         if origin is not None and self.is_own(origin, host):
             return None
@@ -82,16 +82,20 @@ class Origins:
             return None  # A link from elsewhere to our page.
         return _FOREIGN
 
-    def _is_of_other_page(self, headers: Mapping[str, str], host: str) -> bool:
+    def _is_of_other_page(self, headers: Mapping[str, str]) -> bool:
         """Return whether a request without ``Sec-Fetch-Site`` and ``Origin`` comes from a page of another site."""
         referer = headers.get("referer")
         if referer is not None:
-            return not (self.is_own(referer, host) or self._is_same_origin(referer, headers))
+            return not self.is_own_url(referer, headers)
         # Who types an address wants to see a page. Images, styles and scripts are parts of one.
         accept = headers.get("accept", "text/html")
         return "text/html" not in accept and (
             "image/" in accept or headers.get("user-agent", "").startswith("Mozilla/")
         )
+
+    def is_own_url(self, url: str, headers: Mapping[str, str]) -> bool:
+        """Return whether a URL in a request is at a server of this cluster, or where the request was sent."""
+        return self.is_own(url, headers.get("host", "")) or self._is_same_origin(url, headers)
 
     def _is_same_origin(self, url: str, headers: Mapping[str, str]) -> bool:
         """Return whether a page is at the address to which the browser has sent a request, perhaps a proxy's."""

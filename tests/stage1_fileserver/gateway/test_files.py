@@ -192,13 +192,16 @@ def test_earlier_versions(web: Web, path: str) -> None:
         ("a/b//c", "a/b//c"),
         ("a%2Fb", "a/b"),
         ("my%20file", "my%20file"),
-        ("my%2520file", "my%20file"),
+        ("my%2520file", "my%2520file"),
         ("a%0Ab%0a", "a%0Ab%0A"),
         ("gr%C3%BC%C3%9Fe", "grüße"),
         ("%FF%00", "%FF%00"),
         ("a+b;c=d&e@f:g", "a+b;c=d&e@f:g"),
         ("a%3Fb%23c", "a?b#c"),
-        ("x" * 240, "x" * 240),
+        ("100%25", "100%"),
+        ("../a/./", "../a/./"),
+        pytest.param("x" * 1022, "x" * 1022, id="longest path"),
+        pytest.param("%20" * 1022, "%20" * 1022, id="longest name"),
     ],
 )
 def test_names(web: Web, in_url: str, stored: str) -> None:
@@ -207,10 +210,10 @@ def test_names(web: Web, in_url: str, stored: str) -> None:
     assert f"n/{stored}" in [file["name"] for file in web("GET", "/files?prefix=n/").json["files"]]
 
 
-@pytest.mark.parametrize("name", ["", "x" * 251, "%20" * 90])
+@pytest.mark.parametrize("name", ["", "x" * 1025, "%20" * 1025, "%FF" * 400], ids=len)
 def test_impossible_names(web: Web, name: str) -> None:
     answer = web("PUT", f"/files/{name}", b"")
-    assert (answer.status, "name" in answer.json["detail"]) == (400, True)
+    assert (answer.status, "path" in answer.json["detail"]) == (400, True)
 
 
 @pytest.mark.parametrize(
@@ -241,13 +244,13 @@ def test_browsers_show_contents_without_running_them(web: Web, content: bytes, m
 
 
 def test_methods(web: Web, path: str) -> None:
-    allowed = "GET, HEAD, PUT, POST, PATCH, DELETE, OPTIONS"
+    allowed = "GET, HEAD, PUT, POST, PATCH, DELETE, MOVE, COPY, OPTIONS"
     answer = web("OPTIONS", path)
     assert (answer.status, answer.headers["allow"]) == (204, allowed)
     answer = web("LOCK", path)
     assert (answer.status, answer.headers["allow"]) == (405, allowed)
     assert web("POST", path, b"x").status == 400
-    assert web("DELETE", "/files").headers["allow"] == "GET, HEAD, OPTIONS"
+    assert web("PUT", "/files").headers["allow"] == "GET, HEAD, DELETE, OPTIONS"
     assert web("HEAD", "/set?key=x&val=1").status == web("POST", "/set?key=x&val=1").status == 405
 
 

@@ -17,7 +17,8 @@ def test_a_file_in_a_list(web: Web) -> None:
     other, file = web("GET", "/files?prefix=one/").json["files"]
     assert (other["name"], other["expires_in"]) == ("one/x", None)
     assert file.pop("expires_in") in (59, 60)
-    assert file == {"name": "one/ü", "version": version, "size": 5}
+    assert file.pop("modified").endswith("Z")
+    assert file == {"name": "one/ü", "path": "one/ü", "version": version, "size": 5}
     assert web("GET", "/files?prefix=nothing/").json == {"files": [], "next": None}
 
 
@@ -42,8 +43,8 @@ def test_pages(web: Web) -> None:
 
 
 def test_names_and_prefixes_of_any_length(web: Web) -> None:
-    """Together they would be longer than a line of the protocol may be."""
-    long = "long/" + "x" * 244
+    """Together they have to fit into a line of the protocol."""
+    long = "long/" + "%20" * 1018
     for end in "ab":
         web("PUT", f"/files/{long}{end}", b"")
     assert names(web("GET", f"/files?prefix={long}&after={long}a")) == [f"{long}b"]
@@ -75,9 +76,9 @@ def test_who_made_a_change(web: Web, path: str) -> None:
     assert [change.pop("version") - first for change in changes[1:]] == [1, 2]
     assert [change.pop("age") < 20 for change in changes] == [True] * 3
     assert changes == [
-        {"what": "write", "name": name, "size": 3, "client": "anna"},
-        {"what": "append", "name": name, "size": 3, "client": "Zoë%20M"},
-        {"what": "delete", "name": name, "size": 0, "client": "127.0.0.1"},
+        {"what": "write", "name": name, "path": name, "size": 3, "client": "anna"},
+        {"what": "append", "name": name, "path": name, "size": 3, "client": "Zoë%20M"},
+        {"what": "delete", "name": name, "path": name, "size": 0, "client": "127.0.0.1"},
     ]
     by_anna = web("GET", f"/log?from={first}&to={first + 2}&client=anna").json["changes"]
     assert [change["version"] for change in by_anna] == [first]

@@ -150,7 +150,7 @@ def test_a_client_that_stops_halfway(size: int) -> None:
 
 
 def test_an_incomplete_content_is_not_taken_for_a_whole_one(caplog: pytest.LogCaptureFixture) -> None:
-    with scripted(replying(b"CONTENTS 1 1000000 0\r\n" + b"x" * 1000)) as web, web.connect() as client:
+    with scripted(replying(b"CONTENTS 1 1000000 0 1000000 @0 {}\r\n" + b"x" * 1000)) as web, web.connect() as client:
         client.sendall(b"GET /files/x HTTP/1.1\r\nHost: localhost\r\n\r\n")
         received = b""
         while data := client.recv(100_000):
@@ -237,7 +237,7 @@ def test_a_client_that_does_not_read_fills_no_memory_and_is_disconnected() -> No
 
     def converse(connection: socket.socket) -> None:
         connection.recv(1000)
-        connection.sendall(f"CONTENTS 1 {LARGE_BYTES} 0\r\n".encode())
+        connection.sendall(f"CONTENTS 1 {LARGE_BYTES} 0 {LARGE_BYTES} @0 {{}}\r\n".encode())
         sent.append(push(connection))
         connection.settimeout(20)
         with suppress(ConnectionResetError):

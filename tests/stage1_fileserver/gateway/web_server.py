@@ -12,6 +12,7 @@ from contextlib import contextmanager
 from http.client import HTTPConnection
 from pathlib import Path
 from typing import Any, Final
+from urllib.parse import quote
 
 import attrs
 
@@ -20,6 +21,7 @@ from fileserver.gateway.app import make_app
 from fileserver.gateway.asyncio_channel import AsyncioChannel, open_channel
 from fileserver.gateway.line_client import Requester
 from fileserver.gateway.serving import make_server
+from fileserver.model.names import name_of
 from fileserver.server.http.limits import ConnectionLimits
 from tests.processes import Process
 
@@ -78,6 +80,16 @@ class Web:
             )
         finally:
             connection.close()
+
+    def write(self, *paths: str) -> None:
+        """Create empty files through the line protocol."""
+        with socket.create_connection(("127.0.0.1", self.client_port), timeout=30) as client:
+            client.sendall(b"".join(b"write %b 0\r\n\r\n" % name_of(path.encode()) for path in paths) + b"quit\r\n")
+            assert b"ERR" not in b"".join(iter(lambda: client.recv(65536), b""))
+
+    def paths(self, prefix: str) -> list[str]:
+        """Return the paths with a prefix, without it."""
+        return [file["path"][len(prefix) :] for file in self("GET", f"/files?prefix={quote(prefix)}").json["files"]]
 
     def connect(self) -> socket.socket:
         """Return a bare connection, for requests that no proper client sends."""

@@ -1,0 +1,93 @@
+"""``/files?format=zip``: the files with a prefix, as they were at one instant."""
+
+from __future__ import annotations
+
+import re
+import stat
+import time
+from collections.abc import AsyncIterator
+from http import HTTPStatus
+from tempfile import SpooledTemporaryFile
+from typing import Final
+from urllib.parse import quote
+
+from starlette.requests import Request
+from starlette.responses import Response, StreamingResponse
+
+from fileserver.gateway import content_types
+from fileserver.gateway.arguments import Prefix, parameters
+from fileserver.gateway.line_client import CHUNK_BYTES, LineConnection
+from fileserver.gateway.problems import Problem
+from fileserver.gateway.zip_writer import Entry, ZipWriter
+from fileserver.model.contents import bytes_of
+from fileserver.model.files import MICROSECONDS, MTIME_ATTRIBUTE, File, Name
+from fileserver.model.names import path_of
+from fileserver.model.queries import Dump
+
+_DIRECTORY_IN_MEMORY_BYTES: Final = 1 << 20
+_UNSAFE_BYTE: Final = re.compile(rb"[\\\0]|(?<=^[A-Za-z]):")
+"""A separator on Windows, the end of a string in C, and the colon of a drive."""
+_is_only_dots: Final = re.compile(rb"[\0- \x7f]*+(?:\.[\0- \x7f]*+){1,2}").fullmatch
+"""Whether a segment is ``.`` or ``..``, at least to programs that drop spaces or control characters."""
+_match_mtime: Final = re.compile(r"(-?[0-9]{1,12})(?:\.[0-9]*)?").fullmatch
+_is_mode: Final = re.compile(r"[0-7]{1,7}").fullmatch
+
+
+async def download(request: Request, server: LineConnection) -> Response:
+    """Return a zip archive, whose paths begin after the last slash of the prefix."""
+    prefix = Prefix.parse(parameters(request, "prefix", "format"))
+    files = (each async for each in server.dump(Dump(prefix.stem, with_details=True)) if prefix.selects(each[0]))
+    first = await anext(files, None)
+    if first is None and prefix.path:
+        raise Problem(HTTPStatus.NOT_FOUND, "no file has this prefix")
+    title = quote(prefix.path.rstrip(b"/").rpartition(b"/")[2], safe="") or "files"
+    headers = {
+        "Content-Disposition": f"attachment; filename=\"{title}.zip\"; filename*=UTF-8''{title}.zip",
+        "Cache-Control": "no-store",
+        **content_types.HEADERS,
+    }
+    body = () if request.method == "HEAD" else _archive(server, first, files, prefix.path.rfind(b"/") + 1)
+    return StreamingResponse(body, headers=headers, media_type="application/zip")
+
+
+async def _archive(
+    server: LineConnection, current: tuple[Name, File] | None, others: AsyncIterator[tuple[Name, File]], cut_bytes: int
+) -> AsyncIterator[bytes]:
+    """Yield an archive of files, without the first ``cut_bytes`` of their paths."""
+    with SpooledTemporaryFile(_DIRECTORY_IN_MEMORY_BYTES) as directory:
+        writer, collected = ZipWriter(directory), bytearray()
+        while current is not None:
+            name, file = current
+            path, content = path_of(name)[cut_bytes:], bytes_of(file.content)
+            if len(content) < file.size:
+                yield bytes(collected)
+                collected.clear()
+                async for chunk in writer.add_streamed(_entry(path, file), server.chunks()):
+                    yield chunk
+            elif path or content:  # Otherwise it stands for the folder itself.
+                collected += writer.add(_entry(path, file), content)
+            if len(collected) >= CHUNK_BYTES:
+                yield bytes(collected)
+                collected.clear()
+            current = await anext(others, None)
+        yield bytes(collected)
+        for chunk in writer.finish():
+            yield chunk
+
+
+def _entry(path: bytes, file: File) -> Entry:
+    """Describe a file. Whatever its attributes say, it is never a link and never set-user-ID."""
+    attributes = dict(file.attributes)
+    mtime, mode = _match_mtime(attributes.get(MTIME_ATTRIBUTE, "")), attributes.get("mode", "")
+    modified = int(mtime[1]) if mtime else file.modified_us // MICROSECONDS or int(time.time())
+    if path.endswith(b"/") and not file.size:
+        path, kind, permissions = _safe_path(path[:-1]) + b"/", stat.S_IFDIR, 0o755
+    else:
+        path, kind, permissions = _safe_path(path), stat.S_IFREG, 0o644
+    return Entry(path, file.size, modified, kind | (int(mode, 8) & 0o777 if _is_mode(mode) else permissions))
+
+
+def _safe_path(path: bytes) -> bytes:
+    """Percent-encode what could lead out of the directory in which an archive is unpacked, or be dropped there."""
+    segments = _UNSAFE_BYTE.sub(lambda match: b"%%%02X" % ord(match[0]), path).split(b"/")
+    return b"/".join(each.replace(b".", b"%2E") if _is_only_dots(each) else each or b"%2F" for each in segments)

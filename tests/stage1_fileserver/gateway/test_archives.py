@@ -1,0 +1,93 @@
+"""Folders as zip archives."""
+
+from __future__ import annotations
+
+import io
+import os
+import stat
+import struct
+import time
+import tracemalloc
+from pathlib import Path
+from zipfile import ZipFile
+
+import pytest
+
+from fileserver.client import Client
+from fileserver.gateway import zip_writer
+from tests.stage1_fileserver.gateway.web_server import Web
+
+
+def archive(web: Web, prefix: str) -> ZipFile:
+    answer = web("GET", f"/files?format=zip&prefix={prefix}")
+    assert (answer.status, answer.headers["content-type"]) == (200, "application/zip")
+    return ZipFile(io.BytesIO(answer.body))
+
+
+@pytest.mark.parametrize("zip64_bytes", [1 << 31, 1])
+def test_a_folder_with_its_content_dates_and_modes(web: Web, monkeypatch: pytest.MonkeyPatch, zip64_bytes: int) -> None:
+    monkeypatch.setattr(zip_writer, "_ZIP64_BYTES", zip64_bytes)
+    large = os.urandom(1_000_000)
+    web.write("zip/", "zip/a b", "zip/a%20b", "zip/empty/", "zip/sub/ü", "zip2")
+    with Client([f"127.0.0.1:{web.client_port}"]) as client:
+        client.write("zip/large", large, attributes={"mtime": "nonsense", "mode": "rwx"})
+        client.write("zip/old", b"1969", attributes={"mtime": "-5"})
+        client.write("zip/run", b"#!", attributes={"mtime": "1000000001.5", "mode": "124750"})
+        modified = client.info("zip/large").modified
+    found = archive(web, "zip/")
+    assert {name: found.read(name) for name in found.namelist()} == {
+        **dict.fromkeys(("a b", "a%20b", "empty/", "sub/ü"), b""),
+        **{"large": large, "old": b"1969", "run": b"#!"},
+    }
+    modes = [stat.filemode(found.getinfo(name).external_attr >> 16) for name in ("empty/", "large", "run")]
+    assert modes == ["drwxr-xr-x", "-rw-r--r--", "-rwxr-x---"]
+    assert found.getinfo("run").date_time == time.gmtime(1_000_000_000)[:6]
+    assert found.getinfo("run").extra.startswith(struct.pack("<2sHBI", b"UT", 5, 1, 1_000_000_001))
+    assert found.getinfo("large").date_time[:5] == modified.timetuple()[:5]
+
+
+def test_no_entry_leads_out_of_the_directory(web: Web) -> None:
+    entries = {
+        "../up": "%2E%2E/up",
+        "a/../../up": "a/%2E%2E/%2E%2E/up",
+        "../": "%2E%2E/",
+        ".": "%2E",
+        ".. /x": "%2E%2E /x",
+        "/etc/passwd": "%2F/etc/passwd",
+        "a//b": "a/%2F/b",
+        "..\\up": "..%5Cup",
+        "C:/x": "C%3A/x",
+        "..\0": "..%00",
+        "...": "...",
+        "at 12:30": "at 12:30",
+    }
+    web.write(*(f"unsafe/{each}" for each in entries))
+    web("PUT", "/files/unsafe/full/", b"content")
+    web("PUT", "/files/unsafe/", b"content")
+    assert sorted(archive(web, "unsafe/").namelist()) == sorted([*entries.values(), "full/%2F", "%2F"])
+
+
+def test_prefixes(web: Web) -> None:
+    web("PUT", "/files/part/1%20large", bytes(1_000_000))
+    web.write("part/1%", "part/1%/x", "part/2")
+    assert archive(web, "part/1%25").namelist() == ["1%", "1%/x"]
+    assert sorted(archive(web, "part").namelist()) == ["part/1 large", "part/1%", "part/1%/x", "part/2"]
+    head = web("HEAD", "/files?format=zip&prefix=part/1%25/")
+    assert head.headers["content-disposition"].endswith("''1%25.zip")
+    assert web("GET", "/files?format=zip&prefix=part/3").status == 404
+    assert web("GET", "/files?format=zip&limit=1").status == web("GET", "/files?format=tar").status == 400
+
+
+def test_more_entries_than_plain_zip_allows(tmp_path: Path) -> None:
+    with (tmp_path / "directory").open("w+b") as directory, (tmp_path / "zip").open("wb") as output:
+        writer = zip_writer.ZipWriter(directory)
+        for number in range(66_000):
+            if number == 60_000:
+                tracemalloc.start()
+            output.write(writer.add(zip_writer.Entry(b"%d" % number, 1, 0, 0o100644), b"x"))
+        output.writelines(writer.finish())
+        peak_bytes = tracemalloc.get_traced_memory()[1]
+        tracemalloc.stop()
+    with ZipFile(tmp_path / "zip") as found:
+        assert (len(found.namelist()), found.read("65999")) == (66_000, b"x")
+    assert peak_bytes < 1_000_000
