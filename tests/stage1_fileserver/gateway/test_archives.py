@@ -37,7 +37,9 @@ def test_a_folder_with_its_content_dates_and_modes(web: Web, monkeypatch: pytest
     found = archive(web, "zip/")
     assert {name: found.read(name) for name in found.namelist()} == {
         **dict.fromkeys(("a b", "a%20b", "empty/", "sub/ü"), b""),
-        **{"large": large, "old": b"1969", "run": b"#!"},
+        "large": large,
+        "old": b"1969",
+        "run": b"#!",
     }
     modes = [stat.filemode(found.getinfo(name).external_attr >> 16) for name in ("empty/", "large", "run")]
     assert modes == ["drwxr-xr-x", "-rw-r--r--", "-rwxr-x---"]
