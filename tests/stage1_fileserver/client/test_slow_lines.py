@@ -142,4 +142,4 @@ def test_a_file_that_never_gets_through_is_given_up() -> None:
         connection.recv(1 << 17)
 
     with Server(fail) as address, client_of(address) as client, pytest.raises(library.NotAppliedError):
-        client.write("a", LARGE)
+        client.write("a", LARGE * 10)  # If the system's buffers took all of it, the outcome would be unknown.
