@@ -20,6 +20,7 @@ from fileserver.client.errors import (
     OutcomeUnknownError,
     ProtocolError,
     UnreachableError,
+    UnsupportedError,
     VersionError,
 )
 from fileserver.client.lock import HeldLock, LeaderWatch, Lock
@@ -67,6 +68,7 @@ __all__ = [
     "TlsFiles",
     "Transaction",
     "UnreachableError",
+    "UnsupportedError",
     "VersionError",
     "Watch",
     "name_of",

@@ -99,7 +99,8 @@ def encode_client(name: bytes | str) -> bytes:
     encoded = encode_name(name)
     text = name if isinstance(name, str) else bytes(name).decode("utf-8", "surrogateescape")
     if len(encoded) > USER_BYTES_MAX or any(map(is_forbidden, text)):
-        raise BadRequestError(f"a client's name must have 1 to {USER_BYTES_MAX} bytes of printable UTF-8: {name!r}")
+        rule = f"1 to {USER_BYTES_MAX} bytes of printable UTF-8, without white space"
+        raise BadRequestError(f"a client's name must have {rule}: {text!r}")
     return encoded
 
 

@@ -89,12 +89,12 @@ class BulkClient:
         """
         return self._dump(queries.Dump(with_settings=True))
 
-    def listing(self, prefix: bytes = b"") -> Iterator[FilePage]:
+    def listing(self, prefix: bytes = b"", *, with_details: bool = False) -> Iterator[FilePage]:
         """Yield the files whose names begin with ``prefix``, without their content, while they arrive.
 
         As with `dump`, read all of them before the next request.
         """
-        query = queries.ListFiles(encode_prefix(prefix))
+        query = queries.ListFiles(encode_prefix(prefix), with_details=with_details)
         return self._call(query, lambda conversation: conversation.listing(query))
 
     def change(self, commands: Sequence[Command]) -> bool:

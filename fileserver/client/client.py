@@ -103,7 +103,7 @@ class Client:
     compare = blocking(Operations.compare)
 
     def scan(self, prefix: bytes | str = b"") -> Iterator[ListedFile]:
-        """Iterate over the files whose names start with a prefix, by name, fetching a page at a time.
+        """Iterate over the files whose names start with a prefix, by path, fetching a page at a time.
 
         Unlike `list`, this isn't the state at one instant. A file that exists all the time appears exactly once.
         """

@@ -41,6 +41,10 @@ class DeniedError(BadRequestError):
     """The user has no permission for this, or the token is wrong. Nothing was changed."""
 
 
+class UnsupportedError(BadRequestError):
+    """The server runs a release that doesn't have this request. Nothing was changed."""
+
+
 class NotAppliedError(ClientError):
     """No server executed the request in time. Nothing was changed."""
 

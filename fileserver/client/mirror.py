@@ -17,7 +17,7 @@ from fileserver.client.core.driver import Task
 from fileserver.client.core.session import Session
 from fileserver.client.drivers.blocking import blocking, run
 from fileserver.client.errors import BadRequestError, DeniedError
-from fileserver.client.snapshot import NO_FILES, Snapshot
+from fileserver.client.snapshot import NO_FILES, Snapshot, is_escaped
 from fileserver.client.watch import Watcher
 
 T = TypeVar("T")
@@ -204,11 +204,14 @@ class _MirrorBase(Mapping[str, bytes]):
     def get(self, name: Any, /, default: Any = None) -> Any:
         """Return the content of a file, or ``default`` if there is no such file."""
         if type(name) is str and self._files:
-            return self._files.get(name, default)
+            if (content := self._files.get(name)) is not None:
+                return content
+            if is_escaped(name):
+                return default
         return self.snapshot().get(name, default)
 
     def __contains__(self, name: object) -> bool:
-        return name in self._files or ((type(name) is not str or not self._files) and name in self.snapshot())
+        return name in self._files or self.get(name) is not None  # type: ignore[call-overload]
 
     def __len__(self) -> int:
         return len(self.snapshot())

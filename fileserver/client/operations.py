@@ -24,14 +24,26 @@ from fileserver.client.core.call import Call
 from fileserver.client.core.messages import Reply, expect
 from fileserver.client.core.session import Session
 from fileserver.client.core.transfers import Readable, Writable, download, upload
-from fileserver.client.errors import NoSuchFileError, VersionError
+from fileserver.client.errors import NoSuchFileError, UnsupportedError, VersionError
 from fileserver.client.recipes.election import read_leader
 from fileserver.client.results import File, FileInfo, Leader, ListedFile, LoggedChange, described, logged
-from fileserver.model.answers import Contents, Details, EventPage, FilePage, Metadata, Status
+from fileserver.model import files
+from fileserver.model.answers import Contents, Details, EventPage, Excerpt, FilePage, Metadata, Status
 from fileserver.model.commands import Append, Cas, Checkpoint, Command, DeleteAll, Proposal, Rename, RenameAll, Write
 from fileserver.model.contents import bytes_of
-from fileserver.model.files import MICROSECONDS
-from fileserver.model.queries import ChangeMembers, Compare, GetStatus, Info, ListFiles, Log, MoveLeader, Read, Stat
+from fileserver.model.files import MICROSECONDS, VERSION_MAX
+from fileserver.model.queries import (
+    ChangeMembers,
+    Compare,
+    GetStatus,
+    Info,
+    ListFiles,
+    Log,
+    MoveLeader,
+    Read,
+    ReadRange,
+    Stat,
+)
 
 DEFAULT_TIMEOUT_SECONDS: Final = 20.0
 """Longer than a server's own request_timeout, because its error says more than a timeout here."""
@@ -174,23 +186,25 @@ class Operations:
         return tuple(described(name, file) for page in pages for name, file in expect(FilePage, page).files)
 
     async def list(self, prefix: bytes | str = b"") -> tuple[ListedFile, ...]:
-        """Return the files whose names start with a prefix, sorted by name."""
+        """Return the files whose names start with a prefix, sorted by path."""
         return tuple(_listed(await self._session.call(ListFiles(encode_prefix(prefix)))))
 
     async def update(self, name: bytes | str, function: Callable[[bytes], Content]) -> int:
         """Replace a file's content with the function's result for it, and return the new version.
 
         The function gets ``b""`` if there is no such file. It is called again if somebody else changes the file
-        meanwhile. When the file expires stays the same.
+        meanwhile. Its expiry and its attributes stay the same, except for ``mtime`` and checksums.
         """
         while True:
             try:
-                file = await self.read(name)
+                file = await self._read_with_attributes(encode_name(name))
             except NoSuchFileError:
-                file = File(0, 0, 0)
-            content = function(file.content)
+                file = files.File(0, 0, 0, b"")
+            content, attributes = function(bytes_of(file.content)), dict(files.after_edit(file.attributes))
             with suppress(VersionError, NoSuchFileError):
-                return await self.cas(name, file.version, content, expires_in_seconds=file.expires_in_seconds)
+                return await self.cas(
+                    name, file.version, content, expires_in_seconds=file.exptime(0), attributes=attributes
+                )
 
     async def log(
         self, prefix: bytes | str = b"", *, since: int | None = None, until: int | None = None
@@ -237,6 +251,13 @@ class Operations:
     async def compare(self, checkpoint: str, digest: str) -> None:
         """Tell a server the digest of most servers. If its own is another one, it stops."""
         await self._session.call(Compare(encode_client(checkpoint), digest.encode()))
+
+    async def _read_with_attributes(self, name: bytes) -> files.File:
+        try:
+            whole = expect(Excerpt, await self._session.call(ReadRange(name, 0, VERSION_MAX, with_details=True)))
+        except UnsupportedError:  # While a server is that old, no file has attributes.
+            return expect(Contents, await self._session.call(Read(name))).file
+        return whole.file._replace(content=whole.content)
 
     async def _change(self, command: Command) -> int:
         """Send a command whose result is a number."""
@@ -286,9 +307,9 @@ class Scan:
         """Return the next files; none at the end."""
         if not self._has_more:
             return []
-        files = [*_listed(await self._session.call(ListFiles(self._prefix, self._last_name, PAGE_FILES)))]
-        self._has_more = len(files) == PAGE_FILES
-        if files and files[0].name == self._last_name:
-            del files[0]
-        self._last_name = files[-1].name if files else self._last_name
-        return files
+        page = [*_listed(await self._session.call(ListFiles(self._prefix, self._last_name, PAGE_FILES)))]
+        self._has_more = len(page) == PAGE_FILES
+        if page and page[0].name == self._last_name:
+            del page[0]
+        self._last_name = page[-1].name if page else self._last_name
+        return page

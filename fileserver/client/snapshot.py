@@ -8,13 +8,32 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
 from math import isqrt
-from typing import Final
+from typing import Any, Final
 
 from fileserver.client.results import Change
+from fileserver.model.names import stored_name
+
+
+def is_escaped(name: str) -> bool:
+    """Return True only if a name has no white space or control characters. This is faster than escaping it."""
+    return name.isprintable() and " " not in name
+
+
+def _escaped(name: Any) -> Any:
+    """Return a name with its white space escaped. A mapping can be asked for any key."""
+    if not isinstance(name, str) or is_escaped(name):
+        return name
+    try:
+        return stored_name(name.encode()).decode()
+    except UnicodeEncodeError:  # No file has such a name.
+        return name
 
 
 class Snapshot(Mapping[str, bytes]):
-    """The content of files by their full names, in order. A name can also be looked up as bytes. It never changes."""
+    """The content of files by their full names, in order. It never changes.
+
+    A name can also be looked up as bytes, and with its white space unescaped.
+    """
 
     __slots__ = ("_count", "_recent", "_shared", "version")
 
@@ -33,6 +52,8 @@ class Snapshot(Mapping[str, bytes]):
         text = name.decode(errors="surrogateescape") if isinstance(name, bytes) else name
         content = self._recent[text] if text in self._recent else self._shared.get(text)
         if content is None:
+            if (stored := _escaped(text)) != text:
+                return self[stored]
             raise KeyError(name)
         return content
 

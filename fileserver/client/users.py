@@ -11,7 +11,7 @@ from collections.abc import Iterable, Sequence
 
 import attrs
 
-from fileserver.client.arguments import encode_client, encode_prefix
+from fileserver.client.arguments import encode_client, encode_prefix, whole_number
 from fileserver.client.core.messages import expect
 from fileserver.client.core.session import Session
 from fileserver.client.drivers.blocking import blocking
@@ -76,7 +76,7 @@ class AsyncUsers:
         token = secrets.token_urlsafe(_TOKEN_BYTES) if has_token else ""
         settings = [*_permissions(read, write, admin), _token_setting(token)]
         if requests_per_second:
-            settings.append(b"%b %d" % (REQUESTS, requests_per_second))
+            settings.append(b"%b %d" % (REQUESTS, whole_number("requests_per_second", requests_per_second)))
         await self._set(name, settings, exists=False)
         return token
 
@@ -92,7 +92,7 @@ class AsyncUsers:
         """Replace all permissions if any are given, and the limit if there is one."""
         settings = _permissions(read, write, admin)
         if requests_per_second is not None:
-            settings.append(b"%b %d" % (REQUESTS, requests_per_second))
+            settings.append(b"%b %d" % (REQUESTS, whole_number("requests_per_second", requests_per_second)))
         await self._set(name, settings, exists=True)
 
     async def new_token(self, name: str) -> str:
@@ -123,7 +123,8 @@ class AsyncUsers:
 
     async def set_quota(self, prefix: bytes | str, *, bytes_max: int = 0, files_max: int = 0) -> None:
         """Limit all files whose names begin with a prefix. 0 means any number; with both, there is no quota."""
-        await self._session.call(Proposal((SetQuota(encode_prefix(prefix), bytes_max, files_max),)))
+        limits = whole_number("bytes_max", bytes_max), whole_number("files_max", files_max)
+        await self._session.call(Proposal((SetQuota(encode_prefix(prefix), *limits),)))
 
 
 class Users:

@@ -166,7 +166,7 @@ def take_turns(clients, name):
 
 
 def test_a_name_that_leaves_no_room_for_a_queue(client, plain, name):
-    take_turns([client, client, plain], name.ljust(250, "x"))
+    take_turns([client, client, plain], name.ljust(1024, "x"))
 
 
 @pytest.fixture(scope="module")

@@ -11,6 +11,7 @@ from fileserver.client.errors import (
     GoneError,
     NoSuchFileError,
     ProtocolError,
+    UnsupportedError,
     VersionError,
 )
 from fileserver.config import Address
@@ -29,6 +30,8 @@ Reply: TypeAlias = Item | list[Item]
 
 ERRORS: Final = frozenset((*get_args(errors.Error), AbortedAt))
 LONG_BYTES: Final = 1 << 20
+_UNKNOWN_REQUEST: Final = ("unknown command", "not a change")
+"""How servers begin their reply to a request of a later release, without and with ``once``."""
 
 
 def is_change(request: Request) -> bool:
@@ -95,6 +98,8 @@ def _exception_for(error: errors.Error, name: str, server: Address) -> Exception
             return VersionError(error.current, name)
         case errors.Gone():
             return GoneError(error.oldest)
+        case errors.Invalid() if text.startswith(_UNKNOWN_REQUEST):
+            return UnsupportedError(f"{server} runs a release that is too old for this request: upgrade all servers")
         case errors.Invalid():
             return BadRequestError(text)
         case errors.Denied():

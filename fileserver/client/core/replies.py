@@ -6,7 +6,7 @@ from collections.abc import Callable
 from typing import Final
 
 from fileserver.client.errors import ProtocolError
-from fileserver.model.answers import Contents, EventPage, FilePage
+from fileserver.model.answers import Contents, EventPage, Excerpt, FilePage
 from fileserver.protocol.reply_buffer import MalformedReplyError
 from fileserver.protocol.reply_parser import Item, ReplyParser, Streamed
 
@@ -60,6 +60,8 @@ def _with_content(streamed: Streamed, pieces: tuple[bytes, ...]) -> Item:
     match streamed.item:
         case Contents(file, clock_us):
             return Contents(file._replace(content=pieces), clock_us)
+        case Excerpt(file, clock_us, _, with_details):
+            return Excerpt(file, clock_us, pieces, with_details)
         case FilePage([(name, file)], clock_us):
             return FilePage([(name, file._replace(content=pieces))], clock_us)
         case EventPage([event], clock_us):

@@ -18,7 +18,7 @@ from fileserver.client.core.messages import Reply, expect
 from fileserver.client.errors import BadRequestError, ClientError, NoSuchFileError
 from fileserver.model.answers import FilePage
 from fileserver.model.commands import Delete, Proposal, Touch, Write
-from fileserver.model.files import NAME_BYTES_MAX
+from fileserver.model.names import is_too_long
 from fileserver.model.queries import ListFiles
 from fileserver.protocol.requests import Request
 
@@ -48,8 +48,8 @@ class Place:
         self._seconds: Final = seconds
         self._front: deque[int] = deque()
         """If this waiter was found to be first: the versions in the queue, beginning with its own."""
-        self.is_possible = len(self._prefix) + 2 * _RANDOM_BYTES <= NAME_BYTES_MAX
-        """False if the waiter has to do without the queue."""
+        self.is_possible = not is_too_long(self._prefix + b"00" * _RANDOM_BYTES)
+        """False if the waiter has to do without the queue. Cluster version 1 has a lower limit, which `join` finds."""
 
     async def join(self) -> None:
         """Go to the end of the queue, unless the cluster refuses that, for example because of a quota."""

@@ -77,11 +77,13 @@ async def test_a_list_arrives_line_by_line() -> None:
 
 
 async def test_a_prefix_cannot_contain_another_request() -> None:
-    async with scripted(Script()) as servers:
+    script = Script(b"ERR_CMD_ERR no\r\n", b"ERR_CMD_ERR no\r\n")
+    async with scripted(script) as servers:
         with BulkClient(servers, 10) as client:
             for ask in (client.listing, client.dump):
                 with pytest.raises(BadRequestError):
                     await in_thread(partial(ask, b"a\r\ndelete a"))
+    assert [each.split()[1:] for each in script.requests] == [[b"a%0D%0Adelete%20a"]] * 2
 
 
 FILE_A = b"FILE 1 3 0 a\r\nabc\r\n"

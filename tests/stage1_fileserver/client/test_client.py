@@ -9,6 +9,7 @@ import trio
 from fileserver import client as library
 from fileserver.client import Client, File, ListedFile
 from fileserver.config import Address
+from fileserver.protocol.reply_buffer import LINE_BYTES_MAX
 from fileserver.server.alone import serve_alone
 from tests.stage1_fileserver.client.scripted_server import Script, in_thread, scripted
 
@@ -75,7 +76,7 @@ async def test_missing_file(client: Client) -> None:
     await in_thread(conversation)
 
 
-@pytest.mark.parametrize("name", [b"", b"x" * 251, b"a b", b"a\r\nquit", b"a\0", b"\xff", "a\u2028b", "\udcff"])
+@pytest.mark.parametrize("name", [b"", b"x" * 1025, " " * 1025, b"\xff", b"a\xc3", "\udcff"])
 async def test_invalid_names(client: Client, name: bytes | str) -> None:
     def conversation() -> None:
         with pytest.raises(library.BadRequestError):
@@ -115,7 +116,7 @@ async def test_content_over_the_limit(client: Client) -> None:
         b"ERR_VERSION\r\n",
         b"ERR_NEWS 1\r\n",
         b"ERR_BUSY soon\r\n",
-        b"x" * 10_000,
+        pytest.param(b"x" * LINE_BYTES_MAX, id="endless line"),
     ],
 )
 async def test_invalid_replies(reply: bytes) -> None:

@@ -50,7 +50,7 @@ async def test_nothing_is_changed_if_a_condition_is_not_met(client: Client) -> N
             changes.write("b", "x")
             changes.cas("a", source_version, "y")
 
-    def write(*names: str) -> None:
+    def write(*names: bytes | str) -> None:
         with client.transaction() as changes:
             for name in names:
                 changes.write(name, "x")
@@ -62,9 +62,9 @@ async def test_nothing_is_changed_if_a_condition_is_not_met(client: Client) -> N
         with pytest.raises(VersionError, match=f"the version of a is {version}") as caught:
             move(99)
         assert pickle.loads(pickle.dumps(caught.value)).name == "a"
-        with pytest.raises(BadRequestError, match="white space"):
-            write("b", "a\u2003b")  # The server notices this one.
-        with pytest.raises(BadRequestError, match="1 to 250 bytes"):
+        with pytest.raises(BadRequestError, match="UTF-8"):
+            write("b", b"a\xc3")  # The server notices this one.
+        with pytest.raises(BadRequestError, match="1 to 1024 bytes"):
             write("b", "")
         assert [file.text_name for file in client.list()] == ["a"]
 
