@@ -13,7 +13,7 @@ import signal
 import sys
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from typing import Any
+from typing import Any, Final
 
 import click
 from click.core import ParameterSource
@@ -32,22 +32,36 @@ from fileserver.cli.common import (
 from fileserver.cli.fs_commands import status_table
 from fileserver.cli.fs_commands.backup import backup, copy, restore
 from fileserver.cli.fs_commands.certificates import certificates
-from fileserver.cli.fs_commands.connection import bulk_client, connected, tls_for
+from fileserver.cli.fs_commands.completion import complete, complete_name, completion
+from fileserver.cli.fs_commands.connection import connected, tls_for
 from fileserver.cli.fs_commands.content import takes_content
-from fileserver.cli.fs_commands.errors import EXIT_STATUS, EXIT_UNWRITABLE, explained_errors
+from fileserver.cli.fs_commands.errors import EXIT_STATUS, EXIT_UNWRITABLE
+from fileserver.cli.fs_commands.file_command import FileCommand
 from fileserver.cli.fs_commands.history import log, read_version, revert
 from fileserver.cli.fs_commands.leader import leader
+from fileserver.cli.fs_commands.listing import info, list_files, ls, stat
 from fileserver.cli.fs_commands.lock import lock
 from fileserver.cli.fs_commands.members import members
+from fileserver.cli.fs_commands.organizing import cp, mv, rm
 from fileserver.cli.fs_commands.stop import stop
 from fileserver.cli.fs_commands.sync import get, put
 from fileserver.cli.fs_commands.users import quota, users
 from fileserver.cli.fs_commands.verify import verify
-from fileserver.cli.terminal import is_terminal, visible
+from fileserver.cli.terminal import is_terminal
 from fileserver.config import Address
 from fileserver.local_cluster.registry import default_servers
-from fileserver.protocol.replies import encode_listed_files
 from raftnode.network.tls.files import TlsFiles
+
+SECTIONS: Final = {
+    "Files and folders": ("ls", "put", "get", "cp", "mv", "rm", "info"),
+    "Single files, for scripts": ("read", "write", "append", "cas", "delete", "touch", "stat", "list", "lock"),
+    "History": ("log", "revert"),
+    "Backups": ("backup", "restore", "copy"),
+    "Users and security": ("users", "quota", "certificates"),
+    "The cluster": ("status", "members", "leader", "verify", "stop"),
+    "The shell": ("completion",),
+}
+"""How the help groups the commands."""
 
 
 @contextmanager
@@ -60,27 +74,22 @@ def reader_may_exit() -> Iterator[None]:
         sys.exit(0)
 
 
-class FileCommand(click.Command):
-    """A command for files. Its help shows how to pass content, and a name that begins with a dash."""
-
-    def format_epilog(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
-        """Write examples; see click."""
-        arguments = [each for each in self.params if isinstance(each, click.Argument)]
-        others = [each.human_readable_name for each in arguments[1:] if each.required]
-        examples = []
-        if arguments[-1].name == "content":
-            others.append("< FILE")
-            examples.append((" ".join((ctx.command_path, "NAME", *others)), "Take the content from FILE."))
-        examples.append((" ".join((ctx.command_path, "-- -x", *others)), "Put -- before a name that begins with -."))
-        with formatter.section("Examples"):
-            formatter.write_dl(examples, col_max=40)
-
-
 class FileClient(ProgramGroup):
     """The group of all commands. Output that can't be written has an exit status of its own."""
 
     command_class = FileCommand
     exit_os_error = EXIT_UNWRITABLE
+
+    def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+        """List the commands in their sections; see click."""
+        width = max(map(len, self.commands))
+        for title, names in SECTIONS.items():
+            commands = {name: self.commands[name] for name in names}
+            limit = formatter.width - width - 6
+            with formatter.section(title):
+                formatter.write_dl(
+                    [(name.ljust(width), each.get_short_help_str(limit)) for name, each in commands.items()]
+                )
 
     def make_context(self, *arguments: Any, **options: Any) -> click.Context:
         """Read the options, or print the help; see click."""
@@ -173,6 +182,7 @@ def main(
     context.obj = {"servers": servers, "timeout": timeout, "tls": tls, "user": user or None, "token_file": token_file}
 
 
+NAME = click.argument("name", shell_complete=complete_name)
 EXPIRES = click.option(
     "--expires",
     type=PlainNumber(),
@@ -185,7 +195,7 @@ CONTROL_CHARACTER = re.compile(r"[\x00-\x08\x0e-\x1f\x7f-\x9f]")
 
 
 @main.command()
-@click.argument("name")
+@NAME
 @click.option("--version", type=PlainNumber(), help="Print the file as it was at this version (see log).")
 @click.option("--force", is_flag=True, help="Print to a terminal even if the content isn't text.")
 @click.pass_context
@@ -211,7 +221,7 @@ def is_text(content: bytes) -> bool:
 
 
 @main.command()
-@click.argument("name")
+@NAME
 @takes_content
 @EXPIRES
 @click.pass_context
@@ -222,7 +232,7 @@ def write(context: click.Context, name: str, content: bytes, expires: int) -> No
 
 
 @main.command()
-@click.argument("name")
+@NAME
 @click.argument("version", type=PlainNumber())
 @takes_content
 @EXPIRES
@@ -237,7 +247,7 @@ def cas(context: click.Context, name: str, version: int, content: bytes, expires
 
 
 @main.command()
-@click.argument("name")
+@NAME
 @takes_content
 @click.option(
     "--expires",
@@ -253,7 +263,7 @@ def append(context: click.Context, name: str, content: bytes, expires: int | Non
 
 
 @main.command()
-@click.argument("name")
+@NAME
 @click.argument("version", type=PlainNumber(), required=False)
 @click.pass_context
 def delete(context: click.Context, name: str, version: int | None) -> None:
@@ -263,7 +273,7 @@ def delete(context: click.Context, name: str, version: int | None) -> None:
 
 
 @main.command()
-@click.argument("name")
+@NAME
 @click.argument("seconds", type=PlainNumber())
 @click.pass_context
 def touch(context: click.Context, name: str, seconds: int) -> None:
@@ -273,41 +283,6 @@ def touch(context: click.Context, name: str, seconds: int) -> None:
     """
     with connected(context) as client:
         print(client.touch(os.fsencode(name), seconds))
-
-
-@main.command()
-@click.argument("name")
-@click.pass_context
-def stat(context: click.Context, name: str) -> None:
-    """Print a file's version, size and expiry.
-
-    The size is in bytes, and the expiry is the number of seconds that are left (0: the file never expires).
-    """
-    with connected(context) as client:
-        file = client.stat(os.fsencode(name))
-        print(file.version, file.size_bytes, file.expires_in_seconds)
-
-
-@main.command(name="list")
-@click.argument("prefix", default="")
-@click.pass_context
-def list_files(context: click.Context, prefix: str) -> None:
-    """List the files whose names begin with PREFIX.
-
-    Each file has a line with its name, its version, its size in bytes, and the seconds until it expires (0: never). On
-    a terminal there are headings, and the name comes last.
-    """
-    with explained_errors(), bulk_client(context) as client:
-        pages = client.listing(os.fsencode(prefix))
-        if not is_terminal(sys.stdout):
-            for page in pages:
-                sys.stdout.buffer.write(encode_listed_files(page))
-            sys.stdout.buffer.flush()
-            return
-        click.secho(f"{'version':>12}  {'bytes':>13}  {'expires':>10}  name", bold=True)
-        for name, file in (each for page in pages for each in page.files):
-            expires = f"in {file.exptime(0)} s" if file.deadline_us else "never"
-            print(f"{file.version:>12}  {file.size:>13,}  {expires:>10}  {visible(name.decode('utf-8', 'replace'))}")
 
 
 @main.command(cls=click.Command)
@@ -343,8 +318,8 @@ def status(context: click.Context, as_json: bool) -> None:
 
 for command in (certificates, stop, members, leader, verify, log, revert, lock, backup, restore, copy, users, quota):
     main.add_command(command)
-main.add_command(put)
-main.add_command(get)
+for command in (ls, list_files, info, stat, put, get, mv, cp, rm, completion, complete):
+    main.add_command(command)
 
 if __name__ == "__main__":
     main(prog_name="bin/fs")

@@ -51,6 +51,7 @@ SCENARIOS = {
         given="from pathlib import Path; Path('video.mp4').write_bytes(video := b'frame' * 500_000)",
         then="assert Path('copy.mp4').read_bytes() == video",
     ),
+    ("client.md", "drafts/"): Scenario(after={"letters/to%20do": "call the bank"}, prints="to%20do letters/to do"),
     ("client.md", "client.scan"): Scenario(before={"videos/a": "123", "videos/b": "45", "z": "6"}, prints="5 bytes"),
     ("locks.md", "lock.check()"): Scenario(
         given="shops = ['north', 'south']; close_the_books = lambda shop, version: print(shop, version > 0)",

@@ -23,6 +23,7 @@ from fileserver.backup.saving import save
 from fileserver.cli.common import AddressList, PathOption, discard_output, ended_as_by_interrupt, fail
 from fileserver.cli.fs_commands.connection import administrator, bulk_client, connected
 from fileserver.cli.fs_commands.errors import EXIT_UNWRITABLE, explained_errors
+from fileserver.cli.fs_commands.json_output import JSON, print_json
 from fileserver.cli.terminal import is_terminal, one_line
 from fileserver.client import BadRequestError, NotAppliedError, OutcomeUnknownError, UnreachableError
 from fileserver.config import Address
@@ -134,8 +135,9 @@ def _output_stream(file: str) -> Iterator[BinaryIO]:
 @click.command()
 @click.argument("file", type=PathOption(allow_dash=True))
 @click.option("--check", is_flag=True, help="Only check that FILE is a complete and undamaged backup.")
+@JSON
 @click.pass_context
-def restore(context: click.Context, file: str, check: bool) -> None:
+def restore(context: click.Context, file: str, check: bool, as_json: bool) -> None:
     """Load the backup FILE into a new cluster.
 
     The files get their versions back, and their time to live continues. New versions start far above those in the
@@ -168,6 +170,10 @@ def restore(context: click.Context, file: str, check: bool) -> None:
         fail("this cluster isn't new: a backup can only be restored to a cluster in which nothing was ever changed")
     except OSError as error:
         fail(f"{name}: {error.strerror}")
+    if as_json:
+        users, quotas = len(restored.settings.users), len(restored.settings.quotas)
+        print_json(version=restored.version, files=restored.files, users=users, quotas=quotas)
+        return
     done = "in a good backup" if check else "restored"
     what = f"{_count(restored.files, 'file')}{_counted(restored.settings)}"
     note = "" if restored.settings.users else "; the backup has no users"

@@ -8,21 +8,36 @@ import sys
 import click
 
 from fileserver.cli.common import PlainNumber
+from fileserver.cli.fs_commands.completion import complete_name
 from fileserver.cli.fs_commands.connection import connected
+from fileserver.cli.fs_commands.json_output import JSON, print_json
+from fileserver.cli.fs_commands.listing import describe
 from fileserver.cli.terminal import is_terminal, visible
-from fileserver.client import Client, File, LoggedChange, NoSuchFileError
+from fileserver.client import Client, File, FileInfo, LoggedChange, NoSuchFileError
+from fileserver.client.arguments import encode_name
+from fileserver.model.files import after_edit
 
 _HEADINGS = f"{'version':>12}  {'seconds ago':>11}  {'change':<6}  {'bytes':>13}  {'client':<12}  name"
 _NOBODY = "-"
 
 
 @click.command()
-@click.option("--name", "prefix", default="", metavar="PREFIX", help="Only files whose names begin with PREFIX.")
+@click.option(
+    "--name",
+    "prefix",
+    default="",
+    metavar="PREFIX",
+    shell_complete=complete_name,
+    help="Only files whose names begin with PREFIX.",
+)
 @click.option("--client", "author", metavar="NAME", help="Only changes by this client.")
 @click.option("--since", type=PlainNumber(), metavar="VERSION", help="Only this version and newer ones.")
 @click.option("--follow", is_flag=True, help="Go on with new changes as they are made.")
+@JSON
 @click.pass_context
-def log(context: click.Context, prefix: str, author: str | None, since: int | None, follow: bool) -> None:
+def log(
+    context: click.Context, prefix: str, author: str | None, since: int | None, follow: bool, as_json: bool
+) -> None:
     """List the changes that the cluster remembers, oldest first.
 
     Each has a line with its version, what was done (write, append, delete or expire), the file's name, how many bytes
@@ -30,13 +45,13 @@ def log(context: click.Context, prefix: str, author: str | None, since: int | No
     comes last.
     """
     encoded = os.fsencode(prefix)
-    if is_terminal(sys.stdout):
+    if is_terminal(sys.stdout) and not as_json:
         click.secho(_HEADINGS, bold=True)
     with connected(context) as client:
         news = client.watch(encoded) if follow else None
         last_version = (since or 0) - 1
         for change in client.log(encoded, since=since):
-            _show(change, author)
+            _show(change, author, as_json)
             last_version = change.version
         sys.stdout.flush()
         for new in news or ():
@@ -44,17 +59,27 @@ def log(context: click.Context, prefix: str, author: str | None, since: int | No
                 click.echo("some changes are missing here, because there were too many at once", err=True)
             elif new.version > last_version:
                 last_version = new.version
-                _show(LoggedChange(new.version, new.what, new.name, len(new.content), 0, new.client), author)
+                _show(LoggedChange(new.version, new.what, new.name, len(new.content), 0, new.client), author, as_json)
                 sys.stdout.flush()
 
 
-def _show(change: LoggedChange, author: str | None) -> None:
+def _show(change: LoggedChange, author: str | None, as_json: bool) -> None:
     """Print a line, unless another client than the wanted one has made the change."""
     client = change.client or _NOBODY
     if author is not None and client != author:
         return
     version, what, size_bytes, age_seconds = change.version, change.what, change.size_bytes, change.age_seconds
-    if is_terminal(sys.stdout):
+    if as_json:
+        print_json(
+            version=version,
+            what=what,
+            name=change.name,
+            path=change.path,
+            size=size_bytes,
+            age=age_seconds,
+            client=change.client or None,
+        )
+    elif is_terminal(sys.stdout):
         print(
             f"{version:>12}  {age_seconds:>11,}  {what:<6}  {size_bytes:>13,}  {visible(client):<12}  "
             f"{visible(change.text_name)}"
@@ -65,23 +90,25 @@ def _show(change: LoggedChange, author: str | None) -> None:
 
 
 @click.command()
-@click.argument("name")
+@click.argument("name", shell_complete=complete_name)
 @click.option("--version", type=PlainNumber(), required=True, help="The version to return to (see log).")
 @click.pass_context
 def revert(context: click.Context, name: str, version: int) -> None:
     """Bring back an earlier version of a file.
 
     The file gets the content that it had then and a new version, which is printed. If somebody else changes the file at
-    the same moment, that change is kept, and the exit status is 3. When the file expires stays the same.
+    the same moment, that change is kept, and the exit status is 3. Its expiry and its attributes stay the same,
+    except for mtime and checksums.
     """
     encoded = os.fsencode(name)
     with connected(context) as client:
         try:
-            current = client.stat(encoded)
+            current = describe(client, encoded)
         except NoSuchFileError:
-            current = File(0, 0, 0)
+            current = FileInfo(encoded, 0, 0, 0, None, {})
         content = read_version(client, encoded, version).content
-        print(client.cas(encoded, current.version, content, expires_in_seconds=current.expires_in_seconds))
+        seconds, attributes = current.expires_in_seconds, dict(after_edit(tuple(current.attributes.items())))
+        print(client.cas(encoded, current.version, content, expires_in_seconds=seconds, attributes=attributes))
 
 
 def read_version(client: Client, name: bytes, version: int | None) -> File:
@@ -91,7 +118,7 @@ def read_version(client: Client, name: bytes, version: int | None) -> File:
     except NoSuchFileError:
         if version is None:
             raise
-        raise NoSuchFileError(_explain(client, name.decode("utf-8", "replace"), version)) from None
+        raise NoSuchFileError(_explain(client, encode_name(name).decode("utf-8", "replace"), version)) from None
 
 
 def _explain(client: Client, name: str, version: int) -> str:

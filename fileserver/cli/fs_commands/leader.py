@@ -11,6 +11,7 @@ from fileserver.cli.common import fail
 from fileserver.cli.fs_commands.connection import administrator, connected
 from fileserver.cli.fs_commands.delegation import client_with, valid_everywhere
 from fileserver.cli.fs_commands.errors import EXIT_STATUS
+from fileserver.cli.fs_commands.json_output import JSON, print_json
 from fileserver.cli.fs_commands.members import servers_of
 from fileserver.client import BadRequestError, Client, DeniedError, NotAppliedError
 
@@ -21,8 +22,9 @@ REPEAT_SECONDS: Final = 1.0
 
 @click.command()
 @click.option("--to", type=click.IntRange(1), metavar="ID", help="Let this server lead, and wait until it does.")
+@JSON
 @click.pass_context
-def leader(context: click.Context, to: int | None) -> None:
+def leader(context: click.Context, to: int | None, as_json: bool) -> None:
     """Show the id and the address of the server that leads.
 
     Every change passes through the leader. To shut down or load its machine, let another one lead before. Clients
@@ -39,7 +41,10 @@ def leader(context: click.Context, to: int | None) -> None:
         servers = servers_of(status)
         if status["leader"] not in servers:
             fail("no server leads: /health of each server says why", EXIT_STATUS[NotAppliedError])
-        print(status["leader"], servers[status["leader"]]["client"])
+        if as_json:
+            print_json(id=status["leader"], client=servers[status["leader"]]["client"])
+        else:
+            print(status["leader"], servers[status["leader"]]["client"])
 
 
 def _move(client: Client, to: int, timeout_seconds: float) -> dict[str, Any]:

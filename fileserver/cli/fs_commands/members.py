@@ -14,6 +14,7 @@ from fileserver.cli.fs_commands import first_run
 from fileserver.cli.fs_commands.connection import administrator, connected, tls_for
 from fileserver.cli.fs_commands.delegation import client_with, valid_everywhere
 from fileserver.cli.fs_commands.errors import EXIT_STATUS
+from fileserver.cli.fs_commands.json_output import JSON, print_json
 from fileserver.client import BadRequestError, Client, DeniedError, NotAppliedError, OutcomeUnknownError, VersionError
 from fileserver.config import Address, ConfigError, ServerConfig, parse_servers, server_at
 from fileserver.local_cluster.registry import SERVICE_DIRECTORY
@@ -26,8 +27,9 @@ Servers: TypeAlias = dict[int, dict[str, Any]]
 
 
 @click.group(invoke_without_command=True)
+@JSON
 @click.pass_context
-def members(context: click.Context) -> None:
+def members(context: click.Context, as_json: bool) -> None:
     """Show the servers of the cluster, or change them while it runs.
 
     Without a command, each server has a line with its id, its address, its vote ("joining" and "leaving" while that
@@ -37,6 +39,10 @@ def members(context: click.Context) -> None:
         return
     with connected(context) as client:
         servers = _ask_leader(context, client)
+        if as_json:
+            for server in servers.values():
+                print_json(**server)
+            return
         for server_id, server in servers.items():
             runs = {True: "runs", False: "doesn't answer", None: "-"}[server["alive"]]
             print(f"{server_id:>3}  {server['client']:<21}  {_vote(server):<8}  {runs}")

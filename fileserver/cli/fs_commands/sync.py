@@ -9,6 +9,7 @@ from typing import Any, Final
 import click
 
 from fileserver.cli.common import PathOption
+from fileserver.cli.fs_commands.completion import complete_path
 
 _OPTIONS: Final = (
     click.option("--delete", "deletes", is_flag=True, help="Also delete what the source doesn't have."),
@@ -26,7 +27,7 @@ def _with_options(command: Callable[..., Any]) -> Callable[..., Any]:
 
 @click.command()
 @click.argument("local", type=PathOption())
-@click.argument("path", required=False)
+@click.argument("path", required=False, shell_complete=complete_path)
 @_with_options
 @click.pass_context
 def put(context: click.Context, /, local: str, path: str | None, **options: bool) -> None:
@@ -46,7 +47,7 @@ def put(context: click.Context, /, local: str, path: str | None, **options: bool
 
 
 @click.command()
-@click.argument("path")
+@click.argument("path", shell_complete=complete_path)
 @click.argument("local", type=PathOption(), required=False)
 @_with_options
 @click.option("--follow", "follows", is_flag=True, help="Keep LOCAL up to date until interrupted.")

@@ -9,12 +9,16 @@ from collections.abc import Callable
 from functools import wraps
 from typing import Any
 
+import attrs
 import click
 
 from fileserver.cli.common import PlainNumber, fail
+from fileserver.cli.fs_commands.completion import complete_name
 from fileserver.cli.fs_commands.connection import administrator, connected
+from fileserver.cli.fs_commands.json_output import JSON, print_json
 from fileserver.cli.terminal import is_terminal, visible
 from fileserver.client import BadRequestError, Client
+from fileserver.client.arguments import encode_prefix
 from fileserver.model.users import ANYONE
 from fileserver.server.programs import as_typed
 
@@ -27,6 +31,7 @@ def _prefixes(level: str, meaning: str) -> Any:
         f"--{level}",
         multiple=True,
         metavar="PREFIX",
+        shell_complete=complete_name,
         help=f"Let the user {meaning} files whose names begin with PREFIX.",
     )
 
@@ -69,8 +74,9 @@ def _encoded(prefixes: tuple[str, ...]) -> list[bytes]:
 
 
 @click.group(invoke_without_command=True)
+@JSON
 @click.pass_context
-def users(context: click.Context) -> None:
+def users(context: click.Context, as_json: bool) -> None:
     """List the users with their permissions, or manage them.
 
     PREFIX can be empty, which means all files: '' in a shell. conf/ doesn't include the file conf, nor conf2/x.
@@ -85,6 +91,9 @@ def users(context: click.Context) -> None:
         if is_terminal(sys.stdout) and not found:
             click.echo("there are no users: everybody may do everything", err=True)
         for user in found:
+            if as_json:
+                print_json(**attrs.asdict(user))
+                continue
             for level, prefixes in (("read", user.read), ("write", user.write), ("admin", user.admin)):
                 for prefix in prefixes:
                     print(user.name, level, visible(prefix.decode("utf-8", "replace")) or "''")
@@ -162,12 +171,15 @@ def _bytes(text: str | None) -> int:
 
 
 @click.command()
-@click.argument("prefix", required=False)
+@click.argument("prefix", required=False, shell_complete=complete_name)
 @click.option("--bytes", "size", metavar="SIZE", help="At most this much content, such as 500M; 0: any amount.")
 @click.option("--files", type=PlainNumber(), metavar="N", help="At most this many files; 0: any number.")
 @click.option("--none", "is_none", is_flag=True, help="Remove the quota.")
+@JSON
 @click.pass_context
-def quota(context: click.Context, prefix: str | None, size: str | None, files: int | None, is_none: bool) -> None:
+def quota(
+    context: click.Context, prefix: str | None, size: str | None, files: int | None, is_none: bool, as_json: bool
+) -> None:
     """Limit what all files whose names begin with PREFIX take together, or list all quotas.
 
     Each line of the list has the prefix, the bytes that are used and the maximum, and the same for the number of files.
@@ -177,6 +189,9 @@ def quota(context: click.Context, prefix: str | None, size: str | None, files: i
     with connected(context) as client:
         if prefix is None:
             for each in client.users.quotas():
+                if as_json:
+                    print_json(**attrs.asdict(each))
+                    continue
                 name = visible(each.prefix.decode("utf-8", "replace")) or "''"
                 print(name, each.used_bytes, each.bytes_max, each.used_files, each.files_max)
         elif is_none:
@@ -184,7 +199,7 @@ def quota(context: click.Context, prefix: str | None, size: str | None, files: i
         elif size is None and files is None:
             raise click.UsageError("say what the quota is, with --bytes or --files, or remove it with --none")
         else:
-            _change_quota(client, os.fsencode(prefix), size, files)
+            _change_quota(client, encode_prefix(os.fsencode(prefix)), size, files)
 
 
 def _change_quota(client: Client, prefix: bytes, size: str | None, files: int | None) -> None:

@@ -16,6 +16,7 @@ from fileserver.cli.common import fail
 from fileserver.cli.fs_commands.connection import administrator, auth_for, connected, tls_for
 from fileserver.cli.fs_commands.delegation import valid_everywhere
 from fileserver.cli.fs_commands.errors import EXIT_STATUS
+from fileserver.cli.fs_commands.json_output import JSON, print_json
 from fileserver.cli.fs_commands.members import Servers, servers_of
 from fileserver.client import BadRequestError, Client, ClientError, DeniedError, NotAppliedError
 from fileserver.client.core.servers import Auth
@@ -27,8 +28,9 @@ EXIT_DIFFERENT: Final = 1
 
 
 @click.command()
+@JSON
 @click.pass_context
-def verify(context: click.Context) -> None:
+def verify(context: click.Context, as_json: bool) -> None:
     """Compare the files of all servers, contents included, as they are at one moment.
 
     Clients can go on. A server that differs from the majority stops, because its clients might get wrong contents.
@@ -54,7 +56,10 @@ def verify(context: click.Context) -> None:
             fail(f"only {_names(digests)} could be compared; start {_names(silent)}", EXIT_STATUS[NotAppliedError])
         different = [server for server, each in digests.items() if each != digest]
         refusals = _stop(context, client, {server: servers[server] for server in different}, name, digest)
-    print(f"{_list(digests, digest)} hold the same files ({files})")
+    if as_json:
+        print_json(files=files, same=sorted(digests.keys() - different), different=different, not_compared=silent)
+    else:
+        print(f"{_list(digests, digest)} hold the same files ({files})")
     for server in different:
         if server in refusals:
             click.echo(f"server {server} differs, but still runs ({refusals[server]}): stop it yourself", err=True)

@@ -70,7 +70,7 @@ def test_fs_exit_status(fs: Run) -> None:
     for command in (["read"], ["stat"], ["delete"]):
         done = fs(*command, "fs/status")
         assert (done.returncode, one_line(done)) == (1, "there is no such file: fs/status")
-    assert fs("read", "white space").returncode == 2
+    assert fs("read", "x" * 1025).returncode == 2
     assert invoke("fs", "--servers", "127.0.0.1:1", "write", "x", "y").returncode == 4
 
 

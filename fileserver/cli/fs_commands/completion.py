@@ -1,0 +1,146 @@
+"""Shell completion, including the names of files in the cluster.
+
+Click finds the candidates. Its own scripts can't be used: they fail for a program called ``bin/fs``, put a space after
+a folder, and don't quote.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import sys
+from collections.abc import Callable
+from typing import Final
+
+import click
+from click.core import ParameterSource
+from click.shell_completion import ShellComplete, split_arg_string
+
+from fileserver.cli.fs_commands.connection import connected
+from fileserver.client import FileInfo
+from fileserver.client.arguments import encode_prefix
+from fileserver.model.names import name_of, stem_of
+
+_TIMEOUT_SECONDS: Final = 1.0
+_CURSOR: Final = "\0"
+"""Marks the end of the line, so that the last word exists even if it is empty. No argument can contain it."""
+_LOCAL: Final = "local"
+"""The first line of the output if the shell should complete local files."""
+
+_SCRIPTS: Final = {
+    "bash": r"""
+_quintet_fs() {
+    local lines
+    mapfile -t lines < <("${1/#\~/$HOME}" complete --bash-word="$2" -- "${COMP_LINE:0:COMP_POINT}" \
+        </dev/null 2>/dev/null)
+    COMPREPLY=("${lines[@]:1}")
+    if [[ ${lines[0]-} == local ]]; then
+        compopt -o default
+    elif [[ ${COMPREPLY[0]-} == */ ]]; then
+        compopt -o nospace
+    fi
+}
+complete -F _quintet_fs fs quintet-fs
+""",
+    "zsh": r"""
+_quintet_fs() {
+    local -a lines
+    local line="${words[1,CURRENT-1]} $QIPREFIX$PREFIX"
+    lines=(${(f)"$(${${(Q)words[1]}/#\~/$HOME} complete -- "$line" </dev/null 2>/dev/null)"})
+    if [[ $lines[1] == local ]]; then
+        _files
+    elif (( $#lines > 1 )); then
+        shift lines
+        compadd -S '' -- ${(M)lines:#*/}
+        compadd -- ${lines:#*/}
+    fi
+}
+compdef _quintet_fs fs quintet-fs
+""",
+    "fish": r"""
+function __quintet_fs
+    set -l program (string replace -r '^~' $HOME -- (commandline -opc)[1])
+    set -l lines ($program complete -- (commandline -pc | string collect) </dev/null 2>/dev/null)
+    if test "$lines[1]" = local
+        __fish_complete_path (commandline -ct)
+    else
+        string join \n -- $lines[2..]
+    end
+end
+complete -c fs -f -a '(__quintet_fs)'
+complete -c quintet-fs -f -a '(__quintet_fs)'
+""",
+}
+
+
+@click.command()
+@click.argument("shell", type=click.Choice([*_SCRIPTS]))
+def completion(shell: str) -> None:
+    """Print the script for tab completion in a shell.
+
+    It completes commands, options, and the names of files in the cluster.
+
+    \b
+    bash:  eval "$(bin/fs completion bash)"
+    zsh:   eval "$(bin/fs completion zsh)"     # after compinit
+    fish:  bin/fs completion fish | source
+    """  # noqa: D301 - click needs the backspace
+    click.echo(_SCRIPTS[shell].strip())
+
+
+@click.command(hidden=True)
+@click.argument("line")
+@click.option("--bash-word", help="The end of the line that bash will replace.")
+@click.pass_context
+def complete(context: click.Context, line: str, bash_word: str | None) -> None:
+    """Print "local" or "words", and then the candidates for the last word of a command line."""
+    *words, incomplete = _split(line)
+    program = context.find_root()
+    arguments = [os.path.expanduser(each) for each in words[1:]]
+    items = ShellComplete(program.command, {}, program.command_path, "").get_completions(arguments, incomplete)
+    candidates = [each.value for each in items if each.type == "plain"]
+    kind = _LOCAL if len(candidates) < len(items) else "words"
+    if bash_word is not None:
+        candidates = [*map(_bash_quoting(line, incomplete, bash_word), candidates)]
+    sys.stdout.buffer.write(os.fsencode("".join(f"{each}\n" for each in (kind, *candidates))))
+
+
+def _split(line: str) -> list[str]:
+    *words, last = split_arg_string(line + _CURSOR)
+    return [*words, last.removesuffix(_CURSOR)]
+
+
+def _bash_quoting(line: str, incomplete: str, word: str) -> Callable[[str], str]:
+    """Return a function that turns a candidate into what replaces ``word``. Bash splits at quotes, colons and more."""
+    before = line.removesuffix(word)
+    kept = _split(before)[-1]
+    skipped = len(kept) if incomplete.startswith(kept) else 0
+    is_quoted = len(_split(f"{before}x y")) == len(_split(before))
+    if is_quoted and before.endswith("'"):
+        return lambda candidate: candidate[skipped:].replace("'", r"'\''")
+    special = r'[\\"$`]' if is_quoted else r"[^\w%+,./:=@\x80-\U0010ffff-]"
+    return lambda candidate: re.sub(special, r"\\\g<0>", candidate[skipped:])
+
+
+def complete_name(context: click.Context, _parameter: click.Parameter, incomplete: str) -> list[str]:
+    """Return the names of the files and folders that begin with a word, keeping white space as it was typed."""
+    prefix = encode_prefix(os.fsencode(incomplete))
+    names = (incomplete + each.name.removeprefix(prefix).decode() for each in _entries(context, prefix))
+    return [*filter(str.isprintable, names)]
+
+
+def complete_path(context: click.Context, _parameter: click.Parameter, incomplete: str) -> list[str]:
+    """Return the paths of the files and folders that begin with a word."""
+    paths = (each.path for each in _entries(context, stem_of(name_of(os.fsencode(incomplete)))))
+    return [each for each in paths if each.startswith(incomplete) and each.isprintable()]
+
+
+def _entries(context: click.Context, prefix: bytes) -> tuple[FileInfo, ...]:
+    """List a folder of the cluster that the line names. The scripts hide errors."""
+    program = context.find_root()
+    is_patient = program.get_parameter_source("timeout") is ParameterSource.COMMANDLINE
+    options = program.params if is_patient else program.params | {"timeout": _TIMEOUT_SECONDS}
+    assert program.command.callback is not None, "it sets the options for connections"
+    program.invoke(program.command.callback, **options)
+    with connected(program) as client:
+        return client.dir(prefix)

@@ -1,0 +1,36 @@
+"""The option ``--json``: one object per line, for each thing that a command lists or describes."""
+
+from __future__ import annotations
+
+import json
+import sys
+from typing import Any, Final
+
+import click
+
+from fileserver.cli.terminal import is_terminal
+from fileserver.client import FileInfo
+
+JSON: Final = click.option("--json", "as_json", is_flag=True, help="Print JSON, one object per line.")
+
+
+def print_json(**values: Any) -> None:
+    """Print an object in one line. Bytes become text."""
+    line = json.dumps(values, ensure_ascii=False, default=lambda name: name.decode("utf-8", "replace"))
+    if not line.isprintable() and is_terminal(sys.stdout):
+        line = json.dumps(json.loads(line))
+    sys.stdout.buffer.write(f"{line}\n".encode())
+
+
+def fields_of(file: FileInfo) -> dict[str, Any]:
+    """Return a file or folder as the line protocol's ``dir`` describes it."""
+    names = {"name": file.text_name, "path": file.path}
+    if file.is_folder:
+        return names | {"folder": True}
+    return names | {
+        "version": file.version,
+        "size": file.size_bytes,
+        "expires_in": file.expires_in_seconds or None,
+        "modified": file.modified and f"{file.modified:%Y-%m-%dT%H:%M:%S.%fZ}",
+        "attributes": file.attributes,
+    }

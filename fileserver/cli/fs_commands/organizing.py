@@ -1,0 +1,309 @@
+"""The commands of ``bin/fs`` that move, copy and delete files and folders: ``mv``, ``cp`` and ``rm``.
+
+Each first lists all that it will do, so that it can refuse an impossible request before anything is changed.
+"""
+
+from __future__ import annotations
+
+import os
+import sys
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import suppress
+from typing import Final, Literal, NamedTuple, TypeAlias
+
+import click
+
+from fileserver.cli.common import fail
+from fileserver.cli.fs_commands.completion import complete_name
+from fileserver.cli.fs_commands.connection import connected
+from fileserver.cli.fs_commands.errors import EXIT_STATUS
+from fileserver.cli.fs_commands.json_output import print_json
+from fileserver.cli.fs_commands.listing import print_line
+from fileserver.cli.terminal import one_line
+from fileserver.client import BadRequestError, Client, ClientError, DeniedError, NoSuchFileError, OutcomeUnknownError
+from fileserver.client.arguments import encode_name
+from fileserver.model.commands import BY_PREFIX_FILES_MAX
+from fileserver.model.files import PATH_BYTES_MAX
+from fileserver.model.names import is_too_long
+
+_PART_FILES: Final = 500
+"""The files in one transaction."""
+
+Action: TypeAlias = Literal["move", "copy", "delete"]
+
+
+class _Selection(NamedTuple):
+    """The files that one argument stands for, and where they go."""
+
+    prefix: bytes
+    """The name of the file, or that of the folder with its slash."""
+    names: Sequence[bytes]
+    target: bytes = b""
+    """What replaces the prefix."""
+
+    @property
+    def is_folder(self) -> bool:
+        return self.prefix.endswith(b"/")
+
+    def pairs(self) -> Iterator[tuple[bytes, bytes]]:
+        """Yield each name with its new name."""
+        return ((name, self.target + name[len(self.prefix) :]) for name in self.names)
+
+
+_SOURCES: Final = click.argument("sources", nargs=-1, required=True, metavar="SOURCE...", shell_complete=complete_name)
+_TARGET: Final = click.argument("target", shell_complete=complete_name)
+_RECURSIVE: Final = click.option("-r", "-R", "--recursive", is_flag=True, help="Include folders, with all below them.")
+_DRY_RUN: Final = click.option("-n", "--dry-run", is_flag=True, help="Only list what would be done.")
+_JSON: Final = click.option("--json", "as_json", is_flag=True, help="List what is done as JSON, one file per line.")
+_TARGETS: Final = """\b
+SOURCE TARGET   a/x becomes
+a/x    b        b, or b/x if b is a folder
+a/x    b/       b/x
+a      b        b/x, or b/a/x if b is a folder
+a/     b        b/x
+
+With several sources, TARGET is a folder that gets each of them under its own name."""
+
+
+@click.command(epilog=_TARGETS)
+@_SOURCES
+@_TARGET
+@_DRY_RUN
+@_JSON
+@click.pass_context
+def mv(context: click.Context, sources: Sequence[str], target: str, dry_run: bool, as_json: bool) -> None:
+    """Move or rename files and folders.
+
+    Files keep their dates, attributes and expiry, and replace those with the same name. A folder of up to 5,000 files
+    moves at one instant, and a larger one in parts.
+    """
+    with connected(context) as client:
+        job = _Job(client, "move", dry_run, as_json)
+        job.run(_aimed(client, job.select(sources, _file, _folder), sources, target))
+
+
+@click.command(epilog=_TARGETS)
+@_SOURCES
+@_TARGET
+@_RECURSIVE
+@_DRY_RUN
+@_JSON
+@click.pass_context
+def cp(
+    context: click.Context, sources: Sequence[str], target: str, recursive: bool, dry_run: bool, as_json: bool
+) -> None:
+    """Copy files and folders within the cluster.
+
+    The copies have the same attributes, never expire, and replace files with the same name. For local files use put and
+    get, and for another cluster copy.
+    """
+    with connected(context) as client:
+        job = _Job(client, "copy", dry_run, as_json)
+        job.run(_aimed(client, job.select(sources, *_finders(recursive)), sources, target))
+
+
+@click.command()
+@click.argument("names", nargs=-1, required=True, metavar="NAME...", shell_complete=complete_name)
+@_RECURSIVE
+@click.option("-f", "--force", is_flag=True, help="Ignore names that don't exist.")
+@_DRY_RUN
+@_JSON
+@click.pass_context
+def rm(
+    context: click.Context, names: Sequence[str], recursive: bool, force: bool, dry_run: bool, as_json: bool
+) -> None:
+    """Delete files and folders.
+
+    rm -r test deletes the folder test/, and never test2. A folder of up to 5,000 files is deleted at one instant, and a
+    larger one in parts.
+    """
+    with connected(context) as client:
+        job = _Job(client, "delete", dry_run, as_json)
+        job.run(job.select(names, *_finders(recursive), may_be_missing=force))
+
+
+# What the arguments stand for
+
+Finder: TypeAlias = Callable[[Client, bytes], _Selection | None]
+
+
+def _finders(recursive: bool) -> tuple[Finder, Finder]:
+    return (_folder, _file) if recursive else (_file, _refuse_folder)
+
+
+def _file(client: Client, name: bytes) -> _Selection | None:
+    if name.endswith(b"/"):
+        return None
+    try:
+        client.stat(name)
+    except NoSuchFileError:
+        return None
+    except DeniedError:  # A permission for conf/ doesn't include conf.
+        if _is_folder(client, name):
+            return None
+        raise
+    return _Selection(name, [name])
+
+
+def _folder(client: Client, name: bytes) -> _Selection | None:
+    prefix = _with_slash(name)
+    names = [] if is_too_long(prefix) else [each.name for each in client.list(prefix)]
+    return _Selection(prefix, names) if names else None
+
+
+def _refuse_folder(client: Client, name: bytes) -> None:
+    if _is_folder(client, name):
+        raise BadRequestError(f"{name.decode()} is a folder: add -r to include all its files")
+
+
+def _is_folder(client: Client, name: bytes) -> bool:
+    prefix = _with_slash(name)
+    return not is_too_long(prefix) and next(client.scan(prefix), None) is not None
+
+
+def _with_slash(name: bytes) -> bytes:
+    return name.removesuffix(b"/") + b"/"
+
+
+def _name(argument: str) -> bytes:
+    if not argument:
+        raise BadRequestError("a name is empty, which would stand for all files: name a file or a folder")
+    try:
+        return encode_name(os.fsencode(argument).decode())
+    except UnicodeDecodeError:
+        raise BadRequestError("a name is not valid UTF-8") from None
+
+
+def _aimed(client: Client, selections: Sequence[_Selection], sources: Sequence[str], target: str) -> list[_Selection]:
+    """Give each selection its target. Raises BadRequestError if a file would be lost."""
+    name = _name(target)
+    if target in {".", "./", "..", "../"}:
+        raise BadRequestError(f"there is no current folder for {target} to refer to: give the whole new name")
+    aimed = []
+    for each in selections:
+        if len(sources) > 1:
+            goes_inside = True
+        elif each.is_folder:  # As in rsync, a slash means the contents. So an interrupted command can be repeated.
+            goes_inside = not sources[0].endswith("/") and _is_folder(client, name)
+        else:
+            goes_inside = name.endswith(b"/") or (not _file(client, name) and _is_folder(client, name))
+        new = _with_slash(name) + each.prefix.removesuffix(b"/").rpartition(b"/")[2] if goes_inside else name
+        aimed.append(each._replace(target=_with_slash(new) if each.is_folder else new))
+    _check_overlap(aimed)
+    return aimed
+
+
+def _check_overlap(selections: Sequence[_Selection]) -> None:
+    """Raise BadRequestError unless all old and new names differ, so that the order of the changes doesn't matter."""
+    folders = [each.prefix for each in selections if each.is_folder]
+    sources: set[bytes] = set()
+    for each in selections:
+        if each.target == each.prefix:
+            raise BadRequestError(f"{each.prefix.decode()} is both the source and the target")
+        if around := next(filter(each.target.startswith, folders), None):
+            raise BadRequestError(f"the target {each.target.decode()} is inside the source {around.decode()}")
+        if twice := sources.intersection(each.names):
+            raise BadRequestError(f"{min(twice).decode()} is in two of the sources: name it once")
+        sources.update(each.names)
+    origins: dict[bytes, bytes] = {}
+    for name, new in (pair for each in selections for pair in each.pairs()):
+        if new in sources:
+            raise BadRequestError(f"{name.decode()} would replace the source {new.decode()}: choose another target")
+        if (other := origins.setdefault(new, name)) != name:
+            raise BadRequestError(f"both {other.decode()} and {name.decode()} would become {new.decode()}")
+        if is_too_long(new):
+            raise BadRequestError(f"the new path of {name.decode()} would be longer than {PATH_BYTES_MAX} bytes")
+
+
+# Making the changes
+
+
+class _Job:
+    """One run of a command."""
+
+    def __init__(self, client: Client, action: Action, is_dry_run: bool, as_json: bool) -> None:
+        self._client: Final = client
+        self._action: Final = action
+        self._is_dry_run: Final = is_dry_run
+        self._as_json: Final = as_json
+        self._may_be_missing = False
+        self._done: Final[list[tuple[bytes, bytes]]] = []
+        self._exit_status = 0
+
+    def select(self, arguments: Sequence[str], *finders: Finder, may_be_missing: bool = False) -> list[_Selection]:
+        """Return what the first successful finder finds for each argument. Report missing ones, and go on."""
+        self._may_be_missing = may_be_missing
+        selections = []
+        for name in [*map(_name, arguments)]:
+            if found := next(filter(None, (find(self._client, name) for find in finders)), None):
+                selections.append(found)
+            else:
+                self._report_missing(name)
+        return selections
+
+    def run(self, selections: Sequence[_Selection]) -> None:
+        """Make the changes, and end the program."""
+        try:
+            for selection in selections:
+                self._execute(selection)
+        except ClientError as error:
+            if not self._done:
+                raise
+            with suppress(OSError):
+                self._list_done()
+            total = sum(len(each.names) for each in selections)
+            fail(f"only {len(self._done):,} of {total:,} files are done: {error}", EXIT_STATUS[OutcomeUnknownError])
+        self._list_done()
+        sys.exit(self._exit_status)
+
+    def _execute(self, selection: _Selection) -> None:
+        pairs = [*selection.pairs()]
+        if self._is_dry_run:
+            self._done.extend(pairs)
+        elif not selection.is_folder:
+            if not self._change(pairs):
+                self._report_missing(selection.prefix)
+        elif self._action == "copy" or len(pairs) > BY_PREFIX_FILES_MAX:
+            if len(pairs) > BY_PREFIX_FILES_MAX:
+                _warn(f"{selection.prefix.decode()} has {len(pairs):,} files: they are done in parts, not all at once")
+            for start in range(0, len(pairs), _PART_FILES):
+                self._change(pairs[start : start + _PART_FILES])
+        else:
+            if self._action == "move":
+                self._client.rename_all(selection.prefix, selection.target)
+            else:
+                self._client.delete_all(selection.prefix)
+            self._done.extend(pairs)
+
+    def _change(self, pairs: Sequence[tuple[bytes, bytes]]) -> bool:
+        """Change files, except for those that have gone since they were listed. Return whether there were any."""
+        try:
+            with self._client.transaction() as transaction:
+                for name, new in pairs:
+                    if self._action == "delete":
+                        transaction.delete(name)
+                    else:
+                        (transaction.rename if self._action == "move" else transaction.copy)(name, new)
+        except NoSuchFileError:
+            half = len(pairs) // 2
+            return half > 0 and self._change(pairs[:half]) | self._change(pairs[half:])
+        self._done.extend(pairs)
+        return True
+
+    def _list_done(self) -> None:
+        """List the changes if that was asked for. This comes last, so that a closed pipe can't interrupt them."""
+        for name, new in self._done if self._as_json or self._is_dry_run else ():
+            names = {"name": name} if self._action == "delete" else {"name": name, "target": new}
+            if self._as_json:
+                print_json(action=self._action, **names)
+            else:
+                print_line(f"{self._action} {b' '.join(names.values()).decode()}")
+
+    def _report_missing(self, name: bytes) -> None:
+        if not self._may_be_missing:
+            _warn(f"there is no such file or folder: {name.decode()}")
+            self._exit_status = EXIT_STATUS[NoSuchFileError]
+
+
+def _warn(message: str) -> None:
+    click.echo(one_line(message, sys.stderr), err=True)

@@ -1,0 +1,198 @@
+"""``bin/fs ls``, ``info``, ``mv``, ``cp`` and ``rm``, and ``--json``."""
+
+import json
+import re
+import shlex
+import socket
+
+import pytest
+
+from fileserver.cli import fs as program
+from fileserver.client import Client, name_of
+from fileserver.model.commands import BY_PREFIX_FILES_MAX
+from tests.project.running import one_line
+
+TREE = ("a/b/b/x", "a/b/x", "a/e/", "a/x", "a2/x", "d/y", "f", "g h", "g%20h")
+
+
+@pytest.fixture
+def client(alone):
+    """A client of a server that has just the `TREE`. The content of each file is its path."""
+    with Client([alone]) as ours:
+        for entry in ours.dir():
+            ours.delete_all(entry.name) if entry.is_folder else ours.delete(entry.name)
+        for path in TREE:
+            ours.write(name_of(path), "" if path.endswith("/") else path)
+        yield ours
+
+
+def files(client):
+    return {each.path: client.read(each.name).content.decode() for each in client.list()}
+
+
+def lines(done):
+    assert (done.returncode, done.stderr) == (0, b"")
+    return done.stdout.decode().splitlines()
+
+
+def objects(done):
+    return [*map(json.loads, lines(done))]
+
+
+def fill(client, folder, count):
+    for start in range(0, count, 1000):
+        with client.transaction() as changes:
+            for number in range(start, min(start + 1000, count)):
+                changes.write(f"{folder}{number}", "")
+
+
+def test_the_help_has_a_section_for_every_command(fs):
+    listed = re.findall(r"^  ([a-z]+)  ", fs("--help").stdout.decode(), re.MULTILINE)
+    assert sorted(listed) == sorted(name for name, each in program.main.commands.items() if not each.hidden)
+
+
+@pytest.mark.usefixtures("client")
+def test_ls(fs):
+    assert lines(fs("ls")) == ["a/", "a2/", "d/", "f", "g%20h", "g%2520h"]
+    assert lines(fs("ls", "a")) == lines(fs("ls", "a/")) == ["b/", "e/", "x"]
+    assert lines(fs("ls", "a/e")) == []
+    assert lines(fs("ls", "g h")) == ["g%20h"]
+    folder, file = lines(fs("ls", "-l", "a/b"))
+    assert folder.split() == ["-", "-", "b/"]
+    assert re.fullmatch(r"5  \d{4}-\d\d-\d\d \d\d:\d\d:\d\d  x", file)
+    for missing in "g", "f/":
+        done = fs("ls", missing)
+        assert (done.returncode, one_line(done)) == (1, f"there is no such file or folder: {missing}")
+
+
+def test_json_describes_files_as_the_protocol_does(fs, client, alone):
+    client.write("a/y z", "12", attributes={"mode": "755"})
+    with socket.create_connection((alone.host, alone.port)) as connection, connection.makefile("rb") as replies:
+        connection.sendall(b"dir a/\r\n")
+        expected = [*map(json.loads, replies.read(int(replies.readline().split()[1])).splitlines())]
+    assert objects(fs("ls", "--json", "a")) == expected
+    for command in "info", "stat", "list":
+        assert objects(fs(command, "--json", "a/y z")) == expected[-1:]
+    assert {"path       a/y z", "size       2 bytes", "attribute  mode=755"} < {*lines(fs("info", "a/y z"))}
+    change = objects(fs("log", "--json", "--name", "a/y z"))[-1]
+    assert (change["what"], change["name"], change["path"], change["size"]) == ("write", "a/y%20z", "a/y z", 2)
+
+
+def test_a_quota_for_a_prefix_with_white_space(fs):
+    fs("quota", "q r/", "--files", "3")
+    fs("quota", "q r/", "--bytes", "1K")
+    assert objects(fs("quota", "--json")) == [
+        {"prefix": "q%20r/", "bytes_max": 1024, "files_max": 3, "used_bytes": 0, "used_files": 0}
+    ]
+
+
+@pytest.mark.parametrize("command", ["mv", "cp -r"])
+@pytest.mark.parametrize(
+    ("arguments", "origins"),
+    [
+        ("f n", {"n": "f"}),
+        ("f a/x", {"a/x": "f"}),
+        ("f d", {"d/f": "f"}),
+        ("a/x n/", {"n/x": "a/x"}),
+        ("'g h' g%2520h 'n m'", {"n m/g h": "g h", "n m/g%20h": "g%20h"}),
+        ("a n", {"n/b/b/x": "a/b/b/x", "n/b/x": "a/b/x", "n/e/": "a/e/", "n/x": "a/x"}),
+        ("a2 d", {"d/a2/x": "a2/x"}),
+        ("a2/ d", {"d/x": "a2/x"}),
+        ("a2/ f d/", {"d/a2/x": "a2/x", "d/f": "f"}),
+        ("a/b/b/ a/", {"a/x": "a/b/b/x"}),
+    ],
+)
+def test_where_files_go(fs, client, command, arguments, origins):
+    before, words = files(client), shlex.split(f"{command} {arguments}")
+    planned = objects(fs(*words, "--dry-run", "--json"))
+    assert {each["target"]: each["name"] for each in planned} == {name_of(a): name_of(b) for a, b in origins.items()}
+    assert files(client) == before
+    assert lines(fs(*words)) == []
+    kept = {path: content for path, content in before.items() if command != "mv" or path not in origins.values()}
+    assert files(client) == kept | {new: before[old] for new, old in origins.items()}
+
+
+@pytest.mark.parametrize(
+    ("arguments", "gone"),
+    [
+        ("f 'g h'", {"f", "g h"}),
+        ("-r a", {"a/b/b/x", "a/b/x", "a/e/", "a/x"}),
+        ("-r a/b/ f a/e", {"a/b/b/x", "a/b/x", "f", "a/e/"}),
+        ("-rf g f/ d", {"d/y"}),
+    ],
+)
+def test_rm(fs, client, arguments, gone):
+    words = ["rm", *shlex.split(arguments)]
+    assert {*lines(fs(*words, "--dry-run"))} == {f"delete {name_of(path)}" for path in gone}
+    assert files(client).keys() == {*TREE}
+    assert lines(fs(*words)) == []
+    assert files(client).keys() == {*TREE} - gone
+
+
+@pytest.mark.parametrize(
+    ("command", "why"),
+    [
+        ("rm f a", "add -r"),
+        ("rm a/", "add -r"),
+        ("cp a n", "add -r"),
+        ("rm -r f ''", "empty"),
+        ("mv '' n", "empty"),
+        ("mv a/ ''", "empty"),
+        ("mv a/x .", "no current folder"),
+        ("mv f f", "both the source and the target"),
+        ("mv a/x a", "both the source and the target"),
+        ("mv a a/b", "inside the source"),
+        ("cp -r a/ a/n/", "inside the source"),
+        ("mv f d d", "inside the source"),
+        ("mv a/b/ a/", "would replace the source a/b/x"),
+        ("mv a/x a2/x d", "would become d/x"),
+        ("mv a a/x d", "two of the sources"),
+        pytest.param(f"mv f a {'n' * 1020}", "longer than 1024", id="too long"),
+    ],
+)
+def test_a_refused_command_changes_nothing(fs, client, command, why):
+    before = client.list()
+    done = fs(*shlex.split(command))
+    assert done.returncode == 2
+    assert why in one_line(done)
+    assert client.list() == before
+
+
+def test_a_missing_name_does_not_stop_the_others(fs, client):
+    done = fs("rm", "g", "f")
+    assert (done.returncode, one_line(done)) == (1, "there is no such file or folder: g")
+    assert files(client).keys() == {*TREE} - {"f"}
+
+
+def test_a_file_and_a_folder_with_one_name_are_kept_apart(fs, client):
+    client.write("d", "file")
+    assert lines(fs("mv", "--dry-run", "d", "n")) == ["move d n"]
+    assert lines(fs("rm", "--dry-run", "-r", "d")) == ["delete d/y"]
+
+
+def test_large_folders_are_done_in_parts(fs, client):
+    count = BY_PREFIX_FILES_MAX + 1
+    fill(client, "big/", count)
+    for *command, left in ("mv", "big", "moved", count), ("rm", "-r", "moved", 0):
+        done = fs(*command)
+        assert done.returncode == 0
+        assert "5,001 files: they are done in parts" in one_line(done)
+        assert (len(client.list("big/")), len(client.list("moved/"))) == (0, left)
+
+
+def test_a_command_that_fails_halfway_says_so(fs, client):
+    fill(client, "many/", 600)
+    client.users.set_quota("small/", files_max=550)
+    done = fs("cp", "-r", "many", "small")
+    client.users.set_quota("small/")
+    assert done.returncode == 5
+    assert one_line(done).startswith(f"only {len(client.list('small/'))} of 600 files are done: the quota")
+
+
+def test_revert_brings_back_replaced_content(fs, client):
+    version = client.stat("g h").version
+    client.write("new", "other", attributes={"content-type": "text/plain", "mtime": "1"})
+    fs("mv", "new", "g h")
+    assert fs("revert", "g h", "--version", str(version)).returncode == 0
+    assert client.read("g h").content == b"g h"
+    assert client.info("g h").attributes == {"content-type": "text/plain"}
