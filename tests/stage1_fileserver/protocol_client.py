@@ -13,6 +13,8 @@ import trio
 _SIZE_FIELDS: Final = {
     b"ENTRY": 3,
     b"USERS": 1,
+    b"INFO": 1,
+    b"DIR": 1,
     b"QUOTAS": 1,
     b"CONTENTS": 2,
     b"LIST": 1,

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import hashlib
 import json
+import time
 from pathlib import Path
 
 import pytest
@@ -12,6 +13,7 @@ import trio
 from tests.released_data import ARCHIVES, unpack
 from tests.stage4_cluster.accounts import set_user, signed_in
 from tests.stage4_cluster.conftest import MakeCluster
+from tests.stage4_cluster.dates import date_of_upgrade
 from tests.stage4_cluster.harness import ROOT, Cluster, noise, program_command, program_environment, run_program
 from tests.stage4_cluster.line_client import change, connected
 
@@ -27,7 +29,10 @@ async def test_released_data_opens(make_cluster: MakeCluster, archive: Path) -> 
     cluster.config_file.write_text(configuration)
     expected = json.loads((cluster.directory / "expected.json").read_text())
     files = expected["files"]
+    started = int(time.time())
     await cluster.start()
+    upgraded = await date_of_upgrade(cluster, [*files])
+    assert started <= upgraded <= time.time()
     for server_id in cluster.ids:
         async with connected(cluster.port(server_id)) as client:
             assert list(await client.list()) == list(files)
@@ -45,6 +50,9 @@ async def test_released_data_opens(make_cluster: MakeCluster, archive: Path) -> 
             assert (await client.status())["version"] == expected["version"]
     async with connected(cluster.port(1)) as client:
         assert await client.write("new", b"") == expected["version"] + 1
+    await cluster.stop(*cluster.ids)
+    await cluster.start()
+    assert await date_of_upgrade(cluster, [*files]) == upgraded
     await cluster.same_everywhere()
 
 

@@ -12,9 +12,25 @@ import pytest
 from fileserver.model.versions import SUPPORTED_VERSION
 from tests.stage4_cluster.checkpoints import make_checkpoint
 from tests.stage4_cluster.conftest import MakeCluster
+from tests.stage4_cluster.dates import date_of_upgrade
 from tests.stage4_cluster.harness import QUICK_ELECTIONS, ROOT, Cluster, eventually, run_program
-from tests.stage4_cluster.line_client import connected
+from tests.stage4_cluster.line_client import change, connected
 from tests.stage4_cluster.steady_work import more_than, steady_work
+
+OLD_NAMES = ["old/a%20b", "old/a%2520b", "old/100%", "old/a%41", "old/%FF"]
+NEW_REQUESTS = [
+    b"copy old/a%20b new/copy\r\n",
+    b"rename new/copy new/renamed\r\n",
+    b"rename-all new/ newer/\r\n",
+    b"delete-all newer/\r\n",
+    b'attributes 9\r\n{"a":"b"}\r\n' + change("write", "new/attributes", b""),
+    change("write", "n" * 251, b""),
+]
+
+
+async def replies_to_new_requests(cluster: Cluster) -> list[bytes]:
+    async with connected(cluster.port(1)) as client:
+        return [await client.ask(request) for request in NEW_REQUESTS]
 
 
 async def versions(cluster: Cluster, server_id: int) -> tuple[int, int]:
@@ -42,17 +58,26 @@ async def test_clients_notice_no_upgrade(make_cluster: MakeCluster, previous: Pa
     cluster = make_cluster(3, snapshot_log_bytes=5_000)
     cluster.checkout = previous
     await cluster.start()
+    async with connected(cluster.port(1)) as client:
+        for name in OLD_NAMES:
+            await client.write(name, name.encode())
     with steady_work(cluster, servers=3) as counts:
         for server, checkout in ((1, ROOT), (2, ROOT), (2, previous), (2, ROOT), (3, ROOT)):
             if server == 3:
                 assert await versions(cluster, 1) == await versions(cluster, 2) == (1, SUPPORTED_VERSION)
                 assert b"start server 3 with release 0.3.0 or later" in await compare_wrongly(cluster, 1)
+                for reply in await replies_to_new_requests(cluster):
+                    assert re.match(rb"ERR_CMD_ERR .*start server 3 with release 0.3.0", reply)
             cluster.checkout = checkout
             await cluster.stop(server)
             before = sum(counts)
             await eventually("clients go on", lambda before=before: more_than(counts, before + 30))
             await cluster.start(server)
         await eventually("the cluster version rises", lambda: has_risen(cluster))
+    assert await date_of_upgrade(cluster, OLD_NAMES)
+    assert {reply[:3] for reply in await replies_to_new_requests(cluster)} == {b"OK "}
+    async with connected(cluster.port(3)) as client:
+        assert [(await client.read(name)).content.decode() for name in OLD_NAMES] == OLD_NAMES
     await cluster.same_everywhere()
 
 

@@ -10,6 +10,7 @@ from raftnode.storage.filesystem import OsFileSystem
 from raftnode.storage.storage import Storage, StorageIdentity
 from tests.stage4_cluster.checkpoints import make_checkpoint
 from tests.stage4_cluster.conftest import MakeCluster
+from tests.stage4_cluster.dates import date_of_upgrade
 from tests.stage4_cluster.harness import Cluster, run_program
 from tests.stage4_cluster.line_client import connected
 from tests.stage4_cluster.steady_work import steady_work
@@ -21,13 +22,11 @@ def verify(cluster: Cluster, server: int) -> tuple[int, str]:
     return done.returncode, done.stdout + done.stderr
 
 
-def alter_content(directory: Path, server: int, name: bytes, content: bytes) -> None:
+def alter_file(directory: Path, server: int, name: bytes, **fields) -> None:
     """Change a file in the snapshot of a stopped server, with correct checksums, as a bug or bad memory would."""
     storage, recovered = Storage.open(directory, StorageIdentity("under-test", server), OsFileSystem())
     store, replica = replay(storage.snapshots, recovered.snapshot, recovered.runs)
-    file = store.lookup(name)
-    assert file.size == len(content)
-    store.table.put(name, file._replace(content=content))
+    store.table.put(name, store.lookup(name)._replace(**fields))
     term = recovered.runs[-1].term
     writer = storage.snapshots.create(replica.applied_index, term)
     for chunk in replica.snapshot():
@@ -50,7 +49,7 @@ async def test_a_server_with_another_content_is_found_and_stops(make_cluster: Ma
 
     await cluster.same_everywhere()
     await cluster.stop(other)
-    alter_content(cluster.place(other), other, b"file", b"wrong")
+    alter_file(cluster.place(other), other, b"file", content=b"wrong")
     await cluster.start(other)
     async with connected(cluster.port(other)) as client:
         file = await client.read("file")
@@ -73,6 +72,21 @@ async def test_a_server_with_another_content_is_found_and_stops(make_cluster: Ma
     await cluster.start(other)
     await cluster.same_everywhere()
     assert verify(cluster, other)[0] == 0
+
+
+async def test_a_server_with_another_date_is_found(make_cluster: MakeCluster) -> None:
+    cluster = make_cluster(3)
+    await cluster.start()
+    other = await cluster.follower()
+    async with connected(cluster.port(other)) as client:
+        await client.write("file", b"right")
+    await date_of_upgrade(cluster, ["file"])
+    await cluster.stop(other)
+    alter_file(cluster.place(other), other, b"file", modified_us=1)
+    await cluster.start(other)
+    await cluster.same_everywhere()
+    cluster.expect_end(other)
+    assert f"server {other} differs and has stopped" in verify(cluster, other)[1]
 
 
 async def test_no_server_believes_a_digest_that_the_others_have_not_reported(five: Cluster) -> None:
