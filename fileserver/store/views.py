@@ -23,7 +23,8 @@ from bisect import bisect_right
 from collections.abc import Iterable, Iterator, Mapping
 from functools import partial
 from heapq import merge
-from itertools import accumulate, chain, islice, repeat, takewhile
+from itertools import accumulate, chain, groupby, islice, repeat, takewhile, tee
+from operator import methodcaller
 from typing import Final
 
 import attrs
@@ -225,22 +226,27 @@ class PathView(StoreView):
         return path_of(name) >= self._next_path
 
     def _files(self) -> Iterator[tuple[bytes, File]]:
-        """Yield the files that are still to come. The table must not change meanwhile."""
+        """Return the files that are still to come. The table must not change meanwhile."""
         indexes = (self._names, self._saved_names) if self._saved else (self._names,)
         ranges = [self._range(index, prefix) for prefix in self._prefixes for index in indexes]
-        saved, records, previous = self._saved, self._records, None
-        for name in ranges[0] if len(ranges) == 1 else merge(*ranges, key=path_of):
-            record = saved.get(name) or records[name]
-            if record is not NO_FILE and name != previous:  # A file that has changed is in both indexes.
+        names = ranges[0] if len(ranges) == 1 else merge(*ranges, key=path_of)
+        if self._saved:
+            return self._as_they_were(names)
+        names, keys = tee(names)
+        return zip(names, map(as_file, map(self._records.__getitem__, keys)), strict=True)
+
+    def _as_they_were(self, names: Iterable[bytes]) -> Iterator[tuple[bytes, File]]:
+        for name, _ in groupby(names):  # A file that has changed is in both indexes.
+            record = self._saved.get(name) or self._records[name]
+            if record is not NO_FILE:
                 yield name, as_file(record)
-            previous = name
 
     def _range(self, index: SortedKeyList, prefix: bytes) -> Iterator[bytes]:
         ranges = (
             index.irange_key(max(start, self._next_path), end, inclusive=(True, False))
             for start, end in path_ranges(prefix)
         )
-        return filter(partial(_begins_with, prefix), chain.from_iterable(ranges))
+        return filter(methodcaller("startswith", prefix), chain.from_iterable(ranges))
 
 
 def _begins_with(prefix: bytes, name: bytes) -> bool:
