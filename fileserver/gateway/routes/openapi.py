@@ -8,7 +8,7 @@ from __future__ import annotations
 from typing import Any, Final, TypeAlias
 
 from fileserver import __version__
-from fileserver.model.files import MAX_EXPTIME_SECONDS, NAME_BYTES_MAX
+from fileserver.model.files import MAX_EXPTIME_SECONDS, PATH_BYTES_MAX
 from fileserver.model.users import USER_BYTES_MAX
 
 Json: TypeAlias = dict[str, Any]
@@ -16,24 +16,27 @@ Json: TypeAlias = dict[str, Any]
 _WHOLE: Final[Json] = {"type": "integer", "minimum": 0, "maximum": 10**18 - 1}
 _SECONDS: Final[Json] = {"type": "integer", "minimum": 0, "maximum": MAX_EXPTIME_SECONDS}
 _TEXT: Final[Json] = {"type": "string"}
+_PATH: Final[Json] = {"type": "string", "minLength": 1, "maxLength": PATH_BYTES_MAX}
 _NULLABLE_SECONDS: Final[Json] = {"type": ["integer", "null"], "minimum": 1, "description": "null: never"}
 _TAG: Final = r'((W/)?"[!#-~]*"|[0-9]+)'
 _TAGS: Final[Json] = {"type": "string", "pattern": rf"^(\*|{_TAG}(, {_TAG})*)$"}
 _ANYTHING: Final[Json] = {"*/*": {"schema": {}}}
 _PLAIN: Final[Json] = {"text/plain": {"schema": _TEXT}}
 
+_NAMES: Final[Json] = {"name": {**_TEXT, "description": "the escaped path, as in the line protocol"}, "path": _TEXT}
+_MODIFIED: Final[Json] = {"type": ["string", "null"], "format": "date-time", "description": "null: not known yet"}
 _FILE: Final[Json] = {
     "type": "object",
-    "required": ["name", "version", "size", "expires_in"],
-    "properties": {"name": _TEXT, "version": _WHOLE, "size": _WHOLE, "expires_in": _NULLABLE_SECONDS},
+    "required": ["name", "path", "version", "size", "expires_in", "modified"],
+    "properties": {**_NAMES, "version": _WHOLE, "size": _WHOLE, "expires_in": _NULLABLE_SECONDS, "modified": _MODIFIED},
 }
 _CHANGE: Final[Json] = {
     "type": "object",
-    "required": ["version", "what", "name", "size", "age", "client"],
+    "required": ["version", "what", "name", "path", "size", "age", "client"],
     "properties": {
         "version": _WHOLE,
         "what": {"enum": ["write", "append", "delete", "expire"]},
-        "name": _TEXT,
+        **_NAMES,
         "size": {**_WHOLE, "description": "the bytes that were written or appended"},
         "age": {**_WHOLE, "description": "seconds since the change"},
         "client": {"type": ["string", "null"], "description": "who made it, if known"},
@@ -79,7 +82,7 @@ _PROBLEMS: Final[Json] = {
     "404": _problem("There is no such file or version."),
     "408": _problem("The content stopped arriving."),
     "410": _problem("The history no longer goes back so far."),
-    "412": _problem("The file has another version.", "ETag"),
+    "412": _problem("A condition isn't met.", "ETag"),
     "413": _problem("The file would become too large."),
     "416": _problem("The file is shorter.", "Content-Range"),
     "503": _problem("Overloaded, or without a leader. Nothing was changed; try again.", "Retry-After"),
@@ -107,9 +110,9 @@ def _json(schema: Json) -> Json:
     return {"application/json": {"schema": schema}}
 
 
-def _list_of(name: str, schema: str, others: Json) -> Json:
+def _list_of(name: str, schema: str, others: Json, **optional: Json) -> Json:
     items = {"type": "array", "items": {"$ref": f"#/components/schemas/{schema}"}}
-    return _json({"type": "object", "required": [name, *others], "properties": {name: items, **others}})
+    return _json({"type": "object", "required": [name, *others], "properties": {name: items, **others, **optional}})
 
 
 def _parameter(place: str, name: str, description: str, schema: Json, **others: Any) -> Json:
@@ -120,8 +123,8 @@ _PARAMETERS: Final[Json] = {
     "name": _parameter(
         "path",
         "name",
-        "The name of a file. `/` may be left as it is.",
-        {"type": "string", "minLength": 1, "maxLength": NAME_BYTES_MAX},
+        "The path of a file. `/` may be left as it is.",
+        _PATH,
         required=True,
     ),
     "version": _parameter("query", "version", "Read the file as this change left it.", _WHOLE),
@@ -142,10 +145,19 @@ _PARAMETERS: Final[Json] = {
         "header", "If-None-Match", "Only if the file has none of these versions; `*`: if it doesn't exist.", _TAGS
     ),
     "Range": _parameter("header", "Range", "The part of the file to return.", _TEXT),
-    "If-Range": _parameter("header", "If-Range", "Ignore Range unless the file has this version.", _TEXT),
-    "prefix": _parameter("query", "prefix", "Only files whose names begin with this.", _TEXT),
+    "If-Range": _parameter("header", "If-Range", "Ignore Range unless the file has this ETag or Last-Modified.", _TEXT),
+    "If-Modified-Since": _parameter("header", "If-Modified-Since", "Only if the file is newer than this date.", _TEXT),
+    "If-Unmodified-Since": _parameter("header", "If-Unmodified-Since", "Only if it isn't newer than this date.", _TEXT),
+    "Destination": _parameter("header", "Destination", "The new URL, such as `/files/new`.", _TEXT, required=True),
+    "Overwrite": _parameter("header", "Overwrite", "`F`: only if the destination doesn't exist.", {"enum": ["T", "F"]}),
+    "delimiter": _parameter("query", "delimiter", "List `folders` instead of the files in them.", {"enum": ["/", ""]}),
+    "format": _parameter(
+        "query", "format", "`zip` returns the files themselves, and takes only `prefix`.", {"enum": ["json", "zip", ""]}
+    ),
+    "deleted_prefix": _parameter("query", "prefix", "The beginning of the paths.", _PATH, required=True),
+    "prefix": _parameter("query", "prefix", "Only files whose paths begin with this.", _TEXT),
     "after_name": _parameter("query", "after", "Only files after this name, such as the last `next`.", _TEXT),
-    "limit": _parameter("query", "limit", "How many files to return at most.", _WHOLE),
+    "limit": _parameter("query", "limit", "How many files and folders to return at most.", _WHOLE),
     "from": _parameter("query", "from", "The first version.", _WHOLE),
     "to": _parameter("query", "to", "The last version.", _WHOLE),
     "client": _parameter("query", "client", "Only changes made by this client.", _TEXT),
@@ -165,12 +177,11 @@ _PARAMETERS: Final[Json] = {
     ),
     "Last-Event-ID": _parameter("header", "Last-Event-ID", "The same; browsers send it after a pause.", _WHOLE),
     "change": _parameter("path", "version", "The version of the change.", _WHOLE, required=True),
-    "key": _parameter(
-        "query", "key", "The name.", {"type": "string", "minLength": 1, "maxLength": NAME_BYTES_MAX}, required=True
-    ),
+    "key": _parameter("query", "key", "The path.", _PATH, required=True),
     "val": _parameter("query", "val", "The content.", _TEXT, required=True),
 }
-_CONDITIONS: Final = ("If-Match", "If-None-Match")
+_CONDITIONS: Final = ("If-Match", "If-None-Match", "If-Unmodified-Since")
+_OF_FILES: Final = ("ETag", "Last-Modified", "Expires-In")
 _BODY: Final[Json] = {"requestBody": {"content": {"application/octet-stream": {"schema": {}}}}}
 _WRITTEN: Final[Json] = {
     "200": {"description": "Changed.", "headers": _headers("ETag")},
@@ -181,11 +192,20 @@ _WRITTEN: Final[Json] = {
 def _read(summary: str, whole: Json) -> Json:
     responses = {
         "200": whole,
-        "206": _ok("A part of it.", _ANYTHING, "ETag", "Content-Range", "Expires-In"),
+        "206": _ok("A part of it.", _ANYTHING, "Content-Range", *_OF_FILES),
         "304": {"description": "The client has this version already.", "headers": _headers("ETag")},
     }
-    parameters = ("version", *_CONDITIONS, "Range", "If-Range")
+    parameters = ("version", *_CONDITIONS, "If-Modified-Since", "Range", "If-Range")
     return _operation(summary, responses, "404", "410", "412", "416", parameters=parameters)
+
+
+def _transfer(summary: str, *headers: str) -> Json:
+    responses = {
+        "201": {"description": "The destination is new.", "headers": _headers(*headers)},
+        "204": {"description": "The destination existed.", "headers": _headers(*headers)},
+    }
+    parameters = ("Destination", "Overwrite", *_CONDITIONS, "Client-Name")
+    return _operation(summary, responses, "404", "412", "504", "507", parameters=parameters)
 
 
 def _probe(summary: str, content: Json) -> Json:
@@ -194,18 +214,31 @@ def _probe(summary: str, content: Json) -> Json:
     return {"get": {"summary": summary, "responses": responses}}
 
 
+_LIST: Final = _list_of(
+    "files",
+    "File",
+    {"next": {"type": ["string", "null"], "description": "the name of the last entry if there are more"}},
+    folders={"type": "array", "items": _TEXT, "description": "their paths, if there is a delimiter"},
+)
 _PATHS: Final[Json] = {
     "/files": {
         "get": _operation(
-            "List files by name",
-            {"200": _ok("The files.", _list_of("files", "File", {"next": {"type": ["string", "null"]}}))},
-            parameters=("prefix", "after_name", "limit"),
+            "List files by path, or download them",
+            {"200": _ok("The files.", {**_LIST, "application/zip": {"schema": {}}})},
+            "404",
+            parameters=("prefix", "after_name", "limit", "delimiter", "format"),
+        ),
+        "delete": _operation(
+            "Delete all files with a prefix",
+            {"204": {"description": "Deleted.", "headers": _headers("File-Count")}},
+            "504",
+            parameters=("deleted_prefix", "Client-Name"),
         ),
     },
     "/files/{name}": {
         "parameters": [{"$ref": "#/components/parameters/name"}],
-        "get": _read("Read a file", _ok("The content.", _ANYTHING, "ETag", "Expires-In")),
-        "head": _read("Look at a file", {"description": "It exists.", "headers": _headers("ETag", "Expires-In")}),
+        "get": _read("Read a file", _ok("The content.", _ANYTHING, *_OF_FILES)),
+        "head": _read("Look at a file", {"description": "It exists.", "headers": _headers(*_OF_FILES)}),
         "put": _operation(
             "Create or replace a file",
             _WRITTEN,
@@ -232,6 +265,11 @@ _PATHS: Final[Json] = {
             *("404", "412", "504"),
             parameters=(*_CONDITIONS, "Client-Name"),
         ),
+        # OpenAPI 3.1 has no place for other methods. This extension is what 3.2 calls additionalOperations.
+        "x-oai-additionalOperations": {
+            "MOVE": _transfer("Rename a file, or a folder if the path ends in /", "ETag", "File-Count"),
+            "COPY": _transfer("Copy a file", "ETag"),
+        },
     },
     "/log": {
         "get": _operation(
@@ -291,6 +329,8 @@ DESCRIPTION: Final[Json] = {
         "responses": _PROBLEMS,
         "headers": {
             "ETag": {"description": "The version, in quotation marks.", "schema": {"type": "string"}},
+            "Last-Modified": {"description": "When the content was last changed.", "schema": _TEXT},
+            "File-Count": {"description": "How many files were moved or deleted.", "schema": _WHOLE},
             "Expires-In": {"description": "Seconds until the file expires.", "schema": _SECONDS},
             "Content-Range": {"description": "Which part it is, and the size of the file.", "schema": _TEXT},
             "Retry-After": {"description": "Seconds.", "schema": _WHOLE},
