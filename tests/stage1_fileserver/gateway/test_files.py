@@ -3,10 +3,13 @@
 from __future__ import annotations
 
 from concurrent.futures import ThreadPoolExecutor
+from datetime import datetime, timedelta
+from email.utils import format_datetime
 from urllib.parse import quote
 
 import pytest
 
+from fileserver.client import Client
 from tests.stage1_fileserver.gateway.web_server import MAX_FILE_BYTES, Web
 
 
@@ -241,6 +244,68 @@ def test_browsers_show_contents_without_running_them(web: Web, content: bytes, m
         assert answer.headers["x-content-type-options"] == "nosniff"
         assert answer.headers["content-security-policy"] == "sandbox; default-src 'none'"
         assert answer.headers["cache-control"] == "no-cache"
+
+
+@pytest.mark.parametrize(
+    ("sent", "served"),
+    [
+        ("application/json", "application/json"),
+        ('text/csv; charset="latin-1"', 'text/csv; charset="latin-1"'),
+        ("application/vnd.openxmlformats-officedocument.x", "application/vnd.openxmlformats-officedocument.x"),
+        *(
+            (each, "text/plain; charset=utf-8")
+            for each in (
+                *("application/x-www-form-urlencoded", "application/octet-stream", "text/plain", "nonsense"),
+                *("TEXT/HTML", "image/svg+xml", "text/xml", "text/javascript", "text/css", "a/b; c=d, text/html"),
+            )
+        ),
+    ],
+)
+def test_a_type_is_served_again_if_it_is_harmless(web: Web, sent: str, served: str) -> None:
+    for content, conditions in ((b"x", {}), (b"x", {"If_Match": "*"}), (b"x" * 500_000, {})):
+        web("PUT", "/files/typed", content, Content_Type=sent, **conditions)
+        for method, headers in (("GET", {}), ("HEAD", {}), ("GET", {"Range": "bytes=0-0"})):
+            assert web(method, "/files/typed", **headers).headers["content-type"] == served
+    web("PUT", "/files/typed", b"\0")
+    assert web("GET", "/files/typed").headers["content-type"] == "application/octet-stream"
+
+
+def test_the_type_is_an_attribute(web: Web) -> None:
+    with Client(f"127.0.0.1:{web.client_port}") as client:
+        for sent, kept in (("text/html", {"content-type": "text/html"}), ("application/x-www-form-urlencoded", {})):
+            web("PUT", "/files/attribute", b"x", Content_Type=sent)
+            assert client.info("attribute").attributes == kept
+        client.write("attribute", b"x", attributes={"content-type": "a/b;\r\nSet-Cookie: ü"})
+    assert web("GET", "/files/attribute").headers["content-type"] == "text/plain; charset=utf-8"
+
+
+def test_conditions_with_dates(web: Web, path: str) -> None:
+    etag = web("PUT", path, b"one").etag
+    date = web("GET", path).headers["last-modified"]
+    modified = datetime.fromisoformat(web("GET", f"/files?prefix={path[7:]}").json["files"][0]["modified"])
+    assert date == format_datetime(modified, usegmt=True) == web("HEAD", path).headers["last-modified"]
+    earlier, later = (format_datetime(modified + timedelta(seconds=each), usegmt=True) for each in (-1, 1))
+    for status, headers in (
+        (304, {"If_Modified_Since": date}),
+        (304, {"If_Modified_Since": modified.ctime()}),
+        (304, {"If_Modified_Since": modified.strftime("%A, %d-%b-%y %H:%M:%S GMT")}),
+        (200, {"If_Modified_Since": earlier}),
+        (200, {"If_Modified_Since": f"{date}, {date}"}),
+        (200, {"If_Modified_Since": "Sun, 99 Nov 2994 08:49:37 GMT"}),
+        (200, {"If_Modified_Since": date, "If_None_Match": '"0"'}),
+        (200, {"If_Unmodified_Since": date}),
+        (200, {"If_Unmodified_Since": "yesterday"}),
+        (412, {"If_Unmodified_Since": earlier, "If_None_Match": etag}),
+        (200, {"If_Unmodified_Since": earlier, "If_Match": etag}),
+        (206, {"Range": "bytes=1-", "If_Range": date}),
+        (200, {"Range": "bytes=1-", "If_Range": earlier}),
+        (200, {"Range": "bytes=1-", "If_Range": later}),
+    ):
+        assert web("GET", path, **headers).status == status, headers
+    for method, query in (("PUT", ""), ("POST", "?append"), ("PATCH", "?expires_in=1"), ("DELETE", "")):
+        assert web(method, path + query, If_Unmodified_Since=earlier).status == 412
+    assert web("PUT", path, b"two", If_Unmodified_Since=date, If_Modified_Since=later).status == 200
+    assert web("PUT", f"{path}2", b"new", If_Unmodified_Since=earlier).status == 201
 
 
 def test_methods(web: Web, path: str) -> None:

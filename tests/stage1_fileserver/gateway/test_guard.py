@@ -16,8 +16,13 @@ def test_pages_of_other_sites_can_neither_read_nor_change_anything(
 ) -> None:
     web("PUT", path, b"secret")
     key = path.removeprefix("/files/")
-    for method, target in (("GET", path), ("PUT", path), ("DELETE", path), ("GET", f"/set?key={key}&val=x")):
-        answer = web(method, target, **headers)
+    for method, target in (
+        *((method, path) for method in ("GET", "PUT", "DELETE", "MOVE", "COPY")),
+        ("GET", f"/set?key={key}&val=x"),
+        ("GET", f"/files?prefix={key}&format=zip"),
+        ("DELETE", f"/files?prefix={key}"),
+    ):
+        answer = web(method, target, Destination=f"{path}2", **headers)
         assert (answer.status, answer.headers["content-type"]) == (403, "application/problem+json")
         assert "pages of other sites" in answer.json["detail"]
         assert "access-control-allow-origin" not in answer.headers
@@ -41,7 +46,7 @@ def test_the_page_of_one_server_can_use_the_others(web: Web, path: str) -> None:
     )
     assert asked.status == 200
     assert asked.headers["access-control-allow-origin"] == OTHER_SERVER
-    assert "PUT" in asked.headers["access-control-allow-methods"]
+    assert {"PUT", "MOVE", "COPY"} <= {*asked.headers["access-control-allow-methods"].split(", ")}
     assert asked.headers["access-control-allow-headers"] == "if-match,expires-in"
     written = web("PUT", path, b"x", Origin=OTHER_SERVER, Sec_Fetch_Site="same-site")
     assert (written.status, written.headers["access-control-allow-origin"]) == (201, OTHER_SERVER)

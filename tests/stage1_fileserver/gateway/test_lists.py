@@ -3,6 +3,11 @@
 from __future__ import annotations
 
 import socket
+from itertools import count
+from urllib.parse import quote
+
+from hypothesis import given, settings
+from hypothesis import strategies as st
 
 from tests.stage1_fileserver.gateway.web_server import Answer, Web
 
@@ -40,6 +45,45 @@ def test_pages(web: Web) -> None:
     assert names(web("GET", "/files?prefix=pages/&after=a&limit=")) == every
     assert names(web("GET", "/files?prefix=pages/&after=q")) == []
     assert web("GET", "/files?limit=-1").status == web("GET", "/files?limit=x").status == 400
+
+
+PATHS = st.lists(st.sampled_from(["%", "2", "0", "25", "%20", " ", "/", "\n", "!", "..", "é", "\xa0"]), max_size=4).map(
+    "".join
+)
+FOLDERS = count()
+
+
+@settings(max_examples=60, deadline=None)
+@given(st.sets(PATHS, min_size=3, max_size=12), st.integers(0, 3), st.sampled_from(["", "/"]), st.integers(1, 3))
+def test_pages_have_each_entry_once(web: Web, ends: set[str], prefix_length: int, delimiter: str, limit: int) -> None:
+    folder = f"any/{next(FOLDERS)}/"
+    paths, prefix = (
+        [folder + each for each in ends],
+        folder + max(ends, key=lambda end: (len(end), end))[:prefix_length],
+    )
+    web.write(*paths)
+    selected = [path for path in paths if path.startswith(prefix)]
+    folders = {path[:end] for path in selected if delimiter and (end := path.find("/", len(prefix)) + 1)}
+    files = {path for path in selected if not path.startswith(tuple(folders))}
+    found_files, found_folders, after = [], [], ""
+    while after is not None:
+        page = web(
+            "GET", f"/files?prefix={quote(prefix)}&delimiter={delimiter}&limit={limit}&after={quote(after)}"
+        ).json
+        found_files += [file["path"] for file in page["files"]]
+        found_folders += page["folders"] if delimiter else []
+        after = page["next"]
+        assert after is None or len(page["files"]) + len(page.get("folders", ())) == limit
+    assert (found_files, found_folders) == (sorted(files), sorted(folders))
+    assert [change["path"] for change in web("GET", f"/log?prefix={quote(prefix)}").json["changes"]] == selected
+
+
+def test_paths_that_begin_with_white_space(web: Web) -> None:
+    web.write("\0", " a", "!")
+    assert names(web("GET", "/files?limit=3")) == ["%00", "%20a", "!"]
+    for after in ("%20a", "%2520a"):  # A program may pass `next` without encoding it.
+        assert names(web("GET", f"/files?limit=1&after={after}")) == ["!"]
+    assert web("GET", "/files?delimiter=-").status == 400
 
 
 def test_names_and_prefixes_of_any_length(web: Web) -> None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import socket
 from base64 import b64encode
 from collections.abc import Iterator
+from functools import partial
 
 import pytest
 
@@ -40,7 +41,13 @@ def test_without_credentials_nothing_is_allowed(web: Web) -> None:
         ("PUT", "/files/conf/a"),
         ("POST", "/files/conf/a?append"),
         ("DELETE", "/files/conf/a"),
+        ("MOVE", "/files/conf/a"),
+        ("MOVE", "/files/conf/"),
+        ("COPY", "/files/conf/a"),
         ("GET", "/files"),
+        ("GET", "/files?format=zip"),
+        ("DELETE", "/files?prefix=conf/"),
+        ("DELETE", "/files?prefix=conf/%25"),
         ("GET", "/log"),
         ("GET", "/log/1"),
         ("GET", "/watch"),
@@ -48,7 +55,7 @@ def test_without_credentials_nothing_is_allowed(web: Web) -> None:
         ("GET", "/set?key=conf/a&val=1"),
         ("GET", "/delete?key=conf/a"),
     ):
-        answer = web(method, path, b"" if method in ("PUT", "POST") else None)
+        answer = web(method, path, b"" if method in ("PUT", "POST") else None, Destination="/files/new")
         assert answer.status == 401, path
         assert answer.headers["www-authenticate"].startswith("Bearer ")
 
@@ -81,6 +88,23 @@ def test_permissions_of_a_user(web: Web, authorization: str) -> None:
     changes = web("GET", "/log", Authorization=authorization).json["changes"]
     assert {change["name"] for change in changes} == {"conf/a", "conf/anna"}
     assert changes[-1]["client"] == "anna"
+
+
+def test_permissions_apply_to_both_paths_and_to_folders(web: Web) -> None:
+    anna = partial(web, Authorization="Bearer anna.secret")
+    assert anna("COPY", "/files/conf/a", Destination="/files/conf/anna2/a").status == 201
+    for method, source, target in (
+        ("COPY", "other", "conf/anna3"),
+        ("COPY", "conf/a", "conf/b"),
+        ("MOVE", "conf/a", "conf/anna3"),
+        ("MOVE", "conf/anna2/a", "conf/b"),
+        ("MOVE", "conf/anna2/", "conf/"),
+        ("MOVE", "conf/", "conf/anna3/"),
+    ):
+        assert anna(method, f"/files/{source}", Destination=f"/files/{target}").status == 403
+    assert anna("DELETE", "/files?prefix=conf/").status == 403
+    assert b"other" not in anna("GET", "/files?format=zip").body
+    assert anna("DELETE", "/files?prefix=conf/anna2/").headers["file-count"] == "1"
 
 
 def test_one_users_connection_is_never_used_for_another(web: Web) -> None:

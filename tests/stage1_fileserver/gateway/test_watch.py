@@ -150,3 +150,10 @@ def test_with_a_pause_a_watch_sends_the_last_change_of_each_file(web: Web, pause
         ("write", "busy/log", 5),
         ("delete", "busy/gone", 0),
     ]
+
+
+def test_a_prefix_that_ends_like_an_escape(web: Web) -> None:
+    with watching(web, "prefix=percent/1%25") as events:
+        web.write("percent/1 x", "percent/1%20x")
+        data = json.loads(next(event for event in events if "data" in event)["data"])
+    assert (data["name"], data["path"]) == ("percent/1%2520x", "percent/1%20x")
