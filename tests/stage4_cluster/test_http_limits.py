@@ -43,6 +43,8 @@ async def test_each_request_counts_once(make_cluster: MakeCluster) -> None:
         ("POST", "/files/a?append", {"If_Match": "*"}),
         ("PATCH", "/files/a?expires_in=600", {"If_Match": "*"}),
         ("GET", "/files/a", {"Range": "bytes=-1"}),
+        ("COPY", "/files/a", {"Destination": "/files/f/a"}),
+        ("MOVE", "/files/f/", {"Destination": "/files/g/"}),
         ("DELETE", "/files/a", {"If_Match": "*"}),
     )
     with Client(

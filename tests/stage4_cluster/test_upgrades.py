@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 
 from fileserver.model.versions import SUPPORTED_VERSION
+from tests.stage1_fileserver.gateway.web_server import Web
 from tests.stage4_cluster.checkpoints import make_checkpoint
 from tests.stage4_cluster.conftest import MakeCluster
 from tests.stage4_cluster.dates import date_of_upgrade
@@ -79,6 +80,32 @@ async def test_clients_notice_no_upgrade(make_cluster: MakeCluster, previous: Pa
     async with connected(cluster.port(3)) as client:
         assert [(await client.read(name)).content.decode() for name in OLD_NAMES] == OLD_NAMES
     await cluster.same_everywhere()
+
+
+async def test_http_works_before_and_after_the_version_rises(make_cluster: MakeCluster, previous: Path) -> None:
+    cluster = make_cluster(2, **QUICK_ELECTIONS)
+    cluster.checkout = previous
+    await cluster.start()
+    cluster.checkout = ROOT
+    await cluster.stop(1)
+    await cluster.start(1)
+    web = Web(cluster.port(1) + 100, cluster.port(1))
+    for content in (b"x" * 500_000, b"x"):
+        assert web("PUT", "/files/f/a%20b", content, Content_Type="text/csv").status in (200, 201)
+        got = web("GET", "/files/f/a%20b", If_Modified_Since="Fri, 01 Jan 2100 00:00:00 GMT")
+        assert (got.body, got.headers.get("last-modified")) == (content, None)
+    assert [(each["path"], each["modified"]) for each in web("GET", "/files").json["files"]] == [("f/a b", None)]
+    assert web("GET", "/files?delimiter=/").json["folders"] == ["f/"]
+    assert b"a b" in web("GET", "/files?format=zip").body
+    for method, path in (("MOVE", "/files/f/a%20b"), ("MOVE", "/files/f/"), ("DELETE", "/files?prefix=f/")):
+        assert "start server 2 with release 0.3.0" in web(method, path, Destination="/files/b").json["detail"]
+
+    await cluster.stop(2)
+    await cluster.start(2)
+    await eventually("the cluster version rises", lambda: has_risen(cluster))
+    web("PUT", "/files/b", b"x", Content_Type="text/csv")
+    assert web("GET", "/files/b").headers["content-type"] == "text/csv"
+    assert "last-modified" in web("GET", "/files/f/a%20b").headers
 
 
 async def test_the_previous_release_stays_out_once_the_version_has_risen(
