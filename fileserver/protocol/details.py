@@ -24,7 +24,15 @@ JSON_BYTES_MAX: Final = 100_000
 """Enough for the longest name and the most attributes, with all their escapes."""
 _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 _MICROSECOND: Final = timedelta(microseconds=1)
-_to_json: Final = json.JSONEncoder(ensure_ascii=False).encode
+_encode_json: Final = json.JSONEncoder(ensure_ascii=False).encode
+
+
+def _to_json(value: object) -> str:
+    """Return JSON that is one line even for programs that split at Unicode's line separators."""
+    text = _encode_json(value)
+    if text.isascii():
+        return text
+    return text.replace("\x85", r"\u0085").replace("\u2028", r"\u2028").replace("\u2029", r"\u2029")
 
 
 def date_of(date_us: int) -> datetime | None:
@@ -46,10 +54,13 @@ def encode_attributes(attributes: Attributes) -> bytes:
 
 def parse_attributes(encoded: bytes) -> Attributes:
     """Return the attributes in a JSON object. Raises ValueError, which explains the problem."""
+    if encoded == b"{}":
+        return ()
     try:
-        return () if encoded == b"{}" else attributes_of(json.loads(encoded))
-    except (json.JSONDecodeError, UnicodeDecodeError, RecursionError):
-        raise ValueError("the attributes aren't valid JSON") from None
+        values = json.loads(encoded.decode())
+    except (ValueError, RecursionError):
+        raise ValueError("the attributes aren't valid JSON in UTF-8") from None
+    return attributes_of(values)
 
 
 def attributes_of(values: Any) -> Attributes:
@@ -91,7 +102,7 @@ def parse_entry(line: bytes) -> tuple[Name, File]:
             return name, FOLDER
         modified_us = _microseconds(values["modified"]) if values["modified"] else 0
         deadline_us = int(values["expires_in"] or 0) * MICROSECONDS
-        attributes = tuple(sorted(values["attributes"].items()))
+        attributes = attributes_of(values["attributes"]) if values["attributes"] else ()
         return name, File(int(values["version"]), deadline_us, int(values["size"]), b"", attributes, modified_us)
     except (KeyError, TypeError, AttributeError, OverflowError, RecursionError) as error:
         raise ValueError(f"not the description of a file: {error}") from error

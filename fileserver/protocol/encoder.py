@@ -61,12 +61,11 @@ def _plain_write(write: Command, once: RequestId | None) -> list[bytes] | None:
     name, content = write.name, write.content
     if write.exptime or write.attributes or type(content) is not bytes or len(content) > _JOINED_BYTES_MAX:
         return None
-    if type(write) is ImportFile and write.modified_us:
-        return None
     if not _is_plain(name) or (once is not None and not _is_plain(once.client)):
         return None
     if type(write) is ImportFile:  # A restore sends one for each file.
-        return [b"import-file %b %d %d\r\n%b\r\n" % (name, write.version, len(content), content)]
+        date = b"attributes 2 %d\r\n{}\r\n" % write.modified_us if write.modified_us else b""
+        return [b"%bimport-file %b %d %d\r\n%b\r\n" % (date, name, write.version, len(content), content)]
     prefix = b"" if once is None else b"once %b %d " % (once.client, once.number)
     return [b"%bwrite %b %d\r\n%b\r\n" % (prefix, name, len(content), content)]
 

@@ -14,6 +14,8 @@ For example, type the first two lines, and the server answers with the third:
   hello
   OK 1
 
+<name>      a file's path, with %20 for a space; a folder ends in /
+<target>    the new name or prefix; a file that is there is replaced
 <numbytes>  size of the content in bytes, without the line end after it
 <exptime>   seconds until the file expires; 0 means never. Without it a file
             never expires, but append leaves the expiry as it is.
@@ -25,10 +27,13 @@ The same request again gets the same reply, and the change is made once.
 
 Replies:
   OK [<version>]                           the change was made
+  OK <number of files>                     for rename-all and delete-all
   CONTENTS <version> <numbytes> <exptime>  the content is on the next line
   STAT <version> <numbytes> <exptime>
   LIST <numbytes>                          a line for each file follows:
                                            <name> <version> <size> <exptime>
+  INFO <numbytes>                          a JSON object follows
+  DIR <numbytes>                           one for each file and folder follows
   LOG <numbytes>                           a line for each change follows:
                      <version> <what> <name> <numbytes> <seconds ago> <client>
   ERR_FILE_NOT_FOUND                       there is no such file

@@ -29,10 +29,11 @@ from fileserver.protocol.telnet import ESCAPE, match_sequences
 _CR: Final = b"\r"
 _CRLF: Final = b"\r\n"
 _LINE_BYTES_SEARCHED: Final = LINE_BYTES_MAX + len(_CRLF)
+_NO_CHANGE_FOLLOWS: Final = "attributes must be followed by write, cas or copy"
 _match_plain: Final = re.compile(
     rb"""(?:
-        read[ ]([!-~]{1,250})
-        | (?:once[ ]([!-~]{1,64})[ ]([1-9][0-9]{0,17})[ ])?write[ ]([!-~]{1,250})[ ]([0-9]{1,9})
+        read[ ]([!-~]{1,1024})
+        | (?:once[ ]([!-~]{1,64})[ ]([1-9][0-9]{0,17})[ ])?write[ ]([!-~]{1,1024})[ ]([0-9]{1,9})
           (?:[ ]([0-9]{1,9}))?
         | client[ ]([!-~]{1,64})
     )\r?\n""",
@@ -75,6 +76,8 @@ class RequestParser(InputBuffer):
     @property
     def why_incomplete(self) -> str:
         """What is wrong with the request that has begun to arrive if nothing follows."""
+        if self._details and self._rule is None and not self._line and self._position == len(self._data):
+            return _NO_CHANGE_FOLLOWS
         if self._rule is None or self._fault or self._content_bytes > PART_BYTES:
             return "lines and contents must end in CRLF or LF"
         return byte_counts.why_incomplete(self._content_bytes, b"".join(self._pieces) + self._data[self._position :])
@@ -226,11 +229,13 @@ class RequestParser(InputBuffer):
 
 def _with_details(request: Request, details: SetDetails | BadRequest) -> Request:
     """Return a request with the attributes that were sent in front of it."""
-    if isinstance(request, BadRequest) or isinstance(details, BadRequest):
-        return request if isinstance(request, BadRequest) else details  # type: ignore[return-value]
+    if isinstance(request, BadRequest):
+        return request
+    if isinstance(details, BadRequest):
+        return details
     command = request.commands[0] if isinstance(request, Proposal) else None
     if not isinstance(request, Proposal) or not isinstance(command, Write | Cas | Copy | ImportFile):
-        return BadRequest("attributes must be followed by write, cas or copy", False)
+        return BadRequest(_NO_CHANGE_FOLLOWS, False)
     try:
         attributes = with_flags(flags_of(command.attributes), parse_attributes(bytes_of(details.content)))
     except ValueError as error:
@@ -241,4 +246,4 @@ def _with_details(request: Request, details: SetDetails | BadRequest) -> Request
         return BadRequest("only an import can set the date of a file; use the attribute mtime", False)
     elif isinstance(command, Copy):
         command = replace(command, keeps_attributes=False)
-    return Proposal((replace(command, attributes=attributes),), request.once)
+    return Proposal((replace(command, attributes=attributes) if attributes else command,), request.once)

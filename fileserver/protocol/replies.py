@@ -44,6 +44,7 @@ from fileserver.model.errors import (
     Redirect,
     WatchTooSlow,
     WrongVersion,
+    invalid,
 )
 from fileserver.model.events import Event, EventKind
 from fileserver.model.files import MICROSECONDS, File, flags_of, remaining_seconds
@@ -52,6 +53,8 @@ from fileserver.model.users import TOKEN, User
 from fileserver.protocol.details import encode_attributes, encode_entry
 from fileserver.protocol.help import help_text
 
+DIR_BYTES_MAX: Final = 512 << 20
+"""A listing is collected in memory, where its JSON can take many times as much as the files do."""
 OK: Final = b"OK\r\n"
 END: Final = b"END\r\n"
 QUEUED: Final = b"QUEUED\r\n"
@@ -190,6 +193,7 @@ def encode_stream(
     is_dump = isinstance(query, Dump)
     with_details = not isinstance(query, Log) and query.with_details
     collected: list[bytes] = []
+    collected_bytes = 0
     for part in parts:
         match part:
             case None:
@@ -201,6 +205,11 @@ def encode_stream(
                     yield encode_dumped_files(part, with_details=with_details)
                 else:
                     collected.append(_entry_lines(part) if with_details else encode_listed_files(part))
+                    collected_bytes += len(collected[-1])
+                    if with_details and collected_bytes > DIR_BYTES_MAX:
+                        why = f"the listing is larger than {DIR_BYTES_MAX} bytes; get it in parts with dir-page"
+                        yield (encode_error(invalid(why)),)
+                        return
                     yield ()
             case EventPage(events, clock_us):
                 collected.append(b"".join([_log_line(event, clock_us) for event in events]))

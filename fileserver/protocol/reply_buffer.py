@@ -9,8 +9,7 @@ from typing import Final
 from fileserver.model.contents import PART_BYTES
 
 LINE_BYTES_MAX: Final = 100_000
-"""Some lines have a file's attributes."""
-"""The longest line of a reply."""
+"""The longest line of a reply. Some have a file's attributes."""
 _SHOWN_BYTES_MAX: Final = 80
 
 

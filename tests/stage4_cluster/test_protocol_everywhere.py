@@ -232,7 +232,7 @@ ENDS_ARE_KNOWN = (
     b"exit\r\n",
     b"raed a\r\n",
     b"\x00\x01\x02\x03\r\n",
-    b"read " + b"n" * 251 + b"\r\n",
+    b"read " + b"n" * 1025 + b"\r\n",
     b"read \xff\xfe\r\n",
     "read a\u00a0b\r\n".encode(),
     b"delete\r\n",
@@ -251,7 +251,7 @@ ENDS_ARE_KNOWN = (
     b"write a 3 x\r\nabc\r\n",
     b"write a 3 -5\r\nabc\r\n",
     b"write a 3 5 6\r\nabc\r\n",
-    b"write " + b"n" * 251 + b" 3\r\nabc\r\n",
+    b"write " + b"n" * 1025 + b" 3\r\nabc\r\n",
     b"cas a x 3\r\nabc\r\n",
     b"cas a -1 3\r\nabc\r\n",
     b"append a 3 x\r\nabc\r\n",
@@ -271,8 +271,8 @@ ENDS_ARE_UNKNOWN = (
     b"cas a 1\r\n",
     b"cas a 1 -1\r\n",
     b"append a\r\n",
-    b"read " + b"n" * 600 + b"\r\n",
-    b"n" * 501,
+    b"read " + b"n" * 8200 + b"\r\n",
+    b"n" * 8193,
     b"GET / HTTP/1.1\r\n",
 )
 
@@ -297,18 +297,18 @@ async def test_malformed_requests_with_an_unknown_end(client: LineClient, name: 
     assert await client.write(name, b"nothing was carried out") == version + 1
 
 
-async def test_a_line_of_499_bytes_is_accepted(client: LineClient, name: str) -> None:
+async def test_a_line_of_8191_bytes_is_accepted(client: LineClient, name: str) -> None:
     line = b"write %b 2" % name.encode()
-    line = line.replace(b" ", b" " * (499 - len(line) + 1), 1)
-    assert len(line) == 499
+    line = line.replace(b" ", b" " * (8191 - len(line) + 1), 1)
+    assert len(line) == 8191
     version_in(await client.ask(line + b"\r\nok\r\n"))
     assert (await client.ask(b" " + line + b"\r\nok\r\n")).startswith(b"ERR_CMD_ERR ")
     assert await client.is_closed()
 
 
-async def test_a_name_of_250_bytes_is_accepted(client: LineClient) -> None:
-    await client.write("ü" * 125, b"x")
-    await client.delete("ü" * 125)
+async def test_a_path_of_1024_bytes_is_accepted(client: LineClient) -> None:
+    await client.write("ü" * 512, b"x")
+    await client.delete("ü" * 512)
 
 
 async def test_files_expire_on_time_and_each_takes_a_version(five: Cluster) -> None:

@@ -12,6 +12,7 @@ from fileserver.model import commands, queries
 from fileserver.model.commands import Cas, Check, Delete, Proposal, RequestId, Write
 from fileserver.model.contents import PART_BYTES
 from fileserver.model.files import (
+    DATE_US_MAX,
     FLAGS_MAX,
     MAX_EXPTIME_SECONDS,
     MAX_FILE_BYTES_DEFAULT,
@@ -23,11 +24,12 @@ from fileserver.protocol import fields
 from fileserver.protocol.encoder import encode_line, encode_request
 from fileserver.protocol.grammar import RULES, Rule
 from fileserver.protocol.parser import RequestParser
-from fileserver.protocol.requests import Begin, Commit, Control, Request
+from fileserver.protocol.requests import Begin, Commit, Control, Request, SetDetails
 
 ONCE = RequestId(b"me", 7)
 _NAMES = st.text("aZ09/%.é日", min_size=1, max_size=20).map(str.encode)
 _NUMBERS = st.integers(0, VERSION_MAX)
+_ATTRIBUTES = st.dictionaries(st.text(min_size=1, max_size=3), st.text(max_size=3), max_size=3)
 _VALUES: dict[fields.Field, st.SearchStrategy[Any]] = {
     **dict.fromkeys((fields.NAME, fields.CLIENT, fields.WORD, fields.QUOTA_PREFIX), _NAMES),
     **dict.fromkeys((fields.VERSION, fields.COUNT, fields.SERVER_ID), _NUMBERS),
@@ -49,6 +51,12 @@ def requests(draw: st.DrawFn, rule: Rule) -> Request:
     once = draw(st.none() | st.builds(RequestId, _NAMES, st.integers(1, VERSION_MAX))) if rule.once else None
     if rule.flags and once is None:
         values["attributes"] = with_flags(draw(st.integers(0, FLAGS_MAX)))
+    if rule.kind in (Write, Cas, commands.ImportFile, commands.Copy) and draw(st.booleans()):
+        values["attributes"] = tuple(sorted((*values.get("attributes", ()), *draw(_ATTRIBUTES).items())))
+        if rule.kind is commands.Copy:
+            values["keeps_attributes"] = False
+    if rule.kind is commands.ImportFile:
+        values["modified_us"] = draw(st.integers(0, DATE_US_MAX))
     if rule.kind is commands.Append:
         values["size_max"] = MAX_FILE_BYTES_DEFAULT
     if rule.kind is commands.EndImport:
@@ -65,7 +73,7 @@ def parsed(pieces: list[bytes]) -> list[Request]:
     return found
 
 
-@given(st.tuples(*map(requests, RULES.values())))
+@given(st.tuples(*(requests(rule) for rule in RULES.values() if rule.kind is not SetDetails)))
 def test_every_request_survives_the_round_trip(sent: tuple[Request, ...]) -> None:
     assert parsed([piece for request in sent for piece in encode_request(request)]) == [*sent]
 
@@ -82,6 +90,11 @@ def test_every_query_has_a_rule() -> None:
         (Proposal((Write(b"a", b"", 5, with_flags(3)),)), b"flags 3 write a 0 5\r\n\r\n"),
         (queries.Watch(None, b"p", with_content=False), b"follow * p\r\n"),
         (ListFiles(b"p", limit=5), b"page 5 p p\r\n"),
+        (ListFiles(b"p", with_details=True), b"info-page %d p p\r\n" % VERSION_MAX),
+        (
+            Proposal((commands.ImportFile(b"a", b"", 7, modified_us=9),)),
+            b"attributes 2 9\r\n{}\r\nimport-file a 7 0\r\n\r\n",
+        ),
         (ListFiles(limit=5), b"page 5\r\n"),
         (ListFiles(start=b"s"), b"page %d s\r\n" % VERSION_MAX),
     ],
@@ -120,9 +133,8 @@ def test_content_can_be_streamed_after_its_line() -> None:
         (queries.Dump(b"p", with_settings=True), "no form"),
         (Proposal((commands.Flush(),)), "no form"),
         (Proposal((Check(b"a", 1),), ONCE), "once"),
-        (Proposal((Write(b"a", b"", 0, with_flags(1)),), ONCE), "attributes"),
-        (Proposal((Write(b"a", b"", 0, (("type", "text"),)),)), "attributes"),
-        (Proposal((Cas(b"a", b"", 1, 0, with_flags(1)),)), "attributes"),
+        (Proposal((Write(b"a", b"", 0, with_flags(1)),), ONCE), "flags"),
+        (Proposal((Cas(b"a", b"", 1, 0, with_flags(1)),)), "flags"),
     ],
 )
 def test_what_the_server_would_misunderstand_is_refused(request_: Request, why: str) -> None:

@@ -100,7 +100,7 @@ GOOD = [
     (b"\xef\xbb\xbfread x\r\n", Read(b"x")),  # a file that was saved with a byte order mark
     (b"stat a/b\r\n", Stat(b"a/b")),
     (b"list\r\n", ListFiles(b"")),
-    (b"list " + b"n" * 251 + b"\r\n", ListFiles(b"n" * 251)),
+    (b"list " + b"n" * 1025 + b"\r\n", ListFiles(b"n" * 1025)),
     (b"list \xc3\r\n", ListFiles(b"\xc3")),
     (b"list a/\r\n", ListFiles(b"a/")),
     (b"page 20\r\n", ListFiles(b"", b"", 20)),
@@ -162,8 +162,8 @@ GOOD = [
     (b"touch x 9\r\n", change(Touch(b"x", 9))),
     (b"touch x 0\r\n", change(Touch(b"x", 0))),
     ("read é/日本語\r\n".encode(), Read("é/日本語".encode())),
-    (b"read " + b"n" * 250 + b"\r\n", Read(b"n" * 250)),
-    (b"read  " + "é".encode() * 125 + b" \r\n", Read("é".encode() * 125)),
+    (b"read " + b"n" * 1024 + b"\r\n", Read(b"n" * 1024)),
+    (b"read  " + "é".encode() * 512 + b" \r\n", Read("é".encode() * 512)),
 ]
 
 # Faults after which the conversation goes on: the whole request, and a word of the reason.
@@ -209,12 +209,12 @@ RECOVERABLE = [
     (b"cas x -5 3 1 1\nabc\n", "too many"),
     (b"cas x +5 3\r\n\r\n\r\r\n", "version"),
     (b"append x 0 z\r\n\r\n", "exptime"),
-    (b"write " + b"n" * 251 + b" 1\r\n\n\r\n", "longer"),
-    (b"write " + b"n" * 251 + b" 1 z 4\r\n\n\r\n", "too many"),
-    (b"read " + b"n" * 251 + b"\r\n", "longer"),
-    (b"touch " + b"n" * 251 + b" 1\r\n", "longer"),
-    (b"delete " + b"n" * 251 + b" 1\r\n", "longer"),
-    (b"read " + "é".encode() * 126 + b"\r\n", "longer"),
+    (b"write " + b"n" * 1025 + b" 1\r\n\n\r\n", "longer"),
+    (b"write " + b"n" * 1025 + b" 1 z 4\r\n\n\r\n", "too many"),
+    (b"read " + b"n" * 1025 + b"\r\n", "longer"),
+    (b"touch " + b"n" * 1025 + b" 1\r\n", "longer"),
+    (b"delete " + b"n" * 1025 + b" 1\r\n", "longer"),
+    (b"read " + "é".encode() * 513 + b"\r\n", "longer"),
     (b"stat a\tb\r\n", "too many"),
     (b"read a\x08b\r\n", "Backspace"),
     (b"read a\x00b\r\n", "white space"),
@@ -289,11 +289,11 @@ FINAL = [
     (b"write x 3\r\nabc\r\r", "3 bytes announced"),
     (b"write x 4\r\nabc\r\n", "4 bytes announced"),
     (b"write x 3 bad\r\nabcd", "line end"),
-    (b"x" * 500, "longer"),
-    (b"x" * 500 + b"\n", "longer"),
-    (b"x" * 500 + b"\r\n", "longer"),
-    (b"x" * 499 + b"\rx", "longer"),
-    (b"x" * 499 + b"\r\r", "longer"),
+    (b"x" * 8192, "longer"),
+    (b"x" * 8192 + b"\n", "longer"),
+    (b"x" * 8192 + b"\r\n", "longer"),
+    (b"x" * 8191 + b"\rx", "longer"),
+    (b"x" * 8191 + b"\r\r", "longer"),
 ]
 
 
@@ -332,7 +332,7 @@ def test_final_faults_end_the_conversation(data: bytes, word: str) -> None:
 
 @pytest.mark.parametrize(("data", "word"), FINAL)
 def test_final_faults_are_found_by_their_last_byte(data: bytes, word: str) -> None:
-    assert parse(data[:-1]) == [] or b"x" * 500 in data
+    assert parse(data[:-1]) == [] or b"x" * 8192 in data
 
 
 def test_reasons_do_not_repeat_what_the_client_sent() -> None:
@@ -392,9 +392,9 @@ def test_a_client_that_has_only_sent_telnet_options_is_idle() -> None:
 
 
 def test_telnet_options_do_not_count_for_the_length_of_a_line() -> None:
-    line = b"read x".ljust(250) + b"".join(TELNET) * 20 + b" " * 249
+    line = b"read x".ljust(4096) + b"".join(TELNET) * 20 + b" " * 4095
     assert parse(line + b"\r\n") == [Read(b"x")]
-    assert whys(parse(line + b" \r\n")) == [("the line is longer than 499 bytes", True)]
+    assert whys(parse(line + b" \r\n")) == [("the line is longer than 8191 bytes", True)]
 
 
 def test_an_endless_telnet_option_is_not_held() -> None:
@@ -406,14 +406,14 @@ def test_an_endless_telnet_option_is_not_held() -> None:
 
 
 def test_longest_line() -> None:
-    line = b"read x".ljust(499)
+    line = b"read x".ljust(8191)
     assert parse(line + b"\r\n") == parse(line + b"\n") == [Read(b"x")]
     assert parse(line, b"\r", b"\n") == [Read(b"x")]
-    assert whys(parse(line + b" \n")) == whys(parse(line + b" ")) == [("the line is longer than 499 bytes", True)]
+    assert whys(parse(line + b" \n")) == whys(parse(line + b" ")) == [("the line is longer than 8191 bytes", True)]
 
 
 def test_line_limit_does_not_count_what_came_before() -> None:
-    line = b"read x".ljust(499) + b"\r\n"
+    line = b"read x".ljust(8191) + b"\r\n"
     assert len(parse(line * 20)) == 20
     assert len(parse(line + line[:250], line[250:])) == 2
 
@@ -527,7 +527,7 @@ def _outcome(request: Request) -> object:
 
 
 @given(data=_INPUT, cuts=st.lists(st.integers(0, 400), max_size=12))
-@example(data=b"x" * 499 + b"\r\n", cuts=[499, 500])
+@example(data=b"x" * 8191 + b"\r\n", cuts=[8191, 8192])
 @example(data=b"write x 3\r\nabc\r\n", cuts=[5, 14, 15])
 def test_any_bytes_in_any_chunks_lead_to_the_same_requests(data: bytes, cuts: list[int]) -> None:
     places = [0, *sorted(min(cut, len(data)) for cut in cuts), len(data)]

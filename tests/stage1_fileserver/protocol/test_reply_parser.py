@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
-from itertools import pairwise
+from itertools import pairwise, product
 from typing import Any
 
 import pytest
-from hypothesis import given
+from hypothesis import example, given
 from hypothesis import strategies as st
 
 from fileserver.model import answers, errors
@@ -17,7 +18,16 @@ from fileserver.model.commands import Aborted, Delete, Proposal
 from fileserver.model.contents import PART_BYTES
 from fileserver.model.errors import Reason
 from fileserver.model.events import Event, EventKind
-from fileserver.model.files import FLAGS_MAX, MAX_EXPTIME_SECONDS, MICROSECONDS, VERSION_MAX, File, with_flags
+from fileserver.model.files import (
+    DATE_US_MAX,
+    FLAGS_MAX,
+    FOLDER,
+    MAX_EXPTIME_SECONDS,
+    MICROSECONDS,
+    VERSION_MAX,
+    File,
+    with_flags,
+)
 from fileserver.model.queries import Dump, ListFiles, Log, StreamQuery
 from fileserver.model.quotas import Quota
 from fileserver.model.users import LEVELS, User
@@ -31,7 +41,7 @@ from fileserver.protocol.replies import (
     encode_results,
     encode_stream,
 )
-from fileserver.protocol.reply_buffer import MalformedReplyError
+from fileserver.protocol.reply_buffer import LINE_BYTES_MAX, MalformedReplyError
 from fileserver.protocol.reply_parser import HIDDEN_TOKEN, End, HelpText, Item, Queued, ReplyParser, Streamed
 
 NAMES = st.text("aZ09/%.é日", min_size=1, max_size=8).map(str.encode)
@@ -43,11 +53,22 @@ KINDS = st.sampled_from(EventKind)
 CUTS = st.lists(st.integers(0, 200), max_size=10) | st.just(range(200))
 ZERO, EMPTY = st.just(0), st.just(b"")
 
-BARE_FILES = st.builds(File, NUMBERS, TIMES, NUMBERS, EMPTY, st.just(()))
-FILES = CONTENT.flatmap(lambda data: st.builds(File, NUMBERS, TIMES, st.just(len(data)), st.just(data), st.just(())))
+BARE_FILES = st.builds(File, NUMBERS, TIMES, NUMBERS, EMPTY, st.just(()), ZERO)
+FILES = CONTENT.flatmap(
+    lambda data: st.builds(File, NUMBERS, TIMES, st.just(len(data)), st.just(data), st.just(()), ZERO)
+)
 FLAGGED_FILES = st.builds(
     lambda file, flags: file._replace(attributes=with_flags(flags)), FILES, st.integers(0, FLAGS_MAX)
 )
+DETAILED_FILES = st.builds(
+    lambda file, attributes, date_us: file._replace(
+        version=file.version or 1, attributes=tuple(sorted(attributes.items())), modified_us=date_us
+    ),
+    FILES,
+    st.dictionaries(st.text(min_size=1, max_size=3), st.text(max_size=3) | st.just("} @1 {\r\n"), max_size=3),
+    st.integers(0, DATE_US_MAX),
+)
+DESCRIBED_FILES = DETAILED_FILES.map(lambda file: file._replace(content=b""))
 EVENTS = CONTENT.flatmap(
     lambda data: st.builds(Event, NUMBERS, KINDS, NAMES, st.just(len(data)), TIMES, ZERO, OPTIONAL_NAMES, st.just(data))
 )
@@ -57,7 +78,9 @@ USERS = st.builds(User, NAMES, ZERO, st.sampled_from([b"", HIDDEN_TOKEN]), PERMI
 ANSWERS = st.one_of(
     st.just(answers.DONE),
     st.builds(Contents, FILES, ZERO),
-    st.builds(answers.Excerpt, BARE_FILES, ZERO, CONTENT),
+    st.builds(answers.Excerpt, BARE_FILES, ZERO, CONTENT, st.just(False)),
+    st.builds(answers.Excerpt, DESCRIBED_FILES, ZERO, CONTENT, st.just(True)),
+    st.builds(answers.Details, NAMES, DESCRIBED_FILES, ZERO),
     st.builds(answers.Metadata, BARE_FILES, ZERO),
     EVENTS.map(lambda event: answers.Entry(event._replace(deadline_us=0, client=b""))),
     st.builds(answers.Users, st.lists(USERS, max_size=3, unique_by=lambda user: user.name)),
@@ -96,6 +119,7 @@ def rows(items: Sequence[Item]) -> list[Any]:
 
 
 @given(st.lists(ANSWERS, max_size=4), CUTS)
+@example([answers.Users([User(b"anna", 0, HIDDEN_TOKEN, ((LEVELS[0], b"a"),), 5)]), answers.Quotas([])], [])
 def test_answers(sent: list[answers.Answer], cuts: Iterable[int]) -> None:
     assert parse(split([b"".join(split(encode_answer(each), ())) for each in sent], cuts)) == sent
 
@@ -134,6 +158,44 @@ def test_logs(events: list[Event], cuts: Iterable[int]) -> None:
 def test_dumps(files: list[tuple[bytes, File]], settings: bytes, cuts: Iterable[int]) -> None:
     head = DumpHead(9, len(files), settings)
     assert rows(parse(split(stream(Dump(), head, FilePage(files, 0)), cuts))) == [head, *files, End()]
+
+
+@given(st.lists(st.tuples(NAMES, DESCRIBED_FILES | st.just(FOLDER)), max_size=4), CUTS)
+def test_folders(files: list[tuple[bytes, File]], cuts: Iterable[int]) -> None:
+    query = ListFiles(with_details=True, with_folders=True)
+    assert rows(parse(split(stream(query, FilePage(files, 0)), cuts))) == [*files, End()]
+
+
+@given(st.lists(st.tuples(NAMES, DETAILED_FILES), max_size=4), st.integers(0, FLAGS_MAX), CUTS)
+def test_exports(files: list[tuple[bytes, File]], flags: int, cuts: Iterable[int]) -> None:
+    files = [(name, file._replace(attributes=with_flags(flags, file.attributes))) for name, file in files]
+    head = DumpHead(9, len(files))
+    assert rows(parse(split(stream(Dump(with_details=True), head, FilePage(files, 0)), cuts))) == [head, *files, End()]
+
+
+def test_the_longest_description_of_a_file() -> None:
+    keys = ["".join(pair) for pair in product(map(chr, range(128)), repeat=2)]
+    keys.sort(key=lambda key: -len(json.dumps(key)))
+    file = File(1, 0, 0, b"", tuple((key, "") for key in sorted(keys[:4096])), DATE_US_MAX)
+    page = FilePage([(b"%01" * 1024, file)], 0)
+    for query, head in ((ListFiles(with_details=True), ()), (Dump(with_details=True), (DumpHead(1, 1),))):
+        data = stream(query, *head, page)
+        assert rows(parse(split(data, range(0, len(data), 1000)))) == [*head, *page.files, End()]
+
+
+@pytest.mark.parametrize(
+    "reply",
+    [
+        b"INFO 2\r\n{}\r\n",
+        b"INFO 1\r\n{\r\n",
+        b"DIR 3\r\n[]\n\r\n",
+        b'CONTENTS 1 0 0 0 @1 {"a": 1}\r\n\r\n',
+        b"DUMP 1 1\r\nFILE 1 0 0 a @1 {x}\r\n\r\nEND\r\n",
+    ],
+)
+def test_malformed_details(reply: bytes) -> None:
+    with pytest.raises(MalformedReplyError):
+        parse([reply])
 
 
 @pytest.mark.parametrize("files", [0, 5])
@@ -223,7 +285,7 @@ def test_chunks_can_be_fed_ahead() -> None:
         b"OK x\r\n",
         b"OK -1\r\n",
         b"OK " + b"9" * 5000 + b"\r\n",
-        b"x" * 8192,
+        b"x" * LINE_BYTES_MAX,
         b"ERR_NEW\r\n",
         b"ERR_VERSION\r\n",
         b"CONTENTS 1 2\r\n",
@@ -235,7 +297,7 @@ def test_chunks_can_be_fed_ahead() -> None:
         b"STATUS 9999\r\n" + b"[" * 9999 + b"\r\n",
         b"LIST 7\r\na 1 2 3\r\n",
         b"LIST 14\r\na 1 2 3\nb 1 2\n\r\n",
-        b"LIST 99999\r\n" + b"x" * 9000,
+        b"LIST 999999\r\n" + b"x" * (LINE_BYTES_MAX + 1),
         b"USERS 7\r\na boss\n\r\n",
         b"FILE 1 0 0 a\r\n",
         b"DUMP 1 1\r\nEND\r\n",

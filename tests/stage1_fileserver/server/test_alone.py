@@ -143,7 +143,7 @@ async def test_recoverable_errors(client: ProtocolClient, request_: bytes) -> No
         b"write x -1\r\n",
         b"write x 1001\r\n",
         b"write x 3\r\nabcd\r\n",
-        b"read " + b"x" * 500 + b"\r\n",
+        b"read " + b"x" * 8192 + b"\r\n",
     ],
 )
 async def test_final_errors(port: int, client: ProtocolClient, request_: bytes) -> None:

@@ -403,3 +403,11 @@ def test_clients_sign_in_by_their_first_set(server: Server, client: Memcached) -
     )
     assert client.asks(b"get a b\r\n").startswith(b"CLIENT_ERROR")
     assert client.asks(b"set b 0 0 1\r\nx\r\n").startswith(b"CLIENT_ERROR")
+
+
+@pytest.mark.parametrize("server", [2], indirect=True)
+def test_the_longest_key_may_consist_of_characters_that_are_escaped(client: Memcached) -> None:
+    key = b"\x01" * 250
+    assert (
+        client.asks(b"set %b 0 0 1\r\nx\r\nget %b\r\n" % (key, key)) == b"STORED\r\nVALUE %b 0 1\r\nx\r\nEND\r\n" % key
+    )

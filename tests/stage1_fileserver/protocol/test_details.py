@@ -1,0 +1,86 @@
+"""Attributes in front of a change, and the limits of names and numbers in long lines."""
+
+from __future__ import annotations
+
+import json
+
+import pytest
+
+from fileserver.model.commands import Proposal, Write
+from fileserver.model.files import ATTRIBUTES_BYTES_MAX, DATE_US_MAX, VERSION_MAX, File
+from fileserver.model.queries import Read
+from fileserver.protocol.details import JSON_BYTES_MAX, encode_entry
+from fileserver.protocol.parser import RequestParser
+from tests.stage1_fileserver.protocol.test_parser import parse, whys
+
+WRITE = b"write a 1\r\nx\r\n"
+
+
+def attributes(encoded: bytes, date: bytes = b"") -> bytes:
+    return b"attributes %d %b\r\n%b\r\n" % (len(encoded), date, encoded)
+
+
+def test_attributes_belong_to_the_next_change_only() -> None:
+    text = "x" * (ATTRIBUTES_BYTES_MAX - 1)
+    data = attributes(json.dumps({"k": text}).encode()) + WRITE + WRITE
+    expected = [Proposal((Write(b"a", b"x", 0, (("k", text),)),)), Proposal((Write(b"a", b"x"),))]
+    assert parse(data) == parse(*(bytes([byte]) for byte in data)) == expected
+
+
+@pytest.mark.parametrize(
+    ("data", "why"),
+    [
+        *(
+            (attributes(each) + WRITE, "valid JSON")
+            for each in (b"", b"{", b"[" * 9999, b"9" * 5000, "{}".encode("utf-16"))
+        ),
+        *((attributes(each) + WRITE, "are strings") for each in (b"[]", b'{"a": 1}', b"null")),
+        *((attributes(each) + WRITE, "can't be empty") for each in (b'{"": "a"}', b'{"memcached-flags": "x"}')),
+        (attributes(rb'{"a": "\ud800"}') + WRITE, "valid UTF-8"),
+        (attributes(b'{"k": "%b"}' % (b"x" * ATTRIBUTES_BYTES_MAX)) + WRITE, "8193 bytes"),
+        (attributes(b"{}") * 2 + WRITE, "twice"),
+        (attributes(b"{}", b"5") + WRITE, "only an import"),
+        (attributes(b"{}") + b"write a 1 never\r\nx\r\n", "exptime"),
+        *((attributes(b"{}") + each, "must be followed") for each in (b"read a\r\n", b"append a 1\r\nx\r\n")),
+    ],
+    ids=lambda each: each if isinstance(each, str) else "",
+)
+def test_bad_attributes_refuse_their_change_with_one_reply(data: bytes, why: str) -> None:
+    *refused, following = parse(data + b"read b\r\n")
+    ((found, closes),) = whys(refused)
+    assert why in found
+    assert (closes, following) == (False, Read(b"b"))
+
+
+@pytest.mark.parametrize(
+    "line",
+    [attributes(b"{}", b"%d" % (DATE_US_MAX + 1)), b"attributes %d\r\n" % (JSON_BYTES_MAX + 1), b"attributes\r\n"],
+)
+def test_no_change_follows_a_malformed_attributes_line(line: bytes) -> None:
+    assert [closes for _, closes in whys(parse(line + WRITE))] == [True]
+
+
+def test_attributes_alone_are_an_incomplete_request() -> None:
+    parser = RequestParser()
+    parser.feed(attributes(b"{}"))
+    assert (parser.next_requests(9), parser.in_request) == ([], True)
+    assert "must be followed" in parser.why_incomplete
+
+
+def test_the_limit_applies_to_the_path() -> None:
+    assert parse(b"read %b\r\n" % (b"%20" * 1024)) == [Read(b"%20" * 1024)]
+    for name in (b"%20" * 1025, b"%41" * 342):
+        assert whys(parse(b"read %b\r\n" % name)) == [("the path is longer than 1024 bytes", False)]
+
+
+def test_numbers_may_fill_a_line() -> None:
+    nines, zeros = b"9" * 8000, b"0" * 8000
+    lines = [b"read a %b\r\n" % number for number in (nines, zeros, zeros + b"7")]
+    assert parse(*lines) == [Read(b"a", VERSION_MAX), Read(b"a", 0), Read(b"a", 7)]
+    assert [closes for _, closes in whys(parse(b"touch a %b\r\nwrite a %b\r\n" % (nines, nines)))] == [False, True]
+
+
+def test_an_entry_is_one_line_by_any_definition() -> None:
+    entry = encode_entry(b"%C2%85%E2%80%A8%0A", File(1, 0, 0, b"", (("k", "\u2029"),)), 0).decode()
+    assert entry.splitlines() == [entry]
+    assert (json.loads(entry)["path"], json.loads(entry)["attributes"]) == ("\x85\u2028\n", {"k": "\u2029"})
