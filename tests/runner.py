@@ -39,6 +39,7 @@ QUICK = (
 """A single server with all its protocols, Raft, and a cluster of real processes that are killed."""
 COVERED = (
     "tests/stage1_fileserver/service/test_dumps.py",
+    "tests/stage1_fileserver/service/test_folders.py",
     "tests/stage1_fileserver/service/test_past_changes.py",
     "tests/stage1_fileserver/service/test_permissions.py",
     "tests/stage1_fileserver/frontends/test_transactions.py",

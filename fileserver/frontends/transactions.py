@@ -9,8 +9,11 @@ from fileserver.model.errors import Busy, Error, Reason, invalid
 from fileserver.model.files import flags_of
 from fileserver.model.queries import AdminQuery
 from fileserver.protocol.requests import BadRequest, Request
+from fileserver.service.metadata import metadata_bytes_in
 from fileserver.service.upload_memory import UploadMemory
 
+METADATA_BYTES_MAX: Final = 16 << 20
+"""Names and attributes can't be uploaded in pieces. This is enough for the longest ones in every request."""
 _NOT_ALLOWED: Final = "only changes of files and checks can be part of a transaction; end it by commit or abort"
 _MEMORY_FULL: Final = Busy(Reason.UPLOAD_MEMORY_FULL, retry_seconds=5)
 
@@ -18,7 +21,7 @@ _MEMORY_FULL: Final = Busy(Reason.UPLOAD_MEMORY_FULL, retry_seconds=5)
 class Transaction:
     """The changes and checks that one client has queued."""
 
-    __slots__ = ("_commands", "_error", "_max_bytes", "_memory", "size_bytes")
+    __slots__ = ("_commands", "_error", "_max_bytes", "_memory", "_metadata_bytes", "size_bytes")
 
     def __init__(self, memory: UploadMemory, max_bytes: int) -> None:
         """Count the content as upload memory until `close`. It may have ``max_bytes`` in total."""
@@ -26,8 +29,9 @@ class Transaction:
         self._max_bytes: Final = max_bytes
         self._commands: list[Command] = []
         self._error: Error | None = None  # What `commit` returns instead of the proposal.
+        self._metadata_bytes = 0
         self.size_bytes = 0
-        """The size of the queued content."""
+        """The size of the queued content, long names and attributes."""
 
     def add(self, request: Request) -> Error | None:
         """Queue a request, or return why it is refused.
@@ -48,13 +52,18 @@ class Transaction:
             return self._refuse("flags can't be set in a transaction")
         if len(self._commands) >= TRANSACTION_COMMANDS_MAX:
             return self._refuse(f"a transaction has at most {TRANSACTION_COMMANDS_MAX} requests")
-        if self.size_bytes + size > self._max_bytes:
+        if self.size_bytes - self._metadata_bytes + size > self._max_bytes:
             return self._refuse(f"the contents of a transaction have at most {self._max_bytes} bytes")
+        metadata_bytes = metadata_bytes_in(command)
+        if self._metadata_bytes + metadata_bytes > METADATA_BYTES_MAX:
+            return self._refuse("the transaction has too many attributes; split it")
+        size += metadata_bytes
         if size and not self._memory.has_room(self.size_bytes):
             self._error = self._error or _MEMORY_FULL
             return _MEMORY_FULL
         self._commands.append(command)
         self.size_bytes += size
+        self._metadata_bytes += metadata_bytes
         self._memory.take(size)
         return None
 
@@ -70,4 +79,4 @@ class Transaction:
     def close(self) -> None:
         """Stop counting the content."""
         self._memory.release(self.size_bytes)
-        self.size_bytes = 0
+        self.size_bytes = self._metadata_bytes = 0

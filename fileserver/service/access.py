@@ -11,7 +11,20 @@ from collections import Counter
 from collections.abc import Callable, Sequence
 from typing import Final, TypeAlias
 
-from fileserver.model.commands import DECLARATIONS, Aborted, EndImport, Proposal, RemoveUser, Result, SetUser, name_in
+from fileserver.model.commands import (
+    DECLARATIONS,
+    Aborted,
+    Command,
+    Copy,
+    EndImport,
+    Proposal,
+    RemoveUser,
+    Rename,
+    RenameAll,
+    Result,
+    SetUser,
+    name_in,
+)
 from fileserver.model.errors import DENIED, Busy, Denied, Reason
 from fileserver.model.files import MICROSECONDS, Name
 from fileserver.model.queries import SignIn
@@ -28,6 +41,12 @@ _WRONG_TOKEN: Final = Denied(Reason.WRONG_TOKEN)
 def is_operator(caller: Caller) -> bool:
     """Return whether a client has signed in with this server's own token."""
     return caller.author is not None and caller.author.credential == BY_SERVER
+
+
+def _names_in(command: Command) -> dict[str, Name]:
+    if isinstance(command, Copy | Rename | RenameAll):
+        return {"name": command.name, "target": command.target}
+    return {"name": name_in(command)}
 
 
 class AccessControl:
@@ -132,9 +151,10 @@ class AccessControl:
             author, commands = proposal.author, proposal.commands
             if isinstance(result.error if isinstance(result, Aborted) else result, Denied):
                 title = "change" if proposal.is_transaction else DECLARATIONS[type(commands[0])].title
-                name = b"" if proposal.is_transaction else name_in(commands[0])
-                name = result.name_among(commands) if isinstance(result, Aborted) else name
-                self._record("denied", recipient, author, request=title.encode(), name=name)
+                # A reused request number can get the result of a longer transaction.
+                at = result.position if isinstance(result, Aborted) else len(commands) if proposal.is_transaction else 0
+                names = _names_in(commands[at]) if at < len(commands) else {"name": b""}
+                self._record("denied", recipient, author, request=title.encode(), **names)
             elif type(result) is int and not proposal.is_transaction:
                 command = commands[0]
                 if isinstance(command, (SetUser, RemoveUser)):

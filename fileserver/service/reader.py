@@ -82,7 +82,8 @@ class Reader:
                     return found
                 content = part_of(found.file.content, query.start, query.start + query.length)
                 # The history doesn't know the dates of earlier versions.
-                is_current = query.version is None or self._store.lookup(query.name) == found.file
+                current = self._store.lookup(query.name)
+                is_current = current is not None and current.version == found.file.version
                 file = self._store.dated(found.file) if is_current else found.file
                 return Excerpt(file, found.clock_us, content, query.with_details)
             case ReadEntry():

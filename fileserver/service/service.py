@@ -7,9 +7,10 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Final
 
-from fileserver.model.commands import DECLARATIONS, DeleteAll, Proposal, RenameAll, Result
+from fileserver.model.commands import BY_PREFIX_FILES_MAX, DECLARATIONS, DeleteAll, Proposal, RenameAll, Result, Write
 from fileserver.model.contents import PART_BYTES
 from fileserver.model.errors import Error, NotApplied, Reason
+from fileserver.model.files import SHORT_NAME_BYTES_MAX
 from fileserver.model.queries import AdminQuery, Compare, GetStatus, Query, SignIn, Stop
 from fileserver.model.users import OPERATOR
 from fileserver.model.versions import SUPPORTED_VERSION
@@ -17,6 +18,7 @@ from fileserver.service.access import AccessControl, is_operator
 from fileserver.service.backend import Backend
 from fileserver.service.batches import Barrier, ChangeBatch, QueryBatch
 from fileserver.service.caller import Caller
+from fileserver.service.metadata import metadata_bytes_in
 from fileserver.service.reader import Reader
 from fileserver.service.scheduler import BUDGET_MAX, CHANGE_COST, QUERY_COST, REPLICATED_BYTES_PER_COST, Scheduler
 from fileserver.service.streams import Streams
@@ -25,14 +27,19 @@ from fileserver.service.uploads import Uploads
 from fileserver.service.watches import Watches
 
 _MEMORY_REASONS: Final = (Reason.MEMORY_FULL, Reason.MEMORY_FULL_ELSEWHERE)
-_BY_PREFIX: Final = frozenset({RenameAll, DeleteAll})
+_BY_PREFIX: Final = (RenameAll, DeleteAll)
 
 
 def cost_of(proposal: Proposal) -> int:
-    """Return what a proposal costs in a group. Uploads and changes by prefix exceed every budget."""
+    """Return what a proposal costs in a group. One that needs an upload or works on a prefix exceeds every budget."""
     size = proposal.content_bytes
-    if size > PART_BYTES or type(proposal.commands[0]) in _BY_PREFIX:
+    if size > PART_BYTES:
         return BUDGET_MAX + 1
+    for each in proposal.commands:
+        if type(each) is not Write or each.attributes or len(each.name) > SHORT_NAME_BYTES_MAX:  # Spare plain writes.
+            if isinstance(each, _BY_PREFIX):
+                return BUDGET_MAX + 1
+            size += metadata_bytes_in(each)
     return CHANGE_COST + size // REPLICATED_BYTES_PER_COST
 
 
@@ -145,14 +152,20 @@ class Service:
 
     def propose(self, caller: Caller, proposals: Sequence[Proposal]) -> None:
         """Execute proposals in order. One whose content is larger than `PART_BYTES` must be the only one."""
-        author, size, commands = caller.author, 0, 0
+        author, size, commands, metadata_bytes = caller.author, 0, 0, 0
         for proposal in proposals:
             proposal.author = author
             size += proposal.content_bytes
             commands += len(proposal.commands) or 1
+            for each in proposal.commands:
+                if type(each) is not Write or each.attributes or len(each.name) > SHORT_NAME_BYTES_MAX:
+                    metadata_bytes += metadata_bytes_in(each)
+                    if isinstance(each, _BY_PREFIX):
+                        caller.account.cost += CHANGE_COST * min(self.store.count(each.name), BY_PREFIX_FILES_MAX)
         if size > PART_BYTES and len(proposals) == 1:
             self._uploads.add(caller, proposals[0])
         else:
+            size += metadata_bytes
             self._changes.add(caller, proposals, commands, size)
             caller.account.cost += commands * CHANGE_COST + size // REPLICATED_BYTES_PER_COST
 

@@ -9,7 +9,7 @@ slows down every change, and needs memory for files that change before it gets t
 
 from __future__ import annotations
 
-from collections.abc import Generator
+from collections.abc import Generator, Iterator
 from contextlib import closing
 from functools import partial
 from itertools import islice
@@ -23,6 +23,7 @@ from fileserver.model.settings import ClusterSettings
 from fileserver.service.access import AccessControl
 from fileserver.service.backend import Backend
 from fileserver.service.caller import Caller
+from fileserver.service.metadata import metadata_bytes
 from fileserver.service.scheduler import ITEM_COST
 from fileserver.store.views import StoreView
 
@@ -37,6 +38,7 @@ _LOG_PAGE_ITEMS: Final = PAGE_ITEMS // 2
 """An event takes about twice as long as a file."""
 _DETAILS_COST: Final = 4
 """How many times as long a file takes in JSON."""
+_METADATA_BYTES_PER_COST: Final = 100
 _OPENING_COST: Final = 20 * ITEM_COST
 _RETRY_SECONDS: Final = 10
 _TITLES: Final = {ListFiles: "list", Dump: "dump", Log: "log"}
@@ -118,11 +120,23 @@ class Streams:
             while left and (files := read(min(items, left))):
                 left -= len(files)
                 caller.account.cost += cost * len(files)
-                yield FilePage(self._dated(files) if query.with_details else files, clock_us)
+                yield from self._pages(caller, query, FilePage(files, clock_us))
         return None
 
-    def _dated(self, files: list[tuple[Name, File]]) -> list[tuple[Name, File]]:
-        return [(name, self._store.dated(file)) for name, file in files]
+    def _pages(self, caller: Caller, query: ListFiles | Dump, whole: FilePage) -> Iterator[FilePage]:
+        """Add dates to a page if the query asks for them, and split it if its attributes take long to encode."""
+        if not query.with_details:
+            yield whole
+            return
+        page: list[tuple[Name, File]] = []
+        size = 0
+        for count, (name, file) in enumerate(whole.files, 1):
+            page.append((name, self._store.dated(file)))
+            size += metadata_bytes(name, file.attributes)
+            if size >= PAGE_BYTES or count == len(whole.files):
+                caller.account.cost += size // _METADATA_BYTES_PER_COST
+                yield FilePage(page, whole.clock_us)
+                page, size = [], 0
 
     def _log(self, caller: Caller, query: Log, prefixes: tuple[Name, ...]) -> _Pages:
         store, clock_us = self._store, self._backend.clock_us()
@@ -149,7 +163,7 @@ class Streams:
             yield DumpHead(store.version, sum(map(store.count, prefixes)), settings)
             while files := view.next_slice(PAGE_ITEMS, PAGE_BYTES):
                 caller.account.cost += ITEM_COST * len(files)
-                yield FilePage(self._dated(files) if query.with_details else files, clock_us)
+                yield from self._pages(caller, query, FilePage(files, clock_us))
             if view not in self._dumps:
                 yield Busy(Reason.DUMP_TOO_SLOW, retry_seconds=_RETRY_SECONDS)
         finally:

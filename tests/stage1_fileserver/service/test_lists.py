@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+from typing import Any
+
 import pytest
 
 from fileserver.model.commands import Delete, Write
 from fileserver.service.scheduler import BUDGET_MAX, ITEM_COST, PASS_BUDGET
 from fileserver.service.streams import COLLECTED_MAX, PAGE_ITEMS
-from fileserver.store.store import Store
+from fileserver.store.file_table import FileTable
 from fileserver.store.views import StoreView
 from tests.stage1_fileserver.fake_backend import SECOND_US, Client, ManualBackend, Server
 
@@ -25,12 +27,12 @@ def views(monkeypatch: pytest.MonkeyPatch) -> list[StoreView]:
     """All views that any store has opened since the test began."""
     opened: list[StoreView] = []
 
-    def view(store: Store, prefix: bytes = b"", start: bytes = b"") -> StoreView:
-        opened.append(open_view(store, prefix, start))
+    def view(table: FileTable, *arguments: Any) -> StoreView:
+        opened.append(open_view(table, *arguments))
         return opened[-1]
 
-    open_view = Store.view
-    monkeypatch.setattr(Store, "view", view)
+    open_view = FileTable.view_by_path
+    monkeypatch.setattr(FileTable, "view_by_path", view)
     return opened
 
 

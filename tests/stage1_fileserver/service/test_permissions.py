@@ -68,6 +68,13 @@ REQUESTS = {
     b"touch": b"touch other 5",
     b"stat": b"stat other",
     b"range": b"range other 0 1",
+    b"fetch": b"fetch other 0 1",
+    b"info": b"info other",
+    b"dir": b"dir other",
+    b"dir-page": b"dir-page 5 a other",
+    b"info-page": b"info-page 5 a other",
+    b"export": b"export other",
+    b"export-all": b"export-all",
     b"list": b"list other",
     b"page": b"page 5 a other",
     b"dump": b"dump other",
@@ -92,9 +99,18 @@ REQUESTS = {
     b"import-end": b"import-end backup 0\r\n\r\n",
 }
 
+SINCE_VERSION_2 = {
+    b"copy": b"copy other conf/b/x",
+    b"rename": b"rename conf/b/c other",
+    b"rename-all": b"rename-all conf/ conf/b/x/",
+    b"rename-all-new": b"rename-all-new conf/ new/",
+    b"delete-all": b"delete-all conf/",
+    b"attributes": b'attributes 9\r\n{"a":"b"}\r\nwrite other 1\r\nx\r\n',
+}
+
 
 def test_the_requests_below_are_all_there_are() -> None:
-    assert {*REQUESTS, *OPEN_TO_ALL, b"check", b"stop", b"members", b"quotas"} == {*RULES}
+    assert {*REQUESTS, *SINCE_VERSION_2, *OPEN_TO_ALL, b"check", b"stop", b"members", b"quotas"} == {*RULES}
 
 
 @pytest.mark.parametrize("command", REQUESTS)
@@ -106,6 +122,23 @@ def test_other_files_are_out_of_reach(anna: Client, root: Client, command: bytes
         assert ask(anna, REQUESTS[command]) == DENIED
     assert root.backend.store.state_hash() == before
     assert DENIED not in ask(root, REQUESTS[command])
+
+
+@pytest.mark.parametrize("command", SINCE_VERSION_2)
+def test_both_names_need_a_permission(anna: Client, root: Client, command: bytes) -> None:
+    before, request = root.backend.store.state_hash(), SINCE_VERSION_2[command]
+    is_upgraded = root.backend.store.cluster_version >= 2
+    assert ask(anna, request).startswith(DENIED if is_upgraded else b"ERR_CMD_ERR this needs cluster version 2")
+    assert root.backend.store.state_hash() == before
+    assert ask(root, request).startswith(b"OK") == is_upgraded
+
+
+@pytest.mark.parametrize("root", [2], indirect=True)
+def test_the_audit_log_has_both_names(anna: Client, events: list[tuple[str, dict[str, str]]]) -> None:
+    ask(anna, b"rename conf/b/c other")
+    ask(anna, b"begin\r\ndelete conf/b/c\r\ncopy conf/a conf2\r\ncommit")
+    denied = [(each["request"], each["name"], each["target"]) for event, each in events if event == "denied"]
+    assert denied == [("rename", "conf/b/c", "other"), ("change", "conf/a", "conf2")]
 
 
 @pytest.mark.parametrize("name", [b"conf", b"conf2", b"other", b"con", b"missing"])
