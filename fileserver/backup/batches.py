@@ -9,6 +9,7 @@ from fileserver.backup.progress import Progress
 from fileserver.client.bulk import BulkClient
 from fileserver.model.commands import ImportFile, Write
 from fileserver.model.contents import size_of
+from fileserver.model.files import attributes_bytes
 
 BATCH_FILES: Final = 2000
 BATCH_BYTES: Final = 1024 * 1024
@@ -32,7 +33,7 @@ def _batches(changes: Iterable[Write | ImportFile]) -> Iterator[list[Write | Imp
     batch_bytes = 0
     for change in changes:
         batch.append(change)
-        batch_bytes += len(change.name) + size_of(change.content)
+        batch_bytes += len(change.name) + size_of(change.content) + attributes_bytes(change.attributes)
         del change
         if len(batch) == BATCH_FILES or batch_bytes >= BATCH_BYTES:
             yield batch

@@ -5,26 +5,67 @@ from __future__ import annotations
 import math
 import time
 from collections.abc import Iterator
+from functools import cache
+
+import attrs
 
 from fileserver.backup.batches import send_all
 from fileserver.backup.progress import Progress
-from fileserver.client.bulk import BulkClient, Dump
+from fileserver.client.bulk import BulkClient
 from fileserver.model.commands import Write
+from fileserver.model.files import (
+    ATTRIBUTES_BYTES_MAX,
+    MICROSECONDS,
+    MTIME_ATTRIBUTE,
+    Attributes,
+    File,
+    attributes_bytes,
+    flags_of,
+    with_flags,
+)
+from fileserver.model.versions import REAL_FILES_SINCE
 
 
-def copy(source: BulkClient, target: BulkClient, prefix: bytes, progress: Progress) -> int:
-    """Write the files whose names begin with ``prefix`` to the target, and return how many there were.
+@attrs.define
+class Copied:
+    """The outcome of a copy."""
+
+    files: int = 0
+    without_attributes: int = 0
+    """How many of them have lost attributes, because the target's cluster version has none."""
+
+
+def copy(source: BulkClient, target: BulkClient, prefix: bytes, progress: Progress) -> Copied:
+    """Write the files whose names begin with ``prefix`` to the target, with their attributes.
 
     They expire there when they do in the source. Those that expire in the meantime are left out.
     """
     dump = source.dump(prefix)
+    started_at, copied, target_version = time.monotonic(), Copied(), cache(target.cluster_version)
+
+    def attributes_for(file: File) -> Attributes:
+        if not file.modified_us:
+            return file.attributes
+        if target_version() >= REAL_FILES_SINCE:
+            return _with_mtime(file)
+        flags = with_flags(flags_of(file.attributes))
+        copied.without_attributes += flags != file.attributes
+        return flags
+
+    def writes() -> Iterator[Write]:
+        for name, file in dump:
+            left_seconds = math.ceil(file.exptime(0) - (time.monotonic() - started_at)) if file.deadline_us else 0
+            if left_seconds > 0 or not file.deadline_us:
+                yield Write(name, file.content, left_seconds, attributes_for(file))
+            del file  # Large content is dropped before the next is received.
+
     progress.start(dump.head.files)
-    return send_all(target, _writes(dump, time.monotonic()), progress) or 0
+    copied.files = send_all(target, writes(), progress) or 0
+    return copied
 
 
-def _writes(dump: Dump, started_at: float) -> Iterator[Write]:
-    for name, file in dump:
-        left_seconds = math.ceil(file.exptime(0) - (time.monotonic() - started_at)) if file.deadline_us else 0
-        if left_seconds > 0 or not file.deadline_us:
-            yield Write(name, file.content, left_seconds, file.attributes)
-        del file  # Large content is dropped before the next is received.
+def _with_mtime(file: File) -> Attributes:
+    """Return a file's attributes with its date, if there is room: only a restore can set the date itself."""
+    seconds, microseconds = divmod(file.modified_us, MICROSECONDS)
+    attributes = tuple(sorted({MTIME_ATTRIBUTE: f"{seconds}.{microseconds:06}", **dict(file.attributes)}.items()))
+    return attributes if attributes_bytes(attributes) <= ATTRIBUTES_BYTES_MAX else file.attributes

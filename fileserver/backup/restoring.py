@@ -11,9 +11,9 @@ from __future__ import annotations
 import shutil
 import tempfile
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import contextmanager, suppress
-from functools import partial
+from functools import cache, partial
 from itertools import starmap
 from typing import BinaryIO, Final
 
@@ -25,11 +25,11 @@ from fileserver.backup.progress import Progress
 from fileserver.client.bulk import BulkClient, Dump
 from fileserver.client.core.replies import ReplyReader
 from fileserver.client.errors import DeniedError, ProtocolError
-from fileserver.model.commands import BeginImport, EndImport, ImportFile
+from fileserver.model.commands import BeginImport, EndImport, ImportFile, Proposal
 from fileserver.model.contents import PART_BYTES
 from fileserver.model.files import File, Name
 from fileserver.model.settings import ClusterSettings
-from fileserver.model.versions import RECENT_IMPORTS_SINCE
+from fileserver.model.versions import REAL_FILES_SINCE, RECENT_IMPORTS_SINCE
 from fileserver.store.imports import SKIPPED_VERSIONS, last_skipped_version
 
 _BUFFER_BYTES: Final = 1024 * 1024
@@ -37,6 +37,10 @@ _BUFFER_BYTES: Final = 1024 * 1024
 
 class NotEmpty(Exception):
     """Something was changed in the cluster before or during the restore."""
+
+
+class ClusterTooOld(Exception):
+    """The cluster can't store the attributes or long names in the backup."""
 
 
 @attrs.frozen
@@ -49,6 +53,10 @@ class Backup:
     settings: ClusterSettings
     """None of them in backups that earlier versions made."""
     checksum: str
+    has_details: bool
+    """Whether its files have dates and attributes."""
+    has_lost_dates: bool = False
+    """Whether it was restored into a cluster whose version has no dates."""
 
 
 def check(file: BinaryIO) -> Backup:
@@ -64,26 +72,30 @@ def check(file: BinaryIO) -> Backup:
         raise BadBackup("its users or quotas are malformed") from error
     while archive.read(_BUFFER_BYTES):
         pass
-    return Backup(head.version, head.files, settings, archive.checksum.hex())
+    return Backup(head.version, head.files, settings, archive.checksum.hex(), archive.has_details)
 
 
-def restore(
-    client: BulkClient, file: BinaryIO, progress: Progress, cluster_version: Callable[[], int] = lambda: 1
-) -> Backup:
+def restore(client: BulkClient, file: BinaryIO, progress: Progress) -> Backup:
     """Load a backup. Nothing is changed if the file is damaged or the cluster isn't new.
-
-    ``cluster_version`` asks the cluster for that, which only matters for a backup of a recently restored cluster.
 
     Raises:
         BadBackup: it is damaged or isn't a backup.
+        ClusterTooOld: the backup needs a higher cluster version.
         NotEmpty: the cluster isn't new, or was changed in the meantime.
     """
     if not file.seekable():
         with _spooled(file) as copy:
-            return restore(client, copy, progress, cluster_version)
+            return restore(client, copy, progress)
     start = file.tell()
     backup = check(file)
     file.seek(start)
+    cluster_version = cache(client.cluster_version)
+    if backup.has_details and cluster_version() < REAL_FILES_SINCE:
+        # A new cluster keeps version 1 while a server is missing. After a disaster, dates aren't worth waiting for.
+        if any(Proposal((each,)).needed_version > cluster_version() for each in _imports(file, with_dates=False)):
+            raise ClusterTooOld
+        file.seek(start)
+        backup = attrs.evolve(backup, has_lost_dates=True)
     name = backup.checksum.encode()
     base = last_skipped_version(backup.version, time.time_ns() // 1000) - SKIPPED_VERSIONS
     if base < backup.version and cluster_version() < RECENT_IMPORTS_SINCE:
@@ -91,7 +103,7 @@ def restore(
     if not client.change([BeginImport(name, base)]):
         raise NotEmpty
     progress.start(backup.files)
-    if send_all(client, starmap(_import, _dump_in(ArchiveReader(file))), progress) is None:
+    if send_all(client, _imports(file, with_dates=not backup.has_lost_dates), progress) is None:
         raise NotEmpty
     settings = backup.settings.encode()  # In today's form, whichever release has made the backup.
     try:
@@ -128,5 +140,9 @@ def _dump_in(archive: ArchiveReader) -> Dump:
     return Dump(partial(ReplyReader().pull, read))
 
 
-def _import(name: Name, file: File) -> ImportFile:
-    return ImportFile(name, file.content, file.version, file.exptime(0), file.attributes)
+def _imports(backup: BinaryIO, *, with_dates: bool) -> Iterator[ImportFile]:
+    def command(name: Name, file: File) -> ImportFile:
+        modified_us = file.modified_us if with_dates else 0
+        return ImportFile(name, file.content, file.version, file.exptime(0), file.attributes, modified_us)
+
+    return starmap(command, _dump_in(ArchiveReader(backup)))

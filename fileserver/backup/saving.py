@@ -10,7 +10,7 @@ from fileserver.client.bulk import BulkClient, Dump, Interrupted
 from fileserver.client.core.messages import expect
 from fileserver.model.answers import DumpHead, FilePage
 from fileserver.protocol.replies import END, encode_dump_head, encode_dumped_files
-from fileserver.protocol.reply_parser import End, Streamed
+from fileserver.protocol.reply_parser import End, Item, Streamed
 
 ATTEMPTS: Final = 3
 """How often to begin. If a server stops in the middle, the backup starts again with another one."""
@@ -26,7 +26,7 @@ def save(client: BulkClient, file: BinaryIO, progress: Progress, *, is_stream: b
         dump = client.backup()
         progress.start(dump.head.files)
         try:
-            _write(dump, ArchiveWriter(file), progress)
+            _write(dump, file, progress)
         except Interrupted:
             client.close()
             attempts_left -= 1
@@ -38,13 +38,17 @@ def save(client: BulkClient, file: BinaryIO, progress: Progress, *, is_stream: b
             return dump.head
 
 
-def _write(dump: Dump, archive: ArchiveWriter, progress: Progress) -> None:
+def _write(dump: Dump, output: BinaryIO, progress: Progress) -> None:
+    # From cluster version 2 on, all files have dates. Until then, the previous release has to be able to restore them.
+    item = dump.receive()
+    has_details = not isinstance(item, End) and any(file.modified_us for _, file in _page_in(item).files)
+    archive = ArchiveWriter(output, has_details=has_details)
     write = archive.write
     for piece in encode_dump_head(dump.head):
         write(piece)
-    while not isinstance(item := dump.receive(), End):
-        page = expect(FilePage, item.item if isinstance(item, Streamed) else item)
-        *pieces, last_piece = encode_dumped_files(page)
+    while not isinstance(item, End):
+        page = _page_in(item)
+        *pieces, last_piece = encode_dumped_files(page, with_details=has_details)
         for piece in pieces:
             write(piece)
         left_bytes = item.size_bytes if isinstance(item, Streamed) else 0
@@ -55,5 +59,10 @@ def _write(dump: Dump, archive: ArchiveWriter, progress: Progress) -> None:
         write(last_piece)
         for _, file in page.files:
             progress.add(file.size)
+        item = dump.receive()
     write(END)
     archive.finish()
+
+
+def _page_in(item: Item) -> FilePage:
+    return expect(FilePage, item.item if isinstance(item, Streamed) else item)

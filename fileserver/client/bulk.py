@@ -5,12 +5,13 @@ Its memory doesn't depend on how many files there are. `bin/fs` uses it to back 
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
+import time
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 from itertools import chain, islice
 from operator import attrgetter
-from typing import TYPE_CHECKING, Final, TypeVar
+from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from fileserver.client.arguments import ServerList, check_timeout, encode_prefix, parse_servers
 from fileserver.client.core.connection import Connection
@@ -21,9 +22,11 @@ from fileserver.client.core.session import Session
 from fileserver.client.drivers.blocking import BlockingDriver, run
 from fileserver.client.errors import BadRequestError, NoSuchFileError, NotAppliedError, VersionError
 from fileserver.model import queries
-from fileserver.model.answers import Done, DumpHead, FilePage
+from fileserver.model.answers import Done, DumpHead, FilePage, Status
 from fileserver.model.commands import BeginImport, Command, EndImport, Proposal, name_in
 from fileserver.model.files import File, Name
+from fileserver.model.values import replace
+from fileserver.model.versions import REAL_FILES_SINCE
 from fileserver.protocol.reply_parser import End, Item
 from fileserver.protocol.requests import Request
 
@@ -32,6 +35,8 @@ if TYPE_CHECKING:
 
 _REPLICATED_BYTES_PER_SECOND: Final = 2 << 20
 """How fast a slow cluster replicates large content."""
+_UPGRADE_SECONDS: Final = 10.0
+_POLL_SECONDS: Final = 0.05
 
 Result = TypeVar("Result")
 
@@ -78,7 +83,8 @@ class BulkClient:
     def dump(self, prefix: bytes = b"") -> Dump:
         """Return the files whose names begin with ``prefix``. Read all of them before the next request.
 
-        Reading them raises Interrupted if the server stops before the end.
+        They have dates and attributes if the cluster has these. Reading them raises Interrupted
+        if the server stops before the end.
         """
         return self._dump(queries.Dump(encode_prefix(prefix)))
 
@@ -104,6 +110,16 @@ class BulkClient:
         """
         return self._call(Proposal((commands[0],)), lambda conversation: conversation.change(commands))
 
+    def cluster_version(self) -> int:
+        """Return the cluster version. That of a new cluster rises shortly after its start, so wait a little."""
+        deadline = time.monotonic() + _UPGRADE_SECONDS
+        while True:
+            status = self._call(queries.GetStatus(), _Conversation.status)
+            version = int(status.get("cluster_version", 1))
+            if version == status.get("supported_version", 1) or time.monotonic() > deadline:
+                return version
+            time.sleep(_POLL_SECONDS)
+
     def _dump(self, query: queries.Dump) -> Dump:
         return self._call(query, lambda conversation: conversation.dump(query))
 
@@ -125,11 +141,17 @@ class _Conversation:
     def __init__(self, connection: Connection, timeout_seconds: float) -> None:
         self._stream = connection.stream
         self._server = connection.server
+        self._has_details = connection.status.get("supported_version", 1) >= REAL_FILES_SINCE
         self._timeout_seconds = self._reply_seconds = timeout_seconds
 
+    def status(self) -> Mapping[str, Any]:
+        """Ask for the status."""
+        self._send(encode(queries.GetStatus()))
+        return expect(Status, self._receive()).values
+
     def dump(self, query: queries.Dump) -> Dump:
-        """Ask for a dump, and wait for its head."""
-        self._send(encode(query))
+        """Ask for a dump, with dates and attributes if the server knows of them, and wait for its head."""
+        self._send(encode(replace(query, with_details=self._has_details)))
         return Dump(partial(self._receive, whole=not query.with_settings))
 
     def listing(self, query: queries.ListFiles) -> Iterator[FilePage]:

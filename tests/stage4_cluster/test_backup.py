@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 import trio
 
+from fileserver.client import AsyncClient
 from tests.stage4_cluster.conftest import MakeCluster
 from tests.stage4_cluster.harness import (
     QUICK_ELECTIONS,
@@ -17,8 +18,10 @@ from tests.stage4_cluster.harness import (
     noise,
     program_command,
     program_environment,
+    run_program,
 )
 from tests.stage4_cluster.line_client import connected
+from tests.stage4_cluster.test_upgrades import has_risen
 
 MIB = 1 << 20
 LARGE_FILES = 16
@@ -122,3 +125,45 @@ async def test_a_survivor_of_the_lost_cluster_does_not_stop_the_restored_one(
     cluster.launch(2)
     assert await fs(cluster, "--servers", f"127.0.0.1:{cluster.port(1)}", "read", "file") == b"saved"
     cluster.check_alive()
+
+
+def address(cluster: Cluster) -> str:
+    return f"127.0.0.1:{cluster.port(1)}"
+
+
+async def test_dates_and_attributes_are_kept_where_the_release_has_them(
+    make_cluster: MakeCluster, previous: Path, tmp_path: Path
+) -> None:
+    source, target, old = clusters = [make_cluster(1) for _ in range(3)]
+    old.checkout = previous
+    async with trio.open_nursery() as nursery:
+        for cluster in clusters:
+            nursery.start_soon(cluster.start)
+    await eventually("the cluster version rises", partial(has_risen, source))
+    attributes = {"content-type": "text/plain", "note": "\u00e9\r\n"}
+    async with AsyncClient([address(source)]) as client:
+        await client.write("a/large b", noise(1, MIB), attributes=attributes)
+        await client.write("a/small", b"x", attributes={"mtime": "5"})
+        await client.write("%01" * 1024, b"x")
+        files = await client.dir(recursive=True)
+    await fs(source, "backup", tmp_path / "new")
+
+    await fs(target, "restore", tmp_path / "new")
+    async with AsyncClient([address(target)]) as client:
+        assert await client.dir(recursive=True) == files
+        await fs(source, "copy", "--to", address(target), "a/")
+        large, small = await client.dir("a/")
+    assert large.attributes == {**attributes, "mtime": f"{files[1].modified.timestamp():.6f}"}
+    assert small.attributes == {"mtime": "5"}
+
+    refused = run_program("fs", "--servers", address(old), "restore", tmp_path / "new")
+    assert (refused.returncode, "need cluster version 2" in str(refused.stderr)) == (2, True)
+    copied = run_program("fs", "--servers", address(source), "copy", "--to", address(old), "a/")
+    assert (copied.returncode, "the attributes of 2 files" in str(copied.stderr)) == (0, True)
+    await fs(old, "backup", tmp_path / "old")
+    for name, text in (("old", b"2 files in a good backup"), ("new", b"made by a newer version")):
+        command = program_command("fs", "restore", "--check", tmp_path / name)
+        done = await trio.run_process(
+            command, env=program_environment(previous), capture_stdout=True, capture_stderr=True, check=False
+        )
+        assert text in done.stdout + done.stderr

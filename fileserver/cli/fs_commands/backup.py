@@ -5,7 +5,6 @@ from __future__ import annotations
 import os
 import signal
 import sys
-import time
 from collections.abc import Iterator
 from contextlib import contextmanager, nullcontext
 from pathlib import Path
@@ -16,12 +15,12 @@ import click
 from fileserver.backup.archive import BadBackup
 from fileserver.backup.copying import copy as copy_files
 from fileserver.backup.new_file import new_file
-from fileserver.backup.restoring import NotEmpty
+from fileserver.backup.restoring import ClusterTooOld, NotEmpty
 from fileserver.backup.restoring import check as check_backup
 from fileserver.backup.restoring import restore as load
 from fileserver.backup.saving import save
 from fileserver.cli.common import AddressList, PathOption, discard_output, ended_as_by_interrupt, fail
-from fileserver.cli.fs_commands.connection import administrator, bulk_client, connected
+from fileserver.cli.fs_commands.connection import administrator, bulk_client
 from fileserver.cli.fs_commands.errors import EXIT_UNWRITABLE, explained_errors
 from fileserver.cli.fs_commands.json_output import JSON, print_json
 from fileserver.cli.terminal import is_terminal, one_line
@@ -30,8 +29,7 @@ from fileserver.config import Address
 from fileserver.model.settings import ClusterSettings
 from raftnode.network.tls.files import TlsFiles
 
-_UPGRADE_SECONDS: Final = 10.0
-_POLL_SECONDS: Final = 0.05
+_UPGRADE: Final = "start all servers of the cluster, with release 0.3.0 or later"
 _DASH: Final = "-"
 _STANDARD_OUTPUT: Final = (_DASH, "/dev/stdout", "/dev/fd/1")
 _SHOWN_FILES: Final = 1000
@@ -94,8 +92,8 @@ class Bar:
 def backup(context: click.Context, file: str, overwrite: bool) -> None:
     """Save all files, users and quotas of the cluster to FILE.
 
-    The cluster keeps running. The backup has everything as it was at one moment, with versions and expiry. If the
-    cluster has users, only an admin of all files can make one.
+    The cluster keeps running. The backup has everything as it was at one moment, with versions, dates,
+    attributes and expiry. If the cluster has users, only an admin of all files can make one.
 
     FILE can be a pipe, or - for standard output. The summary then goes to standard error.
     """
@@ -140,9 +138,9 @@ def _output_stream(file: str) -> Iterator[BinaryIO]:
 def restore(context: click.Context, file: str, check: bool, as_json: bool) -> None:
     """Load the backup FILE into a new cluster.
 
-    The files get their versions back, and their time to live continues. New versions start far above those in the
-    backup, so none is used twice. Other clients have to wait until the restore is complete. If it is interrupted,
-    run it again.
+    The files get their versions, dates and attributes back, and their time to live continues. New versions start far
+    above those in the backup, so none is used twice. Other clients have to wait until the restore is complete. If it is
+    interrupted, run it again.
 
     If the backup has users, they replace those of the new cluster and sign in with their old tokens.
 
@@ -163,9 +161,11 @@ def restore(context: click.Context, file: str, check: bool, as_json: bool) -> No
             bulk_client(context) as client,
             nullcontext(sys.stdin.buffer) if file == _DASH else open(file, "rb") as source,
         ):
-            restored = check_backup(source) if check else load(client, source, bar, lambda: _cluster_version(context))
+            restored = check_backup(source) if check else load(client, source, bar)
     except BadBackup as error:
         fail(f"{name} can't be restored: {error}")
+    except ClusterTooOld:
+        fail(f"{name} has attributes or long names, which need cluster version 2: {_UPGRADE}")
     except NotEmpty:
         fail("this cluster isn't new: a backup can only be restored to a cluster in which nothing was ever changed")
     except OSError as error:
@@ -178,18 +178,8 @@ def restore(context: click.Context, file: str, check: bool, as_json: bool) -> No
     what = f"{_count(restored.files, 'file')}{_counted(restored.settings)}"
     note = "" if restored.settings.users else "; the backup has no users"
     print(f"{what} {done}, as they were at version {restored.version}{note}")
-
-
-def _cluster_version(context: click.Context) -> int:
-    """Return the cluster version. That of a new cluster rises shortly after its start, so wait a little for that."""
-    deadline = time.monotonic() + _UPGRADE_SECONDS
-    with connected(context) as client:
-        while True:
-            status = client.status()
-            version: int = status.get("cluster_version", 1)
-            if version >= status.get("supported_version", 1) or time.monotonic() > deadline:
-                return version
-            time.sleep(_POLL_SECONDS)
+    if restored.has_lost_dates:
+        print(f"their dates weren't restored, which needs cluster version 2: next time, {_UPGRADE}", file=sys.stderr)
 
 
 def _counted(settings: ClusterSettings) -> str:
@@ -235,7 +225,8 @@ def copy(context: click.Context, prefix: str, targets: tuple[Address, ...], to_c
     """Copy the files whose names begin with PREFIX to another running cluster.
 
     Files of the same names are replaced there, and others stay. The copies get new versions, and expire when the
-    originals do. Changes made during the copy aren't copied, nor are users and quotas.
+    originals do. They keep their attributes, and the original's date in the attribute mtime. Changes made during the
+    copy aren't copied, nor are users and quotas.
 
     If that cluster has users, sign in there with QUINTET_TO_USER and QUINTET_TO_TOKEN.
     """
@@ -252,5 +243,8 @@ def copy(context: click.Context, prefix: str, targets: tuple[Address, ...], to_c
         bulk_client(context, targets, None if to_ca is None else TlsFiles(ca=to_ca)) as target,
     ):
         copied = copy_files(source, target, os.fsencode(prefix), bar)
-    expired = f"; {bar.expected - copied:,} expired in the meantime" if copied < bar.expected else ""
-    print(f"{_count(copied, 'file')} copied{expired}")
+    expired = f"; {bar.expected - copied.files:,} expired in the meantime" if copied.files < bar.expected else ""
+    print(f"{_count(copied.files, 'file')} copied{expired}")
+    if copied.without_attributes:
+        what = f"the attributes of {_count(copied.without_attributes, 'file')} weren't copied"
+        print(f"{what}: start all servers of the other cluster with 0.3.0 or later, and copy again", file=sys.stderr)

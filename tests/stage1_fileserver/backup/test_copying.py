@@ -33,6 +33,9 @@ class SlowCluster:
     def dump(self, _prefix: bytes) -> Dump:
         return Dump(partial(ReplyReader().pull, lambda: DUMP))
 
+    def cluster_version(self) -> int:
+        return 2
+
     def change(self, changes: list[Write]) -> bool:
         self.now += 1.5
         self.writes += changes
@@ -42,5 +45,5 @@ class SlowCluster:
 def test_files_that_expire_during_a_copy_are_left_out(monkeypatch: pytest.MonkeyPatch) -> None:
     cluster = SlowCluster(monkeypatch)
     client = cast("BulkClient", cluster)
-    assert copy(client, client, b"", Count()) == 3
+    assert copy(client, client, b"", Count()).files == 3
     assert cluster.writes == [Write(b"a", b"x", 0), Write(b"b", b"x", 2), Write(b"d", b"x", 597, with_flags(5))]

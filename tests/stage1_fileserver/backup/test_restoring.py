@@ -14,9 +14,9 @@ from tests.stage1_fileserver.backup.test_saving import Count
 from tests.stage1_fileserver.client.scripted_server import Script, in_thread, scripted
 
 
-def backup(data: bytes) -> BytesIO:
+def backup(data: bytes, *, has_details: bool = False) -> BytesIO:
     file = BytesIO()
-    archive = ArchiveWriter(file)
+    archive = ArchiveWriter(file, has_details=has_details)
     archive.write(data)
     archive.finish()
     file.seek(0)
@@ -37,3 +37,12 @@ async def test_a_restore_without_permission() -> None:
     async with scripted(Script(b"OK 9\r\n", b"ERR_DENIED sign in first closes\r\n")) as servers:
         with BulkClient(servers, 10) as client, pytest.raises(DeniedError):
             await in_thread(lambda: restore(client, backup(b"DUMP 2 0\r\nEND\r\n"), Count()))
+
+
+async def test_a_cluster_without_dates_still_gets_the_files() -> None:
+    file = backup(b"DUMP 2 1\r\nFILE 1 1 0 a @7 {}\r\nx\r\nEND\r\n", has_details=True)
+    script = Script(b"OK 9\r\n", b"OK 1\r\n", b"OK\r\n")
+    async with scripted(script) as servers:
+        with BulkClient(servers, 10) as client:
+            assert (await in_thread(lambda: restore(client, file, Count()))).has_lost_dates
+    assert script.requests[1] == b"import-file a 1 1\r\nx\r\n"

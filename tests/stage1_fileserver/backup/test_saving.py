@@ -59,3 +59,16 @@ async def test_a_large_file_is_saved_without_holding_it_in_memory(tmp_path: Path
                 tracemalloc.stop()
     assert peak_bytes < len(content) // 2
     assert BufferedReader(ArchiveReader(BytesIO((tmp_path / "backup").read_bytes()))).read() == dump
+
+
+@pytest.mark.parametrize(("date_us", "first_line"), [(0, b"quintet backup 1\n"), (7, b"quintet backup 2\n")])
+async def test_the_new_format_is_only_used_once_files_have_dates(date_us: int, first_line: bytes) -> None:
+    """During an upgrade, a backup has to suit the previous release."""
+    exported, file = b"DUMP 2 1\r\nFILE 1 3 0 a @%d {}\r\nabc\r\nEND\r\n" % date_us, BytesIO()
+    script = Script(exported, statuses=[b'STATUS 24\r\n{"supported_version": 2}\r\n'])
+    async with scripted(script) as servers:
+        with BulkClient(servers, 10) as client:
+            await in_thread(lambda: save(client, file, Count()))
+    assert script.requests == [b"export-all\r\n"]
+    assert file.getvalue().startswith(first_line)
+    assert BufferedReader(ArchiveReader(BytesIO(file.getvalue()))).read() == (exported if date_us else WHOLE)
