@@ -82,7 +82,10 @@ def parser_examples() -> list[bytes]:
         b"range file 2 3\r\nrange file 0 9 7\r\npage 5\r\npage 5 a pre\r\nfollow * pre\r\nunwatch\r\n",
         b"subscribe 3 pre\r\nprogress\r\nunwatch\r\ntrack\r\n",
         "write Grüße 2\r\nhi\r\n".encode(),
-        b"write " + b"n" * 250 + b" 0\r\n\r\n",
+        b"write " + b"n" * 1024 + b" 0\r\n\r\n",
+        b"info a%20b\r\ndir a/\r\ndir-page 5 a/b a/\r\ninfo-page 5\r\nfetch a 0 9 7\r\nexport a\r\nexport-all\r\n",
+        b"copy a b\r\nonce me 1 rename a b\r\nrename-all a/ b/\r\ndelete-all a/\r\n",
+        b'attributes 10\r\n{"a": "b"}\r\nwrite a 1\r\nx\r\nattributes 2 7\r\n{}\r\nimport-file a 1 0\r\n\r\n',
         b"\r\nwrong\r\n",
     )
     return [bytes([len(plan)]) + plan + line for line in lines for plan in (b"", b"\x01", b"\x03\x40")]
@@ -110,7 +113,8 @@ PARSER = Target(
         ),
         *(b"quit", b"\r\n", b"\n", b"\r", b" ", b"  ", b"\t", b"\0", b"-1", b"0", b"007", b"512", b"513"),
         *(b"9" * 19, b"9" * 20, b"1000000000000", b"+5", b"1_0", "٣".encode(), "\u00a0".encode(), "\u0085".encode()),
-        *(b"\xff", b"\xff\xfb\x0a", b"\xff\xfa\x1f", b"\xff\xf0", b"n" * 251, b"x" * 1024),
+        *(b"\xff", b"\xff\xfb\x0a", b"\xff\xfa\x1f", b"\xff\xf0", b"n" * 1025, b"x" * 8192, b"%20", b"%25"),
+        b"attributes 2\r\n{}\r\n",
     ),
     environment=with_constants((parser, "PART_BYTES", PART_BYTES)),
 )

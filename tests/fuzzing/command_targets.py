@@ -13,6 +13,8 @@ from fileserver.cluster.machine import StoreMachine
 from fileserver.model import contents
 from fileserver.model.commands import (
     Checkpoint,
+    Copy,
+    DeleteAll,
     Extend,
     Fetch,
     Flush,
@@ -20,7 +22,10 @@ from fileserver.model.commands import (
     Prepend,
     Proposal,
     RemoveUser,
+    Rename,
+    RenameAll,
     SetUser,
+    Write,
 )
 from fileserver.model.contents import Content, add_piece, content_of, cut, join_contents, pieces_of
 from fileserver.model.files import MAX_EXPTIME_SECONDS
@@ -79,6 +84,8 @@ BATCHES: Final[tuple[tuple[Proposal, ...], ...]] = (
     ),
     (write(b"n", b"1", flags=5), *map(propose, (Increment(b"n", b"+1"), Fetch(b"n", 9, add_flags=8), Flush(1)))),
     (*map(propose, (Extend(b"a", b"z", -1, 99, 3, 4), Prepend(b"a", b"y", -1, 99), Checkpoint(b"now"))),),
+    (*map(propose, (Write(b"d/a%20b", b"x", 0, (("k", "v"),)), Copy(b"a", b"d/c"), Rename(b"d/c", b"e"))),),
+    (*map(propose, (Copy(b"a", b"a/b", (("k", "v"),), False), RenameAll(b"a", b"b/"), DeleteAll(b"b/"))),),
     (begin_import(b"backup", 9), import_file(b"old", 3, b"x", flags=1), end_import(b"backup", b"quota 1 2 a\n")),
 )
 
@@ -101,14 +108,24 @@ def run_commands(data: bytes) -> Hashable:
     assert len(results) == len(proposals)
     commands = [command for proposal in proposals for command in proposal.commands]
     # Each command can change a file, later ones can flush all of these, and a file that is due takes a version, too.
-    assert version <= one.version <= version + 2 * (len(commands) + 1)
+    renames = sum(isinstance(each, Rename | RenameAll) for each in commands)  # Each may take two for every file.
+    assert version <= one.version <= version + 2 * (len(commands) + 1) * (1 + renames)
     assert one.state_hash() == two.state_hash() == restored(one.snapshot()).state_hash()
     one.advance(2**62)
     return len(results), one.files, tuple(type(each).__name__ for each in (*commands[:4], *results[:4]))
 
 
+def _needed_version(batch: tuple[Proposal, ...]) -> int:
+    return max((each.needed_version for each in batch), default=1)
+
+
 def _encodings() -> list[bytes]:
-    return [encode(*batch, cluster_version=version) for batch in BATCHES for version in (1, 2)]
+    return [
+        encode(*batch, cluster_version=version)
+        for batch in BATCHES
+        for version in (1, 2)
+        if version >= _needed_version(batch)
+    ]
 
 
 _PREPARATION: Final = encode(write(b"a", b"before"), write(b"due", b"expires", 1), part(7, b"p" * 50))
@@ -148,7 +165,9 @@ def run_entries(data: bytes) -> Hashable:
 
 def entries_examples() -> list[bytes]:
     batches = [
-        entries.encode_batch(2 * SECOND_US, 1, at + 1, at, encode(*each, cluster_version=1 + at % 2))
+        entries.encode_batch(
+            2 * SECOND_US, 1, at + 1, at, encode(*each, cluster_version=max(1 + at % 2, _needed_version(each)))
+        )
         for at, each in enumerate(BATCHES)
     ]
     return [

@@ -6,11 +6,13 @@ import json
 from collections.abc import Iterator, Mapping
 from typing import Any, Final
 
-from fileserver.model.commands import TRANSACTION_COMMANDS_MAX
+from fileserver.model.commands import BY_PREFIX_FILES_MAX, PREFIXES_MAX, TRANSACTION_COMMANDS_MAX
+from fileserver.model.files import ATTRIBUTES_BYTES_MAX, DATE_US_MAX
 from fileserver.model.users import SETTINGS_BYTES_MAX, hash_token
+from fileserver.protocol.details import JSON_BYTES_MAX
 from fileserver.protocol.grammar import RULES
 from tests.fuzzing.server import templates
-from tests.fuzzing.server.templates import NUMBERS, TOKENS, WORDS, Field, Flood, Grammar, Template
+from tests.fuzzing.server.templates import NUMBERS, TOKENS, WORDS, Field, Flood, Grammar, Template, around
 
 
 def token_setting(user: bytes) -> bytes:
@@ -25,7 +27,26 @@ _USER_SETTINGS: Final = (
     b"".join(b"read %05d\n" % number for number in range(SETTINGS_BYTES_MAX // 11)),
     *(b"read ".ljust(SETTINGS_BYTES_MAX + step, b"x") for step in (0, 1)),
 )
+_ATTRIBUTES: Final = (
+    *(b'{"k": "%b"}' % (b"x" * (ATTRIBUTES_BYTES_MAX + step)) for step in (-1, 0)),
+    *(b"{}".ljust(JSON_BYTES_MAX + step) for step in (0, 1)),
+    json.dumps({"k": "\x01" * (ATTRIBUTES_BYTES_MAX - 1)}).encode(),
+    json.dumps(dict.fromkeys(map(str, range(2300)), "")).encode(),
+    *(b"", b"[]", b"\xff", b"[" * 50_000, b"9" * 5000, b'{"": ""}', b'{"a": 1}', rb'{"a": "\ud800"}'),
+    *(b'{"memcached-flags": "x"}', rb'{"content-type": "a\r\nb: \u0000\u20ac", "mtime": "1e999", "mode": "x"}'),
+)
 _FIELDS: Final = {
+    "target": Field((b"a/1", b"a/3", b"b/", b"c/"), WORDS),
+    "date": Field((b"0", b"1700000000000000"), (*NUMBERS, *around(DATE_US_MAX))),
+    "attributes_content": Field((b"{}", b'{"content-type": "text/plain", "checksum-md5": "0"}'), _ATTRIBUTES),
+    "many_files": Field(
+        (b"write many/1 0\r\n\r\n",),
+        [b"".join(b"write many/%d 0\r\n\r\n" % at for at in range(BY_PREFIX_FILES_MAX + step)) for step in (0, 1)],
+    ),
+    "many_prefixes": Field(
+        (b"copy a/1 c/1\r\nrename c/1 c/2\r\nrename-all c/ d/\r\ndelete-all d/\r\n",),
+        [b"rename-all b/ c/\r\n" * (PREFIXES_MAX + step) for step in (0, 1)],
+    ),
     "name": templates.NAME,
     "prefix": templates.PREFIX,
     "user": templates.USER,
@@ -63,6 +84,7 @@ _FIELDS: Final = {
     ),
 }
 _CONTENTS: Final = {
+    "attributes": "attributes_content",
     "add-user": "user_content",
     "change-user": "user_content",
     "import-end": "backup_content",
@@ -106,6 +128,12 @@ def grammar(server: Mapping[str, Any]) -> Grammar:
         "flags {flags} write a/1 1\r\nx\r\n",
         "flags {flags} import-file a/flagged 1 1\r\nx\r\n",
         "begin\r\n{many_changes}once {client} {number} commit\r\n",
+        "attributes {numbytes}\r\n{attributes_content}\r\nwrite a/1 1\r\nx\r\ninfo a/1\r\ndir a/\r\nexport a/1\r\n",
+        "attributes {numbytes}\r\n{attributes_content}\r\nonce {client} {number} copy a/1 a/2\r\nfetch a/2 0 1\r\n",
+        "attributes {numbytes} {date}\r\n{attributes_content}\r\nimport-file a/dated 1 1\r\nx\r\n",
+        "write {name} 1\r\nx\r\nrename-all a/ {target}\r\ndir\r\n",
+        "{many_files}rename-all many/ more/\r\ndelete-all more/\r\ndelete many/0\r\ndelete-all many/\r\n",
+        "begin\r\n{many_prefixes}commit\r\n",
         "checkpoint now\r\nstatus\r\ncompare now {other}\r\n",
     ]
     fields = {**_FIELDS, "members_content": _members(server)}
@@ -116,6 +144,8 @@ def grammar(server: Mapping[str, Any]) -> Grammar:
         Flood(b"begin\r\n", b"write a/1 100000\r\n%b\r\n" % bytes(100_000)),
         Flood(b"", b"write a/1 100000 never\r\n%b\r\n" % bytes(100_000)),
         Flood(b"", b"read a/large\r\n", 100_000),
+        Flood(b"", b"attributes 90000\r\n%b\r\n" % bytes(90_000)),
+        Flood(b"begin\r\n", b"attributes %d\r\n%b\r\ncopy a/1 a/2\r\n" % (len(_ATTRIBUTES[0]), _ATTRIBUTES[0])),
         Flood(b"", b"help\r\n", 1 << 20),
     )
     return Grammar("client", [Template(text, fields) for text in texts], floods)

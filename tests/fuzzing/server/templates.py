@@ -13,8 +13,9 @@ from typing import Final
 import attrs
 
 from fileserver.model.contents import PART_BYTES
-from fileserver.model.files import MAX_EXPTIME_SECONDS, NAME_BYTES_MAX
+from fileserver.model.files import MAX_EXPTIME_SECONDS, PATH_BYTES_MAX, QUOTA_PREFIX_BYTES_MAX, SHORT_NAME_BYTES_MAX
 from fileserver.model.users import USER_BYTES_MAX
+from fileserver.protocol.requests import LINE_BYTES_MAX
 
 MAX_FILE_BYTES: Final = 2 * PART_BYTES + 1000
 """The server's limit. A file of this size travels through the log in three pieces."""
@@ -50,8 +51,15 @@ NUMBERS: Final = (
     *(b"", b"-1", b"+1", b"1.5", b"x", "²".encode(), b"\xb2"),  # The last two are digits for `str.isdigit`.
 )
 WORDS: Final = (
-    *words_around(USER_BYTES_MAX, NAME_BYTES_MAX, 255),
-    *(b"x" * 400, b"x" * 5000, "é".encode() * (NAME_BYTES_MAX // 2), b"\x01" * (NAME_BYTES_MAX // 3 + 1)),
+    *words_around(USER_BYTES_MAX, SHORT_NAME_BYTES_MAX, QUOTA_PREFIX_BYTES_MAX, PATH_BYTES_MAX),
+    *(b"x" * 5000, b"x" * LINE_BYTES_MAX, "é".encode() * (PATH_BYTES_MAX // 2), b"\x01" * SHORT_NAME_BYTES_MAX),
+    *(
+        b"%20" * PATH_BYTES_MAX,
+        b"%20" * (PATH_BYTES_MAX + 1),
+        b"/" * PATH_BYTES_MAX,
+        b"%" + b"25" * 500 + b"20",
+        b"a/%2",
+    ),
     *(b"", b"*", b"-", b"/", b"../..", b"%", b"%20%s%b", b"\x00", b"a\rb", b"a\x0bb", b"\xc3", b"\xed\xa0\x80"),
     *("a\N{LINE SEPARATOR}b".encode(), b'"\\'),
 )
