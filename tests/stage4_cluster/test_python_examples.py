@@ -71,6 +71,9 @@ SCENARIOS = {
         before={"account/anna": "70", "account/bob": "30"}, after={"account/anna": "60", "account/bob": "40"}
     ),
     ("transactions.md", "changes.check"): Scenario(after={"shop/orders": "3 apples\n", "shop/last-customer": "anna"}),
+    ("transactions.md", "changes.rename_all"): Scenario(
+        before={"site/live/index": "old", "site/staged/index": "new"}, after={"site/live/index": "new"}
+    ),
     ("watching.md", "config.snapshot()"): Scenario(prints="b'3' b'EUR'"),
     ("watching.md", "in group"): Scenario(prints="['shop/price', 'shop/currency']"),
     ("watching.md", "config.get("): Scenario(before={"shop/config": "red"}, prints="using b'red'", is_endless=True),
