@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from fileserver.model.commands import BY_PREFIX_FILES_MAX, PREFIXES_MAX, Aborted, Copy, Proposal, Write
-from fileserver.model.errors import DENIED, NOT_FOUND, OVER_QUOTA, Invalid, Reason
+from fileserver.model.commands import BY_PREFIX_FILES_MAX, PREFIXES_MAX, Aborted, Copy, Proposal, RenameAll, Write
+from fileserver.model.errors import DENIED, NOT_FOUND, OVER_QUOTA, Invalid, Reason, WrongVersion
 from fileserver.model.events import EventKind
 from fileserver.model.files import PATH_BYTES_MAX
 from fileserver.store.store import Store
@@ -186,3 +186,9 @@ def test_a_full_quota_allows_what_adds_nothing(store: Store, proposal: Proposal,
     run(store, quota(b"a/", 6, 2))
     assert (run(store, proposal) == [OVER_QUOTA]) == (used is None)
     assert [(each.used_bytes, each.used_files) for each in store.quotas] == [used or (6, 2)]
+
+
+def test_a_folder_that_may_not_merge_needs_an_empty_target(store: Store) -> None:
+    pairs = (b"a/", b"ab"), (b"nothing/", b"ab"), (b"a/", b"b/")
+    assert run(store, *(propose(RenameAll(*pair, merges=False)) for pair in pairs)) == [WrongVersion(3), 0, 2]
+    assert contents(store) == {b"ab": b"other", b"b/1": b"one", b"b/2": b"two"}
