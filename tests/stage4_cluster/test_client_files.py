@@ -175,3 +175,27 @@ async def test_servers_of_the_previous_release(make_cluster, previous):
         assert json.loads(fs(*command, "--json").stdout)["path"] == "a b"
     assert fs("revert", "a b", "--version", "1").returncode == 0
     assert (fs("ls").returncode, b"upgrade" in fs("ls").stderr) == (2, True)
+
+
+def test_fs_describes_a_cluster_as_json(tmp_path):
+    def described(*command):
+        return json.loads(fs(*command, "--json").stdout)
+
+    with testing.cluster() as cluster:
+        (server,) = map(str, cluster.servers)
+        fs = partial(invoke, "fs", "--servers", server)
+        fs("write", "a", "x")
+        assert described("leader") == {"id": 1, "client": server}
+        assert described("members").items() >= {"id": 1, "client": server, "voter": True}.items()
+        assert described("verify") == {"files": 1, "same": [1], "different": [], "not_compared": []}
+        fs("backup", tmp_path / "backup")
+        assert described("restore", "--check", tmp_path / "backup") == {
+            "version": 1,
+            "files": 1,
+            "users": 0,
+            "quotas": 0,
+        }
+        (tmp_path / "token").write_bytes(fs("users", "add", "anna", "--admin", "", "--read", "a b").stdout)
+        listed = fs("--user", "anna", "--token-file", tmp_path / "token", "users", "--json")
+        users = {each["name"]: each for each in map(json.loads, listed.stdout.splitlines())}
+        assert users["anna"].items() >= {"read": ["a%20b"], "admin": [""], "has_token": True}.items()
