@@ -14,6 +14,7 @@ from urllib.parse import quote, unquote_to_bytes
 
 from fileserver.model.files import NAME_BYTES_MAX, PATH_BYTES_MAX, Name
 
+AFTER_ALL_PATHS: Final = b"\xff\xff"
 _is_plain: Final = re.compile(rb"[!-~]+").fullmatch
 _LAST_SPACE: Final = 0x3000
 _UNDECODED_BYTES: Final = range(0xDC80, 0xDD00)
@@ -73,7 +74,9 @@ def path_ranges(prefix: Name) -> list[tuple[bytes, bytes]]:
     """Return ascending half-open ranges that include the paths of all names with a prefix, and few others."""
     stem = stem_of(prefix)
     path = path_of(stem)
-    return [(path + start, path + end) for start, end in (((b"", b"\xff\xff"),) if stem == prefix else _ESCAPED_RANGES)]
+    return [
+        (path + start, path + end) for start, end in (((b"", AFTER_ALL_PATHS),) if stem == prefix else _ESCAPED_RANGES)
+    ]
 
 
 def stored_name(name: bytes) -> Name:

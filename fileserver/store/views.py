@@ -23,7 +23,7 @@ from bisect import bisect_right
 from collections.abc import Iterable, Iterator, Mapping
 from functools import partial
 from heapq import merge
-from itertools import accumulate, chain, groupby, islice, repeat, takewhile, tee
+from itertools import accumulate, chain, islice, repeat, takewhile, tee
 from operator import methodcaller
 from typing import Final
 
@@ -31,7 +31,7 @@ import attrs
 from sortedcontainers import SortedKeyList, SortedList
 
 from fileserver.model.files import FOLDER, File
-from fileserver.model.names import path_of, path_ranges
+from fileserver.model.names import AFTER_ALL_PATHS, path_of, path_ranges
 from fileserver.store.stored_file import NO_FILE, StoredFile, as_file, size_in
 
 SAVED_FILE_BYTES: Final = 300
@@ -227,24 +227,27 @@ class PathView(StoreView):
 
     def _files(self) -> Iterator[tuple[bytes, File]]:
         """Return the files that are still to come. The table must not change meanwhile."""
-        indexes = (self._names, self._saved_names) if self._saved else (self._names,)
-        ranges = [self._range(index, prefix) for prefix in self._prefixes for index in indexes]
-        names = ranges[0] if len(ranges) == 1 else merge(*ranges, key=path_of)
-        if self._saved:
-            return self._as_they_were(names)
-        names, keys = tee(names)
+        return chain.from_iterable(self._runs())
+
+    def _runs(self) -> Iterator[Iterable[tuple[bytes, File]]]:
+        """Yield the saved files, and between them runs of unchanged ones, which take no line of Python each."""
+        start = self._next_path
+        for name in self._saved_names.irange_key(start):
+            yield self._unchanged(start, path_of(name))
+            if self._saved[name] is not NO_FILE:
+                yield ((name, as_file(self._saved[name])),)
+            start = path_of(name) + b"\0"
+        yield self._unchanged(start, AFTER_ALL_PATHS)
+
+    def _unchanged(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, File]]:
+        ranges = [self._range(prefix, start, end) for prefix in self._prefixes]
+        names, keys = tee(ranges[0] if len(ranges) == 1 else merge(*ranges, key=path_of))
         return zip(names, map(as_file, map(self._records.__getitem__, keys)), strict=True)
 
-    def _as_they_were(self, names: Iterable[bytes]) -> Iterator[tuple[bytes, File]]:
-        for name, _ in groupby(names):  # A file that has changed is in both indexes.
-            record = self._saved.get(name) or self._records[name]
-            if record is not NO_FILE:
-                yield name, as_file(record)
-
-    def _range(self, index: SortedKeyList, prefix: bytes) -> Iterator[bytes]:
+    def _range(self, prefix: bytes, start: bytes, end: bytes) -> Iterator[bytes]:
         ranges = (
-            index.irange_key(max(start, self._next_path), end, inclusive=(True, False))
-            for start, end in path_ranges(prefix)
+            self._names.irange_key(max(low, start), min(high, end), inclusive=(True, False))
+            for low, high in path_ranges(prefix)
         )
         return filter(methodcaller("startswith", prefix), chain.from_iterable(ranges))
 
