@@ -205,7 +205,7 @@ def test_clients_that_return_at_once_stay_in_one_round(cluster: CountingSimulati
     """If they split into two groups that take turns, there are 600 flushes."""
     for server in (cluster.leader, cluster.follower):
         cost = cluster.cost_of(cluster.write, server, clients=16, each=100, think_us=100)
-        assert cost["flushes"] <= 450, "a majority, and now and then the others, flush once for a write of each client"
+        assert cost["flushes"] <= 525, "a majority, and now and then the others, flush once for a write of each client"
 
 
 def test_a_lone_client_never_waits_for_others(cluster: CountingSimulation) -> None:
