@@ -142,6 +142,8 @@ def _rows_of(proposal: Proposal) -> Iterator[_Row]:
 
 
 def _row_of(command: Command, content: bytes | int) -> _Row:
+    if getattr(command, "modified_us", 0):
+        raise ValueError("cluster version 1 has no dates")
     layout = _LAYOUTS[type(command)]
     argument = getattr(command, layout.argument, 0)
     if isinstance(command, c.SetUser):

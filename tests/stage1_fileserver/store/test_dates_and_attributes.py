@@ -88,6 +88,7 @@ def test_an_import_keeps_dates_if_the_backup_has_them() -> None:
         (quota(b"n" * 255, 1), 1),
         (write(b"n" * 256), 2),
         (propose(Write(b"n", b"", 0, MODE)), 2),
+        (propose(ImportFile(b"n", b"", 1, 0, (), 3)), 2),
         (together(write(b"n", flags=1)), 2),
         (once(b"job", 1, write(b"n", flags=1)), 2),
         (together(write(b"n"), delete_all(b"n")), 2),
