@@ -1,4 +1,4 @@
-"""The simulator's model and the product's store agree on results, versions, expiry and flags."""
+"""The simulator's model and the product's store agree on results, versions, expiry, attributes and dates."""
 
 from io import BytesIO
 
@@ -7,6 +7,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from fileserver.lab.simulation.checks.model import FilesModel
+from fileserver.lab.simulation.checks.requests import needs_upgrade
 from fileserver.model import commands as c
 from fileserver.model.commands import ANY_VERSION, KEEP_EXPTIME, Proposal, RequestId, Upload, Write
 from fileserver.model.files import File, with_flags
@@ -14,7 +15,7 @@ from fileserver.model.users import Author
 from fileserver.store.store import Store
 from tests.simulation.batches import SECOND_US, encode
 
-NAMES = st.sampled_from([b"a", b"b", b"c"])
+NAMES = st.sampled_from([b"a", b"aa", b"b", b"ba"])
 UPLOADS = st.integers(1, 2)
 CONTENTS = st.binary(max_size=6).filter(lambda content: not content.strip(b"+- ").isdigit()) | st.just(b"7")
 EXPTIMES = st.sampled_from([0, 0, 1, 2, 3])
@@ -28,6 +29,12 @@ WITH_CONTENT = st.one_of(
     st.builds(c.Append, NAMES, CONTENTS, LIMITS, EXPTIMES | st.just(KEEP_EXPTIME)),
 )
 CHANGES = WITH_CONTENT | st.builds(c.Delete, NAMES, ANY_VERSIONS) | st.builds(c.Touch, NAMES, EXPTIMES)
+FOLDER_CHANGES = st.one_of(
+    *(st.builds(kind, NAMES, NAMES) for kind in (c.Copy, c.Rename, c.RenameAll)),
+    st.builds(c.Copy, NAMES, NAMES, st.just((("mode", "644"),)), st.just(False)),
+    st.builds(c.DeleteAll, NAMES),
+    st.builds(c.Write, NAMES, CONTENTS, EXPTIMES, st.just((("checksum-md5", "0"), ("mode", "755"), ("mtime", "1")))),
+)
 OTHERS = st.one_of(
     st.builds(c.Write, NAMES, CONTENTS, EXPTIMES, st.just(with_flags(5))),
     st.builds(c.Extend, NAMES, CONTENTS, ANY_VERSIONS, LIMITS, st.just(6), st.just(8)),
@@ -40,9 +47,9 @@ OTHERS = st.one_of(
 )
 ONCE = st.none() | st.builds(RequestId, st.sampled_from([b"x", b"y"]), st.integers(1, 3))
 AUTHORS = st.none() | st.just(Author(b"anna"))
-TRANSACTIONS = st.lists(CHANGES | st.builds(c.Check, NAMES, VERSIONS), max_size=3).map(tuple)
+TRANSACTIONS = st.lists(CHANGES | FOLDER_CHANGES | st.builds(c.Check, NAMES, VERSIONS), max_size=3).map(tuple)
 PROPOSALS = st.one_of(
-    st.builds(Proposal, st.tuples(CHANGES), ONCE, author=AUTHORS),
+    st.builds(Proposal, st.tuples(CHANGES | FOLDER_CHANGES), ONCE, author=AUTHORS),
     st.builds(Proposal, st.tuples(OTHERS)),
     st.builds(Proposal, TRANSACTIONS, ONCE, is_transaction=st.just(True)),
     st.builds(
@@ -81,7 +88,8 @@ def test_the_model_does_what_the_store_does(steps: list[Step], ends_sessions: bo
             model.advance(index, clock_us)
             store.advance(clock_us)
         else:
-            payload = encode(*step.commands, cluster_version=cluster_version)
+            allowed = [each for each in step.commands if cluster_version > 1 or not needs_upgrade(each.commands)]
+            payload = encode(*allowed, cluster_version=cluster_version, date_us=index)
             results = store.apply(clock_us, step.session, BytesIO(payload))
             expected = [each.version if isinstance(each, File) else each for each in results]
             assert [each.outcome for each in model.apply(index, clock_us, step.session, payload)] == expected
@@ -96,7 +104,8 @@ def assert_same(model: FilesModel, store: Store) -> None:
         record = store.lookup(name)
         assert record is not None
         assert (record.version, record.deadline_us) == (state.version, state.deadline_us)
-        assert (record.content, record.attributes) == (state.content, with_flags(state.flags))
+        assert (record.content, record.attributes) == (state.content, with_flags(state.flags, state.attributes))
+        assert record.modified_us == state.modified_us
 
 
 def test_the_past_of_a_file_is_kept_by_index() -> None:

@@ -64,6 +64,8 @@ class Load:
     """The number of clients that sign in, while their permissions and the quotas change."""
     flagged: float = 0.0
     """The fraction of writes that give the file flags, as memcached's clients do, unless the client is insistent."""
+    folders: float = 0.0
+    """The fraction of requests that copy, rename, or use folders; and of files with odd names, or with attributes."""
     programs: int = 0
     """The number of programs that make requests with the product's client, and cancel some."""
     followers: int = 0

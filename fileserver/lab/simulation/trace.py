@@ -232,6 +232,8 @@ def describe_request(request: Request) -> str:
 
 def _describe_operation(operation: Any) -> str:
     words = [type(operation).__name__.lower(), operation.name.decode()]
+    if target := getattr(operation, "target", b""):
+        words.append(f"to {target.decode()}")
     version = getattr(operation, "if_version", getattr(operation, "version", None))
     if version not in (None, ANY_VERSION):
         words.append(f"version {version}")

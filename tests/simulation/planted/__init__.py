@@ -9,6 +9,7 @@ interface, and leaves the code on both sides alone:
 * ``history``, ``past``: transactions, watches, and what servers remember of earlier changes
 * ``consensus``: what the Raft core is told, and what it tells the node
 * ``features``: locks, memcached's commands, verify, signing in, settings and upgrades; some of these patch the product
+* ``folders``: copying, renaming, listings, dates, attributes and replaced content; most of these patch the product
 * ``proposals``: the scheduler, uploads, batches, and the store's fast path and transactions; these patch the product
 * ``replies``: what clients are answered, and the server's clock
 

@@ -8,7 +8,7 @@ from typing import Any
 import attrs
 import cbor2
 
-from fileserver.lab.simulation.checks.model import proposals_in
+from fileserver.lab.simulation.checks.model import batch_in
 from fileserver.model.commands import Result
 from fileserver.store.formats.batches import Payload
 from fileserver.store.formats.snapshot_chunks import CLIENTS, HEADER
@@ -49,7 +49,8 @@ class ChangeSentAgainMadeAgain(ApplicationBug):
 
         def apply(self, clock_us: int, session: int, payload: Payload) -> Sequence[Result]:
             """Apply without the names and numbers of clients."""
-            return self.execute(clock_us, session, [attrs.evolve(it, once=None) for it in proposals_in(payload.read())])
+            proposals, date_us = batch_in(payload.read())
+            return self.execute(clock_us, session, [attrs.evolve(it, once=None) for it in proposals], date_us)
 
 
 class ClientsMissingFromSnapshots(ApplicationBug):

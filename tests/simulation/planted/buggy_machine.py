@@ -28,9 +28,9 @@ class BuggyMachine:
         results: Sequence[Result] = self._machine.apply(clock_us, session, payload)
         return results
 
-    def execute(self, clock_us: int, session: int, proposals: Sequence[Proposal]) -> Sequence[Result]:
+    def execute(self, clock_us: int, session: int, proposals: Sequence[Proposal], date_us: int) -> Sequence[Result]:
         """Apply these proposals in place of a batch."""
-        payload = encode_batch(proposals, self._server.store.cluster_version)
+        payload = encode_batch(proposals, self._server.store.cluster_version, date_us=date_us)
         results: Sequence[Result] = self._machine.apply(clock_us, session, BytesIO(payload))
         return results
 

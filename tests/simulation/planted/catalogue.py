@@ -10,6 +10,7 @@ from tests.simulation.planted import (
     consensus,
     disk,
     features,
+    folders,
     history,
     lost_disks,
     lost_majority,
@@ -37,6 +38,7 @@ BUGS: Final[dict[str, type[BuggyServer]]] = {
         lost_majority,
         replies,
         features,
+        folders,
         proposals,
         client,
     )

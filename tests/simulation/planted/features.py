@@ -92,7 +92,7 @@ class LongPrefixReachesTheLog(BuggyServer):
 
     def patched(self) -> AbstractContextManager[object]:
         """Don't check the prefix."""
-        return patch.object(fields, "STORED_NAME_BYTES_MAX", 1000)
+        return patch.object(fields, "QUOTA_PREFIX_BYTES_MAX", 1000)
 
 
 class UnknownBatchSkipped(ApplicationBug):

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Sequence
 
-from fileserver.lab.simulation.checks.model import proposals_in
+from fileserver.lab.simulation.checks.model import batch_in
 from fileserver.lab.simulation.cluster.server import AnyConnection
 from fileserver.model.commands import Aborted, Cas, Proposal, Result, Write
 from fileserver.model.errors import Error
@@ -110,17 +110,20 @@ class _TransactionBug(ApplicationBug):
         def apply(self, clock_us: int, session: int, payload: Payload) -> Sequence[Result]:
             """Execute each command by itself, and give each transaction one result."""
             self.advance(clock_us)
-            return [self._result(clock_us, session, proposal) for proposal in proposals_in(payload.read())]
+            proposals, date_us = batch_in(payload.read())
+            return [self._result(clock_us, session, proposal, date_us) for proposal in proposals]
 
-        def _result(self, clock_us: int, session: int, proposal: Proposal) -> Result:
+        def _result(self, clock_us: int, session: int, proposal: Proposal, date_us: int) -> Result:
             """Return the last version, or the first refusal."""
             if not proposal.is_transaction:
-                return self.execute(clock_us, session, [proposal])[0]
+                return self.execute(clock_us, session, [proposal], date_us)[0]
             commands = [
                 Write(it.name, it.content, it.exptime) if self.ignores_conditions and isinstance(it, Cas) else it
                 for it in proposal.commands
             ]
-            results = self.execute(clock_us, session, [Proposal((it,), author=proposal.author) for it in commands])
+            results = self.execute(
+                clock_us, session, [Proposal((it,), author=proposal.author) for it in commands], date_us
+            )
             refused = (Aborted(result, place) for place, result in enumerate(results) if isinstance(result, Error))
             return next(refused, self._server.store.version)
 

@@ -128,9 +128,9 @@ class CredentialLostInTheLog(BuggyServer):
     def patched(self) -> AbstractContextManager[object]:
         """Encode only the names of authors."""
 
-        def encode(proposals: Sequence[Proposal], cluster_version: int) -> bytes:
+        def encode(proposals: Sequence[Proposal], cluster_version: int, date_us: int) -> bytes:
             changed = [attrs.evolve(each, author=each.author and Author(each.author.name)) for each in proposals]
-            return batches.encode_batch(changed, cluster_version)
+            return batches.encode_batch(changed, cluster_version, date_us=date_us)
 
         return patch.object(service_batches, "encode_batch", encode)
 

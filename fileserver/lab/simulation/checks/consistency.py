@@ -9,8 +9,8 @@ could know when the request was sent, from a reply to a change or to a read. *To
 reply arrives. This finds content that nobody wrote, acknowledged changes that are lost or made twice, refused changes
 that were made, versions that are repeated or skipped, stale reads, and files that expire early or come back.
 
-All content is unique, so a command in the log can be matched with a client's request. Deletes and touches have no
-content; each reply to one needs an entry of its own that fits.
+All content is unique, so a command in the log can be matched with a client's request. Deletes, touches, copies and
+renames have no content; each reply to one needs an entry of its own that fits.
 
 No file may expire early: since a change was requested, cluster time may not have advanced further than true time. It
 may fall behind, for example while the whole cluster is down.
@@ -19,7 +19,7 @@ may fall behind, for example while the whole cluster is down.
 from __future__ import annotations
 
 import math
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Callable, Sequence
 from itertools import takewhile
 
@@ -27,32 +27,38 @@ import attrs
 
 from fileserver.lab.replies import Reply
 from fileserver.lab.simulation.checks.history import HistoryChecker, HistoryLimits
-from fileserver.lab.simulation.checks.model import Applied, FilesModel, FileState, Outcome
+from fileserver.lab.simulation.checks.model import NEVER_WAS, Applied, FilesModel, FileState, Outcome
 from fileserver.lab.simulation.checks.requests import (
     ANY_IDENTITY,
     CACHED,
     LOCK,
+    FolderCommand,
     Request,
     Violation,
     bytes_in,
     in_one_piece,
+    unescaped,
 )
 from fileserver.model.commands import Append, Cas, Command, Delete, Result, Touch, Write, name_in
 from fileserver.model.contents import pieces_of
 from fileserver.model.errors import DENIED, TOO_LARGE, UPLOAD_LOST, Error
-from fileserver.model.files import File, with_flags
+from fileserver.model.files import Attributes, File, with_flags
+from fileserver.model.queries import Info
 from fileserver.model.values import replace
 from fileserver.store.store import Store
 
 
 @attrs.frozen(slots=True)
 class Listed:
-    """A file as a list shows it."""
+    """A file as a list shows it. A folder has the version 0."""
 
     name: bytes
     version: int
     size: int
     exptime: int
+    attributes: Attributes | None = None
+    """None if the list has neither attributes nor dates."""
+    modified_us: int = 0
 
 
 class ConsistencyChecker:
@@ -72,8 +78,6 @@ class ConsistencyChecker:
         self.max_file_bytes: set[int] = set()
         """The limits that any server has had."""
         self.applied_index = 0
-        self.unmarked_version = 0
-        """The last change in cluster version 1, which doesn't record where transactions end."""
         self.known_index = 0
         """The highest index that a client can know."""
         self.replies = 0
@@ -85,7 +89,10 @@ class ConsistencyChecker:
         self._carried_out: dict[bytes, Applied] = {}
         """Commands by their unique content."""
         self._others: defaultdict[tuple[Command, bytes], list[Applied]] = defaultdict(list)
-        """Deletes and touches, by command and client, that weren't matched with a request yet."""
+        """Commands without content, by command and client, that weren't matched with a request yet."""
+        self._wanted: Counter[Command] = Counter()
+        self._made: Counter[Command] = Counter()
+        """How often each `FolderCommand` has succeeded outside a transaction. It must be wanted as often."""
         self._denied: set[bytes] = set()
         """The content of changes that their clients had no permission for."""
         self._refused: set[bytes] = set()
@@ -135,7 +142,7 @@ class ConsistencyChecker:
         view = store.view()
         files = tuple(view.next_slice(store.files + 1))
         view.close()
-        found = store.state_hash(history), hash(files)
+        found = store.state_hash(history), hash((files, store.first_date_us))
         if self._state_hashes.setdefault(index, found) != found:
             raise Violation(f"entry {index}: server {server_id} is in another state than the others were")
 
@@ -143,9 +150,10 @@ class ConsistencyChecker:
         """Begin again without entries, since a majority has lost them. What clients have asked for stays known."""
         self.model = FilesModel()
         self.models.append(self.model)
-        limits_vary = self.past.limits_vary
+        earlier = self.past
         self.past = HistoryChecker(self.model, self._clock_bound_us, self._history_limits)
-        self.past.limits_vary = limits_vary
+        self.past.limits_vary, self.past.last_old_version = earlier.limits_vary, earlier.last_old_version
+        self._made.clear()
         self.applied_index = self.known_index = 0
         for known in (self._results, self._state_hashes, self._carried_out, self._others, self._denied, self._refused):
             known.clear()
@@ -180,8 +188,11 @@ class ConsistencyChecker:
         if applied.is_repetition or name_in(commands[0]).startswith((LOCK, CACHED)):
             return
         if not proposal.is_transaction and not isinstance(commands[0], (Write, Cas, Append)):
-            if isinstance(commands[0], (Delete, Touch)):
+            if isinstance(commands[0], Delete | Touch | FolderCommand):
                 self._others[commands[0], applied.client].append(applied)
+            if isinstance(commands[0], FolderCommand) and isinstance(applied.outcome, int):
+                self._made[commands[0]] += 1
+                self._check_wanted(commands[0])
             return
         content = bytes_in(*commands)
         if applied.result == DENIED:
@@ -203,6 +214,10 @@ class ConsistencyChecker:
         if made != (request.operation, request.once, request.by):
             raise Violation(f"another change was made than was asked for: {applied} for {request}")
 
+    def _check_wanted(self, command: Command) -> None:
+        if self._made[command] > self._wanted[command]:
+            raise Violation(f"a change was made twice, or although its client was told otherwise: {command}")
+
     def _as_sent(self, command: Command) -> Command:
         """Return a command with its content in one piece, and without the limit that a server has added."""
         has_limit = isinstance(command, Append) and command.size_max in self.max_file_bytes
@@ -216,6 +231,8 @@ class ConsistencyChecker:
         if content := request.content:
             assert content not in self._token_of, "content is unique"
             self._token_of[content] = request
+        elif isinstance(request.operation, FolderCommand):
+            self._wanted[request.operation] += 1
 
     def refused(self, request: Request) -> None:
         """Check a reply that says that a request was not applied."""
@@ -224,6 +241,9 @@ class ConsistencyChecker:
             if content in self._carried_out:
                 raise Violation(f"told as not applied, and it was: {request}")
             self._refused.add(content)
+        elif isinstance(request.operation, FolderCommand):
+            self._wanted[request.operation] -= 1
+            self._check_wanted(request.operation)
 
     def denied(self, request: Request) -> None:
         """Check a reply that says that the client has no permission: the change was denied, and will never be made."""
@@ -254,7 +274,7 @@ class ConsistencyChecker:
         self._knows(applied.index)
 
     def _find(self, request: Request, result: int | Error) -> Applied | None:
-        if not isinstance(request.operation, (Delete, Touch)):
+        if not isinstance(request.operation, Delete | Touch | FolderCommand):
             applied = self._carried_out.get(request.content)
             return applied if applied is not None and applied.result == result else None
         candidates = self._others[request.operation, request.by]
@@ -290,22 +310,48 @@ class ConsistencyChecker:
         self._knows(absent[0].index)
 
     def saw_list(self, request: Request, files: Sequence[Listed]) -> None:
-        """Check a list of files: all of it must have been true at one index."""
+        """Check a list of files, or the details of one: all of it must have been true at one index."""
         self.replies += 1
         names = [name for name in self.model.past if name.startswith(request.name)]
+        if isinstance(request.operation, Info):
+            names = [request.name]
         shown = {file.name: file for file in files}
-        if [file.name for file in files] != sorted(shown) or not shown.keys() <= set(names):
-            raise Violation(f"a list that isn't one of the files, by name: {files} for {request}")
+        if [file.name for file in files] != sorted(shown, key=unescaped):
+            raise Violation(f"a list that isn't one of the files, by path: {files} for {request}")
         changes = {
             state.index
             for name in names
             for state in takewhile(lambda state: state.index > request.known_index, reversed(self.model.past[name]))
         }
         for index in sorted({request.known_index, *changes}):
-            if all(_is_shown(self.model.state_at(name, index), shown.get(name)) for name in names):
+            entries = self._entries(request, names, index)
+            if entries.keys() == shown.keys() and all(self._shows(request, it, entries[it.name]) for it in files):
                 self._knows(index)
                 return
         raise Violation(f"not true at any index since {request.known_index}: {files} for {request}")
+
+    def _entries(self, request: Request, names: list[bytes], index: int) -> dict[bytes, FileState]:
+        """Return the files that a list must have at an index, with `NEVER_WAS` for each folder."""
+        entries, with_folders = {}, getattr(request.operation, "with_folders", False)
+        for name in names:
+            if (state := self.model.state_at(name, index)).version:
+                if with_folders and b"/" in (rest := name.removeprefix(request.name)):
+                    entries[request.name + rest.split(b"/")[0] + b"/"] = NEVER_WAS
+                else:
+                    entries[name] = state
+        return entries
+
+    def _shows(self, request: Request, listed: Listed, state: FileState) -> bool:
+        """Return whether an entry of a list shows this state of the file."""
+        if listed.attributes is not None:
+            dates = {state.modified_us or self.model.first_date_us}
+            if request.known_index < self.model.first_date_index:
+                dates.add(state.modified_us)
+            if listed.attributes != state.attributes or listed.modified_us not in dates:
+                return False
+        return (state.version, len(state.content)) == (listed.version, listed.size) and state.may_have_left(
+            listed.exptime
+        )
 
     def saw_past(self, request: Request, reply: Reply) -> None:
         """Check the reply to a request for earlier changes, or for an earlier version."""
@@ -346,15 +392,10 @@ class ConsistencyChecker:
             record = store.lookup(name)
             if record is None or (record.version, record.deadline_us) != (state.version, state.deadline_us):
                 raise Violation(f"server {server_id} has {record} for {name!r}, and it should be {state}")
-            if record.attributes != with_flags(state.flags):
-                raise Violation(f"server {server_id} has other flags for {name!r} than {state.flags}")
+            if record.attributes != with_flags(state.flags, state.attributes):
+                raise Violation(f"server {server_id} has other flags or attributes for {name!r}: {record.attributes}")
+            if store.dated(record).modified_us != (state.modified_us or self.model.first_date_us):
+                raise Violation(f"server {server_id} has another date for {name!r}: {record.modified_us}")
             if b"".join(pieces_of(record.content)) != state.content:
                 raise Violation(f"server {server_id} has another content of {name!r}")
         self.past.check_contents(server_id, store.history)
-
-
-def _is_shown(state: FileState, listed: Listed | None) -> bool:
-    """Return whether a list shows this state of the file."""
-    if listed is None:
-        return state.version == 0
-    return (state.version, len(state.content)) == (listed.version, listed.size) and state.may_have_left(listed.exptime)

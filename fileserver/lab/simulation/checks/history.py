@@ -3,6 +3,9 @@
 The model knows all changes. Servers forget old ones, all of them at the same log index: contents only if the later ones
 take more than the limit, and never that one of the last changes was made. Once servers have had different limits, each
 may have forgotten any amount, but what it says must still be true.
+
+What a change has replaced is kept as long as that change's content. It has a limit of its own, for which changes may
+be forgotten once they are a few seconds old.
 """
 
 from __future__ import annotations
@@ -18,7 +21,7 @@ from fileserver.lab.simulation.checks.requests import Request, Violation
 from fileserver.model.contents import pieces_of
 from fileserver.model.events import EventKind
 from fileserver.model.queries import Log, Read, ReadEntry
-from fileserver.store.history import CHANGE_BYTES, CHANGES_MIN, HISTORY_BYTES_DEFAULT, History
+from fileserver.store.history import CHANGE_BYTES, CHANGES_MIN, GRACE_US, HISTORY_BYTES_DEFAULT, History
 
 WORDS = {kind: kind.name.lower().encode() for kind in EventKind}
 
@@ -52,6 +55,8 @@ class HistoryChecker:
         self._limits = limits
         self.limits_vary = False
         """Whether a server has had another limit than the others, or than before."""
+        self.last_old_version = 0
+        """The last change in cluster version 1, which keeps neither replaced content nor the ends of transactions."""
         self._kept = [Kept(0, 0, 1, 1)]
         """By index."""
 
@@ -89,15 +94,25 @@ class HistoryChecker:
             return
         # The writes of an entry may be forgotten together.
         last_forgotten = self._model.changes[kept.first_with_content - 1]
-        needed_bytes = 0
+        needed_bytes, oldest = 0, kept.version
         for version in range(kept.version, self._model.first_version - 1, -1):
             change = self._model.changes[version]
             if change.left.index < last_forgotten.left.index:
                 break
+            oldest = version
+            needed_bytes += max(len(change.name) - 250, 0)
             needed_bytes += CHANGE_BYTES + len(
                 change.left.content if change.what is EventKind.APPEND else change.written
             )
-        if needed_bytes <= self._limits.content_bytes:
+        if needed_bytes > self._limits.content_bytes:
+            return
+        replaced_bytes = sum(
+            len(content)
+            for version, (by, content) in self._model.replaced.items()
+            if version < kept.first_with_content and oldest <= by <= kept.version
+        )
+        is_recent = self._model.clock_us - last_forgotten.left.clock_us < GRACE_US
+        if is_recent or replaced_bytes <= self._limits.content_bytes:
             raise Violation(f"contents were forgotten too early, as they take {needed_bytes} bytes: {kept}")
 
     def check_contents(self, server_id: int, history: History) -> None:
@@ -175,6 +190,14 @@ class HistoryChecker:
             return is_file and file.may_have_left(int(exptime))
         if version > kept.version:
             return reply.line == b"ERR_FILE_NOT_FOUND"
+        by, content = self._model.replaced.get(version, (0, b""))
+        if isinstance(query, Read) and kept.first_with_content <= by <= kept.version:
+            is_forgotten, is_same_file = version < kept.first_with_content, self._model.changes[by].name == query.name
+            if reply == Reply(b"CONTENTS %d %d 0" % (version, len(content)), content):
+                if is_same_file and (is_forgotten or self.limits_vary):
+                    return True
+            elif is_same_file and is_forgotten and by > self.last_old_version:
+                return False
         if version < kept.first_with_content:
             return reply.line == b"ERR_GONE %d" % kept.first_with_content
         change = self._model.changes[version]

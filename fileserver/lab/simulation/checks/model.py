@@ -16,7 +16,7 @@ from typing import NamedTuple, TypeAlias
 
 import attrs
 
-from fileserver.lab.simulation.checks.requests import CACHED, Violation, bytes_in
+from fileserver.lab.simulation.checks.requests import CACHED, Violation, attributes_in, bytes_in, unescaped
 from fileserver.lab.simulation.checks.users import UsersModel
 from fileserver.model import commands as c
 from fileserver.model.commands import ANY_VERSION, KEEP_EXPTIME, Aborted, Command, Proposal, name_in
@@ -33,7 +33,7 @@ from fileserver.model.errors import (
     WrongVersion,
 )
 from fileserver.model.events import EventKind
-from fileserver.model.files import flags_of
+from fileserver.model.files import Attributes, flags_of
 from fileserver.model.users import ANONYMOUS
 from fileserver.model.values import replace
 from fileserver.model.versions import SUPPORTED_VERSION
@@ -42,8 +42,7 @@ from fileserver.store.formats.batches import decode_batch
 Outcome: TypeAlias = int | Error | Aborted
 """A result, with a version in place of a file."""
 _Change: TypeAlias = c.Write | c.Cas | c.Delete | c.Append | c.Touch | c.Extend | c.Prepend | c.Increment | c.Fetch
-_Before: TypeAlias = "tuple[int, dict[bytes, tuple[int, FileState]], set[bytes]]"
-"""The version, how many states each file that may change has had, and the last of them, and which files expire."""
+PATH_TOO_LONG = Invalid(Reason.PATH_TOO_LONG, (1024,))
 
 
 @attrs.frozen(slots=True)
@@ -57,6 +56,10 @@ class FileState:
     clock_us: int
     """The cluster time at which it began."""
     flags: int = 0
+    attributes: Attributes = ()
+    """Without the flags."""
+    modified_us: int = 0
+    """0 if no batch has had a date until then."""
 
     @property
     def seconds_left(self) -> int:
@@ -125,6 +128,8 @@ class FilesModel:
         self.first_version = 1
         """Earlier ones belong to an earlier cluster."""
         self.clock_us = 0
+        self.first_date_us = self.first_date_index = 0
+        """The first batch with a date. Files without one are shown with that date."""
         self.past: defaultdict[bytes, list[FileState]] = defaultdict(lambda: [NEVER_WAS])
         """All states of each file, oldest first."""
         self.steps: defaultdict[bytes, list[Step]] = defaultdict(list)
@@ -132,12 +137,17 @@ class FilesModel:
         self.users = UsersModel()
         self.changes: dict[int, PastChange] = {}
         """By version."""
+        self.replaced: dict[int, tuple[int, bytes]] = {}
+        """By version: the change that has replaced or removed it, and its content."""
         self.transactions: list[range] = []
         """The versions that were given out together. A single change or expiry is a transaction of its own."""
         self._quotas: dict[bytes, tuple[int, int]] = {}
         """The most bytes and files for each prefix, 0 for any number."""
         self._client = b""
         """Who makes the present change."""
+        self._date_us = 0
+        self._undo: dict[bytes, tuple[int, FileState]] = {}
+        """How many states each file had before the present proposal changed it, and the last of them."""
         self._expiring: set[bytes] = set()
         self._staged: dict[tuple[int, int], bytes] = {}
         self._clients: dict[tuple[bytes, bytes], tuple[int, Outcome, int]] = {}
@@ -150,15 +160,17 @@ class FilesModel:
             return
         due = [name for name in self._expiring if self.past[name][-1].deadline_us <= self.clock_us]
         for name in sorted(due, key=lambda name: (self.past[name][-1].deadline_us, self.past[name][-1].version)):
-            deadline_us = self.past[name][-1].deadline_us
-            self._become(index, name, 0, b"", 0)
-            self._record(EventKind.EXPIRE, name, b"", attrs.evolve(self.past[name][-1], clock_us=deadline_us))
+            self._record(index, EventKind.EXPIRE, name, NEVER_WAS, b"")
             self.transactions.append(range(self.version, self.version + 1))
 
     def apply(self, index: int, clock_us: int, session: int, payload: bytes) -> list[Applied]:
         """Execute a batch, and return the outcome of each proposal."""
         self.advance(index, clock_us)
-        return [self._execute(index, session, self._with_upload(session, each)) for each in proposals_in(payload)]
+        proposals, date_us = batch_in(payload)
+        self._date_us = date_us or self._date_us  # A server that is behind may not know of the upgrade.
+        if self._date_us and not self.first_date_us:
+            self.first_date_us, self.first_date_index = self._date_us, index
+        return [self._execute(index, session, self._with_upload(session, each)) for each in proposals]
 
     def _with_upload(self, session: int, proposal: Proposal) -> Proposal:
         """Use up a proposal's upload, and replace it by its content if that is complete."""
@@ -188,7 +200,7 @@ class FilesModel:
     def _denial(self, credential: int, proposal: Proposal) -> Outcome | None:
         """Return the outcome if the client lacks a permission. All may read, and only the operator administers."""
         for position, command in enumerate(proposal.commands):
-            if isinstance(command, _Change) and not self.users.may_write(self._client, credential, command.name):
+            if not all(self.users.may_write(self._client, credential, name) for name in _written_by(command)):
                 return Aborted(DENIED, position) if proposal.is_transaction else DENIED
         return None
 
@@ -196,7 +208,7 @@ class FilesModel:
         """Run all commands. Undo them if one is refused, or if they add to what exceeds a quota afterwards."""
         if proposal.upload is not None:
             return UPLOAD_LOST
-        before = self._state_of(proposal.commands)
+        version, expiring, self._undo = self.version, {*self._expiring}, {}
         used = {prefix: self._used(prefix) for prefix in self._quotas}
         outcome: int | Error = 0
         position = 0
@@ -208,10 +220,13 @@ class FilesModel:
             if any(old < new > most > 0 for old, new, most in zip(earlier, self._used(prefix), limits, strict=True)):
                 outcome = OVER_QUOTA
         if isinstance(outcome, int):
-            if versions := range(before[0] + 1, self.version + 1):
+            if versions := range(version + 1, self.version + 1):
                 self.transactions.append(versions)
             return self.version if proposal.is_transaction else outcome
-        self._return_to(before)
+        self.version, self._expiring = version, expiring
+        for name, (states, last) in self._undo.items():
+            self.past[name][states - 1 :] = [last]
+            self.replaced.pop(last.version, None)
         return Aborted(outcome, position) if proposal.is_transaction else outcome
 
     def _used(self, prefix: bytes) -> tuple[int, int]:
@@ -219,19 +234,18 @@ class FilesModel:
         sizes = [len(state.content) for name, state in self.present().items() if name.startswith(prefix)]
         return sum(sizes), len(sizes)
 
-    def _state_of(self, commands: tuple[Command, ...]) -> _Before:
-        files = {name: (len(self.past[name]), self.past[name][-1]) for name in map(name_in, commands)}
-        return self.version, files, {*self._expiring}
-
-    def _return_to(self, before: _Before) -> None:
-        self.version, files, self._expiring = before
-        for name, (states, last) in files.items():
-            self.past[name][states - 1 :] = [last]
-
-    def _record(self, what: EventKind, name: bytes, written: bytes, left: FileState) -> None:
-        """Record the change that has the next version."""
+    def _record(self, index: int, what: EventKind, name: bytes, new: FileState, written: bytes) -> int:
+        """Make the change that has the next version, and return that."""
+        old = self.past[name][-1]
         self.version += 1
+        self.replaced.pop(self.version, None)  # An undone change may have had this version.
+        if old.version and what is not EventKind.APPEND:
+            self.replaced[old.version] = self.version, old.content
+        left = self._become(index, name, new, 0 if new is NEVER_WAS else self.version)
+        if what is EventKind.EXPIRE:
+            left = attrs.evolve(left, clock_us=old.deadline_us)
         self.changes[self.version] = PastChange(what, name, written, self._client, left)
+        return self.version
 
     def _known_outcome(self, client: tuple[bytes, bytes], number: int) -> Outcome | None:
         """Return the outcome of a change that isn't made because of its number; None if it is made."""
@@ -271,6 +285,10 @@ class FilesModel:
         match command:
             case c.Check():
                 return _refusal(command, self.past[command.name][-1]) or 0
+            case c.Copy() | c.Rename():
+                return self._copy_or_rename(index, command)
+            case c.RenameAll() | c.DeleteAll():
+                return self._change_folder(index, command)
             case c.SetUser():
                 return self.users.set(command.name, is_new=not command.exists, text=bytes_in(command))
             case c.RemoveUser():
@@ -291,43 +309,95 @@ class FilesModel:
         exptime = getattr(command, "exptime", KEEP_EXPTIME)
         deadline_us = old.deadline_us if exptime == KEEP_EXPTIME else self._deadline(exptime)
         flags = old.flags & getattr(command, "keep_flags", old.flags) | getattr(command, "add_flags", 0)
+        kept = tuple((key, text) for key, text in old.attributes if key != "mtime" and key[:9] != "checksum-")
         match command:
             case c.Touch() | c.Fetch():
-                self._become(index, name, old.version, old.content, deadline_us, flags)
-                return old.version
+                return self._become(
+                    index, name, attrs.evolve(old, deadline_us=deadline_us, flags=flags), old.version
+                ).version
             case c.Delete():
-                self._become(index, name, 0, b"", 0)
-                self._record(EventKind.DELETE, name, b"", self.past[name][-1])
+                self._record(index, EventKind.DELETE, name, NEVER_WAS, b"")
                 return 0
             case c.Write() | c.Cas():
-                flags = flags_of(command.attributes)
+                flags, kept = flags_of(command.attributes), attributes_in(command)
             case c.Prepend():
                 content += old.content
             case c.Increment():
                 content = b"%d" % (max(int(old.content) + int(command.amount), 0) % (1 << 64))
         appends = isinstance(command, (c.Append, c.Extend))
-        self._become(index, name, self.version + 1, old.content + content if appends else content, deadline_us, flags)
-        self._record(EventKind.APPEND if appends else EventKind.WRITE, name, content, self.past[name][-1])
-        return self.version
+        new = FileState(0, 0, old.content + content if appends else content, deadline_us, 0, flags, kept, self._date_us)
+        return self._record(index, EventKind.APPEND if appends else EventKind.WRITE, name, new, content)
+
+    def _copy_or_rename(self, index: int, command: c.Copy | c.Rename) -> int | Error:
+        file = self.past[command.name][-1]
+        if not file.version:
+            return NOT_FOUND
+        if isinstance(command, c.Rename):
+            self._move(index, {command.name: command.target})
+            return self.past[command.target][-1].version
+        if not command.keeps_attributes:
+            file = attrs.evolve(file, flags=flags_of(command.attributes), attributes=attributes_in(command))
+        copy = attrs.evolve(file, deadline_us=0, modified_us=self._date_us)
+        return self._record(index, EventKind.WRITE, command.target, copy, copy.content)
+
+    def _change_folder(self, index: int, command: c.RenameAll | c.DeleteAll) -> int | Error:
+        """Rename or delete by prefix. No simulated client gets near the limits for files and prefixes."""
+        names = sorted(name for name, past in self.past.items() if name.startswith(command.name) and past[-1].version)
+        moves = dict.fromkeys(names, b"")
+        if isinstance(command, c.RenameAll):
+            moves = {name: name.replace(command.name, command.target, 1) for name in names}
+        if any(len(unescaped(target)) > 1024 for target in moves.values()):
+            return PATH_TOO_LONG
+        self._move(index, moves)
+        return len(names)
+
+    def _move(self, index: int, moves: dict[bytes, bytes]) -> None:
+        """Give files new names, or none, all at once. The writes come before the deletes."""
+        arriving = {new: self.past[old][-1] for old, new in moves.items() if new not in (old, b"")}
+        for name, file in arriving.items():
+            self._record(index, EventKind.WRITE, name, file, file.content)
+        for old, new in moves.items():
+            if old != new and old not in arriving:
+                self._record(index, EventKind.DELETE, old, NEVER_WAS, b"")
 
     def _deadline(self, exptime: int) -> int:
         return self.clock_us + exptime * 1_000_000 if exptime > 0 else 0
 
-    def _become(self, index: int, name: bytes, version: int, content: bytes, deadline_us: int, flags: int = 0) -> None:
+    def _become(self, index: int, name: bytes, like: FileState, version: int) -> FileState:
         past = self.past[name]
+        self._undo.setdefault(name, (len(past), past[-1]))
         if past[-1].index == index:
             past.pop()  # States within an entry are invisible.
-        past.append(FileState(index, version, content, deadline_us, self.clock_us, flags))
-        if version and deadline_us:
+        details = like.flags, like.attributes, like.modified_us
+        past.append(FileState(index, version, like.content, like.deadline_us, self.clock_us, *details))
+        if like.deadline_us:
             self._expiring.add(name)
         else:
             self._expiring.discard(name)
+        return past[-1]
+
+
+def batch_in(payload: bytes) -> tuple[list[Proposal], int]:
+    """Return the proposals and the date of a batch of any cluster version. One that was withdrawn is empty."""
+    if not payload:
+        return [], 0
+    batch = decode_batch(BytesIO(payload), SUPPORTED_VERSION)
+    proposals = [each for item in batch for each in ([item] if isinstance(item, Proposal) else item.proposals())]
+    return proposals, batch.date_us
 
 
 def proposals_in(payload: bytes) -> list[Proposal]:
-    """Decode a batch of any cluster version. One that was withdrawn is empty."""
-    items = decode_batch(BytesIO(payload), SUPPORTED_VERSION) if payload else []
-    return [each for item in items for each in ([item] if isinstance(item, Proposal) else item.proposals())]
+    """Return the proposals of a batch."""
+    return batch_in(payload)[0]
+
+
+def _written_by(command: Command) -> tuple[bytes, ...]:
+    """Return the names and prefixes that a command needs permission to write."""
+    if isinstance(command, (c.Rename, c.RenameAll)):
+        return command.name, command.target
+    if isinstance(command, c.Copy):
+        return (command.target,)
+    return (command.name,) if isinstance(command, _Change | c.DeleteAll) else ()
 
 
 def _refusal(command: _Change | c.Check, old: FileState) -> Error | None:

@@ -2,13 +2,26 @@
 
 from __future__ import annotations
 
+import re
+from collections.abc import Iterable
 from typing import TypeAlias
 
 import attrs
 
-from fileserver.model.commands import Command, RequestId, TransactionCommand, content_in
+from fileserver.model.commands import (
+    Command,
+    Copy,
+    DeleteAll,
+    Rename,
+    RenameAll,
+    RequestId,
+    TransactionCommand,
+    content_in,
+    name_in,
+)
 from fileserver.model.contents import pieces_of
-from fileserver.model.queries import ListFiles, Log, Read, ReadEntry, Stat
+from fileserver.model.files import FLAGS_ATTRIBUTE, Attributes
+from fileserver.model.queries import Info, ListFiles, Log, Read, ReadEntry, Stat
 from fileserver.model.values import replace
 
 LOCK = b"lock-1"
@@ -17,7 +30,12 @@ CACHED = b"cache-"
 ANY_IDENTITY = RequestId(b"", 0)
 """Stands for the identity that the product's client gives a change."""
 
-Operation: TypeAlias = TransactionCommand | tuple[TransactionCommand, ...] | Read | Stat | ListFiles | Log | ReadEntry
+_ESCAPE = re.compile(rb"%([01][0-9A-F]|20|7F|25(?=(?:25)*(?:[01][0-9A-F]|20|7F)))")
+
+FolderCommand: TypeAlias = Copy | Rename | RenameAll | DeleteAll
+Operation: TypeAlias = (
+    TransactionCommand | tuple[TransactionCommand, ...] | Read | Stat | Info | ListFiles | Log | ReadEntry
+)
 """A tuple is a transaction. An `Append` has 0 as its limit, since the server sets that."""
 
 
@@ -67,6 +85,21 @@ class Request:
 def bytes_in(*commands: Command) -> bytes:
     """Return the content of commands in one piece."""
     return b"".join([piece for command in commands for piece in pieces_of(content_in(command))])
+
+
+def unescaped(name: bytes) -> bytes:
+    """Return the path of a name. Simulated clients escape only ASCII."""
+    return _ESCAPE.sub(lambda escape: bytes([int(escape[1], 16)]), name) if b"%" in name else name
+
+
+def attributes_in(command: Command) -> Attributes:
+    """Return the attributes that a command sets, without memcached's flags."""
+    return tuple(pair for pair in getattr(command, "attributes", ()) if pair[0] != FLAGS_ATTRIBUTE)
+
+
+def needs_upgrade(commands: Iterable[Command]) -> bool:
+    """Return whether cluster version 1 must refuse these changes."""
+    return any(isinstance(each, FolderCommand) or attributes_in(each) or len(name_in(each)) > 250 for each in commands)
 
 
 def in_one_piece(command: Command) -> Command:

@@ -6,20 +6,24 @@ A client sends one request at a time, or a few in a row. The outcome of a reques
 
 from __future__ import annotations
 
+import json
+import re
 from collections import deque
 from collections.abc import Mapping, Sequence
+from datetime import UTC, datetime, timedelta
 from random import Random
 
 from fileserver.lab.replies import Reply
 from fileserver.lab.simulation.checks.consistency import Listed
-from fileserver.lab.simulation.checks.requests import Request, Violation
+from fileserver.lab.simulation.checks.model import PATH_TOO_LONG
+from fileserver.lab.simulation.checks.requests import Request, Violation, needs_upgrade, unescaped
 from fileserver.lab.simulation.cluster.connected_client import ConnectedClient
 from fileserver.lab.simulation.cluster.line_protocol import encode
 from fileserver.lab.simulation.cluster.request_source import RequestSource
 from fileserver.lab.simulation.cluster.server import SimulatedServer
 from fileserver.lab.simulation.environment import Environment
-from fileserver.model.commands import Write
-from fileserver.model.errors import NOT_FOUND, OVER_QUOTA, Reason, WrongVersion
+from fileserver.model.commands import DeleteAll, RenameAll, Write
+from fileserver.model.errors import NOT_FOUND, OVER_QUOTA, Invalid, Reason, WrongVersion
 from fileserver.model.queries import Read
 
 HURRIED_THINK_US = 1_000_000
@@ -145,7 +149,10 @@ class SimulatedClient(ConnectedClient):
         self._environment.note("told", self._number, reply.line)
         if gives_reason(reply, Reason.CLIENT_UNKNOWN):
             self._source.begin_again(request)
-        if request.once is not None and (
+        if request.once is not None and _awaits_upgrade(request, reply):
+            self._source.abandon(request)  # A server that was further ahead may have accepted an earlier copy.
+            self._environment.never_answered(request)
+        elif request.once is not None and (
             reply.word in (b"ERR_BUSY", b"ERR_INTERNAL") or _is_over_limit(self._environment, request, reply)
         ):
             self._unsettled.append(request)
@@ -189,7 +196,8 @@ def judge(environment: Environment, source: RequestSource, request: Request, rep
     is_over_limit = _is_over_limit(environment, request, reply)
     if _is_too_large(request, reply) and not is_over_limit:
         return
-    if is_over_limit or word == b"ERR_BUSY" or (word == b"ERR_INTERNAL" and fields[:2] == [b"not", b"applied:"]):
+    is_not_applied = word == b"ERR_BUSY" or (word == b"ERR_INTERNAL" and fields[:2] == [b"not", b"applied:"])
+    if is_not_applied or is_over_limit or _awaits_upgrade(request, reply):
         consistency.refused(request)
     elif word == b"ERR_INTERNAL" and fields[:2] == [b"outcome", b"unknown:"]:
         environment.unknown += 1
@@ -197,10 +205,11 @@ def judge(environment: Environment, source: RequestSource, request: Request, rep
         consistency.saw_past(request, reply)
     elif word == b"OK":
         version = int(fields[0]) if fields else 0
-        source.learn(request.name, version)
+        if not isinstance(request.operation, (RenameAll, DeleteAll)):
+            source.learn(getattr(request.operation, "target", request.name), version)
         consistency.changed(request, version)
-    elif word == b"ERR_CMD_ERR" and gives_reason(reply, Reason.OVER_QUOTA):
-        consistency.changed(request, OVER_QUOTA)
+    elif error := _refusal_by_the_store(reply):
+        consistency.changed(request, error)
     elif word == b"ERR_DENIED":
         consistency.denied(request)
     elif word == b"ERR_VERSION":
@@ -216,14 +225,28 @@ def judge(environment: Environment, source: RequestSource, request: Request, rep
         version, size, exptime = map(int, fields)
         source.learn(request.name, version)
         consistency.saw(request, version, size, exptime, content if word == b"CONTENTS" else None)
-    elif word == b"LIST":
-        consistency.saw_list(request, [_listed(each) for each in content.splitlines()])
+    elif word in (b"LIST", b"DIR", b"INFO"):
+        consistency.saw_list(request, [*map(_listed if word == b"LIST" else _described, content.splitlines())])
     else:
         raise Violation(f"a reply that isn't one: {reply.line!r} to {request}")
 
 
+def _refusal_by_the_store(reply: Reply) -> Invalid | None:
+    errors = (OVER_QUOTA, PATH_TOO_LONG) if reply.word == b"ERR_CMD_ERR" else ()
+    return next((error for error in errors if gives_reason(reply, error.reason)), None)
+
+
+def _awaits_upgrade(request: Request, reply: Reply) -> bool:
+    """Return whether a change was rightly refused by a server at cluster version 1."""
+    is_told = reply.word == b"ERR_CMD_ERR" and any(
+        gives_reason(reply, it) for it in (Reason.UPGRADING, Reason.NEEDS_UPGRADE)
+    )
+    return is_told and needs_upgrade(request.commands)
+
+
 def _is_too_large(request: Request, reply: Reply) -> bool:
-    return reply.word == b"ERR_CMD_ERR" and bool(request.commands) and not gives_reason(reply, Reason.OVER_QUOTA)
+    is_refused = reply.word == b"ERR_CMD_ERR" and bool(request.commands)
+    return is_refused and not (_refusal_by_the_store(reply) or _awaits_upgrade(request, reply))
 
 
 def _is_over_limit(environment: Environment, request: Request, reply: Reply) -> bool:
@@ -233,9 +256,22 @@ def _is_over_limit(environment: Environment, request: Request, reply: Reply) -> 
 
 def gives_reason(reply: Reply, reason: Reason) -> bool:
     """Return whether a reply is an error with this reason."""
-    return reply.line.endswith(reason.value.encode())
+    return all(part in reply.line for part in re.split(rb"\{\d*\}", reason.value.encode()))
 
 
 def _listed(line: bytes) -> Listed:
-    name, *numbers = line.split(b" ")
-    return Listed(name, *map(int, numbers))
+    name, version, size, exptime = line.split(b" ")
+    return Listed(name, int(version), int(size), int(exptime))
+
+
+def _described(line: bytes) -> Listed:
+    entry = json.loads(line)
+    name = entry["name"].encode()
+    if entry["path"].encode() != unescaped(name):
+        raise Violation(f"a name and a path that don't belong together: {entry}")
+    if entry.get("folder"):
+        return Listed(name, 0, 0, 0)
+    epoch, attributes = datetime.fromtimestamp(0, UTC), tuple(sorted(entry["attributes"].items()))
+    age = datetime.fromisoformat(entry["modified"]) - epoch if entry["modified"] else timedelta()
+    numbers = entry["version"], entry["size"], entry["expires_in"] or 0
+    return Listed(name, *numbers, attributes, age // timedelta(microseconds=1))

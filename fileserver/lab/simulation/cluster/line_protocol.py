@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+import json
 from typing import assert_never
 
-from fileserver.lab.simulation.checks.requests import Operation, Request, bytes_in
+from fileserver.lab.simulation.checks.requests import Operation, Request, attributes_in, bytes_in
 from fileserver.model.commands import (
     ANY_VERSION,
     DECLARATIONS,
@@ -21,7 +22,7 @@ from fileserver.model.commands import (
     Write,
 )
 from fileserver.model.files import flags_of
-from fileserver.model.queries import ListFiles, Log, Read, ReadEntry, Stat
+from fileserver.model.queries import Info, ListFiles, Log, Read, ReadEntry, Stat
 
 
 def encode(request: Request) -> bytes:
@@ -31,6 +32,13 @@ def encode(request: Request) -> bytes:
 
 
 def _encode(what: Operation, once: bytes = b"") -> bytes:
+    if isinstance(what, (Write, Cas, Copy)) and (attributes_in(what) or not getattr(what, "keeps_attributes", True)):
+        attributes = json.dumps(dict(attributes_in(what))).encode()
+        return b"attributes %d\r\n%b\r\n%b" % (len(attributes), attributes, _encode_request(what, once))
+    return _encode_request(what, once)
+
+
+def _encode_request(what: Operation, once: bytes) -> bytes:
     match what:
         case tuple():
             return b"\r\n".join((b"begin", *map(_encode, what), once + b"commit"))
@@ -51,10 +59,10 @@ def _encode(what: Operation, once: bytes = b"") -> bytes:
             return b"%bdelete-all %b" % (once, what.name)
         case Read():
             return b"read %b" % what.name + (b" %d" % what.version if what.version else b"")
-        case Stat():
-            return b"stat %b" % what.name
+        case Stat() | Info():
+            return b"%b %b" % (type(what).__name__.lower().encode(), what.name)
         case ListFiles():
-            return b"list %b" % what.prefix
+            return b"%b %b" % (b"dir" if what.with_folders else b"list", what.prefix)
         case Log():
             return b"log %d %d %b" % (what.first, what.last, what.prefix)
         case ReadEntry():

@@ -6,11 +6,24 @@ from collections import deque
 from itertools import islice
 from random import Random
 
-from fileserver.lab.simulation.checks.requests import Operation, Request
+from fileserver.lab.simulation.checks.requests import FolderCommand, Operation, Request
 from fileserver.lab.simulation.environment import Environment
-from fileserver.model.commands import ANY_VERSION, KEEP_EXPTIME, Append, Cas, Delete, RequestId, Touch, Write
-from fileserver.model.files import with_flags
-from fileserver.model.queries import ListFiles, Log, Read, ReadEntry, Stat
+from fileserver.model.commands import (
+    ANY_VERSION,
+    KEEP_EXPTIME,
+    Append,
+    Cas,
+    Copy,
+    Delete,
+    DeleteAll,
+    Rename,
+    RenameAll,
+    RequestId,
+    Touch,
+    Write,
+)
+from fileserver.model.files import Attributes, with_flags
+from fileserver.model.queries import Info, ListFiles, Log, Read, ReadEntry, Stat
 from fileserver.model.values import replace
 
 KINDS = (Read, Stat, Write, Cas, Delete, Append, Touch)
@@ -21,6 +34,13 @@ BULK = 500
 """How many of the initial files a client writes without waiting for replies."""
 REMEMBERED = 30
 """How many versions a client remembers, to ask for them later."""
+FOLDERS = (b"", b"/", b"/", b"/a", b"/a/", b"/a%", b"/a%20b/")
+"""What follows the name of a file at the top in a prefix. They overlap, and one ends within an escape."""
+ENDINGS = (b"/", b"/a", b"/a/a", b"/a!", b"/a%", b"/a%20b", b"/a%2520b", b"/a%20b/a", "/\xe9".encode())
+"""What follows it in a name. Their order differs from that of their paths."""
+LONG_ENDING = b"/" + b"%20" * 20 + b"x" * 994
+"""Its path is so close to the limit that renaming its folder can fail."""
+ATTRIBUTES = (("checksum-md5", "0"), ("content-type", 'text/plain; "\xe9"'), ("mtime", "1.5"))
 
 
 class RequestSource:
@@ -53,6 +73,12 @@ class RequestSource:
         place = next(place for place, last in self._identities.items() if last.client == request.once.client)
         self._identities[place] = request.once = RequestId(request.once.client + b"+", 1)
 
+    def abandon(self, request: Request) -> None:
+        """Take another name for later changes, as the number of this request may or may not be used up."""
+        for place, last in self._identities.items():
+            if last == request.once:
+                self._identities[place] = RequestId(last.client + b"+", 0)
+
     def next_requests(self) -> list[Request]:
         """Return one request, or several that are sent in a row."""
         rng, load = self._rng, self._environment.load
@@ -60,14 +86,15 @@ class RequestSource:
         if names:
             return [self.request(Write, name) for name in names]
         burst = rng.randint(*BURST) if load.greedy and rng.random() < load.greedy else 0
-        requests = [self.request(Write, self._any_name()) for _ in range(burst)]
+        requests = [self.request(Write, self._top_name()) for _ in range(burst)]
         count = rng.randint(2, 4) if rng.random() < load.pipelined or burst else 1
         requests += [self._made(self._any_operation()) for _ in range(count)]
         for place, request in enumerate(requests):
             if self._is_insistent and request.commands:
                 request.once = self._next_identity(place)
             elif isinstance(request.operation, Write) and place >= burst and rng.random() < load.flagged:
-                request.operation = replace(request.operation, attributes=with_flags(rng.randrange(1, 1 << 32)))
+                attributes = with_flags(rng.randrange(1, 1 << 32), request.operation.attributes)
+                request.operation = replace(request.operation, attributes=attributes)
         return requests
 
     def _next_identity(self, place: int) -> RequestId:
@@ -80,7 +107,13 @@ class RequestSource:
         rng, load = self._rng, self._environment.load
         if rng.random() < load.transactions:  # The write makes its content unique.
             kinds = rng.choices((Write, Cas, Append, Delete), (5, 2, 2, 1), k=rng.randint(1, 3))
-            return tuple(self._change(kind, self._any_name()) for kind in (Write, *kinds))
+            first, *others = (self._change(kind, self._any_name()) for kind in (Write, *kinds))
+            return first, *(self._folder_command() if self._uses_folders() else each for each in others)
+        if self._uses_folders():
+            query = rng.choice(
+                (Info(self._any_name()), ListFiles(self._any_prefix(), with_details=True, with_folders=True))
+            )
+            return query if rng.random() < 0.4 else self._folder_command()
         if load.past and rng.random() < load.past:
             return self._query_for_the_past()
         kind, name = rng.choices(KINDS, load.weights)[0], self._any_name()
@@ -88,17 +121,47 @@ class RequestSource:
             return ListFiles(rng.choice((b"", b"file-", name)))
         return self._operation(kind, name)
 
+    def _uses_folders(self) -> bool:
+        share = self._environment.load.folders
+        return bool(share) and self._rng.random() < share
+
+    def _folder_command(self) -> FolderCommand:
+        rng = self._rng
+        kind = rng.choices((Copy, Rename, RenameAll, DeleteAll), (3, 3, 3, 1))[0]
+        if kind is DeleteAll:
+            return DeleteAll(self._any_prefix())
+        if kind is RenameAll:
+            return RenameAll(self._any_prefix(), self._any_prefix())
+        names = self._seen[-1][0] if self._seen and rng.random() < 0.5 else self._any_name(), self._any_name()
+        if kind is Rename:
+            return Rename(*names)
+        return Copy(*names, self._any_attributes(), keeps_attributes=False) if rng.random() < 0.3 else Copy(*names)
+
+    def _any_attributes(self) -> Attributes:
+        return tuple(pair for pair in ATTRIBUTES if self._rng.random() < 0.5)
+
+    def _any_prefix(self) -> bytes:
+        top = self._top_name()
+        return top[:-1] if self._rng.random() < 0.1 else top + self._rng.choice(FOLDERS)
+
     def _any_name(self) -> bytes:
+        if not self._uses_folders():
+            return self._top_name()
+        return self._top_name() + (LONG_ENDING if self._rng.random() < 0.05 else self._rng.choice(ENDINGS))
+
+    def _top_name(self) -> bytes:
         return b"file-%d" % self._rng.randrange(self._environment.load.files)
 
     def request(self, kind: type, name: bytes) -> Request:
-        """Draw the rest of a request of one of the `KINDS`."""
-        return self._made(self._operation(kind, name))
+        """Draw the rest of a request of one of the `KINDS`, which every cluster version has."""
+        return self._made(self._operation(kind, name, is_plain=True))
 
-    def _operation(self, kind: type, name: bytes) -> Operation:
-        return Read(name) if kind is Read else Stat(name) if kind is Stat else self._change(kind, name)
+    def _operation(self, kind: type, name: bytes, *, is_plain: bool = False) -> Operation:
+        return (
+            Read(name) if kind is Read else Stat(name) if kind is Stat else self._change(kind, name, is_plain=is_plain)
+        )
 
-    def _change(self, kind: type, name: bytes) -> Write | Cas | Delete | Append | Touch:
+    def _change(self, kind: type, name: bytes, *, is_plain: bool = False) -> Write | Cas | Delete | Append | Touch:
         rng, load, version = self._rng, self._environment.load, self._versions.get(name, 0)
         if kind is Delete:
             return Delete(name, version or ANY_VERSION if rng.random() < 0.5 else ANY_VERSION)
@@ -109,9 +172,12 @@ class RequestSource:
         if rng.random() < load.big:
             content += _noise(rng.randrange(140_000, 300_000))
         exptime = rng.randint(1, 8) if rng.random() < load.expires else 0
+        if kind is Append:
+            return Append(name, content, 0, exptime or KEEP_EXPTIME)
+        attributes = self._any_attributes() if not is_plain and self._uses_folders() else ()
         if kind is Cas:
-            return Cas(name, content, version if rng.random() < 0.8 else rng.randrange(3), exptime)
-        return Append(name, content, 0, exptime or KEEP_EXPTIME) if kind is Append else Write(name, content, exptime)
+            return Cas(name, content, version if rng.random() < 0.8 else rng.randrange(3), exptime, attributes)
+        return Write(name, content, exptime, attributes)
 
     def _made(self, operation: Operation) -> Request:
         now_us, known_index = self._environment.loop.now_us, self._environment.consistency.known_index

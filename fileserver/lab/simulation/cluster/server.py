@@ -23,12 +23,12 @@ from fileserver.frontends.conversation import Conversation
 from fileserver.frontends.line import LineConversation
 from fileserver.frontends.memcached.conversation import MemcachedConversation
 from fileserver.lab.simulation.checks.lost_majority import Log
-from fileserver.lab.simulation.checks.model import proposals_in
-from fileserver.lab.simulation.checks.requests import Violation, in_one_piece
+from fileserver.lab.simulation.checks.model import batch_in
+from fileserver.lab.simulation.checks.requests import Violation, in_one_piece, needs_upgrade
 from fileserver.lab.simulation.cluster.damaged_view import DamagedView
 from fileserver.lab.simulation.cluster.disks import TimedDisk
 from fileserver.lab.simulation.cluster.runtime import SimulatedRuntime
-from fileserver.lab.simulation.cluster.simulated_time import Action
+from fileserver.lab.simulation.cluster.simulated_time import Action, WallClock
 from fileserver.lab.simulation.environment import Cluster, Environment, config_of
 from fileserver.model.commands import Proposal, Result
 from fileserver.model.users import ANONYMOUS
@@ -88,10 +88,23 @@ class _StrictMemcached(MemcachedConversation):
 class WatchedBackend(ClusterBackend):
     """A backend whose batches must decode to what was put into them, since the model reads the same bytes."""
 
+    def __init__(self, server: SimulatedServer) -> None:
+        """Use the parts of a server that is starting."""
+        super().__init__(
+            config_of(server.options), server.node, server.store, server.runtime, server.wall_clock.read_us
+        )
+        self._wall_clock = server.wall_clock
+
     def _submission(self, batch: ChangeBatch, lane: Lane, since_us: int) -> Submission:
         submission = super()._submission(batch, lane, since_us)
-        if [*map(_meaning, proposals_in(submission.payload))] != [*map(_meaning, batch.proposals)]:
-            raise Violation(f"{batch.proposals} is read back as {proposals_in(submission.payload)}")
+        proposals, date_us = batch_in(submission.payload)
+        if [*map(_meaning, proposals)] != [*map(_meaning, batch.proposals)]:
+            raise Violation(f"{batch.proposals} is read back as {proposals}")
+        if self.store.cluster_version == FIRST_VERSION.number:
+            if any(needs_upgrade(each.commands) for each in proposals):
+                raise Violation(f"cluster version 1 doesn't refuse {proposals}")
+        elif date_us != self._wall_clock.last_us:
+            raise Violation(f"a batch has the date {date_us} at {self._wall_clock.last_us}")
         return submission
 
     def _applied(self, batch: ChangeBatch, results: Sequence[Result]) -> None:
@@ -182,7 +195,8 @@ class WatchedMachine:
         """Compare the whole state, but not after every entry: reading it completes what the store had put off."""
         server = self._server
         if self._store.cluster_version == FIRST_VERSION.number:
-            self._consistency.unmarked_version = max(self._consistency.unmarked_version, self._store.version)
+            past = self._consistency.past
+            past.last_old_version = max(past.last_old_version, self._store.version)
         self._consistency.past.applied(index, self._store.history)
         if index % server.environment.options.state_checked_every == 0:
             self._consistency.state_is(server.server_id, index, self._store, server.node.replica.history)
@@ -230,6 +244,7 @@ class SimulatedServer:
         self.disk = self.make_disk(environment.seed * 100 + server_id)
         self.rng = Random(f"server {environment.seed} {server_id}")
         self.clock = environment.clocks.add(start_us=self.rng.randrange(1_000_000_000))
+        self.wall_clock = WallClock(self.clock, Random(f"wall clock {environment.seed} {server_id}"))
         self.boots = 0
         self.up = False
         self.has_left = False
@@ -532,7 +547,7 @@ class SimulatedServer:
                 if error.path in distrusted:
                     raise
                 distrusted.append(error.path)
-        self.backend = WatchedBackend(config_of(self.options), self.node, self.store, self.runtime, lambda: 0)
+        self.backend = WatchedBackend(self)
         self._updated.clear()
         self._clients.clear()
         self._busy_ticks = 0

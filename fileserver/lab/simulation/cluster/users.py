@@ -40,8 +40,8 @@ class OwnFiles(RequestSource):
 
     _named = 0
 
-    def _any_name(self) -> bytes:
-        return b"own-%d" % self._rng.randrange(3) if self._rng.random() < 0.7 else super()._any_name()
+    def _top_name(self) -> bytes:
+        return b"own-%d" % self._rng.randrange(3) if self._rng.random() < 0.7 else super()._top_name()
 
     def _next_identity(self, place: int) -> RequestId:
         """Begin with number 1 each time: changes of clients whose token was replaced leave no number behind."""

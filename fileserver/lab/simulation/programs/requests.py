@@ -25,11 +25,12 @@ from fileserver.lab.simulation.cluster.request_source import RequestSource
 from fileserver.lab.simulation.cluster.server import SimulatedServer
 from fileserver.lab.simulation.environment import Environment
 from fileserver.lab.simulation.programs.program import Program
-from fileserver.model.answers import Contents, Done, FilePage, Metadata
+from fileserver.model.answers import Contents, Details, Done, FilePage, Metadata
 from fileserver.model.commands import Proposal
 from fileserver.model.contents import bytes_of
 from fileserver.model.files import MICROSECONDS
-from fileserver.model.queries import ListFiles, Read, Stat
+from fileserver.model.queries import Info, ListFiles, Read, Stat
+from fileserver.protocol.details import encode_entry
 
 FIRST_NUMBER: Final = 2_000
 CANCELLED: Final = 0.2
@@ -75,7 +76,8 @@ class RequestingProgram(Program):
         what = request.operation
         change = Proposal(request.commands, is_transaction=isinstance(what, tuple))
         try:
-            return _as_line(await self._session.call(what if isinstance(what, (Read, Stat, ListFiles)) else change))
+            result = await self._session.call(what if isinstance(what, (Read, Stat, Info, ListFiles)) else change)
+            return _as_line(result, with_details=isinstance(what, ListFiles) and what.with_details)
         except OutcomeUnknownError:
             return None
         except NotAppliedError:
@@ -88,14 +90,18 @@ class RequestingProgram(Program):
             return replies.Reply(f"ERR_CMD_ERR {error}".encode())
 
 
-def _as_line(result: Reply) -> replies.Reply:
+def _as_line(result: Reply, *, with_details: bool) -> replies.Reply:
     match result:
         case Contents(file) | Metadata(file):
             word = b"CONTENTS" if isinstance(result, Contents) else b"STAT"
             line = b"%b %d %d %d" % (word, file.version, file.size, file.deadline_us // MICROSECONDS)
             return replies.Reply(line, bytes_of(file.content))
+        case Details(name, file):
+            return replies.Reply(b"INFO", encode_entry(name, file, 0))
         case list():
             files = [each for page in result if isinstance(page, FilePage) for each in page.files]
+            if with_details:
+                return replies.Reply(b"DIR", b"\n".join(encode_entry(name, file, 0) for name, file in files))
             fields = [(name, file.version, file.size, file.deadline_us // MICROSECONDS) for name, file in files]
             return replies.Reply(b"LIST", b"\n".join(b"%b %d %d %d" % each for each in fields))
     return replies.Reply(b"OK" if isinstance(result, Done) else b"OK %d" % expect(int, result))

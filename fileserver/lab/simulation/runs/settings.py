@@ -218,6 +218,7 @@ SETTINGS: Mapping[str, Setting] = {
         Setting("past", _Part.LOAD, "past", _Share()),
         Setting("users", _Part.LOAD, "users", _Whole(0, 1_000)),
         Setting("flagged", _Part.LOAD, "flagged", _Share()),
+        Setting("folders", _Part.LOAD, "folders", _Share()),
         Setting("programs", _Part.LOAD, "programs", _Whole(0, 1_000)),
         Setting("followers", _Part.LOAD, "followers", _Whole(0, 1_000)),
         Setting("lockers", _Part.LOAD, "lockers", _Whole(0, 1_000)),
@@ -240,6 +241,7 @@ def draw(seed: int) -> Scenario:
     options = attrs.evolve(options, old_servers=rng.choice((0.0, 0.0, 0.5, 1.0)))
     load = attrs.evolve(load, greedy=rng.choice((0.0, 0.0, 0.03)))
     load = attrs.evolve(load, programs=rng.choice((0, 0, 0, 1)), followers=rng.choice((0, 0, 0, 2)))
+    load = attrs.evolve(load, folders=rng.choice((0.0, 0.1, 0.4)))
     for kind, share in MORE_FAULTS.items():
         if Random(f"{kind.value} {seed}").random() < share:
             options = attrs.evolve(options, faults=(*options.faults, kind))
