@@ -7,6 +7,7 @@ import pytest
 
 from fileserver.lab.simulation.checks.model import proposals_in
 from fileserver.lab.simulation.cluster.server import WatchedMachine
+from fileserver.lab.simulation.runs import settings
 from fileserver.lab.simulation.runs.run import Trial, run
 from fileserver.lab.simulation.simulation import Simulation
 from fileserver.model.commands import Result
@@ -44,3 +45,22 @@ def test_random_runs_throttle_clients_and_take_the_fast_path(monkeypatch: pytest
         if len(+seen) == 4:
             break
     assert set(+seen) == {"named", "signed in", "numbered", "throttled"}
+
+
+LOCKERS = (
+    "servers=3 clients=1 lockers=3 watchers=0 users=0 memcached=0 careless=0 verifiers=0 programs=0 followers=0 "
+    "files=1 initial-files=0 big=0 greedy=0 loss=0 long-delays=0 old-servers=0 think-us=4000000 folders=0"
+)
+
+
+@pytest.mark.parametrize(
+    "conditions",
+    [
+        pytest.param("faults=none pass-us=500000", id="three requests take longer than a lease"),
+        pytest.param("faults=settings fault-pause-us=2000000 pass-us=0", id="servers restart without a history"),
+    ],
+)
+def test_waiters_get_the_lock_although(conditions: str) -> None:
+    for seed in (3, 4, 5):
+        outcome = run(Trial(seed=seed, duration_us=60 * SECOND_US, values=settings.parse(f"{LOCKERS} {conditions}")))
+        assert outcome.failure is None, f"bin/simulate {outcome.trial}"
