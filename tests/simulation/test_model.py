@@ -32,6 +32,7 @@ CHANGES = WITH_CONTENT | st.builds(c.Delete, NAMES, ANY_VERSIONS) | st.builds(c.
 FOLDER_CHANGES = st.one_of(
     *(st.builds(kind, NAMES, NAMES) for kind in (c.Copy, c.Rename, c.RenameAll)),
     st.builds(c.Copy, NAMES, NAMES, st.just((("mode", "644"),)), st.just(False)),
+    st.builds(c.RenameAll, NAMES, NAMES, st.just(False)),
     st.builds(c.DeleteAll, NAMES),
     st.builds(c.Write, NAMES, CONTENTS, EXPTIMES, st.just((("checksum-md5", "0"), ("mode", "755"), ("mtime", "1")))),
 )

@@ -342,14 +342,19 @@ class FilesModel:
 
     def _change_folder(self, index: int, command: c.RenameAll | c.DeleteAll) -> int | Error:
         """Rename or delete by prefix. No simulated client gets near the limits for files and prefixes."""
-        names = sorted(name for name, past in self.past.items() if name.startswith(command.name) and past[-1].version)
+        names = self._names_with(command.name)
         moves = dict.fromkeys(names, b"")
         if isinstance(command, c.RenameAll):
+            if names and not command.merges and (existing := self._names_with(command.target)):
+                return WrongVersion(self.past[existing[0]][-1].version)
             moves = {name: name.replace(command.name, command.target, 1) for name in names}
         if any(len(unescaped(target)) > 1024 for target in moves.values()):
             return PATH_TOO_LONG
         self._move(index, moves)
         return len(names)
+
+    def _names_with(self, prefix: bytes) -> list[bytes]:
+        return sorted(name for name, past in self.past.items() if name.startswith(prefix) and past[-1].version)
 
     def _move(self, index: int, moves: dict[bytes, bytes]) -> None:
         """Give files new names, or none, all at once. The writes come before the deletes."""

@@ -53,6 +53,8 @@ def _encode_request(what: Operation, once: bytes) -> bytes:
             return b"%b%b %b%b" % (once, type(what).__name__.lower().encode(), what.name, version)
         case Touch():
             return b"%btouch %b %d" % (once, what.name, what.exptime)
+        case RenameAll(merges=False):
+            return b"%brename-all-new %b %b" % (once, what.name, what.target)
         case Copy() | Rename() | RenameAll():
             return b"%b%b %b %b" % (once, DECLARATIONS[type(what)].title.encode(), what.name, what.target)
         case DeleteAll():

@@ -131,7 +131,7 @@ class RequestSource:
         if kind is DeleteAll:
             return DeleteAll(self._any_prefix())
         if kind is RenameAll:
-            return RenameAll(self._any_prefix(), self._any_prefix())
+            return RenameAll(self._any_prefix(), self._any_prefix(), merges=rng.random() < 0.8)
         names = self._seen[-1][0] if self._seen and rng.random() < 0.5 else self._any_name(), self._any_name()
         if kind is Rename:
             return Rename(*names)
