@@ -15,8 +15,9 @@ from collections.abc import Sequence
 
 from fileserver.client.core.driver import Driver
 from fileserver.client.core.failures import AttemptError, BatchCutShortError, LateReplyError, NoConnectionError
-from fileserver.client.errors import ClientError, NotAppliedError, OutcomeUnknownError, UnreachableError
+from fileserver.client.errors import BadRequestError, ClientError, NotAppliedError, OutcomeUnknownError, UnreachableError
 from fileserver.config import Address
+from fileserver.model.errors import Reason
 
 PATIENCE_SECONDS = 0.8
 """How long a server may take to show that it works, and how long it may be silent after that."""
@@ -89,6 +90,12 @@ class Retries:
     def extend(self, flow_seconds: float) -> None:
         """Don't count the time in which content flowed: the timeout is for the time without progress."""
         self.deadline += flow_seconds
+
+    def doubts(self, error: Exception) -> bool:
+        """Return whether a refusal may only mean that the server hasn't applied the cluster's upgrade yet."""
+        text, (start, *_, end) = str(error), Reason.UPGRADING.value.split("{}")
+        is_refusal = isinstance(error, BadRequestError) and start in text
+        return is_refusal and (end in text or self._unsettled is not None)
 
     def pause_after(self, failure: AttemptError) -> float:
         """Return how many seconds to wait before the next attempt.

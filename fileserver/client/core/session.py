@@ -76,7 +76,9 @@ class Session:
                 return call.reply
             error, call.error, call.refusal = call.error, None, None
             if not isinstance(error, AttemptError):
-                raise _with_name(error, call.request)
+                if not retries.doubts(error):
+                    raise _with_name(error, call.request)
+                error = AttemptError(str(error))
             await self._pause_after(error, retries)
 
     def submit(self, call: Call) -> Awaitable[None]:

@@ -370,3 +370,20 @@ async def test_a_very_long_timeout() -> None:
     async with scripted(Script(b"OK 7\r\n")) as addresses:
         with Client(addresses, timeout_seconds=1e10) as client:
             assert await in_thread(lambda: client.write("a", b"x")) == 7
+
+
+UPGRADING = b"ERR_CMD_ERR this needs cluster version 2, and the cluster uses 1: try again\r\n"
+NEEDS_UPGRADE = UPGRADING.replace(b"try again", b"start server 3 with release 0.3.0 or later")
+
+
+@pytest.mark.parametrize("refusals", [[UPGRADING], [b"ERR_INTERNAL outcome unknown: no leader\r\n", NEEDS_UPGRADE]])
+async def test_a_server_that_is_behind_the_upgrade_is_asked_again(clock: Clock, refusals: list[bytes]) -> None:
+    async with scripted(Script(*refusals, b"OK 8\r\n")) as addresses:
+        with Client(addresses) as client:
+            assert await in_thread(lambda: client.rename("a", "b")) == 8
+
+
+async def test_a_change_that_needs_an_upgrade_is_refused_at_once(clock: Clock) -> None:
+    async with scripted(Script(NEEDS_UPGRADE)) as addresses:
+        with Client(addresses) as client, pytest.raises(library.BadRequestError, match="start server 3"):
+            await in_thread(lambda: client.rename("a", "b"))
