@@ -15,7 +15,13 @@ from collections.abc import Sequence
 
 from fileserver.client.core.driver import Driver
 from fileserver.client.core.failures import AttemptError, BatchCutShortError, LateReplyError, NoConnectionError
-from fileserver.client.errors import BadRequestError, ClientError, NotAppliedError, OutcomeUnknownError, UnreachableError
+from fileserver.client.errors import (
+    BadRequestError,
+    ClientError,
+    NotAppliedError,
+    OutcomeUnknownError,
+    UnreachableError,
+)
 from fileserver.config import Address
 from fileserver.model.errors import Reason
 

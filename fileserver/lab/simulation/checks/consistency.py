@@ -316,7 +316,7 @@ class ConsistencyChecker:
         if isinstance(request.operation, Info):
             names = [request.name]
         shown = {file.name: file for file in files}
-        if [file.name for file in files] != sorted(shown, key=unescaped):
+        if [file.name for file in files] != sorted((it for it in shown if it.startswith(request.name)), key=unescaped):
             raise Violation(f"a list that isn't one of the files, by path: {files} for {request}")
         changes = {
             state.index

@@ -5,7 +5,7 @@ take more than the limit, and never that one of the last changes was made. Once 
 may have forgotten any amount, but what it says must still be true.
 
 What a change has replaced is kept as long as that change's content. It has a limit of its own, for which changes may
-be forgotten once they are a few seconds old.
+be forgotten once they are a few seconds old. What a file was before an append may be kept, too.
 """
 
 from __future__ import annotations
@@ -193,10 +193,11 @@ class HistoryChecker:
         by, content = self._model.replaced.get(version, (0, b""))
         if isinstance(query, Read) and kept.first_with_content <= by <= kept.version:
             is_forgotten, is_same_file = version < kept.first_with_content, self._model.changes[by].name == query.name
+            is_promised = by > self.last_old_version and self._model.changes[by].what is not EventKind.APPEND
             if reply == Reply(b"CONTENTS %d %d 0" % (version, len(content)), content):
                 if is_same_file and (is_forgotten or self.limits_vary):
                     return True
-            elif is_same_file and is_forgotten and by > self.last_old_version:
+            elif is_same_file and is_forgotten and is_promised:
                 return False
         if version < kept.first_with_content:
             return reply.line == b"ERR_GONE %d" % kept.first_with_content

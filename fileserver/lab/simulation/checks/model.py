@@ -138,7 +138,7 @@ class FilesModel:
         self.changes: dict[int, PastChange] = {}
         """By version."""
         self.replaced: dict[int, tuple[int, bytes]] = {}
-        """By version: the change that has replaced or removed it, and its content."""
+        """By version: the next change of its file, and its content."""
         self.transactions: list[range] = []
         """The versions that were given out together. A single change or expiry is a transaction of its own."""
         self._quotas: dict[bytes, tuple[int, int]] = {}
@@ -239,7 +239,7 @@ class FilesModel:
         old = self.past[name][-1]
         self.version += 1
         self.replaced.pop(self.version, None)  # An undone change may have had this version.
-        if old.version and what is not EventKind.APPEND:
+        if old.version:
             self.replaced[old.version] = self.version, old.content
         left = self._become(index, name, new, 0 if new is NEVER_WAS else self.version)
         if what is EventKind.EXPIRE:
