@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from fileserver.lab.bench.measurements.growth import GROWTH
+from fileserver.lab.bench.measurements.put import put
 from fileserver.lab.bench.measurements.rounds import MeasureOptions
 
 OPTIONS = MeasureOptions(seconds=1.0, rounds=1, servers=3, tell=print)
@@ -19,3 +20,10 @@ def test_a_file_takes_little_memory() -> None:
 @pytest.mark.slow
 def test_clients_get_no_errors_when_the_leader_is_killed_under_load() -> None:
     assert [result.errors for result in GROWTH["failover"](OPTIONS)] == [0, 0]
+
+
+@pytest.mark.slow
+def test_put_is_compared_with_local_copies_and_with_itself() -> None:
+    first, second = put(OPTIONS, files=20)
+    assert (first.limit, second.limit) == ("4 times", "0.33 times")
+    assert all(float(result.value.split()[0]) > 0 for result in (first, second))

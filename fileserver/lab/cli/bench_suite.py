@@ -73,7 +73,8 @@ def suite(
 
     Then come things that should cost little: many files, snapshots, idle connections, clients that watch, a greedy
     client next to others, idle servers, memory, the death of the leader. Each has a limit. The cost of once is shown
-    too, and so is the speed of the Python clients. The last measurements are of three and seven servers.
+    too, and so is the speed of the Python clients and of bin/fs put. The last measurements are of three and seven
+    servers.
 
     Everything runs on this machine, including the load generator, so all servers share its CPUs. The exit status is 1
     if there were errors or a limit was exceeded.

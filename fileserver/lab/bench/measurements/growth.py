@@ -19,6 +19,7 @@ from fileserver.lab.bench.load.clients import connect_all
 from fileserver.lab.bench.local import wait_until
 from fileserver.lab.bench.measurements.greedy_client import greedy_client, upload_next_to_small_writes
 from fileserver.lab.bench.measurements.once import once
+from fileserver.lab.bench.measurements.put import put
 from fileserver.lab.bench.measurements.python_client import python_client
 from fileserver.lab.bench.measurements.rounds import MeasureOptions, compare, fill, fresh_cluster, measure
 from fileserver.lab.bench.results import GrowthResult
@@ -294,5 +295,6 @@ GROWTH: Final[dict[str, Callable[[MeasureOptions], list[GrowthResult]]]] = {
     "memory": memory,
     "failover": failover,
     "python-client": python_client,
+    "put": put,
 }
 """What ``--only`` can name."""

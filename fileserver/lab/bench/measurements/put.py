@@ -1,0 +1,68 @@
+"""Measures ``bin/fs put`` of a tree against local copies, including the time that the program takes to start."""
+
+from __future__ import annotations
+
+import random
+import statistics
+import subprocess
+import sys
+import time
+from pathlib import Path
+from typing import Final
+
+from fileserver.lab.bench.local import temporary_directory
+from fileserver.lab.bench.measurements.rounds import MeasureOptions, fresh_cluster
+from fileserver.lab.bench.results import GrowthResult
+from fileserver.local_cluster.processes import NotReady
+
+FILES: Final = 5000
+FILES_PER_DIRECTORY: Final = 50
+SIZES_BYTES: Final = (10_000, 30_000)
+COPIES_RATIO_MAX: Final = 4.0
+REPEAT_RATIO_MAX: Final = 1 / 3
+
+
+def put(options: MeasureOptions, files: int = FILES) -> list[GrowthResult]:
+    """In each round, make a local copy for each server, and upload the tree twice to a fresh cluster."""
+    copies, firsts, seconds = (list[float]() for _ in range(3))
+    with temporary_directory() as directory:
+        tree = directory / "tree"
+        _make_tree(tree, files)
+        for number in range(1, options.rounds + 1):
+            options.tell(f"round {number} of {options.rounds}: put of {files:,} files")
+            _timed("sync")
+            targets = [directory / f"copy-{number}-{copy}" for copy in range(options.servers)]
+            copies.append(sum(_timed("cp", "-r", tree, target) for target in targets) + _timed("sync"))
+            with fresh_cluster(options.servers) as cluster:
+                servers = ",".join(map(str, cluster.addresses))
+                command = sys.executable, "-m", "fileserver.cli", "fs", "--servers", servers, "put", tree, "tree/"
+                firsts.append(_timed(*command))
+                seconds.append(_timed(*command))
+    what = f"put of {files:,} files of about 20 KB, compared with {options.servers} times cp -r, and sync"
+    return [
+        _compared(what, firsts, copies, COPIES_RATIO_MAX),
+        _compared("a second put without changes, compared with the first", seconds, firsts, REPEAT_RATIO_MAX),
+    ]
+
+
+def _make_tree(root: Path, files: int) -> None:
+    """Write files that can't be compressed."""
+    for number in range(files):
+        path = root / str(number // FILES_PER_DIRECTORY) / f"file {number}"
+        path.parent.mkdir(parents=True, exist_ok=True)
+        path.write_bytes(random.randbytes(random.randint(*SIZES_BYTES)))
+
+
+def _timed(*command: str | Path) -> float:
+    """Return how many seconds a command takes. Raises NotReady if it fails."""
+    started_at = time.monotonic()
+    done = subprocess.run(command, capture_output=True, text=True, check=False)
+    if done.returncode:
+        raise NotReady(f"{' '.join(map(str, command))} has failed: {done.stderr.strip()}")
+    return time.monotonic() - started_at
+
+
+def _compared(what: str, times: list[float], baselines: list[float], ratio_max: float) -> GrowthResult:
+    ratio = statistics.median(each / baseline for each, baseline in zip(times, baselines, strict=True))
+    value = f"{ratio:.2f} times ({statistics.median(times):.2f} and {statistics.median(baselines):.2f} s)"
+    return GrowthResult(name="put", what=what, value=value, limit=f"{ratio_max:.2g} times", is_ok=ratio <= ratio_max)
