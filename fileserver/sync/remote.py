@@ -37,6 +37,11 @@ class SyncClient(AsyncClient):
         """Find out what the cluster supports."""
         self.keeps_attributes = (await self.status()).get("cluster_version", 1) >= REAL_FILES_SINCE
 
+    async def prefer_leader(self) -> None:
+        """Send requests to the leader, so that no other server has to forward their content."""
+        self._session.servers.prefer_leader(await self.status())
+        await self.close()
+
     async def tree(self, folder: bytes, limit: int | None = None) -> dict[bytes, RemoteFile]:
         """Return the files below a folder at one instant, by their relative paths."""
         query = ListFiles(name_of(folder) if folder else b"", limit=limit, with_details=self.keeps_attributes)

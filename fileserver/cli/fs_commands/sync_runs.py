@@ -72,6 +72,7 @@ def put(context: click.Context, local: bytes, path: bytes | None, options: Optio
     async def upload(transfer: Transfer, report: PrintedReport) -> bool:
         if not transfer.client.keeps_attributes:
             report.warn("times and permissions aren't stored until all servers are upgraded")
+        await transfer.client.prefer_leader()
         await Upload(transfer).run()
         report.summarize(is_dry_run=options.is_dry_run)
         return True

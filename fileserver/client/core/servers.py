@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
 from typing import Any, Final, TypeAlias
 
 from fileserver.client.core.connection import Connection
@@ -35,6 +36,7 @@ class Servers:
         self._members_index = 0
         self._follows_members = False
         self._turn = 0
+        self._preferred: tuple[Address, ...] = ()
         self._failed_at: Final[dict[Address, float]] = {}
         """When a server failed last, by its address as the user has given it, and by its IP address."""
 
@@ -59,6 +61,12 @@ class Servers:
         """Prefer other servers to the one that this connection leads to."""
         self._failed_at[connection.server] = self._failed_at[connection.endpoint] = self._driver.now()
 
+    def prefer_leader(self, status: Mapping[str, Any]) -> None:
+        """Connect to the leader in a status while it works, if it is one of the `addresses`."""
+        with suppress(KeyError, TypeError, ValueError, AttributeError):
+            leaders = [Address.parse(each["client"]) for each in status["servers"] if each["id"] == status["leader"]]
+            self._preferred = tuple(each for each in leaders if each in self.addresses)
+
     def learn_redirect(self, server: Address) -> None:
         """Add a server that another one has named, and from now on all members."""
         if server not in self.addresses:
@@ -82,7 +90,7 @@ class Servers:
         addresses = self.addresses
         turn = self._turn % len(addresses)
         self._turn += 1
-        return min([*addresses[turn:], *addresses[:turn]], key=self._last_failure)
+        return min([*self._preferred, *addresses[turn:], *addresses[:turn]], key=self._last_failure)
 
     async def _connect(self, server: Address, until: float) -> Connection:
         driver = self._driver
