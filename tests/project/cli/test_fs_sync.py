@@ -259,3 +259,14 @@ def test_follow_waits_for_its_folder_and_runs_no_command_while_a_file_is_missing
         awaited(lambda: Path("seen").exists() and len(Path("seen").read_bytes()) >= 2, process)
         process.terminate()
     assert Path("seen").read_bytes() == b"12"
+
+
+def test_put_deletes_nothing_if_a_file_is_denied(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    make_files(tmp_path, {"open/f": b"x", "closed/f": b"x"})
+    with cluster() as own, Client(own.servers, auth=own.operator) as operator:
+        operator.users.add("root", admin=[""])
+        monkeypatch.setenv("QUINTET_TOKEN", operator.users.add("anna", read=["t/"], write=["t/open/"]))
+        operator.write("t/open/old", b"x")
+        done = invoke("fs", "--servers", own.servers[0], "--user", "anna", "put", tmp_path, "t/", "--delete", "--json")
+        assert changes(done, 5) == [f"fail {tmp_path}/", f"fail {tmp_path}/closed/f", "put t/open/f"]
+        assert paths(operator) == ["t/open/f", "t/open/old"]
