@@ -48,7 +48,10 @@ class Case:
 
     def begins_with(self, *commands: str) -> bool:
         """Return whether this is a request of the line protocol with one of these commands."""
-        text = self.request.text.removeprefix("flags {flags} ") if isinstance(self.request, Template) else ""
+        text = self.request.text if isinstance(self.request, Template) else ""
+        text = text.removeprefix("attributes {numbytes} {date}\r\n{attributes_content}\r\n").removeprefix(
+            "flags {flags} "
+        )
         return self.grammar.port == "client" and text.partition(" ")[0] in commands
 
     def conversation(self, random: Random, version: int) -> Conversation:
