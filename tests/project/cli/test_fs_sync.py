@@ -266,6 +266,7 @@ def test_put_deletes_nothing_if_a_file_is_denied(tmp_path: Path, monkeypatch: py
     with cluster() as own, Client(own.servers, auth=own.operator) as operator:
         operator.users.add("root", admin=[""])
         monkeypatch.setenv("QUINTET_TOKEN", operator.users.add("anna", read=["t/"], write=["t/open/"]))
+        operator.users.remove("anyone")
         operator.write("t/open/old", b"x")
         done = invoke("fs", "--servers", own.servers[0], "--user", "anna", "put", tmp_path, "t/", "--delete", "--json")
         assert changes(done, 5) == [f"fail {tmp_path}/", f"fail {tmp_path}/closed/f", "put t/open/f"]
