@@ -17,7 +17,7 @@ import anyio
 import pytest
 
 from fileserver import testing
-from fileserver.client import AsyncClient, Client, name_of
+from fileserver.client import AsyncClient, Client, GoneError, name_of
 from tests.processes import Process
 from tests.project.running import awaited, invoke
 from tests.stage4_cluster.conftest import MakeCluster
@@ -134,8 +134,13 @@ def test_follow_shows_whole_transactions_through_a_failover_and_a_reset(three: t
                 three.restart()
                 client.delete("f/old/file")
                 change_both(client, "f/", 40)
-                for _ in range(5):
-                    client.write("filler", bytes(100_000))
+                missed = client.stat("f/a").version
+                for _ in range(3):
+                    with client.transaction() as transaction:
+                        for _ in range(800):
+                            transaction.write("filler", bytes(200))
+                with pytest.raises(GoneError):
+                    client.log(since=missed)
             finally:
                 process.send_signal(SIGCONT)
             await_seen(process, 40)
