@@ -1,11 +1,13 @@
 /** Small charts of recent values: one line per series, with the latest values as text. */
 
 import { element, fill, setText, svg } from "../parts/elements.js";
-import { ago } from "../parts/format.js";
+import { ago, timeOfDay } from "../parts/format.js";
 
 const [WIDTH, HEIGHT] = [600, 120];
 const GAP_MS = 10_000;
 const SPAN_MS_MIN = 60_000;
+const TICKS_MAX = 5;
+const TICK_SECONDS = [15, 30, 60, 120, 300, 600, 1800, 3600];
 
 export class Chart {
   #series;
@@ -17,6 +19,7 @@ export class Chart {
   #grid = svg("g", { class: "grid" });
   #cursor = svg("line", { class: "cursor", y1: 0, y2: HEIGHT, visibility: "hidden" });
   #top = element("span", { class: "top" });
+  #axis = element("div", { class: "axis", "aria-hidden": "true" });
   #values;
   #when = element("span", { class: "when" });
   #pointedAt = null;
@@ -52,6 +55,7 @@ export class Chart {
         ),
       ),
       element("div", { class: "plot" }, drawing, this.#top),
+      this.#axis,
     );
   }
 
@@ -67,9 +71,19 @@ export class Chart {
     const x = (atMs) => WIDTH * (1 - (now - atMs) / this.#spanMs);
     const y = (value) => HEIGHT - 2 - (value / top) * (HEIGHT - 6);
     this.#series.forEach(({ key }, at) => this.#lines[at].setAttribute("d", pathOf(samples, key, x, y)));
+    const ticks = ticksBetween(now - this.#spanMs, now);
     fill(
       this.#grid,
+      ticks.map(({ atMs }) => svg("line", { x1: x(atMs), x2: x(atMs), y1: y(top), y2: HEIGHT })),
       [0, 0.5, 1].map((part) => svg("line", { x1: 0, x2: WIDTH, y1: y(part * top), y2: y(part * top) })),
+    );
+    fill(
+      this.#axis,
+      ticks.map(({ atMs, text }) => {
+        const label = element("time", {}, text);
+        label.style.setProperty("--at", `${(100 * x(atMs)) / WIDTH}%`);
+        return label;
+      }),
     );
     setText(this.#top, this.#format(top));
     this.#showValues();
@@ -99,6 +113,18 @@ export class Chart {
       setText(this.#values[at], value === null ? "–" : this.#format(value));
     });
   }
+}
+
+/** Return a few round times for the axis: `{atMs, text}`. */
+function ticksBetween(fromMs, toMs) {
+  const leastSeconds = (toMs - fromMs) / 1000 / TICKS_MAX;
+  const stepSeconds = TICK_SECONDS.find((each) => each >= leastSeconds) ?? Math.ceil(leastSeconds / 3600) * 3600;
+  const stepMs = stepSeconds * 1000;
+  const ticks = [];
+  for (let atMs = Math.ceil(fromMs / stepMs) * stepMs; atMs <= toMs; atMs += stepMs) {
+    ticks.push({ atMs, text: timeOfDay(atMs, stepSeconds < 60) });
+  }
+  return ticks;
 }
 
 /** Return a line through the values, with gaps where there are none. */

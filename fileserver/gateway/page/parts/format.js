@@ -53,6 +53,11 @@ export function exactTime(atMs) {
   return new Date(atMs).toLocaleString("en-GB", { dateStyle: "medium", timeStyle: "medium" });
 }
 
+/** The time of day: "14:05", or with seconds "14:05:30". */
+export function timeOfDay(atMs, hasSeconds = false) {
+  return new Date(atMs).toLocaleTimeString("en-GB", { timeStyle: hasSeconds ? "medium" : "short" });
+}
+
 /** A duration in milliseconds: "0.42 ms", "12 ms", "1.3 s". */
 export function milliseconds(value) {
   if (value >= 1000) return `${(value / 1000).toFixed(1)} s`;
