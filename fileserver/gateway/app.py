@@ -55,6 +55,7 @@ def make_app(
         "/files/{name:name}": file,
         "/log": readable(lists.list_changes),
         "/log/{version}": readable(history.read_change),
+        "/replaced": readable(history.find_replaced),
         "/watch": {"GET": history.watch},
         "/set": {"GET": commands.set_value},
         "/get": readable(commands.get_value),

@@ -43,6 +43,8 @@ class Info:
     """Ask for the `Details` of a file."""
 
     name: Name
+    is_replaced: bool = False
+    """Whether to describe the version that the history keeps only because a change has replaced it."""
 
 
 @value

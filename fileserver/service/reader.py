@@ -69,6 +69,8 @@ class Reader:
             case Stat():
                 found = self._read(caller, query.name, None, "stat")
                 return Metadata(found.file, found.clock_us) if isinstance(found, Contents) else found
+            case Info(is_replaced=True):
+                return self._describe_replaced(caller, query.name)
             case Info():
                 found = self._read(caller, query.name, None, "info")
                 if not isinstance(found, Contents):
@@ -158,6 +160,13 @@ class Reader:
             return event
         file = self._store.history.file(version) if event.name == name else None
         return NOT_FOUND if file is None else Contents(file, event.clock_us)
+
+    def _describe_replaced(self, caller: Caller, name: Name) -> Details | Error | None:
+        replaced = self._store.history.replaced
+        kept = replaced.by_name.get(name) if replaced else None
+        # No file has version 0, but the permission is checked all the same.
+        found = self._read(caller, name, kept[0] if kept else 0, "info")
+        return Details(name, found.file, found.clock_us) if isinstance(found, Contents) else found
 
     def _read_entry(self, caller: Caller, version: int) -> Entry | Error:
         event = IMPORTING if self._store.unfinished_import is not None else self._event(version)

@@ -1,4 +1,4 @@
-"""``/log/<version>``: what one change wrote, and ``/watch``: changes as they are made."""
+"""``/log/<version>``: what one change wrote, ``/replaced``: what one replaced, and ``/watch``: changes as they come."""
 
 from __future__ import annotations
 
@@ -9,16 +9,17 @@ from contextlib import suppress
 from typing import Final
 
 from starlette.requests import Request
-from starlette.responses import Response, StreamingResponse
+from starlette.responses import JSONResponse, Response, StreamingResponse
 
 from fileserver.client.core.failures import NoReplyError
-from fileserver.gateway.arguments import Prefix, header_number, number, parameters
+from fileserver.gateway.arguments import Prefix, checked_name, header_number, number, parameters
 from fileserver.gateway.content_responses import content_response, headers_of
 from fileserver.gateway.line_client import LineConnection, Refused
 from fileserver.gateway.routes.lists import Item, change_of
-from fileserver.model.answers import Done, Entry, EventPage, Progress, Watching
+from fileserver.model.answers import Details, Done, Entry, EventPage, Progress, Watching
+from fileserver.model.errors import NotFound
 from fileserver.model.files import remaining_seconds
-from fileserver.model.queries import GetProgress, ReadEntry, Watch
+from fileserver.model.queries import GetProgress, Info, ReadEntry, Watch
 from fileserver.protocol.requests import Unwatch
 from fileserver.server.http.event_streams import MEDIA_TYPE
 
@@ -35,6 +36,18 @@ async def read_change(request: Request, server: LineConnection) -> Response:
     version = number({"version": request.path_params["version"].encode()}, "version")
     event = (await server.ask(ReadEntry(version or 0), Entry)).event
     return await content_response(server, event.content, event.size, headers_of(event.version))
+
+
+async def find_replaced(request: Request, server: LineConnection) -> Response:
+    """Return the version of a file that can still be read although the log no longer has its content, or null."""
+    name = checked_name(parameters(request, "path").get("path", b""))
+    try:
+        version = (await server.ask(Info(name, is_replaced=True), Details)).file.version
+    except Refused as refusal:
+        if not isinstance(refusal.error, NotFound):
+            raise
+        version = None
+    return JSONResponse({"version": version}, headers={"Cache-Control": "no-cache"})
 
 
 async def watch(request: Request, server: LineConnection) -> Response:

@@ -178,6 +178,7 @@ _PARAMETERS: Final[Json] = {
     "Last-Event-ID": _parameter("header", "Last-Event-ID", "The same; browsers send it after a pause.", _WHOLE),
     "change": _parameter("path", "version", "The version of the change.", _WHOLE, required=True),
     "key": _parameter("query", "key", "The path.", _PATH, required=True),
+    "replaced_path": _parameter("query", "path", "The path.", _PATH, required=True),
     "val": _parameter("query", "val", "The content.", _TEXT, required=True),
 }
 _CONDITIONS: Final = ("If-Match", "If-None-Match", "If-Unmodified-Since")
@@ -282,6 +283,13 @@ _PATHS: Final[Json] = {
     "/log/{version}": {
         "parameters": [{"$ref": "#/components/parameters/change"}],
         "get": _operation("Read what a change wrote", {"200": _ok("The content.", _ANYTHING, "ETag")}, "404", "410"),
+    },
+    "/replaced": {
+        "get": _operation(
+            "Find the version of a file that the history keeps only because a change has replaced it",
+            {"200": _ok("Its version, or null.", _json({"type": "object"}))},
+            parameters=("replaced_path",),
+        ),
     },
     "/watch": {
         "get": _operation(

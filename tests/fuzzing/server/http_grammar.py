@@ -92,6 +92,7 @@ _REQUESTS: Final = (
     _request("GET /files?prefix={prefix}&after={name}&limit={number}"),
     _request("GET /log?from={version}&to={version}&prefix={prefix}&client={name}"),
     _request("GET /log/{version}"),
+    _request("GET /replaced?path={name}"),
     _request("GET /watch?prefix={prefix}&after={version}&pause={number}&latest={number}"),
     _request("GET /watch", "Last-Event-ID: {raw_version}"),
     _request("GET /set?key={name}&val={name}"),

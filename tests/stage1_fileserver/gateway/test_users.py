@@ -50,6 +50,7 @@ def test_without_credentials_nothing_is_allowed(web: Web) -> None:
         ("DELETE", "/files?prefix=conf/%25"),
         ("GET", "/log"),
         ("GET", "/log/1"),
+        ("GET", "/replaced?path=a"),
         ("GET", "/watch"),
         ("GET", "/get?key=conf/a"),
         ("GET", "/set?key=conf/a&val=1"),

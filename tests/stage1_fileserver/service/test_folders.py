@@ -9,6 +9,7 @@ import pytest
 
 from fileserver.model.commands import BY_PREFIX_FILES_MAX, TRANSACTION_COMMANDS_MAX, Write
 from fileserver.model.files import ATTRIBUTES_BYTES_MAX
+from fileserver.store.history import History
 from tests.stage1_fileserver.fake_backend import Client
 from tests.stage1_fileserver.protocol.test_details import attributes
 
@@ -106,3 +107,16 @@ def test_a_watch_gets_the_largest_rename_as_one_transaction(client: Client) -> N
     *changes, commit = watcher.takes_all().splitlines()
     assert [line.split()[2] for line in changes] == [b"write"] * BY_PREFIX_FILES_MAX
     assert commit == b"COMMIT %d" % client.backend.store.version
+
+
+def test_a_replaced_version_is_found_after_the_history_has_dropped_its_write() -> None:
+    client = Client()
+    client.backend.store.history = History(2000)
+    client.backend.store.history.keep_replaced()
+    client.backend.apply(Write(b"old", b"ancient"))
+    for _ in range(3):
+        client.backend.apply(Write(b"filler", bytes(1000)))
+    assert client.asks(b"info-replaced old\r\n") == b"ERR_FILE_NOT_FOUND\r\n"
+    client.backend.apply(Write(b"old", b"new"))
+    (replaced,) = entries(client.asks(b"info-replaced old\r\n"))
+    assert (replaced["version"], replaced["size"]) == (1, 7)

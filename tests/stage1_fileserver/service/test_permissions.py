@@ -70,6 +70,7 @@ REQUESTS = {
     b"range": b"range other 0 1",
     b"fetch": b"fetch other 0 1",
     b"info": b"info other",
+    b"info-replaced": b"info-replaced other",
     b"dir": b"dir other",
     b"dir-page": b"dir-page 5 a other",
     b"info-page": b"info-page 5 a other",
