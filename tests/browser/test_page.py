@@ -39,6 +39,7 @@ def test_the_overview_shows_a_healthy_cluster(cluster: Cluster, visit: Visit) ->
     leader = trio.run(cluster.leader)
     expect(page.get_by_role("row", name=f"Server {leader}")).to_contain_text("Leads")
     expect(page.get_by_role("row")).to_have_count(6)
+    expect(page.locator(".chart time").nth(3)).to_have_text(re.compile(r"\d\d:\d\d:(00|15|30|45)"))
 
 
 def test_unsaved_text_survives_the_death_of_the_leader(cluster: Cluster, visit: Visit) -> None:
@@ -142,7 +143,7 @@ def test_uploads_20_megabytes(cluster: Cluster, visit: Visit, tmp_path: Path) ->
         }"""
     )
     with page.expect_file_chooser() as chooser:
-        page.get_by_role("button", name="Upload").click()
+        page.get_by_role("button", name="Upload", exact=True).click()
     chooser.value.set_files(film)
     expect(page.get_by_role("row", name="holiday film.mov 20 MB")).to_be_visible()
     shown = page.evaluate("window.shown")
@@ -163,7 +164,7 @@ def test_dropped_files_ask_before_they_replace_others(cluster: Cluster, visit: V
             document.querySelector(".files").dispatchEvent(event);
         }"""
     )
-    page.get_by_role("button", name="Skip them").click()
+    page.get_by_role("button", name="Skip it").click()
     expect(page.get_by_role("row", name="b.txt")).to_be_visible()
     assert http(cluster, "GET", "/files/dropped/b.txt") == b"new"
     assert http(cluster, "GET", "/files/dropped/a.txt") == b"old"

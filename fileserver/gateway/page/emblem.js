@@ -9,9 +9,10 @@ const RADIUS = 36;
 /** Create the picture. Before anything is known, it has five equal dots. */
 export function emblem(servers = null, leader = null, { hasNumbers = false } = {}) {
   const shown = servers ?? Array.from({ length: 5 }, (_, at) => ({ id: at + 1, status: {} }));
+  const radius = shown.length > 1 ? RADIUS : 0;
   const places = shown.map((server, at) => {
     const angle = (at / shown.length) * 2 * Math.PI - Math.PI / 2;
-    return { server, x: SIZE / 2 + RADIUS * Math.cos(angle), y: SIZE / 2 + RADIUS * Math.sin(angle) };
+    return { server, x: SIZE / 2 + radius * Math.cos(angle), y: SIZE / 2 + radius * Math.sin(angle) };
   });
   const leading = places.find(({ server }) => server.id === leader);
   const others = leading ? places.filter((place) => place !== leading && isUp(place.server)) : [];

@@ -1,16 +1,17 @@
 /** Starts the page: creates the parts that all views share, and shows the view that the address asks for. */
 
+import { currentAddress } from "./addresses.js";
 import { ChangesView } from "./changes/view.js";
 import { Cluster } from "./connection/cluster.js";
 import { History } from "./connection/history.js";
 import { Servers } from "./connection/servers.js";
 import { Session } from "./connection/session.js";
+import { shownPath } from "./files/paths.js";
 import { Files } from "./files/requests.js";
 import { Uploads } from "./files/uploads.js";
 import { FilesView } from "./files/view.js";
 import { createFrame } from "./frame.js";
 import { OverviewView } from "./overview/view.js";
-import { shownName } from "./parts/format.js";
 import { Settings } from "./parts/settings.js";
 import { handleShortcuts } from "./shortcuts.js";
 
@@ -22,33 +23,24 @@ const servers = new Servers(session);
 const cluster = new Cluster(servers);
 const history = new History(servers);
 const files = new Files(servers, settings);
-const uploads = new Uploads(servers, cluster, history, files);
+const uploads = new Uploads(servers, cluster, files);
 
 /** What every view gets. */
 const page = { settings, session, servers, cluster, history, files, uploads };
 
 let shown = null;
 
-/** Show what follows "#" in the address: "/overview", "/files/<folder>", "/file/<name>", "/changes". */
+/** Show what the address asks for. */
 function route() {
-  const [, kind = "", encoded = "", tab = ""] = /^#\/([a-z]*)\/?([^?]*)\??(.*)$/.exec(location.hash) ?? [];
-  const View = VIEWS[kind] ?? OverviewView;
+  const address = currentAddress();
+  const View = VIEWS[address.kind] ?? OverviewView;
   if (!(shown instanceof View)) {
     shown?.close();
     shown = new View(page);
     document.getElementById("view").replaceChildren(shown.element);
   }
-  const name = decoded(encoded);
-  frame.mark(View, shownName(name));
-  shown.show({ kind, name, tab });
-}
-
-function decoded(text) {
-  try {
-    return decodeURIComponent(text);
-  } catch {
-    return text;
-  }
+  frame.mark(View, shownPath(address.path));
+  shown.show(address);
 }
 
 const frame = createFrame(page, { OverviewView, FilesView, ChangesView });

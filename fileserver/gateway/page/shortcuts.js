@@ -8,25 +8,30 @@ const KEYS = [
   ["↑ ↓ Home End", "Move in a list"],
   ["Enter", "Open"],
   ["Backspace", "Go to the folder above"],
+  ["Space", "Select a file or folder; with Shift, a range"],
+  ["Ctrl A", "Select everything"],
+  ["F2", "Rename"],
+  ["M", "Move to another folder"],
   ["N", "New file"],
   ["U", "Upload files"],
   ["E", "Edit the open file"],
-  ["Delete", "Delete the selected file or folder"],
+  ["Delete", "Delete what is selected"],
   ["Ctrl S", "Save"],
-  ["Esc", "Stop editing, or close the file"],
+  ["Esc", "Stop editing or selecting, or close the file"],
   ["?", "Show this list"],
 ];
 
 export function handleShortcuts({ settings }) {
   addEventListener("keydown", (event) => {
-    const isTyping = event.target.closest("input, textarea, select, dialog") !== null;
-    if (isTyping || event.ctrlKey || event.metaKey || event.altKey) return;
+    const isTyping = event.target.closest("input:not([type=checkbox]), textarea, select, dialog") !== null;
+    if (isTyping || event.defaultPrevented || event.ctrlKey || event.metaKey || event.altKey) return;
     if (event.key.length === 1 && !settings.hasLetterKeys) return;
     if (event.key === "?") showKeys(settings);
     else if (event.key === "/") focusSearch();
     else {
-      const target = document.querySelector(`[data-key="${CSS.escape(event.key.toLowerCase())}"]:not([disabled])`);
-      if (target === null) return;
+      const targets = document.querySelectorAll(`[data-key="${CSS.escape(event.key.toLowerCase())}"]:not([disabled])`);
+      const target = [...targets].find((each) => each.closest("[hidden]") === null);
+      if (target === undefined) return;
       target.click();
     }
     event.preventDefault();

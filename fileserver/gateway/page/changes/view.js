@@ -2,8 +2,9 @@
 
 import { fileAddress } from "../addresses.js";
 import { WHAT } from "../file/versions.js";
+import { shownPath } from "../files/paths.js";
 import { element, setText } from "../parts/elements.js";
-import { ago, exactTime, plural, shownName, size } from "../parts/format.js";
+import { ago, exactTime, plural, size } from "../parts/format.js";
 import { icon } from "../parts/icons.js";
 import { LongList } from "../parts/long_list.js";
 
@@ -46,7 +47,7 @@ export class ChangesView {
   show() {
     const { changes, keepsHistory, skipped } = this.#page.history;
     const words = this.#filter.value.toLowerCase().split(/\s+/).filter(Boolean);
-    const isWanted = ({ name, client }) => words.every((word) => `${name} ${client}`.toLowerCase().includes(word));
+    const isWanted = ({ path, client }) => words.every((word) => `${path} ${client}`.toLowerCase().includes(word));
     const shown = words.length > 0 ? changes.filter(isWanted) : changes;
     this.#list.set(shown);
     const none = keepsHistory
@@ -57,7 +58,7 @@ export class ChangesView {
   }
 }
 
-function makeRow({ version, what, name, size: bytes, client, atMs }) {
+function makeRow({ version, what, path, size: bytes, client, atMs }) {
   const when = element("time", { title: exactTime(atMs) });
   const who = client ?? "Somebody";
   const row = element(
@@ -73,7 +74,11 @@ function makeRow({ version, what, name, size: bytes, client, atMs }) {
     element(
       "div",
       { role: "gridcell" },
-      element("a", { tabindex: "-1", class: "name", href: fileAddress(name, "history"), title: name }, shownName(name)),
+      element(
+        "a",
+        { tabindex: "-1", class: "name", href: fileAddress(path, "history"), title: shownPath(path) },
+        shownPath(path),
+      ),
     ),
     element("div", { role: "gridcell", class: "size" }, what === "write" || what === "append" ? size(bytes) : ""),
     element("div", { role: "gridcell", class: "version" }, `version ${version}`),

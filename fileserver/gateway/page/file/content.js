@@ -12,12 +12,12 @@ const HEX_COLUMNS = 16;
 export class Content {
   element = element("div", { class: "content" });
   #page;
-  #name;
+  #path;
   #image = null;
 
-  constructor(page, name) {
+  constructor(page, path) {
     this.#page = page;
-    this.#name = name;
+    this.#path = path;
   }
 
   /** Show what was read of the file. */
@@ -25,7 +25,7 @@ export class Content {
     const { bytes, size: total } = file;
     const isWhole = bytes.length === total;
     const text = textOf(bytes, isWhole);
-    const image = isWhole ? imageType(this.#name, bytes) : null;
+    const image = isWhole ? imageType(this.#path, bytes) : null;
     this.close();
     fill(
       this.element,
@@ -41,14 +41,14 @@ export class Content {
   }
 
   #draftNote() {
-    const draft = this.#page.settings.draft(this.#name);
+    const draft = this.#page.settings.draft(this.#path);
     if (draft === null) return null;
-    const link = element("a", { href: fileAddress(this.#name, "edit") }, "Continue");
+    const link = element("a", { href: fileAddress(this.#path, "edit") }, "Continue");
     return element("p", { class: "note" }, `You have changes from ${ago(draft.atMs)} that aren't saved yet. `, link);
   }
 
   #moreNote(shown, total) {
-    const load = () => attempt(async () => this.show(await this.#page.files.read(this.#name)));
+    const load = () => attempt(async () => this.show(await this.#page.files.read(this.#path)));
     const button = element("button", { onclick: load }, "Load everything");
     return element("p", { class: "note" }, `These are the first ${size(shown)} of ${size(total)}. `, button);
   }
@@ -56,7 +56,7 @@ export class Content {
   #imageView(type, bytes) {
     this.#image = URL.createObjectURL(new Blob([bytes], { type }));
     const dimensions = element("figcaption", {});
-    const image = element("img", { src: this.#image, alt: this.#name });
+    const image = element("img", { src: this.#image, alt: this.#path });
     image.addEventListener("load", () => {
       dimensions.textContent = `${image.naturalWidth} × ${image.naturalHeight} pixels`;
     });

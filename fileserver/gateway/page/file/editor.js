@@ -2,7 +2,7 @@
 
 import { attempt, dismissNotices, notify } from "../parts/dialogs.js";
 import { element, fill } from "../parts/elements.js";
-import { shownName } from "../parts/format.js";
+import { shownPath } from "../files/paths.js";
 import { icon } from "../parts/icons.js";
 import { Conflict } from "../files/requests.js";
 import { conflictView } from "./conflict.js";
@@ -12,7 +12,7 @@ const KEEP_AFTER_MS = 300;
 
 export class Editor {
   #page;
-  #name;
+  #path;
   #onclose;
   /** The text that the user began with, with its own line ends. */
   #base = "";
@@ -44,9 +44,9 @@ export class Editor {
   );
 
   /** @param {({isSaved: boolean}?) => void} onclose called when the user has finished editing */
-  constructor(page, name, onclose) {
+  constructor(page, path, onclose) {
     this.#page = page;
-    this.#name = name;
+    this.#path = path;
     this.#onclose = onclose;
     // Reloading doesn't wait for the timer.
     addEventListener("pagehide", () => this.#keep(), { signal: this.#closed.signal });
@@ -72,7 +72,7 @@ export class Editor {
   async #begin(file) {
     this.#version = null;
     const text = file === null ? "" : textOf(file.bytes);
-    const draft = this.#page.settings.draft(this.#name);
+    const draft = this.#page.settings.draft(this.#path);
     if (draft === null) {
       this.#edit(text, file?.version ?? null);
     } else {
@@ -80,7 +80,7 @@ export class Editor {
       const old =
         isCurrent || draft.version === null
           ? null
-          : await this.#page.files.read(this.#name, { version: draft.version });
+          : await this.#page.files.read(this.#path, { version: draft.version });
       this.#edit(isCurrent ? text : old?.bytes ? textOf(old.bytes) : null, draft.version);
       this.#field.value = draft.text;
       if (!isCurrent) this.#warn(file?.version ?? null);
@@ -120,12 +120,12 @@ export class Editor {
     clearTimeout(this.#timer);
     if (this.#version === undefined) return;
     const { settings } = this.#page;
-    if (this.#isChanged()) settings.keepDraft(this.#name, this.#field.value, this.#version);
-    else settings.dropDraft(this.#name);
+    if (this.#isChanged()) settings.keepDraft(this.#path, this.#field.value, this.#version);
+    else settings.dropDraft(this.#path);
   }
 
   #warn(version) {
-    const change = this.#page.history.changes.find((each) => each.name === this.#name);
+    const change = this.#page.history.changes.find((each) => each.path === this.#path);
     const who = change?.client ?? "Somebody";
     const what = version === null ? "deleted" : "changed";
     fill(
@@ -148,12 +148,12 @@ export class Editor {
     this.#isSaving = true;
     this.#save.disabled = true;
     try {
-      const expiresAtMs = this.#page.history.names.get(this.#name)?.expiresAtMs ?? null;
-      const version = await this.#page.files.write(this.#name, this.#text, this.#version, expiresAtMs);
-      this.#page.settings.dropDraft(this.#name);
+      const expiresAtMs = (await this.#page.files.info(this.#path))?.expiresAtMs ?? null;
+      const version = await this.#page.files.write(this.#path, this.#text, this.#version, expiresAtMs);
+      this.#page.settings.dropDraft(this.#path);
       this.#base = this.#text;
       this.#version = version;
-      notify(`Saved ${shownName(this.#name)}`);
+      notify(`Saved ${shownPath(this.#path)}`);
       this.#onclose({ isSaved: true });
     } catch (error) {
       if (error instanceof Conflict && error.version !== null) await this.#compare(error.version);
@@ -169,7 +169,7 @@ export class Editor {
   async #compare(version) {
     this.#keep();
     await attempt(async () => {
-      const present = await this.#page.files.read(this.#name);
+      const present = await this.#page.files.read(this.#path);
       if (present === null) return this.#warn(null);
       const change = this.#page.history.change(version);
       const view = conflictView({
@@ -200,12 +200,12 @@ export class Editor {
     const [text, version] = [this.#field.value, this.#version];
     const wasChanged = this.#isChanged();
     this.#field.value = this.#base?.replace(/\r\n?/g, "\n") ?? "";
-    this.#page.settings.dropDraft(this.#name);
+    this.#page.settings.dropDraft(this.#path);
     this.#version = undefined;
     this.#onclose();
     if (!wasChanged) return;
     const undo = () => {
-      this.#page.settings.keepDraft(this.#name, text, version);
+      this.#page.settings.keepDraft(this.#path, text, version);
       location.hash = `${location.hash.replace(/\?.*/, "")}?edit`;
     };
     notify("Your changes were discarded.", { action: { text: "Undo", run: undo } });

@@ -8,7 +8,7 @@ import { icon } from "../parts/icons.js";
 const UNITS = { minutes: 60, hours: 3600, days: 86400 };
 
 /** Create a button with the time that is left. `update(expiresAtMs)` has to be called every second. */
-export function expiryButton(page, name) {
+export function expiryButton(page, path) {
   const text = element("span", {});
   let current = null;
   const button = element("button", { class: "plain expiry" }, icon("clock"), text);
@@ -16,8 +16,8 @@ export function expiryButton(page, name) {
     const chosen = await askForExpiry(current);
     if (chosen === undefined) return;
     await attempt(async () => {
-      await page.files.expire(name, chosen);
-      page.history.expiryChanged(name, chosen);
+      await page.files.expire(path, chosen);
+      page.history.expiryChanged(path, chosen);
     });
   });
   return {

@@ -19,9 +19,9 @@ export function textOf(bytes, isWhole = true) {
 }
 
 /** Return the type of an image that browsers can show, or null. */
-export function imageType(name, bytes) {
-  if (/\.svg$/i.test(name)) return "image/svg+xml";
-  if (/\.avif$/i.test(name)) return "image/avif";
+export function imageType(path, bytes) {
+  if (/\.svg$/i.test(path)) return "image/svg+xml";
+  if (/\.avif$/i.test(path)) return "image/avif";
   return IMAGES.find(([, start]) => start.every((byte, at) => bytes[at] === byte))?.[0] ?? null;
 }
 

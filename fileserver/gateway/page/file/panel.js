@@ -1,11 +1,13 @@
 /** One file: what is known about it, and a part for its content, its versions, or for editing it. */
 
-import { fileAddress, folderOf } from "../addresses.js";
+import { fileAddress } from "../addresses.js";
 import { deleteFile } from "../files/actions.js";
-import { attempt } from "../parts/dialogs.js";
+import { download } from "../files/downloads.js";
+import { move, rename } from "../files/moves.js";
+import { folderOf, shownPath } from "../files/paths.js";
 import { element, fill, setText } from "../parts/elements.js";
-import { ago, exactTime, shownName, size } from "../parts/format.js";
-import { icon } from "../parts/icons.js";
+import { date, exactTime, size } from "../parts/format.js";
+import { icon, iconButton } from "../parts/icons.js";
 import { Content } from "./content.js";
 import { Editor } from "./editor.js";
 import { expiryButton } from "./expiry.js";
@@ -20,12 +22,13 @@ export class FilePanel {
   #page;
   #onclose;
   #tab = "";
-  /** What was read: `{version, size, expiresAtMs, bytes}`; null if there is no such file. */
+  /** What was read: `{version, size, modifiedMs, expiresAtMs, bytes}`; null if there is no such file. */
   #file = undefined;
   /** The part that is shown. Each has `element`, `show(file)` and `close()`. */
   #part = null;
   #closed = new AbortController();
   #reading = new AbortController();
+  #lastRead = null;
   #facts = element("span", {});
   #expiry;
   #tabs = element("nav", { class: "tabs", "aria-label": "Parts of the file" });
@@ -33,12 +36,12 @@ export class FilePanel {
   #body = element("div", { class: "body" });
 
   /** @param {() => void} onclose called when the user closes the file */
-  constructor(page, name, onclose) {
+  constructor(page, path, onclose) {
     this.#page = page;
-    this.name = name;
+    this.path = path;
     this.#onclose = onclose;
-    this.#expiry = expiryButton(page, name);
-    const folder = folderOf(name);
+    this.#expiry = expiryButton(page, path);
+    const folder = folderOf(path);
     this.element = element(
       "article",
       { class: "file" },
@@ -50,15 +53,17 @@ export class FilePanel {
           { class: "plain close", "data-key": "escape", "aria-label": "Close the file", onclick: onclose },
           icon("back"),
         ),
-        element("h1", {}, element("span", { class: "in" }, shownName(folder)), shownName(name.slice(folder.length))),
+        element("h1", {}, element("span", { class: "in" }, shownPath(folder)), shownPath(path.slice(folder.length))),
         this.#actions,
       ),
       element("p", { class: "facts" }, this.#facts, this.#expiry.button),
       this.#tabs,
       this.#body,
     );
-    const timer = setInterval(() => this.#showFacts(), 1000);
-    this.#closed.signal.addEventListener("abort", () => clearInterval(timer));
+    const { signal } = this.#closed;
+    page.history.addEventListener("change", (event) => this.#changed(event.detail), { signal });
+    const timer = setInterval(() => this.#tick(), 1000);
+    signal.addEventListener("abort", () => clearInterval(timer));
   }
 
   close() {
@@ -74,20 +79,38 @@ export class FilePanel {
     else this.#show();
   }
 
-  /** Read the file again if it has changed. */
-  changed() {
-    const version = this.#page.history.names.get(this.name)?.version ?? null;
-    if (this.#file !== undefined && version !== (this.#file?.version ?? null)) this.#read();
+  #changed(changes) {
+    if (changes === null || changes.some(({ path }) => path === this.path)) this.#check();
   }
 
-  async #read() {
+  #tick() {
+    this.#showFacts();
+    // The time of a lock, for example, is extended without a change in the history.
+    if (!document.hidden && this.#file?.expiresAtMs && this.#file.expiresAtMs < Date.now()) this.#check();
+  }
+
+  /** Read the file again if it has changed. */
+  async #check() {
+    await this.#lastRead;
+    const present = await this.#page.files.info(this.path).catch(() => undefined);
+    if (this.#closed.signal.aborted || this.#file === undefined) return;
+    if (present === undefined || present?.version !== this.#file?.version) return this.#read();
+    if (present !== null) this.#file.expiresAtMs = present.expiresAtMs;
+    this.#showFacts();
+  }
+
+  #read() {
+    this.#lastRead = this.#load();
+  }
+
+  async #load() {
     this.#reading.abort();
     this.#reading = new AbortController();
     const { signal } = this.#reading;
     try {
-      let file = await this.#page.files.read(this.name, { bytesMax: PREVIEW_BYTES, signal });
+      let file = await this.#page.files.read(this.path, { bytesMax: PREVIEW_BYTES, signal });
       const isPart = file !== null && file.bytes.length < file.size;
-      if (isPart && this.#tab === "edit") file = await this.#page.files.read(this.name, { signal });
+      if (isPart && this.#tab === "edit") file = await this.#page.files.read(this.path, { signal });
       this.#file = file;
     } catch (error) {
       if (signal.aborted) return;
@@ -104,7 +127,7 @@ export class FilePanel {
     const Part = this.#tab === "edit" ? Editor : isHistory ? Versions : Content;
     if (!(this.#part instanceof Part)) {
       this.#part?.close();
-      this.#part = new Part(this.#page, this.name, (how) => this.#leaveEditor(how));
+      this.#part = new Part(this.#page, this.path, (how) => this.#leaveEditor(how));
       fill(this.#body, this.#part.element);
     }
     this.#part.show(this.#file);
@@ -115,7 +138,7 @@ export class FilePanel {
   #leaveEditor({ isSaved = false } = {}) {
     if (this.#file === null && !isSaved) return this.#onclose();
     if (isSaved) this.#file = undefined; // It is read again.
-    location.replace(fileAddress(this.name));
+    location.replace(fileAddress(this.path));
   }
 
   #showFacts() {
@@ -126,12 +149,11 @@ export class FilePanel {
       setText(this.#facts, file === null ? missing : "Loading…");
       return;
     }
-    const { names } = this.#page.history;
-    const change = this.#page.history.change(file.version);
-    const who = change ? ` · ${change.client ? `${change.client}, ` : ""}${ago(change.atMs)}` : "";
-    setText(this.#facts, `${size(file.size)} · version ${file.version}${who}`);
-    this.#facts.title = change ? exactTime(change.atMs) : "";
-    this.#expiry.update((names.get(this.name) ?? file).expiresAtMs);
+    const { client } = this.#page.history.change(file.version) ?? {};
+    const facts = [size(file.size), file.modifiedMs && date(file.modifiedMs), `version ${file.version}`];
+    setText(this.#facts, `${facts.filter(Boolean).join(" · ")}${client ? ` by ${client}` : ""}`);
+    this.#facts.title = file.modifiedMs ? exactTime(file.modifiedMs) : "";
+    this.#expiry.update(file.expiresAtMs);
   }
 
   #showActions() {
@@ -144,42 +166,27 @@ export class FilePanel {
     fill(
       this.#tabs,
       tabs.map(([tab, text]) =>
-        element("a", { href: fileAddress(this.name, tab), "aria-current": isCurrent(tab) }, text),
+        element("a", { href: fileAddress(this.path, tab), "aria-current": isCurrent(tab) }, text),
       ),
     );
     const isText = file && textOf(file.bytes, file.bytes.length === file.size) !== null;
     const canEdit = this.#tab !== "edit" && (file === null || (isText && file.size <= EDITABLE_BYTES_MAX));
-    const remove = () => deleteFile(this.#page, this.name, this.#file.version);
+    const [page, entry] = [this.#page, { path: this.path, isFolder: false, version: file?.version, size: file?.size }];
     fill(
       this.#actions,
       canEdit &&
         element(
           "a",
-          { class: "button main", href: fileAddress(this.name, "edit"), "data-key": "e" },
+          { class: "button main", href: fileAddress(this.path, "edit"), "data-key": "e" },
           icon("edit"),
           element("span", {}, file ? "Edit" : "Write it"),
         ),
-      file &&
-        element(
-          "button",
-          { "aria-label": "Download", title: "Download", onclick: () => attempt(() => this.#download()) },
-          icon("download"),
-        ),
-      file && element("button", { "aria-label": "Delete", title: "Delete", onclick: remove }, icon("trash")),
+      file && [
+        iconButton("download", "Download", () => download(page, [entry])),
+        iconButton("rename", "Rename", () => rename(page, entry), { "data-key": "f2" }),
+        iconButton("move", "Move", () => move(page, [entry], folderOf(this.path)), { "data-key": "m" }),
+        iconButton("trash", "Delete", () => deleteFile(page, entry)),
+      ],
     );
-  }
-
-  async #download() {
-    const link = element("a", {
-      href: this.#page.files.url(this.name),
-      download: shownName(this.name.split("/").at(-1)),
-    });
-    // Browsers only save links to the page's own server.
-    if (link.origin !== location.origin) {
-      const { bytes } = await this.#page.files.read(this.name);
-      link.href = URL.createObjectURL(new Blob([bytes]));
-      setTimeout(() => URL.revokeObjectURL(link.href), 60_000);
-    }
-    link.click();
   }
 }

@@ -1,8 +1,9 @@
 /** The kept versions of a file: what each changed, and a way back. */
 
+import { shownPath } from "../files/paths.js";
 import { attempt, notify } from "../parts/dialogs.js";
 import { element, fill } from "../parts/elements.js";
-import { ago, exactTime, shownName, size } from "../parts/format.js";
+import { ago, exactTime, size } from "../parts/format.js";
 import { icon } from "../parts/icons.js";
 import { comparison } from "./comparison.js";
 import { imageType, textOf } from "./kinds.js";
@@ -15,7 +16,7 @@ export const WHAT = { write: "wrote", append: "appended", delete: "deleted", exp
 export class Versions {
   element = element("div", { class: "versions" });
   #page;
-  #name;
+  #path;
   #file = null;
   #changes = [];
   #chosen = null;
@@ -25,9 +26,9 @@ export class Versions {
   #closed = new AbortController();
   #images = [];
 
-  constructor(page, name) {
+  constructor(page, path) {
     this.#page = page;
-    this.#name = name;
+    this.#path = path;
   }
 
   close() {
@@ -58,8 +59,15 @@ export class Versions {
   }
 
   async #load(from = 0) {
-    const changes = await this.#page.files.changes(this.#name, { from, signal: this.#closed.signal });
-    return changes.filter(({ name }) => name === this.#name);
+    const changes = await this.#page.files.changes(this.#path, { from, signal: this.#closed.signal });
+    const own = changes.filter(({ path }) => path === this.#path);
+    return from > 0 || own.length === 0 ? own : [...own, ...(await this.#replacedBy(own.at(-1)))];
+  }
+
+  /** Return the version that the oldest change has replaced, if it is kept. Its own change isn't, so it has no date. */
+  async #replacedBy(oldest) {
+    const version = await this.#page.files.replacedVersion(this.#path, this.#closed.signal);
+    return version !== null && version < oldest.version ? [{ version, what: "write", atMs: null }] : [];
   }
 
   #choose(version) {
@@ -78,8 +86,12 @@ export class Versions {
               "aria-pressed": String(change.version === version),
               onclick: () => this.#choose(change.version),
             },
-            element("strong", {}, ago(change.atMs)),
-            element("span", {}, `${change.client ?? ""} ${WHAT[change.what]}`),
+            element("strong", {}, change.atMs === null ? "Before that" : ago(change.atMs)),
+            element(
+              "span",
+              {},
+              change.atMs === null ? "replaced content" : `${change.client ?? ""} ${WHAT[change.what]}`,
+            ),
             element("small", {}, `version ${change.version}`),
           ),
         ),
@@ -107,13 +119,14 @@ export class Versions {
     if (this.#closed.signal.aborted || this.#chosen !== version) return;
     const isPresent = this.#file?.version === version;
     const canRestore = after !== null && !after.gone && !isPresent;
+    const when = change.atMs === null ? "Written before the history begins" : exactTime(change.atMs);
     this.#freeImages();
     fill(
       this.#detail,
       element(
         "header",
         {},
-        element("p", {}, exactTime(change.atMs), isPresent && element("span", { class: "tag" }, "present version")),
+        element("p", {}, when, isPresent && element("span", { class: "tag" }, "present version")),
         canRestore &&
           element(
             "button",
@@ -129,14 +142,14 @@ export class Versions {
   /** Return the file as a change left it; null if the change removed it or isn't known. */
   async #read(change) {
     if (change === undefined || change.what === "delete" || change.what === "expire") return null;
-    return this.#page.files.read(this.#name, { version: change.version, signal: this.#closed.signal });
+    return this.#page.files.read(this.#path, { version: change.version, signal: this.#closed.signal });
   }
 
   #difference(before, after, previous, change) {
     if (after?.gone) return element("p", { class: "hint" }, "The content of this version is no longer kept.");
     if (after === null)
       return element("p", { class: "hint" }, "The file was removed. Choose an earlier version to restore it.");
-    const image = imageType(this.#name, after.bytes);
+    const image = imageType(this.#path, after.bytes);
     const text = textOf(after.bytes);
     if (image !== null) return element("figure", {}, this.#image(image, after.bytes));
     if (text === null) return element("p", { class: "hint" }, `Binary data, ${size(after.bytes.length)}`);
@@ -152,7 +165,7 @@ export class Versions {
   #image(type, bytes) {
     const url = URL.createObjectURL(new Blob([bytes], { type }));
     this.#images.push(url);
-    return element("img", { src: url, alt: shownName(this.#name) });
+    return element("img", { src: url, alt: shownPath(this.#path) });
   }
 
   #freeImages() {
@@ -161,9 +174,9 @@ export class Versions {
 
   async #restore(change, content) {
     await attempt(async () => {
-      const expiresAtMs = this.#page.history.names.get(this.#name)?.expiresAtMs ?? null;
-      await this.#page.files.write(this.#name, content.bytes, this.#file?.version ?? null, expiresAtMs);
-      notify(`${shownName(this.#name)} is as it was in version ${change.version}`);
+      const expiresAtMs = (await this.#page.files.info(this.#path))?.expiresAtMs ?? null;
+      await this.#page.files.write(this.#path, content.bytes, this.#file?.version ?? null, expiresAtMs);
+      notify(`${shownPath(this.#path)} is as it was in version ${change.version}`);
     });
   }
 }

@@ -1,67 +1,67 @@
-/** Creating and deleting single files. */
+/** Creating files and folders, and deleting single files. */
 
-import { fileAddress, folderAddress, folderOf } from "../addresses.js";
+import { currentAddress, fileAddress, folderAddress } from "../addresses.js";
 import { ask, attempt, notify } from "../parts/dialogs.js";
 import { element } from "../parts/elements.js";
-import { shownName, size, storedName, whyInvalidFileName } from "../parts/format.js";
+import { size } from "../parts/format.js";
+import { asFolder, folderOf, shownPath, whyInvalidPath } from "./paths.js";
+import { confirmDeletion, pathField } from "./questions.js";
 import { Conflict } from "./requests.js";
 
 /** Up to this size, a deleted file stays in the page's memory, so that it can be brought back. */
 const UNDO_BYTES_MAX = 32 << 20;
 
-/** Ask for the name of a new file, and open it for editing. */
-export async function createFile({ history }, folder) {
-  const field = element("input", {
-    id: "new-name",
-    value: folder,
-    autofocus: true,
-    autocomplete: "off",
-    spellcheck: "false",
-  });
-  field.addEventListener("focus", () => field.setSelectionRange(folder.length, folder.length));
-  const name = () => storedName(field.value.trim());
+/** Ask for the path of a new file, and open it for editing. */
+export async function createFile({ files }, folder) {
+  const field = pathField("new-name", folder, folder.length);
+  const path = () => field.value.trimEnd();
   const pressed = await ask({
     title: "New file",
     content: [
-      element("label", { for: "new-name" }, "Name"),
+      element("label", { for: field.id }, "Name"),
       field,
       element("p", { class: "hint" }, "A slash makes a folder: ", element("code", {}, "shop/prices.json")),
     ],
     buttons: [{ name: "create", text: "Continue", kind: "main" }],
-    check: () => {
-      if (history.names.get(name())) return "There is a file with this name already.";
-      return name() === folder && folder !== ""
-        ? "Add a name after the folder."
-        : whyInvalidFileName(field.value.trim());
-    },
+    check: () => (path() === folderOf(path()) ? "Give the file a name." : whyInvalidPath(path())),
   });
-  if (pressed) location.hash = fileAddress(name(), "edit");
+  if (!pressed) return;
+  await attempt(async () => {
+    if (await files.exists(path())) throw new Error(`${shownPath(path())} exists already. Choose another name.`);
+    location.hash = fileAddress(path(), "edit");
+  });
 }
 
-/** Delete a file if it still has this version, and offer to bring it back. Return whether it was deleted. */
-export async function deleteFile(page, name, version) {
-  const { files, history, settings } = page;
-  const entry = history.names.get(name);
-  const isLarge = (entry?.size ?? 0) > UNDO_BYTES_MAX;
-  if (
-    isLarge &&
-    !(await confirm(`Delete ${shownName(name)}?`, `It has ${size(entry.size)}, too much to bring it back later.`))
-  ) {
-    return false;
-  }
-  return attempt(async () => {
-    const before = isLarge ? null : await files.read(name);
+/** Ask for the name of a new folder, create it and open it. */
+export async function createFolder({ files }, parent) {
+  const field = pathField("new-name", "", 0);
+  const path = () => parent + asFolder(field.value.trim());
+  const pressed = await ask({
+    title: "New folder",
+    content: [element("label", { for: field.id }, "Name"), field],
+    buttons: [{ name: "create", text: "Create", kind: "main" }],
+    check: () => (path() === parent ? "Give the folder a name." : whyInvalidPath(path())),
+  });
+  if (!pressed) return;
+  await attempt(async () => {
+    if (await files.exists(path())) throw new Error(`${shownPath(path())} exists already. Choose another name.`);
+    await files.write(path(), "", null);
+    location.hash = folderAddress(path());
+  });
+}
+
+/** Delete a file if it still has the version of its entry, and offer to bring it back. */
+export async function deleteFile({ files, settings }, { path, version, size: bytes }) {
+  const isLarge = bytes > UNDO_BYTES_MAX;
+  const warning = `It has ${size(bytes)}, so it may be impossible to bring it back.`;
+  if (isLarge && !(await confirmDeletion(`Delete ${shownPath(path)}?`, warning))) return;
+  await attempt(async () => {
+    const before = isLarge ? null : await files.read(path);
     if (before !== null && before.version !== version) throw new Conflict(before.version);
-    await files.remove(name, version);
-    settings.dropDraft(name);
-    if (location.hash.startsWith(fileAddress(name))) location.hash = folderAddress(folderOf(name));
-    const undo = () => attempt(() => files.write(name, before.bytes, null, before.expiresAtMs));
-    notify(`Deleted ${shownName(name)}`, { action: before && { text: "Undo", run: undo } });
-    return true;
+    await files.remove(path, version);
+    settings.dropDraft(path);
+    if (currentAddress().path === path) location.hash = folderAddress(folderOf(path));
+    const undo = () => attempt(() => files.write(path, before.bytes, null, before.expiresAtMs));
+    notify(`Deleted ${shownPath(path)}`, { action: before && { text: "Undo", run: undo } });
   });
-}
-
-async function confirm(title, text) {
-  const buttons = [{ name: "delete", text: "Delete", kind: "danger" }];
-  return (await ask({ title, content: [element("p", {}, text)], buttons })) === "delete";
 }

@@ -1,5 +1,17 @@
 /** Requests about files. Every change has a condition, so nobody's work is overwritten and repetitions do no harm. */
 
+/**
+ * @typedef {object} Entry a file or a folder; a folder has only the first two properties
+ * @property {string} path
+ * @property {boolean} isFolder
+ * @property {number} version
+ * @property {number} size in bytes
+ * @property {number|null} modifiedMs null until every server has been upgraded
+ * @property {number|null} expiresAtMs null if never
+ */
+
+const LISTED_AT_ONCE = 10_000;
+
 /** The file has changed, or was created or deleted, since the user saw it. */
 export class Conflict extends Error {
   /** @param {number|null} version the file's present version; null if there is none */
@@ -18,30 +30,61 @@ export class Files {
     this.#settings = settings;
   }
 
-  /** Return a URL for links and images; `version` selects an earlier state. */
-  url(name, version = null) {
-    return this.#servers.url(path(name, version));
+  /** Yield the entries of a folder in parts, or with `isRecursive` all files below it. */
+  async *pages(prefix, { isRecursive = false, limit = LISTED_AT_ONCE, signal = null } = {}) {
+    for (let after = ""; after !== null;) {
+      const query = queryOf({ prefix, delimiter: isRecursive ? null : "/", limit, after: after || null });
+      const { body } = await this.#servers.request(`files${query}`, { as: "json", signal });
+      yield [...(body.folders ?? []).map((path) => ({ path, isFolder: true })), ...body.files.map(entryOf)];
+      after = body.next;
+    }
+  }
+
+  /** Return all that `pages` yields. */
+  async list(prefix, options) {
+    const pages = [];
+    for await (const page of this.pages(prefix, options)) pages.push(page);
+    return pages.flat();
+  }
+
+  /** Return the entry of a file, or null if there is none. */
+  async info(path) {
+    const first = await this.#first(path);
+    return first?.path === path ? first : null;
+  }
+
+  /** Return whether there is such a file, or such a folder if the path ends in "/". */
+  async exists(path) {
+    return Boolean(await (path.endsWith("/") ? this.#first(path) : this.info(path)));
+  }
+
+  async #first(prefix) {
+    const { value } = await this.pages(prefix, { isRecursive: true, limit: 1 }).next();
+    return value[0];
   }
 
   /**
    * Read a file, or its first bytes.
    *
    * @param {{version?: number, bytesMax?: number, signal?: AbortSignal}} options
-   * @returns `{version, size, expiresAtMs, bytes}`; null if there is no such file; `{gone: true}` if that version is no
-   *   longer kept
+   * @returns `{version, size, modifiedMs, expiresAtMs, bytes}`; null if there is no such file; `{gone: true}` if that
+   *   version is no longer kept
    */
-  async read(name, { version = null, bytesMax = null, signal = null } = {}) {
+  async read(path, { version = null, bytesMax = null, signal = null } = {}) {
     const headers = bytesMax === null ? {} : { Range: `bytes=0-${bytesMax - 1}` };
     const accept = [404, 410, 416];
-    const answer = await this.#servers.request(path(name, version), { headers, as: "arrayBuffer", accept, signal });
+    const target = fileTarget(path, { version });
+    const answer = await this.#servers.request(target, { headers, as: "arrayBuffer", accept, signal });
     if (answer.status === 404) return null;
     if (answer.status === 410) return { gone: true };
-    const bytes = new Uint8Array(answer.ok ? answer.body : 0); // 416: the file is empty.
+    if (answer.status === 416) return this.read(path, { version, signal }); // The file is empty.
+    const bytes = new Uint8Array(answer.body);
     const total = answer.headers.get("Content-Range")?.split("/")[1];
     const expiresIn = Number(answer.headers.get("Expires-In"));
     return {
       version: versionOf(answer) ?? version,
       size: total === undefined ? bytes.length : Number(total),
+      modifiedMs: Date.parse(answer.headers.get("Last-Modified")) || null,
       expiresAtMs: expiresIn > 0 ? Date.now() + expiresIn * 1000 : null,
       bytes,
     };
@@ -54,29 +97,29 @@ export class Files {
    * @param {number|null} expiresAtMs when the file expires; null for never
    * @throws {Conflict}
    */
-  async write(name, content, version, expiresAtMs = null) {
-    const answer = await this.#servers.request(path(name), {
+  async write(path, content, version, expiresAtMs = null) {
+    const answer = await this.#servers.request(fileTarget(path), {
       method: "PUT",
       headers: this.headers(version, expiresAtMs),
-      body: content,
+      body: new Blob([content]), // A string would get the type text/plain, which the server keeps.
       accept: [404, 412],
     });
     if (answer.ok) return versionOf(answer);
     // A first try may have succeeded although its answer got lost.
-    const present = await this.read(name);
+    const present = await this.read(path);
     if (present !== null && (await isEqual(present.bytes, content))) return present.version;
     throw new Conflict(present?.version ?? null);
   }
 
   /** Return whether a file has exactly this content. */
-  async has(name, content) {
-    const present = await this.read(name);
+  async has(path, content) {
+    const present = await this.read(path);
     return present !== null && isEqual(present.bytes, content);
   }
 
   /** Delete a file if it still has this version. @throws {Conflict} */
-  async remove(name, version) {
-    const answer = await this.#servers.request(path(name), {
+  async remove(path, version) {
+    const answer = await this.#servers.request(fileTarget(path), {
       method: "DELETE",
       headers: this.headers(version),
       accept: [404, 412],
@@ -84,20 +127,40 @@ export class Files {
     if (answer.status === 412) throw new Conflict(versionOf(answer));
   }
 
+  /** Give a file another path, or a folder if both end in "/". @throws {Conflict} something has that path already */
+  async move(from, to, canReplace) {
+    const answer = await this.#servers.request(fileTarget(from), {
+      method: "MOVE",
+      headers: { ...this.#clientName(), Destination: `/${fileTarget(to)}`, Overwrite: canReplace ? "T" : "F" },
+      accept: [404, 412],
+    });
+    if (answer.ok) return;
+    // A first try may have succeeded although its answer got lost.
+    const [source, target] = await Promise.all([this.exists(from), this.exists(to)]);
+    if (source) throw new Conflict(versionOf(answer));
+    if (!target) throw new Error(`${from} no longer exists.`);
+  }
+
   /** Change when a file expires, and nothing else. */
-  async expire(name, expiresAtMs) {
-    await this.#servers.request(path(name), {
+  async expire(path, expiresAtMs) {
+    await this.#servers.request(fileTarget(path), {
       method: "PATCH",
       headers: { ...this.#clientName(), "Expires-In": "0", ...expiry(expiresAtMs) },
     });
   }
 
-  /** Return the kept changes of all files whose names begin with this, newest first; `from` is the first version. */
+  /** Return the kept changes of all files whose paths begin with this, newest first; `from` is the first version. */
   async changes(prefix, { from = 0, signal = null } = {}) {
     const query = `log?from=${from}&prefix=${encodeURIComponent(prefix)}`;
     const { ok, body } = await this.#servers.request(query, { as: "json", accept: [410], signal });
     if (!ok) return []; // The history doesn't go back so far, or isn't kept at all.
     return body.changes.map(({ age, ...change }) => ({ ...change, atMs: Date.now() - age * 1000 })).reverse();
+  }
+
+  /** Return the version of a file that the history keeps only because a change has replaced it, or null. */
+  async replacedVersion(path, signal = null) {
+    const { body } = await this.#servers.request(`replaced${queryOf({ path })}`, { as: "json", signal });
+    return body.version;
   }
 
   /** Return the headers of a change to a file of this version. Null: there must be no such file. */
@@ -112,12 +175,27 @@ export class Files {
   }
 }
 
-/** Return the path of a file on any server. */
-export function path(name, version = null) {
-  // Browsers and proxies resolve "." and ".." in a path, even percent-encoded ones, and merge slashes.
-  const isPlain = !name.split("/").some((part) => ["", ".", ".."].includes(part));
-  const start = isPlain ? `files/${encodeURIComponent(name)}` : `files/?name=${encodeURIComponent(name)}`;
-  return version === null ? start : `${start}${isPlain ? "?" : "&"}version=${version}`;
+/** Return the URL of a file, relative to any server. */
+export function fileTarget(path, parameters = {}) {
+  // Browsers and proxies resolve "." and ".." in a URL, even percent-encoded ones, and merge slashes.
+  const isPlain = !path.split("/").some((part) => ["", ".", ".."].includes(part));
+  if (isPlain) return `files/${encodeURIComponent(path)}${queryOf(parameters)}`;
+  return `files/${queryOf({ name: path, ...parameters })}`;
+}
+
+/** Return the URL of a zip file with all that is in a folder, relative to any server. */
+export function zipTarget(folder) {
+  return `files${queryOf({ prefix: folder, format: "zip" })}`;
+}
+
+function queryOf(parameters) {
+  const given = Object.entries(parameters).filter(([, value]) => value !== null);
+  return given.map(([key, value], at) => `${at === 0 ? "?" : "&"}${key}=${encodeURIComponent(value)}`).join("");
+}
+
+function entryOf({ path, version, size, modified, expires_in: expiresIn }) {
+  const expiresAtMs = expiresIn ? Date.now() + expiresIn * 1000 : null;
+  return { path, isFolder: false, version, size, modifiedMs: Date.parse(modified) || null, expiresAtMs };
 }
 
 function expiry(expiresAtMs) {

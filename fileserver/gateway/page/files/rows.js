@@ -2,31 +2,33 @@
 
 import { fileAddress, folderAddress } from "../addresses.js";
 import { element, setText } from "../parts/elements.js";
-import { ago, exactTime, plural, remaining, shownName, size } from "../parts/format.js";
+import { date, exactTime, remaining, size } from "../parts/format.js";
 import { icon } from "../parts/icons.js";
+import { shownPath } from "./paths.js";
 
 const TAIL = 14;
 const IMAGE = /\.(png|jpe?g|gif|webp|avif|svg|ico|bmp)$/i;
 
-/** Return what identifies a row while its other properties change. */
-export function keyOf(item) {
-  return item.folder === undefined ? `file ${item.name}` : `folder ${item.folder}`;
-}
-
 /**
  * Create the row for a file or folder.
  *
- * @param {() => {folder: string, words: string[], open: string|null}} shown what the list shows at the moment
- * @param {(version: number) => object} changeOf returns the change with this version, if it is among the latest
+ * @param {object} list
+ * @param {() => {folder: string, words: string[], open: string|null}} list.shown what the list shows at the moment
+ * @param {(entry) => boolean} list.isSelected
+ * @param {(entry, event) => void} list.onselect called when the user selects the entry, or no longer does
+ * @param {(version: number) => object} list.changeOf returns the change with this version, if it is among the latest
  */
-export function makeRow(item, shown, changeOf) {
-  const isFolder = item.folder !== undefined;
-  const link = element("a", { tabindex: "-1", class: "name" });
+export function makeRow(entry, { shown, isSelected, onselect, changeOf }) {
+  const { path, isFolder } = entry;
+  const box = element("input", { type: "checkbox", tabindex: "-1", onclick: (event) => onselect(entry, event) });
+  const href = isFolder ? folderAddress(path) : fileAddress(path);
+  const link = element("a", { tabindex: "-1", class: "name", href, title: shownPath(path) });
   const cells = { size: cell("size"), expiry: cell("expiry"), changed: cell("changed") };
-  const symbol = icon(isFolder ? "folder" : IMAGE.test(item.name) ? "image" : "file");
+  const symbol = icon(isFolder ? "folder" : IMAGE.test(path) ? "image" : "file");
   const row = element(
     "div",
     { role: "row", class: isFolder ? "row folder" : "row" },
+    element("div", { role: "gridcell", class: "select" }, element("label", {}, box)),
     element("div", { role: "gridcell", class: "first" }, symbol, link),
     ...Object.values(cells),
   );
@@ -34,26 +36,27 @@ export function makeRow(item, shown, changeOf) {
 
   function update(now) {
     const { folder, words, open } = shown();
-    const full = isFolder ? now.folder : now.name;
-    const relative = words.length > 0 ? full : full.slice(folder.length) || full;
-    if (title !== `${relative}\n${words}`) {
-      title = `${relative}\n${words}`;
-      link.replaceChildren(...nameParts(shownName(relative), words));
+    const name = shownPath(words.length > 0 ? path : path.slice(folder.length)) || "(no name)";
+    if (title !== `${name}\n${words}`) {
+      title = `${name}\n${words}`;
+      link.replaceChildren(...nameParts(name, words));
       // Otherwise the parts would be read with a pause in between.
-      link.setAttribute("aria-label", shownName(relative));
-      link.title = full;
-      link.href = isFolder ? folderAddress(full) : fileAddress(full);
+      link.setAttribute("aria-label", name);
+      box.setAttribute("aria-label", `Select ${name}`);
     }
-    row.toggleAttribute("data-open", !isFolder && now.name === open);
-    setText(cells.size, isFolder ? `${plural(now.count, "file")} · ${size(now.size)}` : size(now.size));
+    box.checked = isSelected(entry);
+    row.setAttribute("aria-selected", box.checked);
+    if (isFolder) return;
+    row.toggleAttribute("data-open", path === open);
+    setText(cells.size, size(now.size));
     const seconds = now.expiresAtMs ? Math.max(0, (now.expiresAtMs - Date.now()) / 1000) : null;
     setText(cells.expiry, seconds === null ? "" : remaining(Math.ceil(seconds)));
     cells.expiry.classList.toggle("soon", seconds !== null && seconds < 60);
-    const change = changeOf(now.version);
-    setText(cells.changed, change ? ago(change.atMs) : "earlier");
-    cells.changed.title = change
-      ? `${exactTime(change.atMs)}, by ${change.client ?? "somebody"}`
-      : `Version ${now.version}`;
+    // Files have no dates until every server has been upgraded.
+    setText(cells.changed, now.modifiedMs === null ? "" : date(now.modifiedMs));
+    const client = changeOf(now.version)?.client;
+    cells.changed.title =
+      now.modifiedMs === null ? "" : `${exactTime(now.modifiedMs)}${client ? `, by ${client}` : ""}`;
   }
 
   return { row, update };
@@ -65,7 +68,8 @@ function cell(kind) {
 
 /** Divide a name in two, so that a long one is shortened in the middle: its end tells files apart. */
 function nameParts(name, words) {
-  const at = name.length > 2 * TAIL ? name.length - TAIL : name.length;
+  let at = name.length > 2 * TAIL ? name.length - TAIL : name.length;
+  while (at > 0 && /[\p{M}\udc00-\udfff]/u.test(name.charAt(at))) at -= 1; // Not within a character.
   return [
     element("span", { class: "head" }, marked(name.slice(0, at), words)),
     at < name.length && element("span", { class: "tail" }, marked(name.slice(at), words)),

@@ -1,34 +1,38 @@
 /** Uploads files that are chosen or dropped, with progress, and goes on with another server if one dies. */
 
-import { ask, notify } from "../parts/dialogs.js";
-import { element, fill, setText } from "../parts/elements.js";
-import { plural, shownName, size, storedName, whyInvalidFileName } from "../parts/format.js";
-import { icon } from "../parts/icons.js";
-import { path } from "./requests.js";
+import { attempt } from "../parts/dialogs.js";
+import { element } from "../parts/elements.js";
+import { size } from "../parts/format.js";
+import { whyInvalidPath } from "./paths.js";
+import { askToReplace } from "./questions.js";
+import { fileTarget } from "./requests.js";
+import { UploadProgress } from "./upload_progress.js";
 
-const AT_ONCE = 2;
-const DONE_MS = 5000;
+/** Browsers allow six connections per server, and the rest of the page needs some. */
+const AT_ONCE = 3;
 
 export class Uploads {
   #page;
+  /** Those that wait, the next one last. */
   #queue = [];
   #running = 0;
-  #list = element("ul", {});
+  #cancelled = new AbortController();
+  #progress = new UploadProgress({ oncancel: () => this.#cancelAll(), onretry: (failed) => this.#retry(failed) });
 
-  constructor(servers, cluster, history, files) {
-    this.#page = { servers, cluster, history, files };
+  constructor(servers, cluster, files) {
+    this.#page = { servers, cluster, files };
     // A file that is dropped next to the target would replace the page.
     for (const type of ["dragover", "drop"]) addEventListener(type, (event) => event.preventDefault());
     addEventListener("beforeunload", (event) => this.#running > 0 && event.preventDefault());
-    document.getElementById("uploads").append(this.#list);
   }
 
-  /** Let the user choose files for a folder. */
-  choose(folder) {
-    const input = element("input", { type: "file", multiple: true });
-    input.addEventListener("change", () =>
-      this.add([...input.files].map((file) => ({ file, name: folder + file.name }))),
-    );
+  /** Let the user choose files, or a folder, to be uploaded into a folder. */
+  choose(folder, { isFolder = false } = {}) {
+    const input = element("input", { type: "file", multiple: true, webkitdirectory: isFolder });
+    input.addEventListener("change", () => {
+      const chosen = [...input.files].map((file) => ({ file, path: folder + (file.webkitRelativePath || file.name) }));
+      attempt(() => this.#add(chosen, folder));
+    });
     input.click();
   }
 
@@ -41,95 +45,97 @@ export class Uploads {
     });
     target.addEventListener(
       "drop",
-      async (event) => {
+      (event) => {
         highlight(false);
         const into = folder();
-        // The items are only valid until this function returns for the first time.
+        // The items are only valid until this function returns.
         const items = [...event.dataTransfer.items].filter(({ kind }) => kind === "file");
         const dropped = items.map((item) => [item.webkitGetAsEntry(), item.getAsFile()]);
-        const found = (
-          await Promise.all(dropped.map(([entry, file]) => (entry ? filesIn(entry) : { file, name: file.name })))
-        ).flat();
-        this.add(found.map(({ file, name }) => ({ file, name: into + name })));
+        attempt(async () => {
+          const found = dropped.map(([entry, file]) =>
+            entry ? filesIn(entry, into) : { file, path: into + file.name },
+          );
+          await this.#add((await Promise.all(found)).flat(), into);
+        });
       },
       { signal },
     );
   }
 
-  /** Upload files: `{file, name}`. Ask first if that would replace others. */
-  async add(chosen) {
-    const { cluster, history } = this.#page;
-    const accepted = [];
-    for (const { file, name } of chosen) {
-      const limit = cluster.state?.max_file_bytes ?? Infinity;
-      const why =
-        file.size > limit
-          ? `It has ${size(file.size)}; the cluster accepts up to ${size(limit)}.`
-          : whyInvalidFileName(name);
-      if (why === null) accepted.push({ file, name: storedName(name), version: null });
-      else notify(`${file.name} can't be uploaded. ${why}`, { isProblem: true });
-    }
-    const existing = accepted.filter(({ name }) => history.names.get(name));
-    for (const each of existing) {
-      const { version, expiresAtMs } = history.names.get(each.name);
-      Object.assign(each, { version, expiresAtMs });
-    }
+  /** Upload files into a folder: `{file, path}`. Ask first if that would replace others. */
+  async #add(chosen, folder) {
+    const present = await this.#filesInTheWay(chosen, folder);
+    const uploads = chosen
+      .filter(({ path }) => !(path.endsWith("/") && present.has(path)))
+      .map(({ file, path }) => {
+        const { version = null, expiresAtMs = null } = present.get(path) ?? {};
+        return { file, path, folder, version, expiresAtMs };
+      });
+    const existing = uploads.filter(({ version }) => version !== null).map(({ path }) => path);
     const answer = existing.length > 0 ? await askToReplace(existing) : "replace";
-    if (answer === null) return;
-    this.#queue.push(...accepted.filter(({ version }) => version === null || answer === "replace"));
+    const wanted = uploads.filter(({ version }) => version === null || answer === "replace");
+    if (answer === null || wanted.length === 0) return;
+    this.#progress.add(wanted);
+    this.#queue = wanted.toReversed().concat(this.#queue);
     this.#startNext();
+  }
+
+  /** Return, by path, the files of a folder and of those folders in it that get uploads. */
+  async #filesInTheWay(chosen, folder) {
+    const { files } = this.#page;
+    const inner = new Set(chosen.map(({ path }) => path.slice(0, path.indexOf("/", folder.length) + 1)));
+    const lists = [...inner].map((each) =>
+      each === "" ? files.list(folder) : files.list(each, { isRecursive: true }),
+    );
+    const found = (await Promise.all(lists)).flat().filter(({ isFolder }) => !isFolder);
+    return new Map(found.map((entry) => [entry.path, entry]));
+  }
+
+  async #retry(failed) {
+    for (const [folder, uploads] of Map.groupBy(failed, (upload) => upload.folder)) {
+      await attempt(() => this.#add(uploads, folder));
+    }
+  }
+
+  #cancelAll() {
+    this.#queue = [];
+    this.#cancelled.abort();
+    this.#cancelled = new AbortController();
   }
 
   #startNext() {
     while (this.#running < AT_ONCE && this.#queue.length > 0) {
+      const [upload, { signal }] = [this.#queue.pop(), this.#cancelled];
       this.#running += 1;
-      this.#upload(this.#queue.shift()).finally(() => {
-        this.#running -= 1;
-        this.#startNext();
-      });
+      this.#upload(upload, signal)
+        .then(
+          () => signal.aborted || this.#progress.finish(upload),
+          (error) => signal.aborted || this.#progress.finish(upload, error.message),
+        )
+        .finally(() => {
+          this.#running -= 1;
+          this.#startNext();
+        });
     }
   }
 
-  async #upload({ file, name, version, expiresAtMs }) {
-    const cancelled = new AbortController();
-    const progress = element("progress", { max: 1, value: 0, "aria-label": `Uploading ${shownName(name)}` });
-    const state = element("span", { class: "state" }, "Starting…");
-    const close = element(
-      "button",
-      { class: "plain", "aria-label": `Cancel ${shownName(name)}`, onclick: () => cancelled.abort() },
-      icon("close"),
-    );
-    const row = element("li", {}, element("span", { class: "name" }, shownName(name)), state, close, progress);
-    this.#list.append(row);
-    const show = (sent) => {
-      progress.value = file.size === 0 ? 1 : sent / file.size;
-      setText(state, sent < file.size ? `${size(sent)} of ${size(file.size)}` : "Saving…");
+  async #upload(upload, cancelled) {
+    const { file, path, version, expiresAtMs } = upload;
+    const { servers, cluster, files } = this.#page;
+    const limit = cluster.state?.max_file_bytes ?? Infinity;
+    if (file.size > limit) throw new Error(`It has ${size(file.size)}; the cluster accepts up to ${size(limit)}.`);
+    if (whyInvalidPath(path) !== null) throw new Error(whyInvalidPath(path));
+    const show = (sent) => this.#progress.advance(upload, sent);
+    const sendTo = (base, givenUp) => {
+      const headers = { ...servers.headers(base, "PUT"), ...files.headers(version, expiresAtMs) };
+      return send(new URL(fileTarget(path), base), file, headers, show, [givenUp, cancelled]);
     };
-    const { servers, files } = this.#page;
-    const headers = files.headers(version, expiresAtMs);
-    try {
-      const attempt = (base, givenUp) => {
-        const all = { ...servers.headers(base, "PUT"), ...headers };
-        return send(new URL(path(name), base), file, all, show, [givenUp, cancelled.signal]);
-      };
-      let status;
-      do status = await servers.onAnyServer(attempt, cancelled.signal);
-      while (status === 401 && (await servers.signIn()));
-      // After a lost connection, the file may be there already.
-      if (status >= 400 && !(status === 412 && (await files.has(name, file)))) throw new Error(explain(status));
-      progress.remove();
-      row.classList.add("done");
-      fill(state, icon("check"), `${size(file.size)}`);
-      setTimeout(() => row.remove(), DONE_MS);
-    } catch (error) {
-      if (cancelled.signal.aborted) return row.remove();
-      row.classList.add("failed");
-      progress.remove();
-      fill(state, error.message);
-      const again = () => (row.remove(), this.add([{ file, name }]));
-      state.after(element("button", { onclick: again }, "Try again"));
-      close.addEventListener("click", () => row.remove());
-    }
+    show(0);
+    let status;
+    do status = await servers.onAnyServer(sendTo, cancelled);
+    while (status === 401 && (await servers.signIn()));
+    // After a lost connection, the file may be there already.
+    if (status >= 400 && !(status === 412 && (await files.has(path, file)))) throw new Error(explain(status));
   }
 }
 
@@ -144,12 +150,16 @@ function send(url, file, headers, show, signals) {
     request.onload = () => resolve(request.status);
     request.onerror = () => reject(new TypeError("the connection was lost"));
     request.onabort = request.onerror;
-    for (const signal of signals) signal.addEventListener("abort", () => request.abort());
+    const [signal, abort] = [AbortSignal.any(signals), () => request.abort()];
+    signal.throwIfAborted();
+    signal.addEventListener("abort", abort);
+    request.onloadend = () => signal.removeEventListener("abort", abort);
     request.send(file);
   });
 }
 
 function explain(status) {
+  if (status === 403) return "You have no permission to write this file.";
   if (status === 412) return "Somebody has changed this file meanwhile.";
   if (status === 413) return "The file is too large for this cluster.";
   if (status === 507) return "There is no room for the file, or it exceeds a quota.";
@@ -157,25 +167,10 @@ function explain(status) {
   return `The server refused it with status ${status}.`;
 }
 
-async function askToReplace(existing) {
-  const names = existing.slice(0, 5).map(({ name }) => element("li", {}, shownName(name)));
-  return ask({
-    title: `Replace ${plural(existing.length, "file")}?`,
-    content: [
-      element("p", {}, "These exist already. Their present content stays in the history for a while."),
-      element("ul", {}, names, existing.length > 5 && element("li", {}, `and ${existing.length - 5} more`)),
-    ],
-    buttons: [
-      { name: "skip", text: "Skip them" },
-      { name: "replace", text: "Replace", kind: "main" },
-    ],
-  });
-}
-
-/** Return the files of a dropped file or folder, with their paths. */
-async function filesIn(entry) {
-  const name = entry.fullPath.slice(1);
-  if (entry.isFile) return [{ file: await new Promise((resolve, reject) => entry.file(resolve, reject)), name }];
+/** Return the files of a dropped file or folder, with their paths in a folder. */
+async function filesIn(entry, folder) {
+  const path = folder + entry.name;
+  if (entry.isFile) return [{ file: await new Promise((resolve, reject) => entry.file(resolve, reject)), path }];
   const reader = entry.createReader();
   const found = [];
   // Each call returns only some of the entries.
@@ -183,5 +178,6 @@ async function filesIn(entry) {
     some = await new Promise((resolve, reject) => reader.readEntries(resolve, reject));
     found.push(...some);
   }
-  return (await Promise.all(found.map(filesIn))).flat();
+  if (found.length === 0) return [{ file: new Blob(), path: `${path}/` }];
+  return (await Promise.all(found.map((each) => filesIn(each, `${path}/`)))).flat();
 }

@@ -1,20 +1,26 @@
 /** The view of all files: folders on the left, and the open file next to them if there is room. */
 
-import { folderAddress, folderOf } from "../addresses.js";
+import { folderAddress } from "../addresses.js";
 import { FilePanel } from "../file/panel.js";
 import { element, fill, setText } from "../parts/elements.js";
-import { plural, shownName } from "../parts/format.js";
-import { icon } from "../parts/icons.js";
+import { count, plural, size } from "../parts/format.js";
+import { icon, iconButton } from "../parts/icons.js";
 import { LongList } from "../parts/long_list.js";
-import { createFile, deleteFile } from "./actions.js";
-import { deleteFolder, restoreDeleted } from "./bulk.js";
-import { keyOf, makeRow } from "./rows.js";
+import { createFile, createFolder, deleteFile } from "./actions.js";
+import { deleteEntries, restoreDeleted } from "./bulk.js";
+import { download } from "./downloads.js";
+import { Listing, keyOf } from "./listing.js";
+import { move, rename } from "./moves.js";
+import { asFolder, folderOf, parentOf, shownPath } from "./paths.js";
+import { makeRow } from "./rows.js";
+import { Selection } from "./selection.js";
 
-const COLUMNS = { name: "Name", size: "Size", expiry: "Expires in", changed: "Changed" };
+const COLUMNS = { name: "Name", size: "Size", expiry: "Expires in", changed: "Modified" };
+/** How files are compared. Equal ones, and folders, stay in the order of their names. */
 const ORDERS = {
-  size: (one, other) => (other.size ?? 0) - (one.size ?? 0),
+  size: (one, other) => other.size - one.size,
   expiry: (one, other) => (one.expiresAtMs ?? Infinity) - (other.expiresAtMs ?? Infinity) || 0,
-  changed: (one, other) => other.version - one.version,
+  changed: (one, other) => other.modifiedMs - one.modifiedMs || other.version - one.version,
 };
 
 export class FilesView {
@@ -22,12 +28,20 @@ export class FilesView {
   #folder = "";
   #open = null;
   #panel = null;
+  /** The entries of the folder, and all files while the user is searching. */
+  #listing = null;
+  #everything = null;
+  /** The row where the keyboard goes on once it has been loaded. */
+  #wantedKey = null;
+  #selection = new Selection(() => this.#showSelection());
   #order = "name";
+  #isReversed = false;
   #closed = new AbortController();
   #search = element("input", {
     id: "search",
     type: "search",
     "aria-label": "Search all files",
+    placeholder: "Search all files",
     autocomplete: "off",
     spellcheck: "false",
     oninput: () => this.#searched(),
@@ -36,41 +50,69 @@ export class FilesView {
   #path = element("nav", { class: "path", "aria-label": "Folder" });
   #summary = element("p", { class: "summary", role: "status" });
   #empty = element("div", { class: "empty", hidden: true });
-  #head = element("div", { class: "row head" });
-  #removeFolder = element(
-    "button",
-    {
-      "aria-label": "Delete this folder",
-      title: "Delete this folder",
-      onclick: () => deleteFolder(this.#page, this.#folder),
-    },
-    icon("trash"),
+  #selectAll = element("input", {
+    type: "checkbox",
+    "aria-label": "Select all",
+    onclick: () => this.#selection.setAll(!this.#selection.isAll),
+  });
+  #columns = Object.entries(COLUMNS).map(([order, text]) =>
+    element("button", { class: `plain ${order}`, value: order, onclick: () => this.#sort(order) }, text),
   );
-  #restoreDeleted = element(
-    "button",
-    {
-      "aria-label": "Restore deleted files",
-      title: "Restore deleted files",
-      onclick: () => restoreDeleted(this.#page, this.#folder),
-    },
-    icon("history"),
+  #head = element(
+    "div",
+    { class: "row head" },
+    element("div", { class: "select" }, element("label", {}, this.#selectAll)),
+    this.#columns,
+  );
+  #folderTools = {
+    restore: iconButton("history", "Restore deleted files", () => restoreDeleted(this.#page, this.#folder)),
+    download: iconButton("download", "Download this folder as a zip file", () => download(this.#page, [this.#own])),
+    rename: iconButton("rename", "Rename this folder", () => rename(this.#page, this.#own)),
+    move: iconButton("move", "Move this folder", () => move(this.#page, [this.#own], parentOf(this.#folder))),
+    remove: iconButton("trash", "Delete this folder", () => deleteEntries(this.#page, [this.#own])),
+  };
+  #addTools = element(
+    "div",
+    { class: "group" },
+    tool("upload", "Upload", () => this.#page.uploads.choose(this.#folder), { "data-key": "u" }),
+    tool("folder-up", "Upload folder", () => this.#page.uploads.choose(this.#folder, { isFolder: true })),
+    tool("folder-plus", "New folder", () => createFolder(this.#page, this.#folder)),
+    tool("plus", "New file", () => createFile(this.#page, this.#folder), { class: "main", "data-key": "n" }),
+  );
+  #selected = element("strong", {});
+  #renameSelected = tool("rename", "Rename", () => this.#act("rename"), { "data-key": "f2" });
+  #selectionTools = element(
+    "div",
+    { class: "group selection", role: "group", "aria-label": "Selection", hidden: true },
+    iconButton("close", "Clear the selection", () => this.#deselect(), { class: "square plain", "data-key": "escape" }),
+    this.#selected,
+    this.#renameSelected,
+    tool("move", "Move", () => this.#act("move"), { "data-key": "m" }),
+    tool("download", "Download", () => this.#act("download")),
+    tool("trash", "Delete", () => this.#act("remove"), { "data-key": "delete" }),
   );
   #detail = element("section", { class: "detail", "aria-label": "File", hidden: true });
 
   constructor(page) {
     this.#page = page;
     const { signal } = this.#closed;
+    const rows = {
+      shown: () => ({ folder: this.#folder, words: this.#words(), open: this.#open }),
+      isSelected: (entry) => this.#selection.has(entry),
+      onselect: (entry, event) => {
+        this.#selection.set(entry, event.target.checked, event.shiftKey);
+        this.list.activate(keyOf(entry));
+        this.list.element.focus();
+      },
+      changeOf: (version) => page.history.change(version),
+    };
     this.list = new LongList({
       label: "Files",
-      makeRow: (item) =>
-        makeRow(
-          item,
-          () => this.#shown(),
-          (version) => page.history.change(version),
-        ),
+      makeRow: (entry) => makeRow(entry, rows),
       keyOf,
-      onkey: (item, event) => this.#key(item, event),
+      onkey: (entry, event) => this.#key(entry, event),
     });
+    this.list.element.setAttribute("aria-multiselectable", "true");
     this.element = element(
       "div",
       { class: "files" },
@@ -82,21 +124,9 @@ export class FilesView {
         element(
           "div",
           { class: "tools" },
-          this.#path,
-          this.#restoreDeleted,
-          this.#removeFolder,
-          element(
-            "button",
-            { "data-key": "u", onclick: () => page.uploads.choose(this.#folder) },
-            icon("upload"),
-            "Upload",
-          ),
-          element(
-            "button",
-            { class: "main", "data-key": "n", onclick: () => createFile(page, this.#folder) },
-            icon("plus"),
-            "New file",
-          ),
+          element("div", { class: "place" }, this.#path, Object.values(this.#folderTools)),
+          this.#addTools,
+          this.#selectionTools,
         ),
         this.#head,
         this.list.element,
@@ -106,41 +136,52 @@ export class FilesView {
       this.#detail,
     );
     page.uploads.acceptDrops(this.element, () => this.#folder, signal);
-    page.history.addEventListener("change", (event) => this.#changed(event.detail), { signal });
+    page.history.addEventListener("change", (event) => event.detail === null && this.#update(), { signal });
     const timer = setInterval(() => this.list.refresh(), 1000);
     signal.addEventListener("abort", () => clearInterval(timer));
-    this.#showHead();
+    this.#showOrder();
   }
 
   close() {
     this.#closed.abort();
-    this.#panel?.close();
+    for (const part of [this.#panel, this.#listing, this.#everything]) part?.close();
   }
 
   /** Show a folder, or a file and the folder that it is in. */
-  show({ kind, name, tab }) {
-    const isFile = kind === "file" && name !== "";
-    const folder = isFile ? folderOf(name) : name;
-    const isOther = folder !== this.#folder;
-    const before = this.#open ?? this.#folder;
+  show({ kind, path, tab }) {
+    const isFile = kind === "file" && path !== "";
+    const folder = isFile ? folderOf(path) : asFolder(path);
+    const before = this.#open === null ? this.#own : { path: this.#open, isFolder: false };
     this.#folder = folder;
-    this.#open = isFile ? name : null;
-    if (!isFile && isOther) this.#search.value = "";
-    if (isOther && !this.#isSearching()) this.list.reset();
+    this.#open = isFile ? path : null;
+    if (folder !== this.#listing?.folder) {
+      if (!isFile) this.#search.value = "";
+      if (!this.#isSearching()) this.list.reset();
+      this.#listing?.close();
+      this.#listing = this.#list(folder);
+    }
+    // Coming back from a file or a folder, the keyboard goes on from there.
+    this.#wantedKey = keyOf(isFile ? { path, isFolder: false } : before);
     this.#showFile(tab);
     this.#update();
-    if (isFile) this.list.activate(`file ${name}`);
-    else {
-      // Coming back from a file or a folder, the keyboard goes on from there.
-      this.list.activate(before.endsWith("/") ? `folder ${before}` : `file ${before}`);
-      if (document.activeElement === document.body) this.list.element.focus();
-    }
+    if (!isFile && document.activeElement === document.body) this.list.element.focus();
+  }
+
+  /** The entry of the folder that is shown. */
+  get #own() {
+    return { path: this.#folder, isFolder: true };
+  }
+
+  #list(folder, options) {
+    const listing = new Listing(this.#page, folder, options);
+    listing.addEventListener("change", () => this.#update());
+    return listing;
   }
 
   #showFile(tab) {
     this.element.classList.toggle("with-detail", this.#open !== null);
     this.#detail.hidden = this.#open === null;
-    if (this.#panel?.name !== this.#open) {
+    if (this.#panel?.path !== this.#open) {
       this.#panel?.close();
       this.#panel = this.#open === null ? null : new FilePanel(this.#page, this.#open, () => this.#closeFile());
       fill(this.#detail, this.#panel?.element);
@@ -151,10 +192,6 @@ export class FilesView {
   #closeFile() {
     location.hash = folderAddress(this.#folder);
     this.list.element.focus();
-  }
-
-  #shown() {
-    return { folder: this.#folder, words: this.#words(), open: this.#open };
   }
 
   #words() {
@@ -181,38 +218,88 @@ export class FilesView {
     event.preventDefault();
   }
 
-  #key(item, event) {
+  #key(entry, event) {
+    const withControl = event.ctrlKey || event.metaKey;
+    const isLetter = event.key.length === 1 && !withControl && !event.altKey && this.#page.settings.hasLetterKeys;
+    const action = { F2: "rename", Delete: "remove", m: isLetter && "move" }[event.key];
     if (event.key === "Backspace" && this.#folder !== "" && !this.#isSearching()) {
-      location.hash = folderAddress(folderOf(this.#folder));
-    } else if (event.key === "Delete" && item !== undefined) {
-      if (item.folder === undefined) deleteFile(this.#page, item.name, item.version);
-      else deleteFolder(this.#page, item.folder);
-    } else return;
+      location.hash = folderAddress(parentOf(this.#folder));
+    } else if (event.key === "a" && withControl) this.#selection.setAll(true);
+    else if (entry === undefined) return;
+    else if (event.key === " ") this.#selection.set(entry, !this.#selection.has(entry), event.shiftKey);
+    else if (action) this.#act(action, entry);
+    else return;
     event.preventDefault();
   }
 
-  #changed(names) {
-    this.#update();
-    if (names === null || names.has(this.#open)) this.#panel?.changed();
+  /** Do something with the selected entries, or else with the one that the keyboard is at. */
+  async #act(action, active) {
+    const page = this.#page;
+    const entries = this.#selection.entries.length > 0 ? this.#selection.entries : [active];
+    const only = entries.length === 1 ? entries[0] : null;
+    const isWholeFolder = !only && this.#selection.isAll && !this.#isSearching() && this.#listing.isComplete;
+    if (action === "rename" && only) await rename(page, only);
+    else if (action === "move") await move(page, entries, this.#folder);
+    else if (action === "download") await download(page, isWholeFolder ? [this.#own] : entries);
+    else if (action === "remove")
+      await (only?.isFolder === false ? deleteFile(page, only) : deleteEntries(page, entries));
+  }
+
+  #deselect() {
+    this.#selection.setAll(false);
+    this.list.element.focus();
   }
 
   #update() {
-    const { names, isComplete, problem } = this.#page.history;
+    const { history } = this.#page;
     const isSearching = this.#isSearching();
-    let items = isSearching ? names.search(this.#search.value) : names.inFolder(this.#folder);
-    if (this.#order !== "name") items = items.toSorted(ORDERS[this.#order]);
-    this.list.set(items);
-    this.#search.placeholder = names.count ? `Search ${plural(names.count, "file")}` : "Search";
-    const shown = isSearching ? `${plural(items.length, "file")} found` : plural(items.length, "entry", "entries");
-    const progress = problem
-      ? `The files can't be listed: ${problem}`
-      : `Loading names: ${plural(names.count, "file")} so far…`;
-    setText(this.#summary, isComplete ? shown : progress);
-    this.#removeFolder.hidden = this.#folder === "" || isSearching || items.length === 0;
-    const canRestore = this.#page.history.keepsHistory && !isSearching;
-    this.#restoreDeleted.hidden = !canRestore || (items.length === 0 && this.#folder !== "");
+    if (isSearching) this.#everything ??= this.#list("", { isRecursive: true });
+    else {
+      this.#everything?.close();
+      this.#everything = null;
+    }
+    const listing = this.#everything ?? this.#listing;
+    const entries = this.#sorted(isSearching ? listing.search(this.#search.value) : listing.entries);
+    const isEmpty = entries.length === 0 && listing.isComplete;
+    this.#showEmpty(isEmpty, isSearching);
+    this.list.set(entries);
+    this.#selection.keepWithin(entries);
+    if (listing.isComplete) {
+      this.list.activate(this.#wantedKey);
+      this.#wantedKey = null;
+    }
+    const problem = listing.problem ?? history.problem;
+    if (problem) setText(this.#summary, `The files can't be listed: ${problem}`);
+    else if (!listing.isComplete) setText(this.#summary, `Loading: ${count(listing.loaded)} so far…`);
+    else setText(this.#summary, isSearching ? `${plural(entries.length, "file")} found` : summaryOf(entries));
+    for (const [name, button] of Object.entries(this.#folderTools)) {
+      const isForAnyFolder = name === "restore" || name === "download";
+      button.hidden = isSearching || (this.#folder === "" && !isForAnyFolder);
+    }
+    this.#folderTools.download.hidden ||= isEmpty;
+    this.#folderTools.restore.hidden ||= !history.keepsHistory || (isEmpty && this.#folder !== "");
     this.#showPath(isSearching);
-    this.#showEmpty(items.length === 0 && isComplete, isSearching);
+  }
+
+  /** Return a copy of the entries in the chosen order. Folders always come first. */
+  #sorted(entries) {
+    const [folders, files] = [entries.filter(({ isFolder }) => isFolder), entries.filter(({ isFolder }) => !isFolder)];
+    if (this.#order !== "name") files.sort(ORDERS[this.#order]);
+    else if (this.#isReversed) folders.reverse();
+    return folders.concat(this.#isReversed ? files.reverse() : files);
+  }
+
+  #showSelection() {
+    const { entries, isAll } = this.#selection;
+    const hadFocus = this.#selectionTools.contains(document.activeElement);
+    this.#selectionTools.hidden = entries.length === 0;
+    this.#addTools.hidden = entries.length > 0;
+    this.#renameSelected.disabled = entries.length > 1;
+    this.#selectAll.checked = isAll;
+    this.#selectAll.indeterminate = entries.length > 0 && !isAll;
+    setText(this.#selected, `${count(entries.length)} selected`);
+    if (hadFocus && entries.length === 0) this.list.element.focus();
+    this.list.refresh();
   }
 
   #showPath(isSearching) {
@@ -220,7 +307,7 @@ export class FilesView {
     let folder = "";
     for (const part of this.#folder.split("/").slice(0, -1)) {
       folder += `${part}/`;
-      parts.push("/", element("a", { href: folderAddress(folder) }, shownName(part) || "(no name)"));
+      parts.push("/", element("a", { href: folderAddress(folder) }, shownPath(part) || "(no name)"));
     }
     parts.at(-1).setAttribute("aria-current", "page");
     const text = parts.map((part) => part.textContent ?? part).join("") + isSearching;
@@ -237,16 +324,12 @@ export class FilesView {
     if (!isEmpty || this.#empty.dataset.shown === kind) return; // A button that is replaced can't be pressed.
     this.#empty.dataset.shown = kind;
     if (isSearching) {
-      fill(
-        this.#empty,
-        element("h2", {}, "Nothing found"),
-        element("p", {}, "Every word must occur in the full name."),
-      );
+      fill(this.#empty, element("h2", {}, "Nothing found"), element("p", {}, "Every word must occur in the path."));
     } else if (this.#folder !== "") {
       fill(
         this.#empty,
         element("h2", {}, "This folder is empty"),
-        element("p", {}, "It disappears unless you add a file."),
+        element("p", {}, "Drop files here, or use the buttons above."),
         this.#page.history.keepsHistory &&
           element("button", { onclick: () => restoreDeleted(this.#page, this.#folder) }, "Restore deleted files"),
       );
@@ -260,23 +343,32 @@ export class FilesView {
     }
   }
 
-  #showHead() {
-    fill(
-      this.#head,
-      Object.entries(COLUMNS).map(([order, text]) =>
-        element(
-          "button",
-          { class: `plain ${order}`, "aria-pressed": String(this.#order === order), onclick: () => this.#sort(order) },
-          text,
-        ),
-      ),
-    );
+  #showOrder() {
+    for (const button of this.#columns) button.setAttribute("aria-pressed", button.value === this.#order);
+    this.#head.classList.toggle("reversed", this.#isReversed);
   }
 
   #sort(order) {
+    this.#isReversed = order === this.#order && !this.#isReversed;
     this.#order = order;
-    this.#showHead();
+    this.#showOrder();
     this.list.reset();
     this.#update();
   }
+}
+
+function tool(symbol, text, onclick, properties = {}) {
+  return element("button", { onclick, ...properties }, icon(symbol), element("span", {}, text));
+}
+
+/** Return "2 folders, 3 files (1.4 MB)". */
+function summaryOf(entries) {
+  const files = entries.filter(({ isFolder }) => !isFolder);
+  const folders = entries.length - files.length;
+  const bytes = files.reduce((sum, each) => sum + each.size, 0);
+  const parts = [
+    folders && plural(folders, "folder"),
+    files.length && `${plural(files.length, "file")} (${size(bytes)})`,
+  ];
+  return parts.filter(Boolean).join(", ") || "No files";
 }

@@ -45,7 +45,7 @@ export function ask({ title, content, buttons, check = () => null, canCancel = t
   });
   document.body.append(dialog);
   dialog.showModal();
-  dialog.querySelector("[autofocus]")?.select?.();
+  dialog.querySelector("[autofocus]:not([data-selects])")?.select?.();
   return new Promise((resolve) => {
     dialog.addEventListener("close", () => {
       dialog.remove();

@@ -1,4 +1,4 @@
-/** Numbers, sizes, times and names as people read them. */
+/** Numbers, sizes and times as people read them. */
 
 const UNITS = ["bytes", "KB", "MB", "GB", "TB"];
 const whole = new Intl.NumberFormat("en");
@@ -48,6 +48,14 @@ export function remaining(seconds) {
   return hours > 0 ? `${hours}:${two(minutes)}:${two(rest)}` : `${minutes}:${two(rest)}`;
 }
 
+/** The date and time, as short as is unambiguous: "Today, 14:05", "3 Mar, 14:05", "3 Mar 2024". */
+export function date(atMs) {
+  const [then, now] = [new Date(atMs), new Date()];
+  if (then.toDateString() === now.toDateString()) return `Today, ${timeOfDay(atMs)}`;
+  if (then.getFullYear() !== now.getFullYear()) return then.toLocaleDateString("en-GB", { dateStyle: "medium" });
+  return `${then.toLocaleDateString("en-GB", { day: "numeric", month: "short" })}, ${timeOfDay(atMs)}`;
+}
+
 /** The date and time, for tooltips. */
 export function exactTime(atMs) {
   return new Date(atMs).toLocaleString("en-GB", { dateStyle: "medium", timeStyle: "medium" });
@@ -67,27 +75,4 @@ export function milliseconds(value) {
 /** A rate: "0.5", "12", "15,300". */
 export function rate(value) {
   return value > 0 && value < 9.95 ? value.toFixed(1) : count(Math.round(value));
-}
-
-/**
- * A file's name as people gave it. Stored names have no spaces: clients that send one get `%20`, and no other name is
- * shown with a space.
- */
-export function shownName(name) {
-  return name.replaceAll("%20", " ");
-}
-
-/** Return the name under which the cluster stores a file: white space and control characters are percent-encoded. */
-export function storedName(name) {
-  return name.replace(/[\p{Cc}]|[^\S\ufeff]/gu, (character) => {
-    const bytes = [...new TextEncoder().encode(character)];
-    return bytes.map((byte) => `%${byte.toString(16).toUpperCase().padStart(2, "0")}`).join("");
-  });
-}
-
-/** Return why no file can have this name, or null. */
-export function whyInvalidFileName(name) {
-  const bytes = new TextEncoder().encode(storedName(name)).length;
-  if (bytes === 0) return "Give the file a name.";
-  return bytes > 250 ? `The name has ${bytes} bytes; at most 250 are possible.` : null;
 }

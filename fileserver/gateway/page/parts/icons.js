@@ -1,6 +1,6 @@
 /** Icons, drawn on a grid of 16 by 16. They are decoration: the text next to them, or a label, has the meaning. */
 
-import { svg } from "./elements.js";
+import { element, svg } from "./elements.js";
 
 const PATHS = {
   alert: "M8 2 14.5 13.5H1.5ZM8 6.2v3.3M8 11.4v.1",
@@ -15,14 +15,18 @@ const PATHS = {
   file: "M3.5 1.8h5.6l3.4 3.4v9h-9ZM9 1.8v3.5h3.5",
   files: "M1.8 3.2h4.4l1.6 1.9h6.4v8H1.8Z",
   folder: "M1.8 3.2h4.4l1.6 1.9h6.4v8H1.8Z",
+  "folder-plus": "M1.8 3.2h4.4l1.6 1.9h6.4v8H1.8ZM8 7.2v3.8M6.1 9.1h3.8",
+  "folder-up": "M1.8 3.2h4.4l1.6 1.9h6.4v8H1.8ZM8 11.2V7.4M6.2 9 8 7.2 9.8 9",
   history: "M2.3 5.2A6.2 6.2 0 1 1 1.8 8M2 2.2v3.2h3.2M8 4.8V8l2.2 1.5",
   image: "M2 2.8h12v10.4H2ZM2 11l3.6-3.7 3 3 2-2L14 11.6M10.6 5.6v.1",
   keyboard: "M1.5 4h13v8h-13ZM4 6.6v.1M6.7 6.6v.1M9.4 6.6v.1M12 6.6v.1M4.6 9.5h6.8",
   merge: "M4 2v4c0 3 8 2 8 8M12 2v4c0 3-8 2-8 8",
   more: "M3.2 8v.1M8 8v.1M12.8 8v.1",
+  move: "M1.8 3.2h4.4l1.6 1.9h6.4v8H1.8ZM5.3 9.1h5.2M8.8 7.3l1.8 1.8-1.8 1.8",
   next: "m6 3 5 5-5 5",
   overview: "M8 1.6 14.3 6.2 11.9 13.6H4.1L1.7 6.2Z",
   plus: "M8 3v10M3 8h10",
+  rename: "M1.5 12.2 4.7 3.8l3.2 8.4M2.7 9.5h4M12.5 2.5v11M10.8 2.5h3.4M10.8 13.5h3.4",
   search: "M7 2.3a4.7 4.7 0 1 0 0 9.4 4.7 4.7 0 0 0 0-9.4m3.4 8.1 3.5 3.5",
   trash: "M2.5 4.3h11M6 4.3V2.4h4v1.9M4 4.3l.7 9.3h6.6l.7-9.3M6.7 7v4M9.3 7v4",
   upload: "M8 10.3V2.2M4.7 5.4 8 2.1l3.3 3.3M2.5 13.5h11",
@@ -32,4 +36,9 @@ const PATHS = {
 /** Create the icon of this name. */
 export function icon(name) {
   return svg("svg", { class: "icon", viewBox: "0 0 16 16", "aria-hidden": "true" }, svg("path", { d: PATHS[name] }));
+}
+
+/** Create a button that shows only an icon. */
+export function iconButton(name, label, onclick, properties = {}) {
+  return element("button", { class: "square", "aria-label": label, title: label, onclick, ...properties }, icon(name));
 }

@@ -29,18 +29,26 @@ export class Settings extends EventTarget {
   }
 
   /** Return the unsaved text of a file: `{text, version, atMs}`, `version` being the one that was edited; or null. */
-  draft(name) {
-    const stored = this.#get(`quintet.draft.${name}`);
+  draft(path) {
+    const stored = this.#get(`quintet.draft.${path}`);
     return stored === null ? null : JSON.parse(stored);
   }
 
   /** Remember unsaved text. Return false if it is only kept until the page is closed. */
-  keepDraft(name, text, version) {
-    return this.#set(`quintet.draft.${name}`, JSON.stringify({ text, version, atMs: Date.now() }));
+  keepDraft(path, text, version) {
+    return this.#set(`quintet.draft.${path}`, JSON.stringify({ text, version, atMs: Date.now() }));
   }
 
-  dropDraft(name) {
-    this.#set(`quintet.draft.${name}`, null);
+  dropDraft(path) {
+    this.#set(`quintet.draft.${path}`, null);
+  }
+
+  /** Let unsaved text follow a file that was renamed. */
+  moveDraft(from, to) {
+    const stored = this.#get(`quintet.draft.${from}`);
+    if (stored === null) return;
+    this.#set(`quintet.draft.${to}`, stored);
+    this.dropDraft(from);
   }
 
   #get(key) {

@@ -1,0 +1,43 @@
+/** Saves files on the user's computer, and folders as zip files. */
+
+import { ask, attempt } from "../parts/dialogs.js";
+import { element } from "../parts/elements.js";
+import { count } from "../parts/format.js";
+import { baseName } from "./paths.js";
+import { fileTarget, zipTarget } from "./requests.js";
+
+/** Browsers drop downloads that follow each other more quickly. */
+const PAUSE_MS = 250;
+const UNASKED_MAX = 10;
+const KEEP_BLOB_MS = 60_000;
+
+/** Save each of these entries. */
+export async function download({ servers }, entries) {
+  if (entries.length > UNASKED_MAX && !(await confirmMany(entries.length))) return;
+  await attempt(async () => {
+    for (const { path, isFolder } of entries) {
+      const name = baseName(path).replace(/\/$/, "");
+      if (isFolder) await save(servers, zipTarget(path), `${name || "files"}.zip`);
+      else await save(servers, fileTarget(path), name);
+      await new Promise((resolve) => setTimeout(resolve, PAUSE_MS));
+    }
+  });
+}
+
+async function save(servers, target, name) {
+  const link = element("a", { href: servers.url(target), download: name });
+  // Browsers only save links to the page's own server.
+  if (link.origin !== location.origin) {
+    link.href = URL.createObjectURL((await servers.request(target, { as: "blob" })).body);
+    setTimeout(() => URL.revokeObjectURL(link.href), KEEP_BLOB_MS);
+  }
+  link.click();
+}
+
+function confirmMany(number) {
+  return ask({
+    title: `Start ${count(number)} downloads?`,
+    content: [element("p", {}, "Each is saved separately. To get one zip file, download a whole folder.")],
+    buttons: [{ name: "download", text: "Download", kind: "main" }],
+  });
+}

@@ -1,0 +1,130 @@
+/** Renaming and moving files and folders. Nothing is replaced unless the user agrees. */
+
+import { currentAddress, fileAddress, folderAddress } from "../addresses.js";
+import { ask, attempt, notify } from "../parts/dialogs.js";
+import { element, fill } from "../parts/elements.js";
+import { plural } from "../parts/format.js";
+import { icon } from "../parts/icons.js";
+import { forEach } from "./parallel.js";
+import { asFolder, baseName, naturalOrder, parentOf, shownPath, whyInvalidPath } from "./paths.js";
+import { askToReplace, pathField } from "./questions.js";
+
+const LIST_AFTER_MS = 200;
+const FOLDERS_MAX = 500;
+
+/** Ask for a new name for a file or folder, and rename it. */
+export async function rename(page, entry) {
+  const { path, isFolder } = entry;
+  const name = baseName(path).replace(/\/$/, "");
+  const field = pathField("new-name", name, 0, isFolder ? -1 : name.lastIndexOf("."));
+  const planned = () => ({ ...entry, to: parentOf(path) + (isFolder ? asFolder(field.value) : field.value) });
+  const pressed = await ask({
+    title: `Rename ${shownPath(name)}`,
+    content: [element("label", { for: field.id }, "New name"), field],
+    buttons: [{ name: "rename", text: "Rename", kind: "main" }],
+    check: () => (field.value === "" ? "Enter a name." : whyImpossible(planned())),
+  });
+  if (!pressed || planned().to === path) return;
+  await execute(page, [planned()], () => `Renamed ${shownPath(name)} to ${shownPath(field.value)}`);
+}
+
+/** Ask for a folder, beginning at `start`, and move files and folders into it. */
+export async function move(page, entries, start) {
+  // A search finds both a folder and what is in it.
+  const folders = entries.filter(({ isFolder }) => isFolder);
+  const outer = entries.filter((entry) => !folders.some((each) => each !== entry && entry.path.startsWith(each.path)));
+  const field = pathField("destination", start, start.length);
+  field.placeholder = "All files";
+  const planned = () => outer.map((entry) => ({ ...entry, to: asFolder(field.value) + baseName(entry.path) }));
+  const what = (some) => (some.length === 1 ? shownPath(baseName(some[0].path)) : plural(some.length, "item"));
+  const pressed = await ask({
+    title: `Move ${what(outer)}`,
+    content: [
+      element("label", { for: field.id }, "To the folder"),
+      field,
+      folderChooser(page.files, field, new Set(folders.map(({ path }) => path))),
+      element("p", { class: "hint" }, "Choose a folder, or type the path of a new one."),
+    ],
+    buttons: [{ name: "move", text: "Move", kind: "main" }],
+    check: () => {
+      const moves = planned();
+      if (moves.every(({ path, to }) => path === to)) return "Choose another folder.";
+      if (new Set(moves.map(({ to }) => to)).size < moves.length) return "Some of these have the same name.";
+      return moves.map(whyImpossible).find(Boolean) ?? null;
+    },
+  });
+  if (!pressed) return;
+  const moves = planned().filter(({ path, to }) => path !== to);
+  await execute(page, moves, (done) => `Moved ${what(done)} to ${shownPath(asFolder(field.value)) || "All files"}`);
+}
+
+function whyImpossible({ path, isFolder, to }) {
+  if (isFolder && to !== path && to.startsWith(path)) return "A folder can't be moved into itself.";
+  if (!isFolder && path.endsWith("/")) return "A file without a name can only be moved with its folder.";
+  if (!isFolder && to.endsWith("/")) return "The name of a file can't end in a slash.";
+  return whyInvalidPath(to);
+}
+
+/** Move entries to their paths `to`, and say what `describe` makes of those that were moved. */
+async function execute(page, moves, describe) {
+  const { done, left } = await forEach(moves, "Moved", (each) => moveOne(page, each, false));
+  const isReplacing = left.length > 0 && (await askToReplace(left.map(({ to }) => to))) === "replace";
+  const replaced = isReplacing ? (await forEach(left, "Moved", (each) => moveOne(page, each, true))).done : [];
+  if (done.length + replaced.length === 0) return;
+  // Moving back would neither restore replaced files nor separate merged folders.
+  const back = done.map((each) => ({ ...each, path: each.to, to: each.path }));
+  const undo = () => execute(page, back, (some) => `Moved ${plural(some.length, "item")} back`);
+  notify(describe([...done, ...replaced]), { action: replaced.length === 0 && { text: "Undo", run: undo } });
+}
+
+async function moveOne({ files, settings }, { path, isFolder, to }, canReplace) {
+  await files.move(path, to, canReplace);
+  const shown = currentAddress();
+  if (!["file", "files"].includes(shown.kind) || !(isFolder ? shown.path.startsWith(path) : shown.path === path))
+    return;
+  const now = to + shown.path.slice(path.length);
+  if (shown.kind === "files") return location.replace(folderAddress(now));
+  // The editor keeps its text when it closes, which is only after the address has changed.
+  addEventListener("hashchange", () => settings.moveDraft(shown.path, now), { once: true });
+  location.replace(fileAddress(now));
+}
+
+/** Create a list of the folders in the one that a field names. Choosing one changes the field. */
+function folderChooser(files, field, excluded) {
+  const list = element("ul", { class: "folders", "aria-label": "Folders" });
+  let [loading, timer, shown] = [new AbortController(), null, null];
+  const choice = (folder, symbol, text) => {
+    const onclick = () => {
+      field.value = folder;
+      show();
+    };
+    return element("li", {}, element("button", { type: "button", class: "plain", onclick }, icon(symbol), text));
+  };
+  async function show() {
+    clearTimeout(timer);
+    loading.abort();
+    loading = new AbortController();
+    const folder = asFolder(field.value);
+    if (folder === shown) return; // A button that is replaced can't be pressed.
+    const entries = await attempt(() => files.list(folder, { signal: loading.signal }));
+    if (entries === undefined) return;
+    const inner = entries.filter(({ path, isFolder }) => isFolder && !excluded.has(path)).sort(naturalOrder);
+    shown = folder;
+    const hadFocus = list.contains(document.activeElement);
+    fill(
+      list,
+      folder !== "" && choice(parentOf(folder), "back", "Folder above"),
+      inner.slice(0, FOLDERS_MAX).map(({ path }) => choice(path, "folder", shownPath(baseName(path)))),
+      inner.length > FOLDERS_MAX &&
+        element("li", { class: "hint" }, `and ${plural(inner.length - FOLDERS_MAX, "other")}`),
+    );
+    if (hadFocus) (list.querySelector("button") ?? field).focus();
+  }
+  field.addEventListener("input", () => {
+    loading.abort();
+    clearTimeout(timer);
+    timer = setTimeout(show, LIST_AFTER_MS);
+  });
+  show();
+  return list;
+}

@@ -1,0 +1,42 @@
+/** Paths of files and folders. Any text is a path, and "." and ".." mean nothing special. A folder's ends in "/". */
+
+const PATH_BYTES_MAX = 1024;
+const collator = new Intl.Collator(undefined, { numeric: true, sensitivity: "accent" });
+
+/** Return the folder that a file is in: everything up to the last "/". */
+export function folderOf(path) {
+  return path.slice(0, path.lastIndexOf("/") + 1);
+}
+
+/** Return the folder that a folder is in. */
+export function parentOf(folder) {
+  return folderOf(folder.slice(0, -1));
+}
+
+/** Return the last part of a path, with the "/" of a folder. */
+export function baseName(path) {
+  return path.slice(parentOf(path).length);
+}
+
+/** Return the path of a folder that was typed with or without its last "/". */
+export function asFolder(text) {
+  return text === "" || text.endsWith("/") ? text : `${text}/`;
+}
+
+/** Compare entries as file managers do: folders first, whatever the case, and "2" before "10". */
+export function naturalOrder(one, other) {
+  if (one.isFolder !== other.isFolder) return one.isFolder ? -1 : 1;
+  const [first, second] = one.isFolder ? [one.path.slice(0, -1), other.path.slice(0, -1)] : [one.path, other.path];
+  return collator.compare(first, second) || (first < second ? -1 : Number(first > second));
+}
+
+/** Return a path with symbols in place of control characters, which can't be seen. */
+export function shownPath(path) {
+  return path.replace(/[\0-\x1f]/g, (character) => String.fromCharCode(0x2400 + character.charCodeAt(0)));
+}
+
+/** Return why nothing can have this path, or null. */
+export function whyInvalidPath(path) {
+  const bytes = new TextEncoder().encode(path).length;
+  return bytes > PATH_BYTES_MAX ? `The path has ${bytes} bytes; at most ${PATH_BYTES_MAX} are possible.` : null;
+}

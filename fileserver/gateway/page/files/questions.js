@@ -1,0 +1,45 @@
+/** Questions, and parts of questions, that several actions on files share. */
+
+import { ask } from "../parts/dialogs.js";
+import { element } from "../parts/elements.js";
+import { plural } from "../parts/format.js";
+import { shownPath } from "./paths.js";
+
+const NAMED_MAX = 5;
+
+/** Create a field for a path. The text from `from` up to `to`, or else up to its end, is selected. */
+export function pathField(id, value, from, to = -1) {
+  const properties = { id, value, autofocus: true, autocomplete: "off", autocapitalize: "off", spellcheck: "false" };
+  const field = element("input", { ...properties, "data-selects": true });
+  field.addEventListener("focus", () => field.setSelectionRange(from, to > 0 ? to : value.length), { once: true });
+  return field;
+}
+
+/** Return whether the user wants to delete something. */
+export async function confirmDeletion(title, ...paragraphs) {
+  const content = paragraphs.filter(Boolean).map((text) => element("p", {}, text));
+  return (await ask({ title, content, buttons: [{ name: "delete", text: "Delete", kind: "danger" }] })) === "delete";
+}
+
+/** Ask what to do about paths that exist already. Return "replace", "skip" or null. */
+export function askToReplace(paths) {
+  const hasFolders = paths.some((path) => path.endsWith("/"));
+  const merging = hasFolders ? "Folders are merged, and files with the same path are replaced. " : "";
+  return ask({
+    title: `Replace ${plural(paths.length, hasFolders ? "item" : "file")}?`,
+    content: [
+      element("p", {}, `${someOf(paths)} ${paths.length === 1 ? "exists" : "exist"} already.`),
+      element("p", { class: "hint" }, `${merging}Replaced content stays in the history for a while.`),
+    ],
+    buttons: [
+      { name: "skip", text: paths.length === 1 ? "Skip it" : "Skip them" },
+      { name: "replace", text: "Replace", kind: "main" },
+    ],
+  });
+}
+
+/** Return a few paths, and how many others there are. */
+export function someOf(paths) {
+  const others = paths.length > NAMED_MAX ? ` and ${plural(paths.length - NAMED_MAX, "other")}` : "";
+  return `${paths.slice(0, NAMED_MAX).map(shownPath).join(", ")}${others}`;
+}
