@@ -298,6 +298,8 @@ class ClusterBackend:
 
     def upgrade_needed(self, cluster_version: int) -> Error:
         """Return the error for a command that needs a higher cluster version than the one in use."""
+        if self._node.replica.applied_index < min(self._last_index_at_start, self._node.raft.log.last_index):
+            return NotApplied(Reason.CATCHING_UP)  # The rest of its log may have the upgrade.
         return upgrade_needed(self._node, cluster_version)
 
     def administer(self, query: ChangeMembers | MoveLeader | Compare) -> Error | None:
