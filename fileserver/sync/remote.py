@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from fileserver.client import AsyncClient, AsyncWatch
+from fileserver.client import AsyncClient, AsyncWatch, NoSuchFileError
 from fileserver.client.core.messages import expect
 from fileserver.client.watch import Watcher
-from fileserver.model.answers import FilePage
+from fileserver.model.answers import Details, FilePage, Metadata
 from fileserver.model.files import MTIME_ATTRIBUTE, File, Name
 from fileserver.model.names import name_of, path_of
-from fileserver.model.queries import ListFiles
+from fileserver.model.queries import Info, ListFiles, Stat
 from fileserver.model.versions import REAL_FILES_SINCE
 from fileserver.sync.metadata import CHECKSUM_ATTRIBUTE, MODE_ATTRIBUTE, parse_mtime, parse_permissions
 
@@ -54,12 +54,12 @@ class SyncClient(AsyncClient):
     async def find(self, path: bytes) -> RemoteFile | None:
         """Return the file with this path, if there is one."""
         name = name_of(path)
-        query = ListFiles(name, limit=1, with_details=self.keeps_attributes)
-        for page in expect(list, await self._session.call(query)):
-            for found, file in expect(FilePage, page).files:
-                if found == name:
-                    return _described(name, file)
-        return None
+        try:
+            if self.keeps_attributes:
+                return _described(name, expect(Details, await self._session.call(Info(name))).file)
+            return _described(name, expect(Metadata, await self._session.call(Stat(name))).file)
+        except NoSuchFileError:
+            return None
 
     def track(self, path: bytes) -> AsyncWatch:
         """Watch a file or folder without receiving content. After a ``reset`` the watch has to be replaced."""

@@ -6,7 +6,7 @@ import os
 import signal
 import sys
 from collections.abc import Awaitable, Callable
-from contextlib import aclosing, closing
+from contextlib import aclosing, closing, suppress
 from os.path import abspath, basename, isdir, realpath, split
 from types import FrameType
 from typing import Final
@@ -19,7 +19,7 @@ from fileserver.cli.common import EXIT_UNUSABLE, fail, handled_signals
 from fileserver.cli.fs_commands.connection import client_arguments
 from fileserver.cli.fs_commands.errors import EXIT_STATUS, explained_errors
 from fileserver.cli.fs_commands.sync_report import PrintedReport
-from fileserver.client import ClientError, NoSuchFileError, OutcomeUnknownError
+from fileserver.client import ClientError, DeniedError, NoSuchFileError, OutcomeUnknownError
 from fileserver.sync.download import Download
 from fileserver.sync.follow import follow
 from fileserver.sync.local import Directory, is_plain
@@ -89,8 +89,9 @@ def get(context: click.Context, path: bytes, local: bytes | None, command: str |
     async def find_ends(client: SyncClient) -> _Ends:
         folder = _as_folder(path)
         if path != folder:
-            if await client.find(path) is not None:
-                return _file_target(path, local)
+            with suppress(DeniedError):  # A permission for conf/ doesn't include conf.
+                if await client.find(path) is not None:
+                    return _file_target(path, local)
             if not await client.tree(folder, limit=1):
                 hint = "; to wait for a folder, end its path with /" if options.follows else ""
                 raise NoSuchFileError(f"there is no such file or folder: {path.decode()}{hint}")

@@ -119,6 +119,13 @@ def test_single_files_and_default_names(fs: Run, client: Client) -> None:
     assert Path("a%20b").read_bytes() == b"1"
 
 
+def test_a_file_is_found_if_its_name_ends_like_the_start_of_an_escape(fs: Run, client: Client) -> None:
+    write(client, {"t/100%": b"wanted", "t/100 x": b"other"})
+    assert changes(fs("get", "t/100%", "--json")) == ["get ./100%"]
+    assert Path("100%").read_bytes() == b"wanted"
+    assert changes(fs("put", "100%", "t/", "--json")) == []
+
+
 def test_mistakes_change_nothing(fs: Run, client: Client) -> None:
     make_files(Path("in"), {"f": b"x"})
     client.write("t/f", b"y")
@@ -271,3 +278,6 @@ def test_put_deletes_nothing_if_a_file_is_denied(tmp_path: Path, monkeypatch: py
         done = invoke("fs", "--servers", own.servers[0], "--user", "anna", "put", tmp_path, "t/", "--delete", "--json")
         assert changes(done, 5) == [f"fail {tmp_path}/", f"fail {tmp_path}/closed/f", "put t/open/f"]
         assert paths(operator) == ["t/open/f", "t/open/old"]
+        operator.users.change("anna", read=["t/open/"])
+        done = invoke("fs", "--servers", own.servers[0], "--user", "anna", "get", "t/open", tmp_path / "out")
+        assert done.returncode == 0, "a folder needs no permission for the file with its name"
