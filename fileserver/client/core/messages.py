@@ -90,7 +90,9 @@ def exception_for(reply: Reply, server: Address) -> Exception:
 
 def _exception_for(error: errors.Error, name: str, server: Address) -> Exception:
     """``name`` is the file at which a transaction was refused, if any."""
-    text = f"{error.message} {name}".rstrip(" ") if isinstance(error, errors.Explained) else ""
+    text = error.message if isinstance(error, errors.Explained) else ""
+    if name:
+        text = f"{name}: {text}"
     match error:
         case errors.NotFound():
             return NoSuchFileError(f"there is no such file: {name}" if name else "there is no such file")

@@ -281,3 +281,5 @@ def test_put_deletes_nothing_if_a_file_is_denied(tmp_path: Path, monkeypatch: py
         operator.users.change("anna", read=["t/open/"])
         done = invoke("fs", "--servers", own.servers[0], "--user", "anna", "get", "t/open", tmp_path / "out")
         assert done.returncode == 0, "a folder needs no permission for the file with its name"
+        done = invoke("fs", "--servers", own.servers[0], "--user", "anna", "rm", "t/open/f")
+        assert done.stderr.startswith(b"t/open/f: this needs a permission")
