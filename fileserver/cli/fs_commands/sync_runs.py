@@ -84,6 +84,8 @@ def get(context: click.Context, path: bytes, local: bytes | None, command: str |
     """Download a file or folder, once or whenever it changes."""
     if options.follows and options.is_dry_run:
         raise click.UsageError("--follow and --dry-run can't be combined")
+    if local == b"-":
+        raise click.UsageError("for standard output, use the command read; for a local file named -, write ./-")
     _check_utf8(path)
 
     async def find_ends(client: SyncClient) -> _Ends:

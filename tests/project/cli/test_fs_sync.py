@@ -137,6 +137,7 @@ def test_mistakes_change_nothing(fs: Run, client: Client) -> None:
         (2, "single files", "get", "t/f", "in", "--delete"),
         (2, "in/f: ", "get", "t/", "in/f"),
         (2, "add LOCAL", "get", "t/../"),
+        (2, "use the command read", "get", "t/f", "-"),
     ):
         done = fs(*arguments)
         assert (done.returncode, text in done.stderr.decode()) == (status, True), done
