@@ -1,0 +1,58 @@
+"""S3's XML documents: writing responses, and reading small requests safely."""
+
+from __future__ import annotations
+
+import re
+from typing import Final, NoReturn
+from xml.etree.ElementTree import Element, TreeBuilder
+from xml.parsers import expat
+
+_NAMESPACE: Final = "http://s3.amazonaws.com/doc/2006-03-01/"
+_DECLARATION: Final = '<?xml version="1.0" encoding="UTF-8"?>\n'
+_SPECIAL: Final = re.compile('[&<>"\x00-\x1f\x7f\x85\u2028\ufffe\uffff]')
+_ENTITIES: Final = {"&": "&amp;", "<": "&lt;", ">": "&gt;", '"': "&quot;"}
+
+
+def field(name: str, value: str | int | None) -> str:
+    """Return an element that contains text; nothing for None."""
+    if value is None:
+        return ""
+    text = str(value).lower() if isinstance(value, bool) else _SPECIAL.sub(_escape, str(value))
+    return f"<{name}>{text}</{name}>"
+
+
+def _escape(match: re.Match[str]) -> str:
+    """Write control characters as Amazon does. XML 1.0 forbids most, which is why clients ask for URL encoding."""
+    return _ENTITIES.get(match[0]) or f"&#x{ord(match[0]):x};"
+
+
+def element(name: str, *children: str) -> str:
+    """Return an element that contains other elements."""
+    return f"<{name}>{''.join(children)}</{name}>"
+
+
+def document(name: str, *children: str, has_namespace: bool = True) -> bytes:
+    """Return a whole document. Those that report errors have no namespace."""
+    namespace = f' xmlns="{_NAMESPACE}"' if has_namespace else ""
+    return f"{_DECLARATION}<{name}{namespace}>{''.join(children)}</{name}>".encode("utf-8", "replace")
+
+
+def parse(body: bytes, root: str) -> Element:
+    """Return the root of a document, without namespaces. Raises ValueError, also if it declares entities."""
+    builder, parser = TreeBuilder(), expat.ParserCreate(namespace_separator=" ")
+    parser.StartDoctypeDeclHandler = _refuse_doctype
+    parser.StartElementHandler = lambda name, _: builder.start(name.rpartition(" ")[2], {})
+    parser.EndElementHandler = lambda name: builder.end(name.rpartition(" ")[2])
+    parser.CharacterDataHandler = builder.data
+    try:
+        parser.Parse(body, True)
+    except (expat.ExpatError, LookupError) as error:
+        raise ValueError(str(error)) from None
+    found = builder.close()
+    if found.tag != root:
+        raise ValueError(f"expected the element {root}")
+    return found
+
+
+def _refuse_doctype(*_: object) -> NoReturn:
+    raise ValueError("a document type isn't allowed")
