@@ -122,6 +122,17 @@ class Check:
     if_version: int
 
 
+@command(26, "check", since=2, needs_memory=False)
+class CheckPrefix:
+    """Abort the transaction unless some file has a prefix (`NotFound`), or unless none has (`WrongVersion`).
+
+    All files count. The author must be allowed to read some name with the prefix.
+    """
+
+    name: Name
+    has_files: bool
+
+
 @command(22, "copy", since=2)
 class Copy:
     """Create or replace a file with the content of another. It never expires. The result is its version."""
@@ -307,7 +318,9 @@ class DropUpload:
     upload: int
 
 
-TransactionCommand: TypeAlias = Write | Cas | Delete | Append | Touch | Check | Copy | Rename | RenameAll | DeleteAll
+TransactionCommand: TypeAlias = (
+    Write | Cas | Delete | Append | Touch | Check | CheckPrefix | Copy | Rename | RenameAll | DeleteAll
+)
 """The commands that clients can combine in a transaction."""
 Command: TypeAlias = (
     TransactionCommand

@@ -224,6 +224,8 @@ RULES: Final = {rule.word: rule for rule in (
     Rule("begin", requests.Begin, "make the next changes together"),
     Rule("check <name> <version>", commands.Check, "only if the file has this version",
          name=NAME, if_version=VERSION_OR_ANY),
+    Rule("check-some <prefix>", commands.CheckPrefix, name=NAME, fixed={"has_files": True}),
+    Rule("check-none <prefix>", commands.CheckPrefix, name=NAME, fixed={"has_files": False}),
     Rule("commit", requests.Commit, "make them now, all or none", once=True),
     Rule("abort", requests.Abort, "forget them"),
     Rule("status", queries.GetStatus, "show server and cluster as JSON"),

@@ -77,6 +77,20 @@ class Changes:
         created = sorted(name for name in self._overlay if name.startswith(prefix) and name not in table.files)
         return ((name, file) for name in merge(table.names_with(prefix), created) if (file := self._lookup(name)))
 
+    def any_file(self, prefix: Name) -> File | None:
+        """Return one of the files with a prefix, if any. The author must be allowed to read some name with it."""
+        if not self.rights.readable(prefix):
+            raise Refused(DENIED)
+        self.check_available()
+        overlay = self._overlay
+        first = self._state.table.get(prefix)  # Such as a folder's marker, which saves the search.
+        if first is not None and prefix not in overlay:
+            return first
+        for name in self._state.table.names_with(prefix):
+            if file := self._lookup(name):
+                return file
+        return next((file for name, file in overlay.items() if file and name.startswith(prefix)), None)
+
     def select(self, prefix: Name) -> list[tuple[Name, File]]:
         """Return all files with a prefix as `scan` does, unless that is more work than a proposal may cause."""
         if not prefix:

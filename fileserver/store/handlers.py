@@ -16,6 +16,7 @@ from fileserver.model.commands import (
     Cas,
     Check,
     Checkpoint,
+    CheckPrefix,
     Command,
     Copy,
     Delete,
@@ -83,6 +84,8 @@ def handle(command: Command, changes: Changes) -> int | File:  # noqa: C901 - on
             return file.version
         case Check():
             _require_version_or_absence(changes.read(command.name), command.if_version)
+        case CheckPrefix():
+            _require_version_or_absence(changes.any_file(command.name), ANY_VERSION if command.has_files else 0)
         case Copy():
             return _copy(command, changes)
         case Rename():

@@ -120,3 +120,20 @@ def test_a_replaced_version_is_found_after_the_history_has_dropped_its_write() -
     client.backend.apply(Write(b"old", b"new"))
     (replaced,) = entries(client.asks(b"info-replaced old\r\n"))
     assert (replaced["version"], replaced["size"]) == (1, 7)
+
+
+@pytest.mark.parametrize(
+    ("requests", "outcome"),
+    [
+        (b"check-some d/", b"OK"),
+        (b"check-some d/e/", b"OK"),
+        (b"check-some e/", b"ERR_FILE_NOT_FOUND e/"),
+        (b"check-none e/", b"OK"),
+        (b"check-none d/e/", b"ERR_VERSION 4 d/e/"),
+        (b"delete d/\r\ncheck-some d/", b"OK"),
+        (b"delete-all d/\r\ncheck-none d/", b"OK"),
+        (b"rename d2 e/f\r\ncheck-some e/", b"OK"),
+    ],
+)
+def test_a_check_of_a_prefix_sees_earlier_requests(client: Client, requests: bytes, outcome: bytes) -> None:
+    assert client.asks(b"begin\r\n%b\r\ncommit\r\n" % requests).splitlines()[-1].startswith(outcome)

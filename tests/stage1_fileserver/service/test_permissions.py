@@ -106,6 +106,8 @@ SINCE_VERSION_2 = {
     b"rename-all": b"rename-all conf/ conf/b/x/",
     b"rename-all-new": b"rename-all-new conf/ new/",
     b"delete-all": b"delete-all conf/",
+    b"check-some": b"check-some other",
+    b"check-none": b"check-none others",
     b"attributes": b'attributes 9\r\n{"a":"b"}\r\nwrite other 1\r\nx\r\n',
 }
 

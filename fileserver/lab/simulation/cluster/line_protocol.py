@@ -13,6 +13,7 @@ from fileserver.model.commands import (
     Append,
     Cas,
     Check,
+    CheckPrefix,
     Copy,
     Delete,
     DeleteAll,
@@ -51,6 +52,8 @@ def _encode_request(what: Operation, once: bytes) -> bytes:
         case Delete() | Check():
             version = b"" if what.if_version == ANY_VERSION else b" %d" % what.if_version
             return b"%b%b %b%b" % (once, type(what).__name__.lower().encode(), what.name, version)
+        case CheckPrefix():
+            return b"check-%b %b" % (b"some" if what.has_files else b"none", what.name)
         case Touch():
             return b"%btouch %b %d" % (once, what.name, what.exptime)
         case RenameAll(merges=False):
