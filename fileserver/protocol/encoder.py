@@ -47,12 +47,23 @@ def encode_request(request: Request) -> list[bytes]:
 
 
 def encode_line(proposal: Proposal, content_bytes: int) -> bytes:
-    """Return the line of a change whose content the caller streams, followed by CRLF. Raises ValueError."""
-    (command,) = proposal.commands
+    """Return the line of a change whose content the caller streams, followed by `encode_end`. Raises ValueError.
+
+    In a transaction that is the last command, and the others come before its line.
+    """
+    *before, command = proposal.commands
     rule = _rule_for(command)
-    if proposal.is_transaction or not rule.content_attribute:
-        raise ValueError("only a single change that has content can be streamed")
-    return _line(rule, command, proposal.once, content_bytes)
+    if not rule.content_attribute:
+        raise ValueError("only a change that has content can be streamed")
+    if not proposal.is_transaction:
+        return _line(rule, command, proposal.once, content_bytes)
+    pieces = [piece for each in (Begin(), *before) for piece in _encode(each, None)]
+    return b"".join(pieces) + _line(rule, command, None, content_bytes)
+
+
+def encode_end(proposal: Proposal) -> list[bytes]:
+    """Return what follows the streamed content of a change."""
+    return [b"\r\n", *(_encode(Commit(), proposal.once) if proposal.is_transaction else ())]
 
 
 def _plain_write(write: Command, once: RequestId | None) -> list[bytes] | None:

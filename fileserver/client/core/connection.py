@@ -35,7 +35,7 @@ from fileserver.model.answers import DumpHead, EventPage, FilePage, Status
 from fileserver.model.commands import Proposal
 from fileserver.model.errors import Invalid
 from fileserver.model.queries import GetStatus, SignIn
-from fileserver.protocol.encoder import encode_line
+from fileserver.protocol.encoder import encode_end, encode_line
 from fileserver.protocol.reply_parser import End, Item, Streamed
 from fileserver.protocol.requests import Introduce, Request
 
@@ -208,7 +208,8 @@ class Connection:
             await self.stream.send((piece,), silence_seconds)
             self.stream.flow_seconds = self._now() - started_at  # A slow file doesn't use up the timeout.
             offset += len(piece)
-        await self.stream.send((b"\r\n",), silence_seconds)
+        assert type(call.request) is Proposal, "only changes have content"
+        await self.stream.send(encode_end(call.request), silence_seconds)
 
     async def _fail_sending(self, sent: Sequence[tuple[Call, int]], error: NoReplyError) -> None:
         """Give a single request the server's reason for closing the connection, if there is one."""

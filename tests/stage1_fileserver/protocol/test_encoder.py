@@ -21,7 +21,7 @@ from fileserver.model.files import (
 )
 from fileserver.model.queries import ListFiles, Read
 from fileserver.protocol import fields
-from fileserver.protocol.encoder import encode_line, encode_request
+from fileserver.protocol.encoder import encode_end, encode_line, encode_request
 from fileserver.protocol.grammar import RULES, Rule
 from fileserver.protocol.parser import RequestParser
 from fileserver.protocol.requests import Begin, Commit, Control, Request, SetDetails
@@ -120,6 +120,12 @@ def test_content_can_be_streamed_after_its_line() -> None:
     assert encode_line(Proposal((Cas(b"a", b"", 3, 9),), ONCE), 1000) == b"once me 7 cas a 3 1000 9\r\n"
     with pytest.raises(ValueError, match="has content"):
         encode_line(Proposal((Delete(b"a"),)), 1000)
+
+
+@pytest.mark.parametrize("before", [(), (Delete(b"b"), Write(b"c", b"small"))])
+def test_streamed_content_makes_the_same_request(before) -> None:
+    empty, whole = (Proposal((*before, Write(b"a", each)), ONCE, bool(before)) for each in (b"", b"large"))
+    assert b"".join([encode_line(empty, 5), b"large", *encode_end(empty)]) == b"".join(encode_request(whole))
 
 
 @pytest.mark.parametrize(
