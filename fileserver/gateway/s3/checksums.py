@@ -1,0 +1,91 @@
+"""The checksums that S3 clients send with content, by their lower-case names. Their values are in Base64."""
+
+from __future__ import annotations
+
+import hashlib
+import zlib
+from base64 import b64decode, b64encode
+from collections.abc import Callable, Mapping
+from functools import partial
+from typing import Final, Protocol
+
+import anycrc
+
+from fileserver.gateway.s3.errors import S3Error
+
+HEADER_PREFIX: Final = "x-amz-checksum-"
+_SETTINGS: Final = ("algorithm", "mode", "type")
+"""Headers with the same prefix that aren't checksums."""
+
+
+class Hash(Protocol):
+    """What `hashlib`'s objects and CRCs have in common."""
+
+    def update(self, data: bytes, /) -> None:
+        """Add data."""
+
+    def digest(self) -> bytes:
+        """Return the checksum of the data so far."""
+
+
+class _Crc:
+    def __init__(self, extend: Callable[[bytes, int], int], size_bytes: int) -> None:
+        self._extend: Final = extend
+        self._size_bytes: Final = size_bytes
+        self._value = 0
+
+    def update(self, data: bytes, /) -> None:
+        self._value = self._extend(data, self._value)
+
+    def digest(self) -> bytes:
+        return self._value.to_bytes(self._size_bytes, "big")
+
+
+ALGORITHMS: Final[Mapping[str, Callable[[], Hash]]] = {
+    "crc32": partial(_Crc, zlib.crc32, 4),
+    "crc32c": partial(_Crc, anycrc.Model("CRC32-ISCSI").calc, 4),
+    "crc64nvme": partial(_Crc, anycrc.Model("CRC64-NVME").calc, 8),
+    "sha1": partial(hashlib.sha1, usedforsecurity=False),
+    "sha256": hashlib.sha256,
+}
+_SIZES: Final = {algorithm: len(new().digest()) for algorithm, new in ALGORITHMS.items()}
+
+
+def algorithm_named(name: str) -> str:
+    """Return the key in `ALGORITHMS` for a name in any case. Raises S3Error."""
+    if name.lower() not in ALGORITHMS:
+        raise S3Error("NotImplemented", f"This checksum isn't supported. Use one of {', '.join(ALGORITHMS).upper()}.")
+    return name.lower()
+
+
+def checksum_in(headers: Mapping[str, str]) -> tuple[str, str] | None:
+    """Return the algorithm and the unchecked value of the checksum in headers or trailers, if any. Raises S3Error."""
+    found = [
+        (algorithm_named(suffix), value)
+        for name, value in headers.items()
+        if name.startswith(HEADER_PREFIX) and (suffix := name.removeprefix(HEADER_PREFIX)) not in _SETTINGS
+    ]
+    if len(found) > 1:
+        raise S3Error("InvalidRequest", f"Send only one {HEADER_PREFIX} header.")
+    return found[0] if found else None
+
+
+def decode(algorithm: str, value: str) -> bytes:
+    """Return the digest that a checksum's value stands for. Raises S3Error."""
+    digest = from_base64(value)
+    if len(digest) != _SIZES[algorithm]:
+        raise S3Error("InvalidRequest", f"{HEADER_PREFIX}{algorithm} must be {_SIZES[algorithm]} bytes in Base64.")
+    return digest
+
+
+def encode(digest: bytes) -> str:
+    """Return a digest in Base64."""
+    return b64encode(digest).decode()
+
+
+def from_base64(value: str) -> bytes:
+    """Return the bytes of a value in Base64; none if it is malformed."""
+    try:
+        return b64decode(value, validate=True)
+    except ValueError:
+        return b""

@@ -1,0 +1,337 @@
+"""Amazon's signatures, versions 4 and 2, in headers and in presigned URLs. Pure: secrets and the time are passed in."""
+
+from __future__ import annotations
+
+import hmac
+import re
+from base64 import b64encode
+from contextlib import suppress
+from datetime import UTC, datetime
+from email.utils import mktime_tz, parsedate_tz
+from functools import lru_cache
+from hashlib import sha256
+from typing import Final, TypeAlias
+from urllib.parse import parse_qsl, quote, unquote_to_bytes
+
+import attrs
+
+from fileserver.gateway.s3.errors import S3Error
+from fileserver.gateway.s3.messages import Request
+
+CONTENT_SHA256: Final = "x-amz-content-sha256"
+UNSIGNED_PAYLOAD: Final = "UNSIGNED-PAYLOAD"
+_ALGORITHM: Final = "AWS4-HMAC-SHA256"
+_SKEW_SECONDS_MAX: Final = 15 * 60
+_EXPIRES_SECONDS_MAX: Final = 7 * 24 * 3600
+_EMPTY_SHA256: Final = sha256().hexdigest()
+_V4_PARAMETERS: Final = tuple(
+    f"X-Amz-{name}" for name in ("Algorithm", "Credential", "SignedHeaders", "Signature", "Date", "Expires")
+)
+_V2_PARAMETERS: Final = ("AWSAccessKeyId", "Signature", "Expires")
+_V2_SIGNED_PARAMETERS: Final = re.compile(
+    "accelerate|acl|analytics|cors|delete|inventory|lifecycle|location|logging|metrics|notification|object-lock"
+    "|partNumber|policy|replication|requestPayment|restore|select|select-type|tagging|torrent|uploadId|uploads"
+    "|versionId|versioning|versions|website|response-(cache-control|content-(disposition|encoding|language|type)|expires)"
+)
+_is_presigned: Final = re.compile(
+    rb"(?:^|&)(?:X-Amz-(?:Algorithm|Credential|Signature)|AWSAccessKeyId|Signature)="
+).search
+_is_header_name: Final = re.compile(r"[-!#$%&'*+.^_`|~0-9a-z]+").fullmatch
+_has_control_character: Final = re.compile(r"[\x00-\x08\x0a-\x1f\x7f]").search
+_is_timestamp: Final = re.compile(r"[0-9]{8}T[0-9]{6}Z").fullmatch
+_is_number: Final = re.compile(r"-?[0-9]{1,18}").fullmatch
+_is_canonical_path: Final = re.compile(rb"[-A-Za-z0-9._~/]*").fullmatch
+_SPACES: Final = re.compile(r"[ \t]+")
+
+Query: TypeAlias = list[tuple[str, str]]
+"""Names and values, decoded as Latin-1 like headers."""
+
+
+@attrs.define(slots=True)
+class ChunkVerifier:
+    """Checks the signatures of a body's chunks and of its trailer, each of which covers the one before."""
+
+    _key: bytes = attrs.field(repr=False)
+    _time_and_scope: str
+    _previous: str
+
+    def verify_chunk(self, sha256_hex: str, signature: str) -> None:
+        """Check the next chunk. Raises S3Error."""
+        self._verify("PAYLOAD", f"{_EMPTY_SHA256}\n{sha256_hex}", signature)
+
+    def verify_trailer(self, trailers: dict[str, str], signature: str) -> None:
+        """Check the headers that follow the last chunk. Raises S3Error."""
+        text = "".join(f"{name}:{value}\n" for name, value in sorted(trailers.items()))
+        self._verify("TRAILER", sha256(text.encode("latin-1")).hexdigest(), signature)
+
+    def _verify(self, kind: str, hashes: str, signature: str) -> None:
+        text = f"{_ALGORITHM}-{kind}\n{self._time_and_scope}\n{self._previous}\n{hashes}"
+        if not _is_signature_v4(signature, self._key, text):
+            raise _mismatch(StringToSign=text, SignatureProvided=signature)
+        self._previous = signature
+
+
+@attrs.define(slots=True)
+class SignatureV4:
+    """A signature of version 4 that is well-formed and in date."""
+
+    access_key: str
+    _scope: str
+    _signed_headers: str
+    _signature: str
+    _timestamp: str
+    _payload_hash: str
+
+    def verify(self, request: Request, secret: bytes) -> ChunkVerifier | None:
+        """Check the signature, and return what checks the body's chunks if it may have any. Raises S3Error."""
+        headers, names, query = request.headers, self._signed_headers.split(";"), _query_of(request)
+        unsigned = [name for name in headers if (name.startswith("x-amz-") or name == "host") and name not in names]
+        if unsigned:
+            in_query = _headers_in(query)
+            if unsigned := [name for name in unsigned if in_query.get(name) != headers[name]]:
+                why = "The request has headers that aren't signed."
+                raise S3Error("AccessDenied", why, HeadersNotSigned=", ".join(unsigned))
+        encoded = sorted((_quote(name), _quote(value)) for name, value in query if name != "X-Amz-Signature")
+        lines = [
+            "&".join([f"{name}={value}" for name, value in encoded]),
+            *[f"{name}:{_trimmed(headers.get(name, ''))}" for name in names],
+            "",
+            self._signed_headers,
+            self._payload_hash,
+        ]
+        key, time_and_scope = _signing_key(secret, self._scope), f"{self._timestamp}\n{self._scope}"
+        canonical = text = ""
+        for path in _spellings(request.raw_path):
+            canonical = "\n".join((request.method, path, *lines))
+            text = f"{_ALGORITHM}\n{time_and_scope}\n{sha256(canonical.encode('latin-1')).hexdigest()}"
+            if _is_signature_v4(self._signature, key, text):
+                is_streamed = self._payload_hash.startswith("STREAMING-")
+                return ChunkVerifier(key, time_and_scope, self._signature) if is_streamed else None
+        raise _mismatch(
+            AWSAccessKeyId=self.access_key,
+            StringToSign=text,
+            SignatureProvided=self._signature,
+            CanonicalRequest=canonical,
+        )
+
+
+@attrs.define(slots=True)
+class SignatureV2:
+    """A signature of version 2 that is well-formed and in date."""
+
+    access_key: str
+    _signature: str
+    _date: str
+
+    def verify(self, request: Request, secret: bytes) -> None:
+        """Check the signature. Raises S3Error."""
+        query = _query_of(request)
+        headers = _headers_in(query) | request.headers
+        lines = [request.method, headers.get("content-md5", ""), headers.get("content-type", ""), self._date]
+        lines += [f"{name}:{value.strip()}" for name, value in sorted(headers.items()) if name.startswith("x-amz-")]
+        signed = [
+            f"{name}={value}" if value else name
+            for name, value in sorted(query)
+            if _V2_SIGNED_PARAMETERS.fullmatch(name)
+        ]
+        path, suffix = request.raw_path.decode("latin-1"), f"?{'&'.join(signed)}" if signed else ""
+        text = ""
+        for resource in (f"{path}/", path) if path.count("/") == 1 else (path,):  # Some sign a bucket as /bucket/.
+            text = "\n".join((*lines, resource + suffix))
+            expected = b64encode(hmac.digest(secret, text.encode("latin-1"), "sha1"))
+            if hmac.compare_digest(expected, self._signature.encode("latin-1")):
+                return
+        raise _mismatch(AWSAccessKeyId=self.access_key, StringToSign=text, SignatureProvided=self._signature)
+
+
+Signature: TypeAlias = SignatureV4 | SignatureV2
+
+
+def is_signed(request: Request) -> bool:
+    """Return whether a request claims to have a signature."""
+    return bool(request.headers.get("authorization") or _is_presigned(request.raw_query))
+
+
+def signature_of(request: Request, now: float) -> Signature:
+    """Return the signature of a request that `is_signed`. Raises S3Error if it is malformed or out of date."""
+    authorization = request.headers.get("authorization")
+    if not authorization:
+        parameters = dict(_query_of(request))
+        if any(name in parameters for name in _V4_PARAMETERS):
+            return _presigned_v4(request, parameters, now)
+        return _presigned_v2(parameters, now)
+    if _is_presigned(request.raw_query):
+        raise _bad_authorization("Sign either with the Authorization header or in the query, not both.")
+    scheme, _, rest = authorization.partition(" ")
+    if scheme == _ALGORITHM:
+        return _header_v4(request, rest, now)
+    access_key, _, signature = rest.rpartition(":")
+    if scheme != "AWS" or not access_key:
+        raise _bad_authorization(f"Authorization must be a signature of the type {_ALGORITHM} or AWS.")
+    _checked_time(request, now)
+    return SignatureV2(access_key, signature, "" if "x-amz-date" in request.headers else request.headers["date"])
+
+
+def check_expiry(request: Request, now: float) -> None:
+    """Raise S3Error if a request has a presigned URL that has expired, whoever has signed it."""
+    if _is_presigned(request.raw_query):
+        try:
+            signature_of(request, now)
+        except S3Error as error:
+            if "Expires" in error.fields:
+                raise
+
+
+def headers_in_query(request: Request) -> dict[str, str]:
+    """Return the ``x-amz-`` headers that signers move into the query of a presigned URL. Raises S3Error."""
+    return _headers_in(_query_of(request)) if b"x-amz-" in request.raw_query.lower() else {}
+
+
+# Parsing
+
+
+def _header_v4(request: Request, text: str, now: float) -> SignatureV4:
+    code = "AuthorizationHeaderMalformed"
+    parts = dict(part.strip().partition("=")[::2] for part in text.split(","))
+    if parts.keys() != {"Credential", "SignedHeaders", "Signature"}:
+        raise S3Error(code, "Authorization must have Credential, SignedHeaders and Signature, separated by commas.")
+    timestamp = _checked_time(request, now)
+    access_key, scope = _split_credential(parts["Credential"], timestamp, code)
+    if (payload_hash := request.headers.get(CONTENT_SHA256)) is None:
+        raise S3Error("InvalidRequest", f"A signed request needs the header {CONTENT_SHA256}.")
+    return SignatureV4(access_key, scope, parts["SignedHeaders"], parts["Signature"], timestamp, payload_hash)
+
+
+def _presigned_v4(request: Request, parameters: dict[str, str], now: float) -> SignatureV4:
+    code = "AuthorizationQueryParametersError"
+    if not all(name in parameters for name in _V4_PARAMETERS):
+        raise S3Error(code, f"A presigned URL needs the parameters {', '.join(_V4_PARAMETERS)}.")
+    algorithm, credential, signed_headers, signature, timestamp, expires = map(parameters.__getitem__, _V4_PARAMETERS)
+    if algorithm != _ALGORITHM:
+        raise S3Error(code, f"X-Amz-Algorithm must be {_ALGORITHM}.")
+    if (signed_at := _parse_timestamp(timestamp)) is None:
+        raise S3Error(code, "X-Amz-Date must be like 20260131T235959Z.")
+    if not (_is_number(expires) and 0 <= int(expires) <= _EXPIRES_SECONDS_MAX):
+        raise S3Error(code, f"X-Amz-Expires must be from 0 to {_EXPIRES_SECONDS_MAX} seconds, which is a week.")
+    access_key, scope = _split_credential(credential, timestamp, code)
+    if signed_at > now + _SKEW_SECONDS_MAX:
+        raise S3Error("AccessDenied", "Request is not valid yet", ServerTime=_iso(now))
+    _require_unexpired(signed_at + int(expires), now)
+    payload_hash = parameters.get("X-Amz-Content-Sha256", UNSIGNED_PAYLOAD)
+    if CONTENT_SHA256 in signed_headers.split(";"):
+        payload_hash = request.headers.get(CONTENT_SHA256, "")
+    return SignatureV4(access_key, scope, signed_headers, signature, timestamp, payload_hash)
+
+
+def _presigned_v2(parameters: dict[str, str], now: float) -> SignatureV2:
+    access_key, signature, expires = (parameters.get(name, "") for name in _V2_PARAMETERS)
+    if not (access_key and signature and _is_number(expires)):
+        raise S3Error("AccessDenied", "A presigned URL needs AWSAccessKeyId, Signature, and Expires in Unix time.")
+    _require_unexpired(max(int(expires), 0), now)
+    return SignatureV2(access_key, signature, expires)
+
+
+def _split_credential(credential: str, timestamp: str, code: str) -> tuple[str, str]:
+    """Return the access key and the scope. Any region will do."""
+    access_key, *scope = credential.rsplit("/", 4)
+    if scope[2:] != ["s3", "aws4_request"]:
+        raise S3Error(code, "The credential must be like <access key>/<date>/<region>/s3/aws4_request.")
+    if scope[0] != timestamp[:8]:
+        raise S3Error(code, f"The date in the credential must be that of the request, {timestamp[:8]}.")
+    return access_key, "/".join(scope)
+
+
+def _query_of(request: Request) -> Query:
+    query = request.raw_query
+    return parse_qsl(query.decode("latin-1"), keep_blank_values=True, encoding="latin-1") if query else []
+
+
+def _headers_in(query: Query) -> dict[str, str]:
+    headers = {
+        name.lower(): value for name, value in query if name.lower().startswith("x-amz-") and name not in _V4_PARAMETERS
+    }
+    if not all(_is_header_name(name) and not _has_control_character(value) for name, value in headers.items()):
+        raise S3Error("InvalidArgument", "An x-amz- parameter in the query has a character that no header can have.")
+    return headers
+
+
+# Time
+
+
+def _checked_time(request: Request, now: float) -> str:
+    """Return when a request was signed, as a timestamp of version 4. Raises S3Error unless that is about now."""
+    text = request.headers.get("x-amz-date", request.headers.get("date", ""))
+    exact = _parse_timestamp(text)
+    signed_at = _parse_http_date(text) if exact is None else exact
+    if signed_at is None or signed_at < 0:
+        raise S3Error("AccessDenied", "A signed request needs a valid x-amz-date or Date header.")
+    if abs(signed_at - now) > _SKEW_SECONDS_MAX:
+        raise S3Error(
+            "RequestTimeTooSkewed",
+            "The request's time is too far from the server's. Set the clocks of both.",
+            RequestTime=text,
+            ServerTime=_iso(now),
+            MaxAllowedSkewMilliseconds=_SKEW_SECONDS_MAX * 1000,
+        )
+    return re.sub("[-:]", "", _iso(signed_at)) if exact is None else text
+
+
+def _parse_timestamp(text: str) -> float | None:
+    try:
+        return datetime.fromisoformat(text).timestamp() if _is_timestamp(text) else None
+    except ValueError:
+        return None
+
+
+def _parse_http_date(text: str) -> float | None:
+    with suppress(ValueError, OverflowError, IndexError):
+        if parts := parsedate_tz(text):
+            return float(mktime_tz(parts))
+    return None
+
+
+def _require_unexpired(expires_at: float, now: float) -> None:
+    if now > expires_at:  # Programs look for Amazon's words.
+        raise S3Error("AccessDenied", "Request has expired", Expires=_iso(max(expires_at, 0)), ServerTime=_iso(now))
+
+
+def _iso(seconds: float) -> str:
+    return datetime.fromtimestamp(seconds, UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
+
+
+# Signing
+
+
+@lru_cache(maxsize=256)
+def _signing_key(secret: bytes, scope: str) -> bytes:
+    key = b"AWS4" + secret
+    for part in scope.encode("latin-1").split(b"/"):
+        key = hmac.digest(key, part, "sha256")
+    return key
+
+
+def _is_signature_v4(signature: str, key: bytes, text: str) -> bool:
+    expected = hmac.digest(key, text.encode("latin-1"), "sha256").hex()
+    return signature.isascii() and hmac.compare_digest(expected, signature)
+
+
+def _spellings(raw_path: bytes) -> tuple[str, ...]:
+    """Return the path as it was sent, which some clients sign, and in the canonical form."""
+    sent = raw_path.decode("latin-1")
+    return (sent,) if _is_canonical_path(raw_path) else (sent, quote(unquote_to_bytes(raw_path)))
+
+
+def _quote(text: str) -> str:
+    return quote(text, safe="", encoding="latin-1")
+
+
+def _trimmed(value: str) -> str:
+    return _SPACES.sub(" ", value).strip(" ") if " " in value or "\t" in value else value
+
+
+def _mismatch(**fields: str) -> S3Error:
+    return S3Error("SignatureDoesNotMatch", "The signature is wrong. Check the secret key.", None, **fields)
+
+
+def _bad_authorization(why: str) -> S3Error:
+    return S3Error("InvalidArgument", why, ArgumentName="Authorization")
