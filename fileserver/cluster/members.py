@@ -22,9 +22,14 @@ from raftnode.node.peer_status import PeerStatus
 from statemachine.interface.configuration import Configuration
 
 
+def as_member(server: ServerConfig) -> ServerConfig:
+    """Return a server as the other servers know it: without its S3 port, whose key release 0.2.0 would refuse."""
+    return attrs.evolve(server, s3=None)
+
+
 def addresses_of(server: ServerConfig) -> str:
     """Return a server's addresses as the log and handshakes carry them."""
-    return json.dumps({key: str(address) for key, address in server.addresses.items()})
+    return json.dumps({key: str(address) for key, address in as_member(server).addresses.items()})
 
 
 @lru_cache(maxsize=1000)

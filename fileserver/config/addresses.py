@@ -7,7 +7,7 @@ from ipaddress import IPv4Address, IPv6Address
 import attrs
 
 LAST_PORT = 65535
-PORTS = ("client", "http", "peer", "memcached")
+PORTS = ("client", "http", "peer", "memcached", "s3")
 """The keys of a server's addresses."""
 ALL_INTERFACES = frozenset({"0.0.0.0", "::"})
 """The hosts that stand for every address of a machine."""

@@ -27,12 +27,14 @@ class ServerConfig:
     """For the other servers."""
     memcached: Address | None = None
     """For memcached's protocol, if the server speaks it."""
+    s3: Address | None = None
+    """For Amazon's S3 API, if the server offers it."""
 
     @property
     def addresses(self) -> dict[str, Address]:
         """All of them, by their keys in the file."""
         addresses = {"client": self.client, "http": self.http, "peer": self.peer}
-        return addresses if self.memcached is None else {**addresses, "memcached": self.memcached}
+        return addresses | {key: each for key, each in (("memcached", self.memcached), ("s3", self.s3)) if each}
 
     def to_document(self) -> dict[str, Any]:
         """Return the object that stands for the server in JSON."""
@@ -82,7 +84,7 @@ def parse_servers(key: str, value: Any) -> tuple[ServerConfig, ...]:
         where = f"{key}[{position}]"
         if not isinstance(each, dict):
             raise ConfigError(where, "must be an object")
-        check_keys(where, each, required=("id", "client", "http", "peer"), optional=("memcached",))
+        check_keys(where, each, required=("id", "client", "http", "peer"), optional=("memcached", "s3"))
         servers.append(
             ServerConfig(
                 parse_server_id(f"{where}.id", each["id"]),
@@ -90,6 +92,7 @@ def parse_servers(key: str, value: Any) -> tuple[ServerConfig, ...]:
                 parse_address(f"{where}.http", each["http"]),
                 parse_address(f"{where}.peer", each["peer"]),
                 parse_address(f"{where}.memcached", each["memcached"]) if "memcached" in each else None,
+                parse_address(f"{where}.s3", each["s3"]) if "s3" in each else None,
             )
         )
     check_servers(tuple(servers))

@@ -43,14 +43,20 @@ def check_tls(key: str, value: Any) -> tuple[dict[str, Any]]:
     return (value,)
 
 
+def _section(tls: Mapping[str, Any], port: str) -> str:
+    """Return whose own settings apply to a port. The S3 port is protected like the HTTP port, unless it has some."""
+    return "http" if port == "s3" and port not in tls else port
+
+
 def key_of(tls: Mapping[str, Any], port: str, name: str) -> str:
     """Return which key of the file has a setting of a port."""
+    port = _section(tls, port)
     return f"tls.{port}.{name}" if name in (tls.get(port) or {}) else f"tls.{name}"
 
 
 def tls_of(tls: Mapping[str, Any], port: str) -> TlsConfig | None:
     """Combine the settings for all ports with those for one."""
-    own = tls.get(port, {})
+    own = tls.get(_section(tls, port), {})
     found = {} if own is False else {key: value for key, value in {**tls, **own}.items() if key not in PORTS}
     if not found:
         return None

@@ -32,6 +32,13 @@ WAITING_MAX: Final = 500
 _TCP_TIMEOUT_MS_MAX: Final = 2**31 - 1
 
 
+def limit_unread(client: socket.socket, limits: ConnectionLimits) -> None:
+    """Let the kernel end a connection whose client leaves a response unread. Only Linux can do that."""
+    if sys.platform == "linux":
+        unread_ms = min(round(limits.unread_seconds * 1000), _TCP_TIMEOUT_MS_MAX)
+        client.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, unread_ms)
+
+
 class HttpConnection(H11Protocol):
     """One connection. Silent ones are closed, so that they can't use up the open files."""
 
@@ -51,9 +58,7 @@ class HttpConnection(H11Protocol):
         """See asyncio.Protocol."""
         super().connection_made(transport)
         client = transport.get_extra_info("socket")
-        if sys.platform == "linux":
-            unread_ms = min(round(self._limits.unread_seconds * 1000), _TCP_TIMEOUT_MS_MAX)
-            client.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, unread_ms)
+        limit_unread(client, self._limits)
         if self._admit(other_machine(client)):
             self._wait_for_request()
         else:

@@ -6,11 +6,11 @@ import asyncio
 import socket
 import threading
 import time
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable, Coroutine, Iterable
 from contextlib import ExitStack, suppress
 from functools import partial
 from http import HTTPStatus
-from typing import Any, Final
+from typing import Any, Final, Generic, TypeVar
 
 import uvicorn
 
@@ -23,6 +23,7 @@ from fileserver.server.monitoring.probes import NEEDS_HTTPS
 from fileserver.server.tls import CHECK_SECONDS, Encryption, InUse
 from raftnode.network.tls.tls_socket import FIRST_RECORD
 
+_Connection = TypeVar("_Connection", bound=asyncio.Protocol)
 _PAUSE_SECONDS: Final = 0.1
 """How long to accept nobody after the system ran out of files."""
 
@@ -41,30 +42,61 @@ def follow_certificates(config: ClusterConfig, server_id: int, in_use: InUse) ->
 
 
 class HttpsServer(uvicorn.Server):
-    """An HTTP server that looks at the first byte of each connection.
-
-    Uvicorn can only have ports with TLS or without. But clients without it need an explanation, or are welcome during a
-    transition.
-    """
+    """An HTTP server whose connections come from an `HttpsAcceptor`. Uvicorn only has ports with TLS or without."""
 
     def __init__(self, config: uvicorn.Config, port: TlsPort, limits: ConnectionLimits) -> None:
         super().__init__(config)
-        self._port: Final = port
-        self._limits: Final = limits
-        self._over_limit: Final[set[socket.socket]] = set()  # They get a brief handshake, to learn the reason.
-        self._tasks: Final[set[asyncio.Task[None]]] = set()
+
+        def make(end_handshake: Callable[[], None]) -> _HttpsConnection:
+            return _HttpsConnection(
+                end_handshake, limits, config=config, server_state=self.server_state, app_state=self.lifespan.state
+            )
+
+        self._acceptor: Final = HttpsAcceptor(
+            port, limits, make, lambda connection: connection.refuse(HTTPStatus.BAD_REQUEST, NEEDS_HTTPS)
+        )
 
     async def startup(self, sockets: list[socket.socket] | None = None) -> None:
         """Start to accept connections on the sockets."""
         await super().startup([])
-        for each in sockets or ():
-            self._begin(self._accept_from(each))
+        self._acceptor.start(sockets or ())
 
     async def shutdown(self, sockets: list[socket.socket] | None = None) -> None:
         """Accept no more connections, and end those that there are."""
+        self._acceptor.stop()
+        await super().shutdown(sockets)
+
+
+class HttpsAcceptor(Generic[_Connection]):
+    """Accepts connections, and tells by the first byte of each whether it uses TLS.
+
+    Clients without TLS need an explanation, or are welcome during a transition.
+    """
+
+    def __init__(
+        self,
+        port: TlsPort,
+        limits: ConnectionLimits,
+        make: Callable[[Callable[[], None]], _Connection],
+        refuse_plain: Callable[[_Connection], None],
+    ) -> None:
+        """``make`` gets a function that the connection calls when it is made, and from then on counts itself."""
+        self._port: Final = port
+        self._limits: Final = limits
+        self._make: Final = make
+        self._refuse_plain: Final = refuse_plain
+        self._over_limit: Final[set[socket.socket]] = set()  # They get a brief handshake, to learn the reason.
+        self._tasks: Final[set[asyncio.Task[None]]] = set()
+
+    def start(self, listeners: Iterable[socket.socket]) -> None:
+        """Start to accept connections on the sockets."""
+        for each in listeners:
+            self._begin(self._accept_from(each))
+
+    def stop(self) -> None:
+        """Accept no more connections, and end the handshakes."""
         for task in self._tasks:
             task.cancel()
-        await super().shutdown(sockets)
 
     def _begin(self, work: Coroutine[Any, Any, None]) -> None:
         task = asyncio.create_task(work)
@@ -97,26 +129,18 @@ class HttpsServer(uvicorn.Server):
                 limits.add(address)
                 handshake.callback(limits.remove, address)
             seconds = LINGER_SECONDS if is_over_limit else REQUEST_SECONDS
-            make_connection = partial(
-                _HttpsConnection,
-                handshake.close,
-                limits,
-                config=self.config,
-                server_state=self.server_state,
-                app_state=self.lifespan.state,
-            )
             try:
                 async with asyncio.timeout(min(seconds, limits.idle_seconds)):
                     beginning = await _first_byte(client)
                 uses_tls = beginning == bytes([FIRST_RECORD])
                 _, connection = await loop.connect_accepted_socket(
-                    make_connection,
+                    partial(self._make, handshake.close),
                     client,
                     ssl=self._port.context if uses_tls else None,
                     ssl_handshake_timeout=seconds if uses_tls else None,
                 )
                 if not (uses_tls or self._port.allow_plain):
-                    connection.refuse(HTTPStatus.BAD_REQUEST, NEEDS_HTTPS)
+                    self._refuse_plain(connection)
             except BaseException:
                 client.close()
                 raise

@@ -6,6 +6,7 @@ import asyncio
 import json
 import logging
 import os
+import signal
 import socket
 from collections.abc import Callable
 from functools import partial
@@ -22,6 +23,8 @@ from fileserver.gateway.http_connection import HttpConnection, PathOnly, WholeBo
 from fileserver.gateway.metrics import HttpMetrics
 from fileserver.gateway.private_connections import connect_privately
 from fileserver.gateway.routes.probes import Probes
+from fileserver.gateway.s3.app import make_application
+from fileserver.gateway.s3.port import S3Port
 from fileserver.server.http.limits import REQUEST_SECONDS, ConnectionLimits
 
 HEARTBEAT_SECONDS: Final = 0.5
@@ -38,21 +41,26 @@ async def serve(server_id: int, channel: socket.socket) -> None:
     if not received:
         return  # The server process has ended.
     reader, writer = await asyncio.open_unix_connection(sock=channel, limit=_ANSWER_BYTES_MAX)
-    text, directory, certificates = json.loads(await reader.readline())
+    text, directory, certificates, ports = json.loads(await reader.readline())
+    listeners: dict[str, list[socket.socket]] = {"http": [], "s3": []}
+    for port, descriptor in zip(ports, descriptors, strict=True):
+        listeners[port].append(socket.socket(fileno=descriptor))
     config = attrs.evolve(parse_config(text), directory=Path(directory))
     metrics = HttpMetrics()
     probes = Probes(reader, writer, metrics.text)
     make: Callable[[uvicorn.Config], uvicorn.Server] = uvicorn.Server
     limits = ConnectionLimits.of(config)
-    to_other_servers = None
+    to_other_servers = s3_tls = None
     if certificates:
         from fileserver.gateway.https_connection import HttpsServer, follow_certificates  # noqa: PLC0415 - it takes memory
 
         encryption = follow_certificates(config, server_id, certificates)
         to_other_servers = encryption.dialling("client")
+        s3_tls = encryption.ports.get("s3")
         if "http" in encryption.ports:
             make = partial(HttpsServer, port=encryption.ports["http"], limits=limits)
-    app = make_app(config, server_id, probes, partial(connect_privately, channel, writer), to_other_servers)
+    connect = partial(connect_privately, channel, writer)
+    app = make_app(config, server_id, probes, connect, to_other_servers)
     server = make_server(metrics.counting(app), limits, make)
 
     async def follow_server() -> None:
@@ -65,7 +73,18 @@ async def serve(server_id: int, channel: socket.socket) -> None:
             await asyncio.sleep(HEARTBEAT_SECONDS)
 
     tasks = [asyncio.create_task(each()) for each in (follow_server, send_heartbeats)]
-    await server.serve([socket.socket(fileno=each) for each in descriptors])
+    stop = asyncio.Event()
+    s3_port = S3Port(make_application(config, connect), limits, s3_tls)
+
+    async def notice_stop() -> None:
+        while not server.should_exit:  # Uvicorn handles the signals.  # noqa: ASYNC110
+            await asyncio.sleep(0.1)
+        stop.set()
+
+    signal.signal(signal.SIGTERM, server.handle_exit)  # Uvicorn raises the signal again when it has finished.
+    await asyncio.gather(
+        server.serve(listeners["http"]), notice_stop(), s3_port.serve(listeners["s3"], stop, LAST_RESPONSES_SECONDS)
+    )
     for task in tasks:
         task.cancel()
 

@@ -113,7 +113,9 @@ def with_members(directory: Path, config: ClusterConfig) -> ClusterConfig:
     """
     found = [members_file.read(path.parent, config) for path in directory.glob(f"server-*/{members_file.MEMBERS_NAME}")]
     latest = max(filter(None, found), key=lambda members: members.index, default=None)
-    return attrs.evolve(config, servers=tuple(first_members(latest, config).servers.values()))
+    configured = {server.server_id: server for server in config.servers}
+    members = first_members(latest, config).servers
+    return attrs.evolve(config, servers=tuple(configured.get(each, members[each]) for each in members))
 
 
 def _moved(stored: ClusterConfig, request: Request, new_config: Callable[[Request], ClusterConfig]) -> ClusterConfig:

@@ -14,7 +14,7 @@ from fileserver.config import Address, ServerConfig
 from raftnode.network.sockets.listening import EVERYWHERE, SocketAddress, open_sockets, overlap
 from raftnode.network.sockets.tcp import enable_keepalive
 
-_BACKLOG: Final = 1024
+BACKLOG: Final = 1024
 PROBE_AFTER_SECONDS: Final = 300
 """After this long without data, TCP checks whether the client still exists."""
 
@@ -25,7 +25,7 @@ class AddressUnusable(Exception):
 
 def addresses_of(server: ServerConfig) -> list[tuple[str, Address]]:
     """Return the addresses that a server listens on, each with a description."""
-    names = {"http": "HTTP"}
+    names = {"http": "HTTP", "s3": "S3"}
     return [
         (f"{names.get(key, key)} port of server {server.server_id}", address)
         for key, address in server.addresses.items()
@@ -101,7 +101,7 @@ def listen(host: str, port: int) -> list[socket.socket]:
     Raises:
         OSError: the host is unknown, or the port in use.
     """
-    sockets = open_sockets(host, port, backlog=_BACKLOG)
+    sockets = open_sockets(host, port, backlog=BACKLOG)
     for each in sockets:
         enable_keepalive(each, idle_seconds=PROBE_AFTER_SECONDS, interval_seconds=60, probes=3)
     return sockets

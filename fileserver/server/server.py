@@ -134,11 +134,11 @@ async def _serve(
             access = AccessControl(store, await trio.to_thread.run_sync(write_operator_token, directory), record)
             backend = ClusterBackend(config, node, store, runtime, lambda: time.time_ns() // 1000)
             service = Service(backend, runtime.now_us, loop.wake, access, may_stop=config.allow_stop)
-            listeners = await trio.to_thread.run_sync(listen, listening.client.host, listening.client.port)
-            http_listeners = await trio.to_thread.run_sync(listen, listening.http.host, listening.http.port)
+            listeners = await _listen(listening.client)
+            web_listeners = {"http": await _listen(listening.http), "s3": await _listen(listening.s3)}
 
             stopped_by_client = trio.Event()
-            memcached_listeners = await _memcached_listeners(listening)
+            memcached_listeners = await _listen(listening.memcached)
             listeners_of = {"client": listeners, "memcached": memcached_listeners}
             clients = ClientLoop(
                 service,
@@ -157,7 +157,7 @@ async def _serve(
             web = WebProcess(
                 config,
                 server_id,
-                http_listeners,
+                web_listeners,
                 directory / LOG_NAME,
                 backend.status,
                 Metrics(backend, node, storage, transport, clients, encryption).text,
@@ -205,11 +205,11 @@ def _last_error(raft: Raft) -> Error:
     return redirect_to_successor(raft) if raft.is_removed else STOPPING
 
 
-async def _memcached_listeners(server: ServerConfig) -> Sequence[socket.socket]:
-    """Listen for memcached's clients, if the server has a port for them."""
-    if server.memcached is None:
+async def _listen(address: Address | None) -> Sequence[socket.socket]:
+    """Listen for clients on an address, if the server has it."""
+    if address is None:
         return ()
-    return await trio.to_thread.run_sync(listen, server.memcached.host, server.memcached.port)
+    return await trio.to_thread.run_sync(listen, address.host, address.port)
 
 
 async def _warn_if_exposed(config: ClusterConfig, listening: ServerConfig, node: Node, store: Store) -> None:
@@ -276,7 +276,11 @@ def _transport(
             supported_version=SUPPORTED.number,
         ),
         listen=_link_address(listen_on),
-        peers={each.server_id: _link_address(each.peer) for each in members.servers.values() if each != server},
+        peers={
+            each.server_id: _link_address(each.peer)
+            for each in members.servers.values()
+            if each.server_id != server.server_id
+        },
         deliver=inbox.deliver,
         on_connect=inbox.connected,
         on_disconnect=inbox.disconnected,

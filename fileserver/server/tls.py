@@ -117,7 +117,7 @@ class Encryption:
     def _client_port(self, port: str) -> TlsPort:
         def make(contents: TlsContents) -> ssl.SSLContext:
             context = server_context(contents, self._verify_mode(port))
-            if port == "http":
+            if port in {"http", "s3"}:
                 context.sslobject_class = AlertingObject
             return context
 

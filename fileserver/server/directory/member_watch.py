@@ -9,7 +9,7 @@ from typing import Final
 import attrs
 import trio
 
-from fileserver.cluster.members import members_of
+from fileserver.cluster.members import as_member, members_of
 from fileserver.config import ClusterConfig
 from fileserver.server.directory import identity, members_file
 from fileserver.server.directory.members_file import Members
@@ -72,7 +72,7 @@ def _was_removed_before(node: Node, transport: Transport) -> bool:
 def difference_of(config: ClusterConfig, present: Configuration) -> str:
     """Return which servers the configuration names wrongly; an empty string if there are none."""
     members = members_of(present)
-    configured = {server.server_id: server for server in config.servers}
+    configured = {server.server_id: as_member(server) for server in config.servers}
     differences = {
         "isn't a member": configured.keys() - members.keys(),
         "is missing": members.keys() - configured.keys(),

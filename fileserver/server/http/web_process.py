@@ -1,7 +1,7 @@
-"""The web process, which serves the HTTP port: start it, watch over it, and stand in for it.
+"""The web process, which serves the HTTP and S3 ports: start it, watch over it, and stand in for it.
 
-The server listens on the HTTP port but doesn't accept. The first connection makes it start the web process
-(:mod:`fileserver.gateway`), so a port that nobody uses costs no memory. The connection meanwhile waits in the backlog.
+The server listens on these ports but doesn't accept. The first connection makes it start the web process
+(:mod:`fileserver.gateway`), so ports that nobody uses cost no memory. The connection meanwhile waits in the backlog.
 
 The two processes talk over a pair of Unix sockets:
 
@@ -25,9 +25,10 @@ import logging
 import socket
 import subprocess
 from array import array
-from collections.abc import AsyncIterator, Callable, Sequence
+from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextlib import asynccontextmanager, suppress
 from functools import partial
+from html import escape
 from http import HTTPStatus
 from pathlib import Path
 from typing import Final
@@ -69,26 +70,25 @@ class WebProcess:
         self,
         config: ClusterConfig,
         server_id: int,
-        listeners: Sequence[socket.socket],
+        listeners: Mapping[str, Sequence[socket.socket]],
         log_file: Path,
         status: Status,
         metrics: Metrics,
         serve_client: Callable[[socket.socket, str, bytes], None],
         encryption: Encryption,
     ) -> None:
-        """Prepare it. ``listeners`` are the sockets of the HTTP port, which `run` closes.
+        """Prepare it. ``listeners`` are the sockets of the ports ``http`` and ``s3``, which `run` closes.
 
         ``serve_client`` gets the connections for the line protocol, with the client's address and user.
         """
         self._config: Final = config
         self._server_id: Final = server_id
-        self._listeners: Final = listeners
+        self._listeners: Final = {each: port for port, sockets in listeners.items() for each in sockets}
         self._log_file: Final = log_file
         self._status: Final = status
         self._metrics: Final = metrics
         self._serve_client: Final = serve_client
         self._encryption: Final = encryption
-        self._tls: Final = encryption.ports.get("http")
         self._origins: Final = Origins(config)
         self._limits: Final = ConnectionLimits.of(config)
         self._running = trio.CancelScope()
@@ -230,8 +230,10 @@ class WebProcess:
     async def _standing_in(self, why: str, connections: trio.Nursery) -> AsyncIterator[None]:
         """Accept connections during a ``with`` block."""
         async with trio.open_nursery() as nursery:
-            answer = partial(self._answer_alone, why)
-            nursery.start_soon(serve_http, self._listeners, answer, connections, self._tls, self._limits)
+            for port, answer in (("http", self._answer_alone), ("s3", _s3_unavailable)):
+                if listeners := [each for each, its_port in self._listeners.items() if its_port == port]:
+                    tls = self._encryption.ports.get(port)
+                    nursery.start_soon(serve_http, listeners, partial(answer, why), connections, tls, self._limits)
             yield
             nursery.cancel_scope.cancel()
 
@@ -248,7 +250,8 @@ class WebProcess:
                 if not has_listeners:
                     descriptors = array("i", [each.fileno() for each in self._listeners])
                     await channel.socket.sendmsg([b"\n"], [(socket.SOL_SOCKET, socket.SCM_RIGHTS, descriptors)])
-                    settings = [self._config.to_json(), str(self._config.directory), self._encryption.in_use]
+                    ports = list(self._listeners.values())
+                    settings = [self._config.to_json(), str(self._config.directory), self._encryption.in_use, ports]
                     await channel.send_all(json.dumps(settings).encode() + b"\n")
                     has_listeners = True
                 *lines, unread = (unread + received).split(b"\n")
@@ -277,6 +280,13 @@ class WebProcess:
             body = event_streams.retry_later(RETRY_SECONDS, why)
             return Response(HTTPStatus.OK, body, event_streams.MEDIA_TYPE, {"Connection": "close"})
         return respond(request.method, request.target, self._status, self._metrics, why)
+
+
+def _s3_unavailable(why: str, _: h11.Request) -> Response:
+    """Answer a request to the S3 port without the web process, with an error after which clients try again."""
+    error = f"<Error><Code>ServiceUnavailable</Code><Message>{escape(why)}</Message></Error>"
+    headers = {"Retry-After": str(RETRY_SECONDS), "Connection": "close"}
+    return Response(HTTPStatus.SERVICE_UNAVAILABLE, error.encode(), "application/xml", headers)
 
 
 def _wait_for(process: subprocess.Popen[bytes]) -> int:

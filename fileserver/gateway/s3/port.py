@@ -1,0 +1,62 @@
+"""The S3 port: accept connections, time them out, and end them when the server stops."""
+
+from __future__ import annotations
+
+import asyncio
+import socket
+from collections.abc import Sequence
+from contextlib import ExitStack
+from functools import partial
+from time import monotonic
+from typing import Final
+
+from fileserver.frontends.tls_acceptor import TlsPort
+from fileserver.gateway.https_connection import HttpsAcceptor
+from fileserver.gateway.s3.connection import Connection, Shared
+from fileserver.gateway.s3.errors import S3Error
+from fileserver.gateway.s3.messages import Application
+from fileserver.server.http.limits import ConnectionLimits
+from fileserver.server.monitoring.probes import NEEDS_HTTPS
+from fileserver.server.ports import BACKLOG
+
+_CHECK_SECONDS: Final = 0.25
+"""How often to look for silent clients. A timer for each request would cost more."""
+
+
+class S3Port:
+    """Serves an application on listening sockets."""
+
+    def __init__(self, application: Application, limits: ConnectionLimits, tls: TlsPort | None = None) -> None:
+        self._shared: Final = Shared(application, limits)
+        self._tls: Final = tls
+
+    async def serve(self, listeners: Sequence[socket.socket], stop: asyncio.Event, last_seconds: float) -> None:
+        """Serve until ``stop`` is set. Then close the sockets, and give requests ``last_seconds`` to finish."""
+        loop, connections = asyncio.get_running_loop(), self._shared.connections
+        with ExitStack() as accepting:
+            accepting.callback(asyncio.create_task(self._check_deadlines()).cancel)
+            if self._tls is None:
+                for each in listeners:
+                    server = await loop.create_server(partial(Connection, self._shared), sock=each, backlog=BACKLOG)
+                    accepting.callback(server.close)
+            else:
+                acceptor = HttpsAcceptor(self._tls, self._shared.limits, partial(Connection, self._shared), _refuse)
+                acceptor.start(listeners)
+                accepting.callback(acceptor.stop)
+            await stop.wait()
+        if tasks := [each.shut_down() for each in connections]:
+            _, unfinished = await asyncio.wait(tasks, timeout=last_seconds)
+            for task in unfinished:
+                task.cancel()
+
+    async def _check_deadlines(self) -> None:
+        while True:
+            # Measured before the pause, so that what has arrived during a stall of this process is read first.
+            now = monotonic()
+            await asyncio.sleep(_CHECK_SECONDS)
+            for each in self._shared.connections:
+                each.check_deadline(now)
+
+
+def _refuse(connection: Connection) -> None:
+    connection.refuse(S3Error("InvalidRequest", NEEDS_HTTPS))
