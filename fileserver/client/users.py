@@ -17,13 +17,15 @@ from fileserver.client.core.session import Session
 from fileserver.client.drivers.blocking import blocking
 from fileserver.client.errors import BadRequestError
 from fileserver.model import answers, users
-from fileserver.model.commands import Proposal, RemoveUser, SetQuota, SetUser
+from fileserver.model.commands import Proposal, RemoveUser, SetKey, SetQuota, SetUser
 from fileserver.model.queries import ListQuotas, ListUsers
 from fileserver.model.users import LEVELS, REQUESTS, TOKEN, hash_token
 
 Prefixes = Iterable[bytes | str]
 _TOKEN_BYTES = 24
 """Too many to guess, whoever has the hash."""
+_KEY_BYTES = 20
+"""In hexadecimal, as long as Amazon's keys."""
 
 
 @attrs.frozen(slots=True)
@@ -101,6 +103,16 @@ class AsyncUsers:
         await self._set(name, [_token_setting(token)], exists=True)
         return token
 
+    async def new_key(self, name: str) -> str:
+        """Return a new secret key for S3, whose access key is the user's name. The old one stops working at once."""
+        key = secrets.token_hex(_KEY_BYTES)
+        await self._session.call(Proposal((SetKey(encode_client(name), key.encode()),)))
+        return key
+
+    async def remove_key(self, name: str) -> None:
+        """Remove a user's secret key for S3, if there is one."""
+        await self._session.call(Proposal((SetKey(encode_client(name), b""),)))
+
     async def remove(self, name: str) -> None:
         """Remove a user."""
         if name == "*":
@@ -137,6 +149,8 @@ class Users:
     add = blocking(AsyncUsers.add)
     change = blocking(AsyncUsers.change)
     new_token = blocking(AsyncUsers.new_token)
+    new_key = blocking(AsyncUsers.new_key)
+    remove_key = blocking(AsyncUsers.remove_key)
     remove = blocking(AsyncUsers.remove)
     remove_all = blocking(AsyncUsers.remove_all)
     quotas = blocking(AsyncUsers.quotas)

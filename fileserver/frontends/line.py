@@ -16,6 +16,7 @@ from fileserver.model.errors import IMPORTING, Error, WatchTooSlow, invalid
 from fileserver.model.queries import (
     AdminQuery,
     Dump,
+    GetKey,
     GetProgress,
     GetStatus,
     Info,
@@ -43,7 +44,19 @@ from fileserver.protocol.replies import (
     encode_results,
     encode_stream,
 )
-from fileserver.protocol.requests import Abort, BadRequest, Begin, Commit, Help, Introduce, Quit, Request, Unwatch
+from fileserver.protocol.requests import (
+    Abort,
+    ActAs,
+    BadRequest,
+    Begin,
+    Commit,
+    Help,
+    Introduce,
+    Quit,
+    ReportSignature,
+    Request,
+    Unwatch,
+)
 from fileserver.service.scheduler import QUERY_COST
 from fileserver.service.service import Service, cost_of
 from fileserver.service.watches import Subscription
@@ -63,7 +76,15 @@ def _is_allowed_during(watch: Subscription, request: Request) -> bool:
 class LineConversation(Conversation[Request]):
     """One client's conversation in the line protocol."""
 
-    __slots__ = ("_is_counted", "_max_file_bytes", "_transaction", "_was_collected", "_watch", "is_relayed")
+    __slots__ = (
+        "_counts_each",
+        "_is_counted",
+        "_max_file_bytes",
+        "_transaction",
+        "_was_collected",
+        "_watch",
+        "is_relayed",
+    )
 
     def __init__(self, service: Service, notify: Callable[[], None], address: str, max_file_bytes: int) -> None:
         super().__init__(service, RequestParser(max_file_bytes), notify, address)
@@ -72,6 +93,7 @@ class LineConversation(Conversation[Request]):
         self._watch: Subscription | None = None
         self._was_collected = False  # The last long reply was built in memory.
         self._is_counted = False  # The current HTTP request has been counted against the user's limit.
+        self._counts_each = False  # The gateway sends only the first request of each S3 request here.
         self.is_relayed = False
         """Whether the client is the gateway, which begins each HTTP request with `Introduce`."""
 
@@ -136,6 +158,15 @@ class LineConversation(Conversation[Request]):
                     self.author = Author(request.name)
                 self._is_counted = False
                 self._reply_at_once(OK)
+            case ActAs() | ReportSignature() | GetKey() if not self.is_relayed:
+                self._reply_at_once(encode_error(self._service.access.deny(self, "key", request.name)))
+            case ActAs():
+                self._service.access.act_as(self, Author(request.name, request.credential))
+                self._counts_each, self._is_counted = request.is_counted, not request.is_counted
+                self._reply_at_once(OK)
+            case ReportSignature():
+                self._service.access.record_wrong_signature(self, request.name, request.address)
+                self._reply_at_once(OK)
             case Begin():
                 self._transaction = Transaction(self._service.upload_memory, self._max_file_bytes)
                 self._reply_at_once(OK)
@@ -159,7 +190,7 @@ class LineConversation(Conversation[Request]):
         elif isinstance(query, AdminQuery):
             error = None
         else:
-            error = self._refusal(None, is_counted=not isinstance(query, SignIn))
+            error = self._refusal(None, is_counted=not isinstance(query, SignIn | GetKey))
         if error is not None:
             self._reply_at_once(self._refuse(error))
             return
@@ -171,7 +202,7 @@ class LineConversation(Conversation[Request]):
         """Count an HTTP request once, however many requests it takes."""
         error = super()._refusal(proposal, is_counted=is_counted and not self._is_counted)
         if self.is_relayed and is_counted and error is None:
-            self._is_counted = True
+            self._is_counted = not self._counts_each
         return error
 
     # Transactions

@@ -9,6 +9,8 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Final, TypeAlias
 
+import attrs
+
 from fileserver.model.contents import Content
 from fileserver.model.events import Event
 from fileserver.model.files import File, Name
@@ -77,9 +79,17 @@ class Entry:
 
 @value
 class Users:
-    """Users, sorted by name. The hashes of their tokens must not reach clients."""
+    """Users, sorted by name. Their keys and the hashes of their tokens must not reach clients."""
 
     users: Sequence[User]
+
+
+@value
+class Key:
+    """A user's secret key for S3, and the credential of whoever has it."""
+
+    credential: int
+    secret: bytes = attrs.field(repr=False)
 
 
 @value
@@ -111,7 +121,7 @@ class Progress:
 
 
 Answer: TypeAlias = (
-    Done | Contents | Excerpt | Metadata | Details | Files | Entry | Users | Quotas | Status | Watching | Progress
+    Done | Contents | Excerpt | Metadata | Details | Files | Entry | Users | Key | Quotas | Status | Watching | Progress
 )
 
 

@@ -244,6 +244,14 @@ class RemoveUser:
     name: Name
 
 
+@command(40, "set key", since=2, needs_memory=False)
+class SetKey:
+    """Replace a user's secret key for S3; with an empty one, remove it."""
+
+    name: Name
+    content: Content = attrs.field(repr=False)
+
+
 @command(14, "set quota")
 class SetQuota:
     """Limit the files whose names start with a prefix; 0 means no limit."""
@@ -331,6 +339,7 @@ Command: TypeAlias = (
     | Flush
     | SetUser
     | RemoveUser
+    | SetKey
     | SetQuota
     | BeginImport
     | ImportFile

@@ -31,6 +31,7 @@ class Reason(Enum):
     UPLOAD_LOST = "part of the content was lost; send it again"
     CONTENT_GONE = "this server fell behind, and the file has changed since"
     IMPORTING = "a backup is being restored; if that was interrupted, restore it again"
+    BAD_KEY = "a key has 16 to 128 printable ASCII characters, and the user anyone can't have one"
     BAD_USER = "these aren't the settings of a user, or the name is reserved"
     USER_EXISTS = "there is a user with this name"
     NO_USER = "there is no user with this name"

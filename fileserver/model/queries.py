@@ -78,6 +78,13 @@ class ListUsers:
 
 
 @value
+class GetKey:
+    """Ask for a user's `Key`. The answer is `Done` if there are no users. Only the server's own gateway may ask."""
+
+    name: Name
+
+
+@value
 class ListQuotas:
     """Ask for the `Quotas` of the files that the client may read."""
 
@@ -176,7 +183,18 @@ AdminQuery: TypeAlias = Stop | ChangeMembers | MoveLeader | Compare
 """These need all permissions, and are answered with `Done`."""
 StreamQuery: TypeAlias = ListFiles | Dump | Log
 SimpleQuery: TypeAlias = (
-    Read | ReadRange | Stat | Info | ReadMany | ReadEntry | SignIn | ListUsers | ListQuotas | GetStatus | AdminQuery
+    Read
+    | ReadRange
+    | Stat
+    | Info
+    | ReadMany
+    | ReadEntry
+    | SignIn
+    | ListUsers
+    | GetKey
+    | ListQuotas
+    | GetStatus
+    | AdminQuery
 )
 """These have one answer."""
 Query: TypeAlias = SimpleQuery | StreamQuery | Watch | GetProgress

@@ -4,7 +4,8 @@ A permission has a level and a prefix, and holds for all names that begin with t
 files and their history, `WRITE` also for changing them, and `ADMIN` also for giving such permissions to others. What
 `ANYONE` may do is allowed to all clients, signed in or not.
 
-Tokens are random and long, so a single round of a fast hash is enough to protect them.
+Tokens are random and long, so a single round of a fast hash is enough to protect them. S3's signatures can only be
+checked with the secret itself, so keys are stored as they are, and are no part of the settings that backups have.
 """
 
 from __future__ import annotations
@@ -33,10 +34,13 @@ OPERATOR: Final = b"operator"
 NOT_SIGNED_IN: Final = 0
 BY_CERTIFICATE: Final = -1
 BY_SERVER: Final = -2
-"""The credential of the operator. Those of tokens are greater than 0."""
+"""The credential of the operator. Those of tokens and keys are greater than 0."""
+WITHOUT_USERS: Final = 2**62
+"""The credential of a signature that nobody has checked because there were no users. No user ever has it."""
 
 USER_BYTES_MAX: Final = 64
 """The longest name of a user or client."""
+KEY_BYTES_MAX: Final = 128
 SETTINGS_BYTES_MAX: Final = 64 * 1024
 _REQUESTS_MAX: Final = 10**9
 _NUMBER_BYTES_MAX: Final = 10
@@ -148,10 +152,18 @@ class User:
     permissions: tuple[Permission, ...]
     requests_per_second: int = 0
     """How many this user may send through each server; 0 for any number."""
+    key_credential: int = 0
+    """That of the key; 0 if there is none."""
+    key: bytes = attrs.field(default=b"", repr=False)
+    """The secret key for S3."""
+
+    def has_credential(self, credential: int) -> bool:
+        """Return whether a credential greater than 0 is that of the present token or key."""
+        return credential in (self.credential, self.key_credential)
 
     @property
     def settings(self) -> bytes:
-        """All settings as lines, which `Settings.parse` can read."""
+        """All settings except the key as lines, which `Settings.parse` can read."""
         lines = [b"%b %b" % permission for permission in self.permissions]
         if self.requests_per_second:
             lines.append(b"%b %d" % (REQUESTS, self.requests_per_second))
@@ -168,6 +180,8 @@ class User:
     def fingerprint(self) -> int:
         """What the user adds to the digest of all users."""
         text = b"%b %d\n%b" % (self.name, self.credential, self.settings)
+        if self.key:
+            text += b"\nkey %d %b" % (self.key_credential, self.key)
         return int.from_bytes(blake2b(text, digest_size=16).digest(), "little")
 
 

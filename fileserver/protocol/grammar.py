@@ -13,7 +13,7 @@ from fileserver.model.commands import DECLARATIONS, Proposal, RequestId
 from fileserver.model.contents import PART_BYTES, Content, bytes_of
 from fileserver.model.files import with_flags
 from fileserver.model.settings import why_not_storable
-from fileserver.model.users import SETTINGS_BYTES_MAX
+from fileserver.model.users import KEY_BYTES_MAX, SETTINGS_BYTES_MAX
 from fileserver.protocol import requests
 from fileserver.protocol.details import JSON_BYTES_MAX
 from fileserver.protocol.fields import (
@@ -246,6 +246,13 @@ RULES: Final = {rule.word: rule for rule in (
     Rule("change-user <name> <numbytes>", commands.SetUser,
          name=CLIENT, content=NUMBYTES, fixed={"exists": True}, content_bytes_max=SETTINGS_BYTES_MAX, once=True),
     Rule("remove-user <name>", commands.RemoveUser, name=USER_OR_ALL, once=True),
+    Rule("set-key <name> <numbytes>", commands.SetKey,
+         name=CLIENT, content=NUMBYTES, content_bytes_max=KEY_BYTES_MAX, once=True),
+    Rule("get-key <name>", queries.GetKey, name=CLIENT),
+    Rule("act-as <name> <credential>", requests.ActAs, name=CLIENT, credential=VERSION, fixed={"is_counted": True}),
+    Rule("continue-as <name> <credential>", requests.ActAs,
+         name=CLIENT, credential=VERSION, fixed={"is_counted": False}),
+    Rule("wrong-signature <name> <address>", requests.ReportSignature, name=CLIENT, address=CLIENT),
     Rule("quotas", queries.ListQuotas),
     Rule("set-quota <bytes> <files> [<prefix>]", commands.SetQuota,
          bytes_max=QUOTA_LIMIT, files_max=QUOTA_LIMIT, name=QUOTA_PREFIX, defaults={"name": b""}, once=True),

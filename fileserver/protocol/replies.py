@@ -21,6 +21,7 @@ from fileserver.model.answers import (
     Excerpt,
     FilePage,
     Files,
+    Key,
     Metadata,
     Part,
     Progress,
@@ -132,7 +133,7 @@ def encode_answer(answer: Answer) -> bytes | Sequence[bytes]:
 
 
 def _encode_other_answer(
-    answer: Done | Excerpt | Metadata | Details | Files | Entry | Users | Quotas | Status | Watching | Progress,
+    answer: Done | Excerpt | Metadata | Details | Files | Entry | Users | Key | Quotas | Status | Watching | Progress,
 ) -> bytes | Sequence[bytes]:
     match answer:
         case Metadata(file, clock_us):
@@ -150,6 +151,8 @@ def _encode_other_answer(
             return _with_content(line, event.content)
         case Users(users):
             return _sized(b"USERS", [*map(_user_lines, users)])
+        case Key(credential, secret):
+            return b"KEY %d %b\r\n" % (credential, secret)
         case Quotas(quotas):
             rows = [(each.bytes_max, each.files_max, each.used_bytes, each.used_files, each.prefix) for each in quotas]
             return _sized(b"QUOTAS", [b"%d %d %d %d %b\n" % row for row in rows])

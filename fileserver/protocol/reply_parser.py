@@ -38,6 +38,7 @@ from fileserver.model.answers import (
     EventPage,
     Excerpt,
     FilePage,
+    Key,
     Metadata,
     Part,
     Progress,
@@ -388,6 +389,7 @@ _FORMS: Final = {
     b"COMMIT": _form(b"COMMIT <n>", lambda version: EventPage([], 0, (int(version),))),
     b"STATUS": _form(b"STATUS <size>", _status),
     b"USERS": _form(b"USERS <size>", _users),
+    b"KEY": _form(b"KEY <n> <word>", lambda credential, secret: Key(int(credential), secret)),
     b"QUOTAS": _form(b"QUOTAS <size>", _quotas),
     b"HELP": _form(b"HELP <size>", lambda _size, text: HelpText(text)),
 }

@@ -38,6 +38,25 @@ class Introduce:
 
 
 @value
+class ActAs:
+    """Make the following requests those of an S3 client. Only the server's own gateway may send this."""
+
+    name: bytes
+    credential: int
+    """With `NOT_SIGNED_IN`, the user of the client's certificate stays."""
+    is_counted: bool
+    """Whether each request counts against the user's limit, or none."""
+
+
+@value
+class ReportSignature:
+    """Record a wrong signature in the audit log. Only the server's own gateway may send this."""
+
+    name: bytes
+    address: bytes
+
+
+@value
 class Unwatch:
     """End the watch."""
 
@@ -72,5 +91,5 @@ class BadRequest:
     """True if the server can't tell where the request ends, so that the connection has to be closed."""
 
 
-Control: TypeAlias = Begin | Commit | Abort | Introduce | Unwatch | Help | Quit
+Control: TypeAlias = Begin | Commit | Abort | Introduce | ActAs | ReportSignature | Unwatch | Help | Quit
 Request: TypeAlias = Proposal | Query | Control | BadRequest

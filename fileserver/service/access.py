@@ -22,13 +22,14 @@ from fileserver.model.commands import (
     Rename,
     RenameAll,
     Result,
+    SetKey,
     SetUser,
     name_in,
 )
 from fileserver.model.errors import DENIED, Busy, Denied, Reason
 from fileserver.model.files import MICROSECONDS, Name
 from fileserver.model.queries import SignIn
-from fileserver.model.users import ANYONE, BY_SERVER, NO_RIGHTS, OPERATOR, Author, Rights
+from fileserver.model.users import ANYONE, BY_SERVER, NO_RIGHTS, OPERATOR, WITHOUT_USERS, Author, Rights
 from fileserver.service.caller import Caller, Recipient, guarded
 from fileserver.store.store import Store
 
@@ -75,12 +76,12 @@ class AccessControl:
         return self._store.users.rights(None if caller is None else caller.author) == NO_RIGHTS
 
     def user_of(self, caller: Caller) -> Name:
-        """Return the user that a client is signed in as; empty if it isn't, or if its token has been revoked."""
+        """Return the user that a client is signed in as; empty if it isn't, or if that has been revoked."""
         author = caller.author
         if author is None or not author.credential:
             return b""
         user = self._store.users.by_name.get(author.name)
-        is_revoked = author.credential > 0 and (user is None or user.credential != author.credential)
+        is_revoked = author.credential > 0 and (user is None or not user.has_credential(author.credential))
         return b"" if is_revoked else author.name
 
     # Signing in
@@ -105,6 +106,17 @@ class AccessControl:
             self._record("sign-in failed", caller, caller.author, user=query.name)
             self._failed_sign_ins.append(caller)
         return bool(credential)
+
+    def act_as(self, caller: Caller, author: Author) -> None:
+        """Give a connection of the gateway the permissions of an S3 client, whose signature the gateway has checked."""
+        if author.credential or not self.user_of(caller):
+            caller.author = author
+        if author.credential and self.user_of(caller):
+            self._record("signed in", caller, author)
+
+    def record_wrong_signature(self, caller: Caller, name: Name, address: bytes) -> None:
+        """Record that the gateway has refused an S3 client."""
+        self._record("sign-in failed", caller, None, user=name, address=address)
 
     def answer_failed_sign_ins(self) -> None:
         """Answer the sign-ins that failed before the last call. Call this once a second, to slow down guessing."""
@@ -160,6 +172,8 @@ class AccessControl:
                 if isinstance(command, (SetUser, RemoveUser)):
                     event = "user set" if isinstance(command, SetUser) else "user removed"
                     self._record(event, recipient, author, name=command.name or b"*")
+                elif isinstance(command, SetKey):
+                    self._record("key set" if command.content else "key removed", recipient, author, name=command.name)
                 elif isinstance(command, EndImport) and (command.content or proposal.upload):
                     self._record("users restored", recipient, author)
 
@@ -170,6 +184,6 @@ class AccessControl:
 
     def _record(self, event: str, client: Recipient, author: Author | None, **details: bytes) -> None:
         if self._audit_log is not None:
-            user = author.name if author is not None and author.credential else b""
+            user = author.name if author is not None and author.credential not in (0, WITHOUT_USERS) else b""
             fields = {"user": user, "address": client.address.encode(), **details}
             self._audit_log(event, {key: text.decode("utf-8", "replace") for key, text in fields.items()})

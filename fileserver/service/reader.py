@@ -10,9 +10,11 @@ from fileserver.model.answers import (
     Answer,
     Contents,
     Details,
+    Done,
     Entry,
     Excerpt,
     Files,
+    Key,
     Metadata,
     Quotas,
     Status,
@@ -26,6 +28,7 @@ from fileserver.model.queries import (
     AdminQuery,
     ChangeMembers,
     Compare,
+    GetKey,
     GetStatus,
     Info,
     ListQuotas,
@@ -69,13 +72,8 @@ class Reader:
             case Stat():
                 found = self._read(caller, query.name, None, "stat")
                 return Metadata(found.file, found.clock_us) if isinstance(found, Contents) else found
-            case Info(is_replaced=True):
-                return self._describe_replaced(caller, query.name)
             case Info():
-                found = self._read(caller, query.name, None, "info")
-                if not isinstance(found, Contents):
-                    return found
-                return Details(query.name, self._store.dated(found.file), found.clock_us)
+                return (self._describe_replaced if query.is_replaced else self._describe)(caller, query.name)
             case ReadMany():
                 return self._read_many(caller, query.names)
             case ReadRange():
@@ -94,6 +92,8 @@ class Reader:
                 return DONE if self._access.sign_in(caller, query) else None
             case ListUsers():
                 return self._list_users(caller)
+            case GetKey():
+                return self._get_key(query.name)
             case ListQuotas():
                 return self._list_quotas(caller)
             case GetStatus():
@@ -128,6 +128,10 @@ class Reader:
             return Contents(file, clock_us)
         self._wait_for_expiry(caller, file.deadline_us)
         return None
+
+    def _describe(self, caller: Caller, name: Name) -> Details | Error | None:
+        found = self._read(caller, name, None, "info")
+        return Details(name, self._store.dated(found.file), found.clock_us) if isinstance(found, Contents) else found
 
     def _read_many(self, caller: Caller, names: tuple[Name, ...]) -> Files | Error | None:
         store = self._store
@@ -192,6 +196,14 @@ class Reader:
         users = [user for _, user in sorted(self._store.users.by_name.items())]
         visible = [user for user in users if user.name == own_name or rights.cover(user.permissions)]
         return self._access.deny(caller, "users") if users and not visible else Users(visible)
+
+    def _get_key(self, name: Name) -> Key | Done | Error:
+        """Reveal a secret. The front end has made sure that the caller is this server's gateway."""
+        users = self._store.users.by_name
+        if not users:
+            return DONE
+        user = users.get(name)
+        return Key(user.key_credential, user.key) if user is not None and user.key else NOT_FOUND
 
     def _list_quotas(self, caller: Caller) -> Quotas | Error:
         if self._store.unfinished_import is not None:

@@ -33,6 +33,7 @@ from fileserver.model.commands import (
     Rename,
     RenameAll,
     ReportDigest,
+    SetKey,
     SetQuota,
     SetUser,
     StagePiece,
@@ -116,6 +117,8 @@ def handle(command: Command, changes: Changes) -> int | File:  # noqa: C901 - on
             changes.users.set(changes.rights, command.name, settings, exists=command.exists)
         case RemoveUser():
             changes.users.remove(changes.rights, command.name)
+        case SetKey():
+            changes.users.set_key(changes.rights, command.name, bytes_of(command.content))
         case SetQuota():
             changes.administer().table.set_quota(command.name, max(command.bytes_max, 0), max(command.files_max, 0))
         case BeginImport():

@@ -1,9 +1,9 @@
 """Who may do what: the users of a cluster, and the names of files that each may read and change.
 
 Theory of operation
-    Every proposal has an author, with a *credential* that proves who it is. Each new token gets the next number, which
-    is the credential of the connections that have signed in with it. So they lose their permissions with the very log
-    entry that removes the user or replaces the token.
+    Every proposal has an author, with a *credential* that proves who it is. Each new token or key gets the next
+    number, which is the credential of the connections that have signed in with it. So they lose their permissions with
+    the very log entry that removes the user or replaces the token or key.
 
     The first user comes with the user `ANYONE`, who may write everything. So programs keep working while they get their
     credentials, until an admin removes it.
@@ -14,6 +14,7 @@ Invariants
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping
 from typing import Final
 
@@ -27,6 +28,7 @@ from fileserver.model.users import (
     ANONYMOUS,
     ANYONE,
     BY_SERVER,
+    KEY_BYTES_MAX,
     NO_RIGHTS,
     OPERATOR,
     USER_BYTES_MAX,
@@ -39,6 +41,7 @@ from fileserver.model.users import (
 from fileserver.store.refused import Refused
 
 _EVERYTHING: Final = b""
+_is_key: Final = re.compile(rb"[!-~]{16,%d}" % KEY_BYTES_MAX).fullmatch
 _NOBODY: Final = User(b"", 0, b" " + b"0" * 64, ())
 
 
@@ -66,7 +69,7 @@ class UserTable:
         if credential == BY_SERVER:
             return ALL_RIGHTS
         user = self.by_name.get(name) if credential else None
-        if credential > 0 and (user is None or user.credential != credential):
+        if credential > 0 and (user is None or not user.has_credential(credential)):
             return NO_RIGHTS
         key = ANYONE if user is None else name
         rights = self._rights.get(key)
@@ -101,13 +104,25 @@ class UserTable:
         credential = old.credential if settings.token is None else self.last_credential + 1
         limit = old.requests_per_second if settings.requests_per_second is None else settings.requests_per_second
         token = old.token if settings.token is None else settings.token
-        user = User(name, credential, token, permissions, limit)
+        user = User(name, credential, token, permissions, limit, old.key_credential, old.key)
         if not self._has_admin_with(name, user):
             raise Refused(Invalid(Reason.NO_ADMIN))
         if not self.by_name:
             self._put(User(ANYONE, 0, b"", ((WRITE, _EVERYTHING),)))
         self.last_credential = max(self.last_credential, credential)
         self._put(user)
+
+    def set_key(self, rights: Rights, name: Name, key: bytes) -> None:
+        """Replace a user's key; with an empty one, remove it."""
+        old = self.by_name.get(name)
+        if old is None:
+            raise Refused(Invalid(Reason.NO_USER) if rights.admin else DENIED)
+        if not rights.cover(old.permissions):
+            raise Refused(DENIED)
+        if key and (name == ANYONE or not _is_key(key)):
+            raise Refused(Invalid(Reason.BAD_KEY))
+        self.last_credential += bool(key)
+        self._put(attrs.evolve(old, key_credential=self.last_credential if key else 0, key=key))
 
     def remove(self, rights: Rights, name: Name) -> None:
         """Remove a user; with an empty name, all of them."""
@@ -161,8 +176,8 @@ class UserTable:
         """Return a copy."""
         return UserTable(self.by_name.copy(), self.last_credential, self.digest)
 
-    def load(self, name: Name, credential: int, text: bytes) -> None:
+    def load(self, name: Name, credential: int, text: bytes, key_credential: int = 0, key: bytes = b"") -> None:
         """Add a user from a snapshot. Raises ValueError."""
         settings = Settings.parse(text)
         limit = settings.requests_per_second or 0
-        self._put(User(name, credential, settings.token or b"", settings.permissions or (), limit))
+        self._put(User(name, credential, settings.token or b"", settings.permissions or (), limit, key_credential, key))

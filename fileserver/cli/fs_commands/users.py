@@ -148,6 +148,19 @@ def token(context: click.Context, name: str) -> None:
 
 
 @users.command()
+@click.argument("name")
+@click.option("--none", "is_none", is_flag=True, help="Remove the key.")
+@click.pass_context
+def key(context: click.Context, name: str, is_none: bool) -> None:
+    """Print a new secret key for S3. The access key is NAME, and the old secret key stops working at once."""
+    with connected(context) as client:
+        if is_none:
+            client.users.remove_key(name)
+        else:
+            print(client.users.new_key(name))
+
+
+@users.command()
 @click.argument("name", required=False)
 @click.option("--all", "all_users", is_flag=True, help="Remove all users, so that everybody may do everything again.")
 @click.pass_context

@@ -1,17 +1,37 @@
-"""Who sends a request to the S3 port."""
+"""Who sends a request to the S3 port.
+
+The gateway checks signatures, with keys that it gets from its server and remembers. What it remembers may be out of
+date, and that is safe in both directions. A signature is only refused after asking the server again. And a session has
+the credential of the key that was used, or `WITHOUT_USERS`, so the cluster denies its requests from the moment at which
+that key is replaced or the first user is added.
+"""
 
 from __future__ import annotations
 
+import asyncio
+import time
+from typing import Final
+
 import attrs
 
-from fileserver.client.core.driver import Channel
-from fileserver.client.core.failures import NoConnectionError
+from fileserver.client.core.messages import expect
 from fileserver.client.core.pipelining import PipeliningSession
-from fileserver.client.drivers.asynchronous import AnyioDriver
-from fileserver.config import Address, ClusterConfig
-from fileserver.gateway.line_client import Connect, Requester
+from fileserver.client.errors import NoSuchFileError
+from fileserver.config import ClusterConfig
+from fileserver.gateway.line_client import Connect
+from fileserver.gateway.s3.errors import S3Error
 from fileserver.gateway.s3.messages import Request
-from fileserver.gateway.s3.signatures import ChunkVerifier
+from fileserver.gateway.s3.sessions import Identity, Sessions
+from fileserver.gateway.s3.signatures import ChunkVerifier, check_expiry, headers_in_query, is_signed, signature_of
+from fileserver.model.answers import Done, Key
+from fileserver.model.queries import GetKey
+from fileserver.model.users import ANYONE, WITHOUT_USERS
+from fileserver.protocol.fields import CLIENT, LineError
+from fileserver.protocol.requests import ReportSignature
+
+_REFUSAL_SECONDS: Final = 0.25
+"""How long a wrong signature waits for its answer, so that a client in a loop costs the server little."""
+_KEYS_MAX: Final = 10_000
 
 
 @attrs.define(slots=True)
@@ -23,34 +43,85 @@ class Sender:
     user: str = ""
     """Empty if the sender is no user."""
     chunks: ChunkVerifier | None = None
-
-
-class _PrivateDriver(AnyioDriver):
-    def __init__(self, connect: Connect, requester: Requester) -> None:
-        super().__init__()
-        self._connect, self._requester = connect, requester
-
-    async def resolve(self, host: str, until: float) -> tuple[str, ...]:
-        return (host,)
-
-    async def connect(self, server: Address, endpoint: Address, until: float) -> Channel:
-        try:
-            return await self._connect(self._requester)
-        except OSError as error:
-            raise NoConnectionError(str(error.strerror or error)) from error
+    """Verifies signed chunks and trailers. Without it, their signatures are skipped."""
 
 
 class Authenticator:
-    """Gives each request a session with the rights of `anyone`, or of the client certificate's user."""
+    """Finds the sender of each request."""
 
     def __init__(self, config: ClusterConfig, connect: Connect) -> None:
-        self._seconds, self._connect = config.request_timeout_us / 1e6, connect
-        self._sessions: dict[Requester, PipeliningSession] = {}
+        self._sessions: Final = Sessions(connect, config.request_timeout_us / 1e6)
+        self._is_audited: Final = config.audit_log
+        self._has_users = True  # No key is known yet, so the first signature makes it ask.
+        self._keys: Final[dict[bytes, Key]] = {}
 
     async def authenticate(self, request: Request, *, fresh: bool = False) -> Sender:
-        """Return who sends a request. Raises S3Error and ClientError."""
-        requester = Requester(request.address, request.certified_user)
-        if fresh or requester not in self._sessions:
-            driver, name = _PrivateDriver(self._connect, requester), request.address.encode()
-            self._sessions[requester] = PipeliningSession(driver, [Address("server", 0)], self._seconds, name)
-        return Sender(self._sessions[requester])
+        """Return who sends a request, and add the ``x-amz-`` parameters of its query to its headers.
+
+        Call this in the task that handles the request, and again with ``fresh`` if the server denies something.
+        Raises S3Error and ClientError.
+        """
+        if not is_signed(request):
+            session = self._sessions.for_request(Identity(request.address, request.certified_user))
+            sender = Sender(session, request.certified_user.decode("utf-8", "replace"))
+        elif fresh:
+            sender = await self._verify_afresh(request)
+        else:
+            try:
+                sender = self._verify(request)
+            except S3Error:
+                sender = await self._verify_afresh(request)
+        if request.raw_query:
+            request.headers = headers_in_query(request) | request.headers
+        return sender
+
+    def _verify(self, request: Request) -> Sender:
+        """Check a signature against what is known about the users."""
+        if not self._has_users:
+            check_expiry(request, time.time())
+            identity = Identity(request.address, request.certified_user, b"", WITHOUT_USERS)
+            return Sender(self._sessions.for_request(identity))
+        signature = signature_of(request, time.time())
+        name = signature.access_key.encode("latin-1")
+        key = self._keys.get(name)
+        if key is None:
+            why = "No user with this name has a key. An admin can make one with bin/fs users key NAME."
+            raise S3Error("InvalidAccessKeyId", why, AWSAccessKeyId=name.decode("utf-8", "replace"))
+        chunks = signature.verify(request, key.secret)
+        session = self._sessions.for_request(Identity(request.address, b"", name, key.credential))
+        return Sender(session, name.decode(), chunks)
+
+    async def _verify_afresh(self, request: Request) -> Sender:
+        name = _claimed_user(request)
+        await self._look_up(name or ANYONE)  # Who has no key, but the answer tells whether there are users.
+        try:
+            return self._verify(request)
+        except S3Error:
+            if self._is_audited:
+                report = ReportSignature(name or b"-", request.address.encode() or b"-")
+                await self._sessions.for_request(Identity()).call(report)
+            await asyncio.sleep(_REFUSAL_SECONDS)
+            raise
+
+    async def _look_up(self, name: bytes) -> None:
+        """Learn whether there are users, and the key of one. All lookups share a session, which limits their load."""
+        try:
+            answer = await self._sessions.for_request(Identity()).call(GetKey(name))
+        except NoSuchFileError:
+            self._has_users = True
+            self._keys.pop(name, None)
+            return
+        self._has_users = not isinstance(answer, Done)
+        if not self._has_users or len(self._keys) >= _KEYS_MAX:
+            self._keys.clear()
+        if self._has_users:
+            self._keys[name] = expect(Key, answer)
+
+
+def _claimed_user(request: Request) -> bytes:
+    """Return the access key of a request; empty if the signature is malformed or no user can have that name."""
+    try:
+        name: bytes = CLIENT.parse(signature_of(request, time.time()).access_key.encode("latin-1"))
+    except (S3Error, LineError):
+        return b""
+    return name

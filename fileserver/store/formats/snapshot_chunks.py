@@ -9,7 +9,8 @@ Theory of operation
     ``PIECES``      pieces of long content; they belong to the next file or upload
     ``UPLOAD``      session, upload number, size; the content is in the pieces before it
     ``CLIENTS``     names (array), numbers and times of their last changes (columns), results (array)
-    ``USERS``       the last credential, and for each user an array of name, credential and settings
+    ``USERS``       the last credential, and for each user an array of name, credential and settings, which
+                    the key's credential and the key follow if there is one
     ``QUOTAS``      for each quota an array of prefix, maximum bytes and files
     ``FILES``       names (array), versions, deadlines (:mod:`fileserver.store.formats.columns`), content (array). The
                     first content can be `IN_PIECES`: then it is in the pieces before the chunk. If any file has a
@@ -118,11 +119,11 @@ def user_chunks(users: UserTable) -> Iterator[bytes]:
     """Encode the users, if there were ever any."""
     if not users:
         return
-    rows: list[tuple[bytes, int, bytes]] = []
+    rows: list[tuple[bytes | int, ...]] = []
     size_bytes = 0
     for name, user in sorted(users.by_name.items()):
-        rows.append((name, user.credential, user.settings))
-        size_bytes += len(user.settings) + _USER_OVERHEAD_BYTES
+        rows.append((name, user.credential, user.settings, *((user.key_credential, user.key) if user.key else ())))
+        size_bytes += len(user.settings) + len(user.key) + _USER_OVERHEAD_BYTES
         if size_bytes >= PART_BYTES:
             yield cbor2.dumps((USERS, users.last_credential, *rows))
             rows, size_bytes = [], 0
@@ -139,10 +140,12 @@ def load_users(users: UserTable, fields: Sequence[Any]) -> None:
     """Add the users of a chunk. Can raise TypeError and ValueError as well as BadSnapshot."""
     last_credential, *rows = fields
     require_numbers(last_credential, *(row[1] for row in rows))
-    for name, credential, settings in rows:
-        if type(name) is not bytes or type(settings) is not bytes:
+    for name, credential, settings, *rest in rows:
+        key_credential, key = rest or (0, b"")
+        require_numbers(key_credential)
+        if type(name) is not bytes or type(settings) is not bytes or type(key) is not bytes:
             raise BadSnapshot("a user's name or settings aren't byte strings")
-        users.load(name, credential, settings)
+        users.load(name, credential, settings, key_credential, key)
     users.last_credential = last_credential
 
 

@@ -106,14 +106,32 @@ SINCE_VERSION_2 = {
     b"rename-all": b"rename-all conf/ conf/b/x/",
     b"rename-all-new": b"rename-all-new conf/ new/",
     b"delete-all": b"delete-all conf/",
+    b"set-key": b"set-key root 0\r\n\r\n",
     b"check-some": b"check-some other",
     b"check-none": b"check-none others",
     b"attributes": b'attributes 9\r\n{"a":"b"}\r\nwrite other 1\r\nx\r\n',
 }
 
+FOR_THE_GATEWAY = {
+    b"get-key": b"get-key root",
+    b"act-as": b"act-as root 1",
+    b"continue-as": b"continue-as root 1",
+    b"wrong-signature": b"wrong-signature root 127.0.0.1",
+}
+
+
+@pytest.mark.parametrize("command", FOR_THE_GATEWAY)
+def test_not_even_admins_can_do_what_the_gateway_does(root: Client, command: bytes) -> None:
+    stranger = Client(root.server)
+    assert ask(root, FOR_THE_GATEWAY[command]) == ask(stranger, FOR_THE_GATEWAY[command]) == DENIED
+    assert ask(stranger, b"read other") == DENIED
+    assert ask(Client(Server()), FOR_THE_GATEWAY[command]) == DENIED
+
 
 def test_the_requests_below_are_all_there_are() -> None:
-    assert {*REQUESTS, *SINCE_VERSION_2, *OPEN_TO_ALL, b"check", b"stop", b"members", b"quotas"} == {*RULES}
+    assert {*REQUESTS, *SINCE_VERSION_2, *OPEN_TO_ALL, *FOR_THE_GATEWAY, b"check", b"stop", b"members", b"quotas"} == {
+        *RULES
+    }
 
 
 @pytest.mark.parametrize("command", REQUESTS)

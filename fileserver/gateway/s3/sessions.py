@@ -1,0 +1,133 @@
+"""The sessions through which S3 requests reach this gateway's own server, one for each sender."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Sequence
+from contextvars import ContextVar
+from typing import Final, NamedTuple
+
+from fileserver.client.core.call import Call
+from fileserver.client.core.connection import Connection
+from fileserver.client.core.driver import Channel
+from fileserver.client.core.failures import NoConnectionError
+from fileserver.client.core.pipelining import PipeliningSession
+from fileserver.client.core.retries import Retries
+from fileserver.client.drivers.asynchronous import AnyioDriver
+from fileserver.config import Address
+from fileserver.gateway.line_client import Connect, Requester
+from fileserver.gateway.s3.errors import S3Error
+from fileserver.model.errors import Busy, Reason
+from fileserver.model.users import NOT_SIGNED_IN
+from fileserver.protocol.requests import ActAs
+
+_SERVER: Final = Address("server", 0)
+_IDLE_SECONDS: Final = 10.0
+_SESSIONS_MAX: Final = 64
+_is_counted: Final = ContextVar("is_counted", default=False)
+"""Whether the S3 request that this task handles has been counted against its user's limit."""
+
+
+class Identity(NamedTuple):
+    """Whose rights a session has."""
+
+    address: str = ""
+    certified_user: bytes = b""
+    user: bytes = b""
+    """Empty unless the sender has proved to be this user."""
+    credential: int = NOT_SIGNED_IN
+
+
+class _PrivateDriver(AnyioDriver):
+    """Connects to the own server, whichever is asked for."""
+
+    def __init__(self, connect: Connect, identity: Identity, *, is_counted: bool) -> None:
+        super().__init__()
+        address, certified_user, user, credential = identity
+        self._connect: Final = connect
+        self._requester: Final = Requester(address, certified_user)
+        self._act_as: Final = ActAs(user or certified_user or address.encode() or b"-", credential, is_counted)
+
+    async def resolve(self, host: str, _until: float) -> tuple[str, ...]:
+        return (host,)
+
+    async def connect(self, server: Address, endpoint: Address, until: float) -> Channel:
+        try:
+            channel = await self._connect(self._requester)
+        except OSError as error:
+            raise NoConnectionError(str(error.strerror or error)) from error
+        try:
+            await Connection(self, channel, server, endpoint).request(self._act_as, until - self.now(), 0)
+        except BaseException:
+            channel.close()
+            raise
+        return channel
+
+
+class _PrivateSession(PipeliningSession):
+    """A session that can be given up while requests still use it."""
+
+    is_retired = False
+
+    def retire(self) -> None:
+        """Keep no idle connections from now on."""
+        self.is_retired = True
+        self._close_idle()
+
+    async def attempt(self, calls: Sequence[Call], retries: Retries) -> None:
+        await super().attempt(calls, retries)
+        if self.is_retired:
+            self._close_idle()
+
+
+class _SenderSession(_PrivateSession):
+    """Sends the first request for each S3 request on connections where it counts, and the rest on others."""
+
+    def __init__(self, connect: Connect, identity: Identity, timeout_seconds: float) -> None:
+        super().__init__(_PrivateDriver(connect, identity, is_counted=True), [_SERVER], timeout_seconds)
+        driver = _PrivateDriver(connect, identity, is_counted=False)
+        self._uncounted: Final = _PrivateSession(driver, [_SERVER], timeout_seconds)
+        self.was_used = True
+
+    def retire(self) -> None:
+        super().retire()
+        self._uncounted.retire()
+
+    def submit(self, call: Call) -> Awaitable[None]:
+        self.was_used = True
+        return self._uncounted.submit(call) if _is_counted.get() else self._submit_first(call)
+
+    async def _submit_first(self, call: Call) -> None:
+        await super().submit(call)
+        if isinstance(call.refusal, Busy) and call.refusal.reason is Reason.RATE_LIMIT:
+            raise S3Error("SlowDown", f"Send fewer requests: {call.refusal.message}.")
+        _is_counted.set(True)
+
+
+class Sessions:
+    """Keeps the sessions of recent senders."""
+
+    def __init__(self, connect: Connect, timeout_seconds: float) -> None:
+        self._connect: Final = connect
+        self._timeout_seconds: Final = timeout_seconds
+        self._sessions: Final[dict[Identity, _SenderSession]] = {}
+        self._timer: asyncio.TimerHandle | None = None
+
+    def for_request(self, identity: Identity) -> PipeliningSession:
+        """Return the session for a new S3 request, which the calling task handles."""
+        _is_counted.set(False)
+        session = self._sessions.pop(identity, None) or _SenderSession(self._connect, identity, self._timeout_seconds)
+        self._sessions[identity] = session  # The least recently used one comes first.
+        if len(self._sessions) > _SESSIONS_MAX:
+            self._sessions.pop(next(iter(self._sessions))).retire()
+        self._timer = self._timer or asyncio.get_running_loop().call_later(_IDLE_SECONDS, self._retire_idle)
+        return session
+
+    def _retire_idle(self) -> None:
+        for identity, session in [*self._sessions.items()]:
+            if not session.was_used:
+                self._sessions.pop(identity).retire()
+            session.was_used = False
+        self._timer = (
+            asyncio.get_running_loop().call_later(_IDLE_SECONDS, self._retire_idle) if self._sessions else None
+        )
