@@ -1,4 +1,4 @@
-"""Counts what the HTTP port does. ``/metrics`` has these numbers behind those of the server process."""
+"""Counts what the HTTP and S3 ports do. ``/metrics`` has these numbers behind those of the server process."""
 
 from __future__ import annotations
 
@@ -24,37 +24,66 @@ METHODS: Final = frozenset(("GET", "HEAD", "PUT", "POST", "PATCH", "DELETE", "MO
 """Clients may send others, each of which would start a new time series."""
 
 
+class RequestCounts:
+    """The requests and responses of one port."""
+
+    def __init__(self, protocol: str) -> None:
+        """``protocol`` is part of the metrics' names."""
+        self.active = 0
+        self._protocol: Final = protocol
+        self._responses: Final[Counter[tuple[str, int]]] = Counter()
+        self._times: Final[defaultdict[str, Histogram]] = defaultdict(partial(Histogram, BOUNDS_US))
+
+    def add(self, method: str, status: int, began_ns: int) -> None:
+        """Count a response that begins now."""
+        method = method if method in METHODS else "other"
+        self._responses[method, status] += 1
+        self._times[method].add(1, (monotonic_ns() - began_ns) // 1000)
+
+    def collect(self) -> Iterator[Metric]:
+        """Yield the metrics."""
+        prefix, over = f"quintet_{self._protocol.lower()}", f"over {self._protocol}"
+        responses = CounterMetricFamily(f"{prefix}_responses", f"Responses {over}.", labels=["method", "code"])
+        for (method, code), count in self._responses.items():
+            responses.add_metric([method, str(code)], count)
+        yield responses
+        what = f"How long it took until a response {over} began."
+        times = HistogramMetricFamily(f"{prefix}_response_seconds", what, labels=["method"])
+        for method, histogram in self._times.items():
+            add_histogram(times, [method], histogram)
+        yield times
+        yield GaugeMetricFamily(f"{prefix}_requests_active", f"Requests {over} that are being answered.", self.active)
+
+
 class HttpMetrics(Collector):
-    """Counts the requests and responses of applications."""
+    """All metrics of the web process."""
 
     def __init__(self) -> None:
         """Start at 0."""
-        self._active = 0
-        self._responses: Final[Counter[tuple[str, int]]] = Counter()
-        self._times: Final[defaultdict[str, Histogram]] = defaultdict(partial(Histogram, BOUNDS_US))
+        self.s3: Final = RequestCounts("S3")
+        self._http: Final = RequestCounts("HTTP")
         self._process: Final = ProcessCollector("quintet_web", registry=None)
 
     def counting(self, app: ASGIApp) -> ASGIApp:
         """Return an application that does the same as ``app``, and is counted."""
+        counts = self._http
 
         async def count(scope: Scope, receive: Receive, send: Send) -> None:
             if scope["type"] != "http":
                 await app(scope, receive, send)
                 return
-            method = scope["method"] if scope["method"] in METHODS else "other"
             began_ns = monotonic_ns()
 
             async def send_and_count(message: Message) -> None:
                 if message["type"] == "http.response.start":
-                    self._responses[method, message["status"]] += 1
-                    self._times[method].add(1, (monotonic_ns() - began_ns) // 1000)
+                    counts.add(scope["method"], message["status"], began_ns)
                 await send(message)
 
-            self._active += 1
+            counts.active += 1
             try:
                 await app(scope, receive, send_and_count)
             finally:
-                self._active -= 1
+                counts.active -= 1
 
         return count
 
@@ -64,14 +93,6 @@ class HttpMetrics(Collector):
 
     def collect(self) -> Iterator[Metric]:
         """See `Collector`."""
-        responses = CounterMetricFamily("quintet_http_responses", "Responses over HTTP.", labels=["method", "code"])
-        for (method, code), count in self._responses.items():
-            responses.add_metric([method, str(code)], count)
-        yield responses
-        what = "How long it took until a response over HTTP began."
-        times = HistogramMetricFamily("quintet_http_response_seconds", what, labels=["method"])
-        for method, histogram in self._times.items():
-            add_histogram(times, [method], histogram)
-        yield times
-        yield GaugeMetricFamily("quintet_http_requests_active", "Requests over HTTP, watches included.", self._active)
+        yield from self._http.collect()
+        yield from self.s3.collect()
         yield from self._process.collect()

@@ -20,10 +20,12 @@ from starlette.types import ASGIApp
 from fileserver.config import parse_config
 from fileserver.gateway.app import make_app
 from fileserver.gateway.http_connection import HttpConnection, PathOnly, WholeBody
+from fileserver.gateway.https_connection import HttpsServer, follow_certificates
 from fileserver.gateway.metrics import HttpMetrics
 from fileserver.gateway.private_connections import connect_privately
 from fileserver.gateway.routes.probes import Probes
 from fileserver.gateway.s3.app import make_application
+from fileserver.gateway.s3.guard import guarded
 from fileserver.gateway.s3.port import S3Port
 from fileserver.server.http.limits import REQUEST_SECONDS, ConnectionLimits
 
@@ -52,8 +54,6 @@ async def serve(server_id: int, channel: socket.socket) -> None:
     limits = ConnectionLimits.of(config)
     to_other_servers = s3_tls = None
     if certificates:
-        from fileserver.gateway.https_connection import HttpsServer, follow_certificates  # noqa: PLC0415 - it takes memory
-
         encryption = follow_certificates(config, server_id, certificates)
         to_other_servers = encryption.dialling("client")
         s3_tls = encryption.ports.get("s3")
@@ -74,7 +74,7 @@ async def serve(server_id: int, channel: socket.socket) -> None:
 
     tasks = [asyncio.create_task(each()) for each in (follow_server, send_heartbeats)]
     stop = asyncio.Event()
-    s3_port = S3Port(make_application(config, connect), limits, s3_tls)
+    s3_port = S3Port(guarded(make_application(config, connect), config), limits, metrics.s3, s3_tls)
 
     async def notice_stop() -> None:
         while not server.should_exit:  # Uvicorn handles the signals.  # noqa: ASYNC110

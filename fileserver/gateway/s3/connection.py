@@ -11,7 +11,7 @@ from contextlib import suppress
 from email.utils import formatdate
 from functools import lru_cache, partial
 from http import HTTPStatus
-from time import monotonic, time
+from time import monotonic, monotonic_ns, time
 from typing import Final, cast
 
 import attrs
@@ -20,6 +20,7 @@ import httptools
 from fileserver.frontends.listeners import other_machine
 from fileserver.frontends.tls_acceptor import user_of
 from fileserver.gateway.http_connection import HEAD_BYTES_MAX, LINGER_SECONDS, WAITING_MAX, limit_unread
+from fileserver.gateway.metrics import RequestCounts
 from fileserver.gateway.s3 import xml
 from fileserver.gateway.s3.errors import S3Error
 from fileserver.gateway.s3.messages import Application, Request, Response
@@ -43,6 +44,7 @@ class Shared:
 
     application: Application
     limits: ConnectionLimits
+    counts: RequestCounts
     connections: set[Connection] = attrs.field(factory=set)
     """Those that are open, or whose last request is still being executed."""
     waiting: dict[Connection, None] = attrs.field(factory=dict)
@@ -290,7 +292,11 @@ class Connection(asyncio.Protocol):
         try:
             while not self._is_last:
                 if self._requests:
-                    await self._answer(*self._requests[0])
+                    shared.counts.active += 1
+                    try:
+                        await self._answer(*self._requests[0])
+                    finally:
+                        shared.counts.active -= 1
                     self._requests.popleft()
                     if self._unparsed or not self._is_reading:
                         self._parse()
@@ -299,6 +305,7 @@ class Connection(asyncio.Protocol):
                 elif self._failure:
                     self._is_last = True
                     response = error_response(self._failure)
+                    shared.counts.add("other", response.status, monotonic_ns())
                     self._write(_head(response, "close") + cast("bytes", response.body))
                     await self._linger()
                 elif self._has_eof:
@@ -350,7 +357,9 @@ class Connection(asyncio.Protocol):
         return bytes(data)
 
     async def _answer(self, request: Request, body: _Body, persistence: str) -> None:
+        began_ns = monotonic_ns()
         response = await self._shared.application(request)
+        self._shared.counts.add(request.method, response.status, began_ns)
         content = response.body
         try:
             if not body.is_complete and not body.awaits_continue and body.missing_bytes <= UNAUTHENTICATED_BYTES_MAX:

@@ -12,6 +12,7 @@ from typing import Final
 
 from fileserver.frontends.tls_acceptor import TlsPort
 from fileserver.gateway.https_connection import HttpsAcceptor
+from fileserver.gateway.metrics import RequestCounts
 from fileserver.gateway.s3.connection import Connection, Shared
 from fileserver.gateway.s3.errors import S3Error
 from fileserver.gateway.s3.messages import Application
@@ -26,8 +27,10 @@ _CHECK_SECONDS: Final = 0.25
 class S3Port:
     """Serves an application on listening sockets."""
 
-    def __init__(self, application: Application, limits: ConnectionLimits, tls: TlsPort | None = None) -> None:
-        self._shared: Final = Shared(application, limits)
+    def __init__(
+        self, application: Application, limits: ConnectionLimits, counts: RequestCounts, tls: TlsPort | None = None
+    ) -> None:
+        self._shared: Final = Shared(application, limits, counts)
         self._tls: Final = tls
 
     async def serve(self, listeners: Sequence[socket.socket], stop: asyncio.Event, last_seconds: float) -> None:

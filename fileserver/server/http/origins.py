@@ -57,14 +57,18 @@ class Origins:
         self._http.update(http)
         self._hosts.update(_as_sent(address.host) for address in http)
 
+    def host_refusal(self, host: str) -> str | None:
+        """Return why a ``Host`` header isn't one of this cluster, and what to do about it; None if it is."""
+        name = _host_name(host)
+        if not host or self._knows(name):
+            return None
+        return f"this cluster has no host {name!r}; if it is one of yours, add it to http_hosts in the configuration"
+
     def refusal(self, method: str, path: str, headers: Mapping[str, str]) -> str | None:
         """Return why a request must be refused, and what to do about it; None if it is fine."""
         host = headers.get("host", "")
-        name = _host_name(host)
-        if host and not self._knows(name):
-            return (
-                f"this cluster has no host {name!r}; if it is one of yours, add it to http_hosts in the configuration"
-            )
+        if why := self.host_refusal(host):
+            return why
         site, origin = headers.get("sec-fetch-site"), headers.get("origin")
         if site in {"same-origin", "none"}:
             return None
