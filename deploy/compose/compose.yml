@@ -32,27 +32,27 @@ services:
       context: ../..
       dockerfile: deploy/container/Containerfile
     command: --id 1
-    ports: ["127.0.0.1:8080:8080", "127.0.0.1:8180:8180"]
+    ports: ["127.0.0.1:8080:8080", "127.0.0.1:8180:8180", "127.0.0.1:8380:8380"]
     volumes: ["data-1:/var/lib/quintet"]
   quintet-2:
     <<: *server
     command: --id 2
-    ports: ["127.0.0.1:8081:8080", "127.0.0.1:8181:8180"]
+    ports: ["127.0.0.1:8081:8080", "127.0.0.1:8181:8180", "127.0.0.1:8381:8380"]
     volumes: ["data-2:/var/lib/quintet"]
   quintet-3:
     <<: *server
     command: --id 3
-    ports: ["127.0.0.1:8082:8080", "127.0.0.1:8182:8180"]
+    ports: ["127.0.0.1:8082:8080", "127.0.0.1:8182:8180", "127.0.0.1:8382:8380"]
     volumes: ["data-3:/var/lib/quintet"]
   quintet-4:
     <<: *server
     command: --id 4
-    ports: ["127.0.0.1:8083:8080", "127.0.0.1:8183:8180"]
+    ports: ["127.0.0.1:8083:8080", "127.0.0.1:8183:8180", "127.0.0.1:8383:8380"]
     volumes: ["data-4:/var/lib/quintet"]
   quintet-5:
     <<: *server
     command: --id 5
-    ports: ["127.0.0.1:8084:8080", "127.0.0.1:8184:8180"]
+    ports: ["127.0.0.1:8084:8080", "127.0.0.1:8184:8180", "127.0.0.1:8384:8380"]
     volumes: ["data-5:/var/lib/quintet"]
 
 configs:

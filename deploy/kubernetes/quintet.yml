@@ -1,5 +1,6 @@
 # Five servers, for Kubernetes 1.28 or newer. Push the image of deploy/container/Containerfile to your registry, put its name
-# below, and run `kubectl apply -f deploy/kubernetes/quintet.yml`. In the cluster, clients use quintet-client:8080.
+# below, and run `kubectl apply -f deploy/kubernetes/quintet.yml`. In the cluster, clients use quintet-client:8080,
+# and S3 clients http://quintet-client:8380.
 #
 # Once all pods are ready, set "new_cluster": false below and apply the file again. Otherwise pods that lose their volumes can
 # found a second, empty cluster.
@@ -16,11 +17,11 @@ data:
   cluster.json: |
     {"cluster": "quintet",
      "servers": [
-      {"id": 1, "client": "quintet-1.quintet:8080", "http": "quintet-1.quintet:8180", "peer": "quintet-1.quintet:9080"},
-      {"id": 2, "client": "quintet-2.quintet:8080", "http": "quintet-2.quintet:8180", "peer": "quintet-2.quintet:9080"},
-      {"id": 3, "client": "quintet-3.quintet:8080", "http": "quintet-3.quintet:8180", "peer": "quintet-3.quintet:9080"},
-      {"id": 4, "client": "quintet-4.quintet:8080", "http": "quintet-4.quintet:8180", "peer": "quintet-4.quintet:9080"},
-      {"id": 5, "client": "quintet-5.quintet:8080", "http": "quintet-5.quintet:8180", "peer": "quintet-5.quintet:9080"}],
+      {"id": 1, "client": "quintet-1.quintet:8080", "http": "quintet-1.quintet:8180", "s3": "quintet-1.quintet:8380", "peer": "quintet-1.quintet:9080"},
+      {"id": 2, "client": "quintet-2.quintet:8080", "http": "quintet-2.quintet:8180", "s3": "quintet-2.quintet:8380", "peer": "quintet-2.quintet:9080"},
+      {"id": 3, "client": "quintet-3.quintet:8080", "http": "quintet-3.quintet:8180", "s3": "quintet-3.quintet:8380", "peer": "quintet-3.quintet:9080"},
+      {"id": 4, "client": "quintet-4.quintet:8080", "http": "quintet-4.quintet:8180", "s3": "quintet-4.quintet:8380", "peer": "quintet-4.quintet:9080"},
+      {"id": 5, "client": "quintet-5.quintet:8080", "http": "quintet-5.quintet:8180", "s3": "quintet-5.quintet:8380", "peer": "quintet-5.quintet:9080"}],
      "http_hosts": ["quintet-client", "quintet-client.default", "quintet-client.default.svc", "quintet-client.default.svc.cluster.local", "quintet", "quintet.default", "quintet.default.svc", "quintet.default.svc.cluster.local", "quintet-1.quintet.default", "quintet-1.quintet.default.svc", "quintet-1.quintet.default.svc.cluster.local", "quintet-2.quintet.default", "quintet-2.quintet.default.svc", "quintet-2.quintet.default.svc.cluster.local", "quintet-3.quintet.default", "quintet-3.quintet.default.svc", "quintet-3.quintet.default.svc.cluster.local", "quintet-4.quintet.default", "quintet-4.quintet.default.svc", "quintet-4.quintet.default.svc.cluster.local", "quintet-5.quintet.default", "quintet-5.quintet.default.svc", "quintet-5.quintet.default.svc.cluster.local"]}
 ---
 # Gives each server the stable address quintet-N.quintet. Servers must find each other before they are ready.
@@ -37,6 +38,7 @@ spec:
   ports:
     - {name: client, port: 8080}
     - {name: http, port: 8180}
+    - {name: s3, port: 8380}
     - {name: peer, port: 9080}
 ---
 # For clients: any server that is ready.
@@ -51,6 +53,7 @@ spec:
   ports:
     - {name: client, port: 8080}
     - {name: http, port: 8180}
+    - {name: s3, port: 8380}
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget
@@ -106,6 +109,7 @@ spec:
           ports:
             - {name: client, containerPort: 8080}
             - {name: http, containerPort: 8180}
+            - {name: s3, containerPort: 8380}
             - {name: peer, containerPort: 9080}
           startupProbe: # Reading the files from disk takes a while if there are many.
             httpGet: {path: /livez, port: http}

@@ -33,7 +33,7 @@ def with_server(config: ClusterConfig, server_id: int, directory: Path) -> Clust
         members = _ask(config, server_id)
         directory.mkdir(mode=0o700, parents=True, exist_ok=True)
         members_file.write(directory, members)
-    servers = [*config.servers, members.servers[server_id]]
+    servers = [*config.servers, config.completed(members.servers[server_id])]
     return attrs.evolve(config, servers=tuple(sorted(servers, key=lambda each: each.server_id)), new_cluster=False)
 
 

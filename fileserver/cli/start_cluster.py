@@ -42,11 +42,11 @@ DEFAULT_PORT: Final = 8080
 def main(nodes: int | None, directory: Path, port: int | None, host: str | None, tls: bool, is_open: bool) -> None:
     """Start a cluster of file servers on this machine, one process each, and stay in the foreground.
 
-    Server i, from 1, has the client port PORT+i-1, the HTTP port PORT+100+i-1, the memcached port PORT+200+i-1 and the
-    peer port PORT+1000+i-1. A line that begins with "cluster ready" is printed once all servers are ready. It says
-    where the data is and how to connect. SIGINT (^C) or SIGTERM stops them cleanly; another one more than a second
-    later kills them. If this program is killed with SIGKILL, the servers keep running, and the next start on the same
-    directory says how to stop them.
+    Server i, from 1, has the client port PORT+i-1, the HTTP port PORT+100+i-1, the memcached port PORT+200+i-1, the S3
+    port PORT+300+i-1 and the peer port PORT+1000+i-1. A line that begins with "cluster ready" is printed once all
+    servers are ready. It says where the data is and how to connect. SIGINT (^C) or SIGTERM stops them cleanly; another
+    one more than a second later kills them. If this program is killed with SIGKILL, the servers keep running, and the
+    next start on the same directory says how to stop them.
 
     Start it again with the same --dir to continue with the data there. Options that you leave out keep their values;
     another --port or --host moves the cluster, and another --nodes adds servers or removes the last ones. A server that
@@ -57,7 +57,7 @@ def main(nodes: int | None, directory: Path, port: int | None, host: str | None,
     if is_open:
         os.environ[SILENCE] = "1"
     try:
-        config = prepare(directory, Request(nodes, host, port, tls), new_cluster)
+        config = prepare(directory, Request(nodes, host, port, tls, s3=True), new_cluster)
         wanted = None if nodes is None else prepare_resizing(directory, config, nodes)
         with (
             shutdown.handled_signals(status=0) as stopped,

@@ -16,7 +16,7 @@ from typing import Any
 
 import attrs
 
-from fileserver.config import ConfigError, ServerConfig, parse_servers
+from fileserver.config import ClusterConfig, ConfigError, ServerConfig, parse_servers
 from raftnode.node.node import Node
 from raftnode.node.peer_status import PeerStatus
 from statemachine.interface.configuration import Configuration
@@ -84,7 +84,7 @@ def _list(key: str, value: object) -> list[object]:
     return value
 
 
-def status_of_members(node: Node) -> list[dict[str, object]]:
+def status_of_members(node: Node, config: ClusterConfig) -> list[dict[str, object]]:
     """Return what the status of this server says about each member."""
     raft = node.raft
     present = raft.configuration
@@ -95,10 +95,11 @@ def status_of_members(node: Node) -> list[dict[str, object]]:
             "peer": str(server.peer),
             "http": str(server.http),
             "memcached": None if server.memcached is None else str(server.memcached),
+            "s3": None if server.s3 is None else str(server.s3),
             "voter": server.server_id in present.electors,
             "wanted": server.server_id in present.wanted,
             "supported_version": node.supported_version(server.server_id),
             **attrs.asdict(PeerStatus.as_seen_by(raft, server.server_id)),
         }
-        for server in members_of(present).values()
+        for server in map(config.completed, members_of(present).values())
     ]

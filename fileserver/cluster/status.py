@@ -56,7 +56,7 @@ def status_of(
         "save_us": round(node.average_save_us),
         **usage,
         "members_index": raft.configuration_index,
-        "servers": status_of_members(node),
+        "servers": status_of_members(node, config),
     }
 
 

@@ -26,9 +26,11 @@ from fileserver.config.servers import (
     HTTP_PORT_OFFSET,
     MEMCACHED_PORT_OFFSET,
     PEER_PORT_OFFSET,
+    S3_PORT_OFFSET,
     ServerConfig,
     parse_servers,
     server_at,
+    with_s3,
 )
 from fileserver.config.tls import TlsConfig
 
@@ -41,6 +43,7 @@ __all__ = [
     "MEMCACHED_PORT_OFFSET",
     "PEER_PORT_OFFSET",
     "PORTS",
+    "S3_PORT_OFFSET",
     "Address",
     "ClusterConfig",
     "ConfigError",
@@ -51,4 +54,5 @@ __all__ = [
     "parse_config",
     "parse_servers",
     "server_at",
+    "with_s3",
 ]

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Mapping
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
@@ -11,7 +12,14 @@ import attrs
 
 from fileserver.config.addresses import LAST_PORT, is_host
 from fileserver.config.checks import ConfigError
-from fileserver.config.servers import PEER_PORT_OFFSET, ServerConfig, check_servers, server_with_ports, with_memcached
+from fileserver.config.servers import (
+    PEER_PORT_OFFSET,
+    ServerConfig,
+    check_servers,
+    server_with_ports,
+    with_memcached,
+    with_s3,
+)
 from fileserver.config.tls import TlsConfig, key_of, tls_of
 from raftnode.network.tls.files import TlsFiles
 
@@ -87,6 +95,19 @@ class ClusterConfig:
                 return server
         known = ", ".join(str(server.server_id) for server in self.servers)
         raise ConfigError("servers", f"there is no server with id {server_id} (there are {known})")
+
+    def completed(self, member: ServerConfig) -> ServerConfig:
+        """Return a member of the cluster with its S3 port, which the log doesn't carry.
+
+        One that isn't named here has the usual port if any other server has one.
+        """
+        for server in self.servers:
+            if server.server_id == member.server_id:
+                return attrs.evolve(member, s3=server.s3)
+        with suppress(ConfigError):
+            if any(server.s3 for server in self.servers):
+                return with_s3(member)
+        return member
 
     def to_json(self) -> str:
         """Return the text of a ``cluster.json`` that :func:`parse_config` turns into an equal value."""

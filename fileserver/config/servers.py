@@ -6,11 +6,12 @@ from typing import Any
 
 import attrs
 
-from fileserver.config.addresses import Address
+from fileserver.config.addresses import LAST_PORT, Address
 from fileserver.config.checks import ConfigError, check_keys, integer, parse_address
 
 HTTP_PORT_OFFSET = 100
 MEMCACHED_PORT_OFFSET = 200
+S3_PORT_OFFSET = 300
 PEER_PORT_OFFSET = 1000
 
 
@@ -54,6 +55,21 @@ def server_at(server_id: int, client: Address, *, has_memcached: bool) -> Server
 def with_memcached(server: ServerConfig) -> ServerConfig:
     """Add the port for memcached's protocol, which follows from the client port."""
     return attrs.evolve(server, memcached=Address(server.client.host, server.client.port + MEMCACHED_PORT_OFFSET))
+
+
+def with_s3(server: ServerConfig) -> ServerConfig:
+    """Add the S3 port that follows from the client port, unless the server has one.
+
+    Raises:
+        ConfigError: the port would be too high.
+    """
+    if server.s3 is not None:
+        return server
+    address = Address(server.client.host, server.client.port + S3_PORT_OFFSET)
+    if address.port > LAST_PORT:
+        why = f'the client port of server {server.server_id} + {S3_PORT_OFFSET} is too high; give it an address "s3"'
+        raise ConfigError("s3", why)
+    return attrs.evolve(server, s3=address)
 
 
 def server_with_ports(server_id: int, host: str, port: int, key: str) -> ServerConfig:

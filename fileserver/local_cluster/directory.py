@@ -14,7 +14,8 @@ from typing import Final
 
 import attrs
 
-from fileserver.config import ClusterConfig, ServerConfig, load_config
+from fileserver.cluster.members import as_member
+from fileserver.config import ClusterConfig, ServerConfig, load_config, with_s3
 from fileserver.local_cluster.certificates import LOCAL_TLS, CertificatesError, refresh_certificates
 from fileserver.local_cluster.resizing import resized
 from fileserver.server import ports
@@ -46,6 +47,8 @@ class Request:
     port: int | None = None
     tls: bool = False
     """Whether to encrypt all connections from now on."""
+    s3: bool = False
+    """Whether to give every server an S3 port."""
 
 
 def prepare(directory: Path, request: Request, new_config: Callable[[Request], ClusterConfig]) -> ClusterConfig:
@@ -78,13 +81,16 @@ def prepare(directory: Path, request: Request, new_config: Callable[[Request], C
         _check_same_cluster(directory, config)
     except OSError as error:
         raise Unusable(f"{error.filename}: {error.strerror or error}") from error
+    if request.s3:
+        config = attrs.evolve(config, servers=tuple(map(with_s3, config.servers)))
     config = attrs.evolve(config, directory=directory, tls=config.tls or (LOCAL_TLS if request.tls else {}))
     try:
         ports.check_free(pair for server in config.servers for pair in ports.addresses_of(server))
     except ports.AddressUnusable as error:
         raise Unusable(str(error)) from error
     try:
-        refresh_certificates(config, has_moved=stored is not None and stored.servers != config.servers)
+        has_moved = stored is not None and [*map(as_member, stored.servers)] != [*map(as_member, config.servers)]
+        refresh_certificates(config, has_moved=has_moved)
     except CertificatesError as error:
         raise Unusable(str(error)) from error
     for server in config.servers:
@@ -113,9 +119,7 @@ def with_members(directory: Path, config: ClusterConfig) -> ClusterConfig:
     """
     found = [members_file.read(path.parent, config) for path in directory.glob(f"server-*/{members_file.MEMBERS_NAME}")]
     latest = max(filter(None, found), key=lambda members: members.index, default=None)
-    configured = {server.server_id: server for server in config.servers}
-    members = first_members(latest, config).servers
-    return attrs.evolve(config, servers=tuple(configured.get(each, members[each]) for each in members))
+    return attrs.evolve(config, servers=tuple(map(config.completed, first_members(latest, config).servers.values())))
 
 
 def _moved(stored: ClusterConfig, request: Request, new_config: Callable[[Request], ClusterConfig]) -> ClusterConfig:

@@ -10,6 +10,7 @@ from typing import Final
 import attrs
 
 from fileserver.client import BadRequestError, Client, VersionError
+from fileserver.cluster.members import as_member
 from fileserver.config import Address, ClusterConfig, ServerConfig, server_at
 from fileserver.local_cluster.certificates import client_files
 from fileserver.local_cluster.registry import operator_token_of
@@ -32,7 +33,8 @@ def resized(config: ClusterConfig, nodes: int) -> ClusterConfig:
     while len(servers) < nodes:
         last = servers[-1]
         client = Address(last.client.host, max(server.client.port for server in servers) + 1)
-        servers.append(server_at(last.server_id + 1, client, has_memcached=last.memcached is not None))
+        added = server_at(last.server_id + 1, client, has_memcached=last.memcached is not None)
+        servers.append(config.completed(added))
     return attrs.evolve(config, servers=tuple(servers))
 
 
@@ -48,7 +50,7 @@ def change_members(config: ClusterConfig, servers: Sequence[ServerConfig]) -> Me
     Raises:
         ClientError: the cluster doesn't answer, or refuses the change.
     """
-    document = json.dumps({"voters": [server.to_document() for server in servers], "learners": []})
+    document = json.dumps({"voters": [as_member(server).to_document() for server in servers], "learners": []})
     wanted = {server.server_id for server in servers}
     addresses = [server.client for server in config.servers]
     auth = _as_operator if operator_token_of(addresses[0]) else None  # In case the cluster has users.

@@ -180,6 +180,8 @@ class _Cluster:
         self._was_ready = True
         files = client_files(self._config)
         others = f"; clients elsewhere need {files.ca.resolve()}" if files and files.ca else ""
+        if s3 := self._config.servers[0].s3:
+            line += f"; S3 at {'https' if self._config.tls_of('s3') else 'http'}://{s3}"
         self._report(f"{line}; data in {self._directory.resolve()}; connect with {self._client_command()}{others}")
 
     def _client_command(self) -> str:

@@ -16,12 +16,17 @@ def why_exposed(config: ClusterConfig, *, has_users: bool) -> str | None:
 
     Encryption and users are both necessary: without encryption, tokens can be read on the way.
     """
-    if all(_is_loopback(server.client.host) for server in config.servers):
+    exposed = [
+        port
+        for port in ("client", "s3")
+        if any(not _is_loopback(address.host) for server in config.servers if (address := server.addresses.get(port)))
+    ]
+    if not exposed:
         return None
     fixes = []
     if not has_users:
         fixes.append(as_typed("add users with bin/fs users add NAME --admin ''"))
-    if config.tls_of("client") is None:
+    if any(config.tls_of(port) is None for port in exposed):
         fixes.append(as_typed("encrypt connections with bin/start_cluster --tls, or with bin/fs certificates DIR"))
     if not fixes:
         return None

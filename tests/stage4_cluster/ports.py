@@ -1,6 +1,6 @@
 """Ports for test clusters, so that tests can run in parallel on one machine.
 
-A range that starts at port p consists of p..p+9, and the same plus 100, 200 and 1000, which are the ports that
+A range that starts at port p consists of p..p+9, and the same plus 100, 200, 300 and 1000: the ports that
 ``bin/start_cluster`` uses. Each range has a lock file. The system releases its lock when the process ends, even if the
 process is killed. All ports are below those that Linux assigns to outgoing connections, so a server that is down
 doesn't lose its port to one of these.
@@ -19,11 +19,11 @@ from typing import Final
 import attrs
 
 WIDTH: Final = 10
-_OFFSETS: Final = (0, 100, 200, 1000)
+_OFFSETS: Final = (0, 100, 200, 300, 1000)
 _FIRST_PORTS: Final = tuple(
     thousands + hundreds + tens
     for thousands in range(10_000, 30_000, 2000)
-    for hundreds in range(0, 900, 300)
+    for hundreds in (0, 400)
     for tens in range(0, 100, WIDTH)
 )
 _PLACE: Final = Path(tempfile.gettempdir()) / f"quintet-test-ports-{os.getuid()}"

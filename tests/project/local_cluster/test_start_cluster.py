@@ -97,7 +97,7 @@ def test_a_ready_cluster_accepts_connections_on_all_ports_and_has_its_files_in_p
     first = cluster.config.servers[0].client.port
     for position, server in enumerate(cluster.config.servers):
         ports = {key: address.port - first - position for key, address in server.addresses.items()}
-        assert ports == {"client": 0, "http": 100, "peer": 1000, "memcached": 200}
+        assert ports == {"client": 0, "http": 100, "peer": 1000, "memcached": 200, "s3": 300}
         for address in server.addresses.values():
             socket.create_connection((address.host, address.port), timeout=10).close()
         assert is_running(cluster.pid(server.server_id))
