@@ -1,18 +1,114 @@
-"""The application of the S3 port."""
+"""The S3 application: authenticates a request, runs its handler, and turns every failure into an error document."""
 
 from __future__ import annotations
 
+import logging
+from collections.abc import Awaitable, Callable
+from typing import Final
+
+import attrs
+
+from fileserver.client.errors import ClientError, DeniedError
 from fileserver.config import ClusterConfig
 from fileserver.gateway.line_client import Connect
-from fileserver.gateway.s3.connection import error_response
-from fileserver.gateway.s3.errors import S3Error
+from fileserver.gateway.s3.authentication import Authenticator
+from fileserver.gateway.s3.call import Location, S3Call, decoded
+from fileserver.gateway.s3.errors import S3Error, error_response, new_request_id, translated
 from fileserver.gateway.s3.messages import Application, Request, Response
+from fileserver.gateway.s3.metadata import header_value
+from fileserver.gateway.s3.routing import handler_for
+from fileserver.model.errors import Reason
+
+_logger: Final = logging.getLogger(__name__)
+_REPLAYED_BYTES_MAX: Final = 1 << 20
+_SIGNATURE_PARAMETERS: Final = frozenset(
+    f"x-amz-{each}" for each in ("algorithm", "credential", "date", "expires", "signedheaders", "signature")
+)
 
 
 def make_application(config: ClusterConfig, connect: Connect) -> Application:
-    """Make the application that serves S3 for one server. ``connect`` opens private connections to it."""
+    """Return the application of the S3 port. ``connect`` opens private connections to this server."""
+    authenticator = Authenticator(config, connect)
 
-    async def answer(request: Request) -> Response:
-        return error_response(S3Error("NotImplemented", f"{request.method} isn't supported"))
+    async def execute(request: Request, *, fresh: bool) -> Response:
+        sender = await authenticator.authenticate(request, fresh=fresh)
+        query = _parse_query(request.raw_query) if request.raw_query else {}
+        if query:
+            request = _with_query_headers(request, query)
+        call = S3Call(request, sender, config, Location.parse(request.raw_path), query)
+        return await handler_for(call)(call)
 
-    return answer
+    async def execute_with_current_rights(request: Request) -> Response:
+        """Repeat a request that is denied, since the cached credentials may be outdated. It has changed nothing."""
+        body = None
+        if request.method in ("PUT", "POST"):
+            if not _is_small(request):
+                return await execute(request, fresh=True)
+            body = _RecordedBody(request.receive)
+            request.receive = body.receive
+        try:
+            return await execute(request, fresh=False)
+        except DeniedError:
+            if body is not None:
+                body.rewind()
+            return await execute(request, fresh=True)
+
+    async def application(request: Request) -> Response:
+        try:
+            response = await execute_with_current_rights(request)
+        except S3Error as error:
+            return error_response(error, request.raw_path)
+        except ClientError as error:
+            return error_response(translated(error), request.raw_path)
+        except Exception:
+            _logger.exception("an S3 request has failed")
+            bug = S3Error("InternalError", f"The outcome is unknown: {Reason.BUG.value}.")
+            return error_response(bug, request.raw_path)
+        response.headers["x-amz-request-id"] = new_request_id()
+        return response
+
+    return application
+
+
+class _RecordedBody:
+    """A small body that can be received twice."""
+
+    __slots__ = ("_pieces", "_position", "_receive")
+
+    def __init__(self, receive: Callable[[], Awaitable[bytes]]) -> None:
+        self._receive: Final = receive
+        self._pieces: Final[list[bytes]] = []
+        self._position = 0
+
+    async def receive(self) -> bytes:
+        if self._position == len(self._pieces):
+            self._pieces.append(await self._receive())
+        self._position += 1
+        return self._pieces[self._position - 1]
+
+    def rewind(self) -> None:
+        self._position = 0
+
+
+def _is_small(request: Request) -> bool:
+    """Return whether the body is known to be small enough to keep a copy."""
+    try:
+        size_bytes = int(request.headers.get("content-length", 0))
+    except ValueError:
+        return False
+    return size_bytes <= _REPLAYED_BYTES_MAX and "transfer-encoding" not in request.headers
+
+
+def _parse_query(raw_query: bytes) -> dict[str, str]:
+    pairs = (pair.partition(b"=") for pair in raw_query.replace(b"+", b" ").split(b"&") if pair)
+    return {decoded(name): decoded(value) for name, _, value in pairs}
+
+
+def _with_query_headers(request: Request, query: dict[str, str]) -> Request:
+    """Add the headers that a client has moved into the query of a presigned URL."""
+    moved = {
+        lower: header_value(value)
+        for name, value in query.items()
+        if (lower := name.lower()).startswith(("x-amz-", "if-")) and lower not in _SIGNATURE_PARAMETERS
+    }
+    return attrs.evolve(request, headers=request.headers | moved) if moved else request

@@ -21,8 +21,7 @@ from fileserver.frontends.listeners import other_machine
 from fileserver.frontends.tls_acceptor import user_of
 from fileserver.gateway.http_connection import HEAD_BYTES_MAX, LINGER_SECONDS, WAITING_MAX, limit_unread
 from fileserver.gateway.metrics import RequestCounts
-from fileserver.gateway.s3 import xml
-from fileserver.gateway.s3.errors import S3Error
+from fileserver.gateway.s3.errors import S3Error, error_response
 from fileserver.gateway.s3.messages import Application, Request, Response
 from fileserver.server.http.limits import REQUEST_SECONDS, UNAUTHENTICATED_BYTES_MAX, ConnectionLimits
 from fileserver.server.monitoring.probes import is_other_protocol
@@ -426,13 +425,6 @@ class Connection(asyncio.Protocol):
         with suppress(TimeoutError):
             while not self._has_eof and monotonic() < end:
                 await asyncio.wait_for(self._change(), LINGER_SECONDS)
-
-
-def error_response(error: S3Error) -> Response:
-    """Return the document for an error that is found before the application sees the request."""
-    fields = {"Code": error.code, "Message": error.message, **error.fields}
-    body = xml.document("Error", *(xml.field(name, value) for name, value in fields.items()), has_namespace=False)
-    return Response(error.status, {"Content-Type": "application/xml", **error.headers}, body)
 
 
 def _headers_of(fields: list[tuple[bytes, bytes]]) -> dict[str, str]:

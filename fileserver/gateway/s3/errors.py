@@ -2,8 +2,15 @@
 
 from __future__ import annotations
 
+import secrets
 from collections.abc import Mapping
+from itertools import count
 from typing import Final
+
+from fileserver.client.errors import BadRequestError, ClientError, DeniedError, NotAppliedError, UnsupportedError
+from fileserver.gateway.s3 import xml
+from fileserver.gateway.s3.messages import Response
+from fileserver.model.errors import Reason
 
 _CODES: Final = {
     400: """AuthorizationHeaderMalformed AuthorizationQueryParametersError BadDigest EntityTooLarge EntityTooSmall
@@ -22,6 +29,7 @@ _CODES: Final = {
     503: "ServiceUnavailable SlowDown",
 }
 STATUSES: Final = {code: status for status, codes in _CODES.items() for code in codes.split()}
+_REQUEST_NUMBERS: Final = count(secrets.randbits(63))
 
 
 class S3Error(Exception):
@@ -35,3 +43,44 @@ class S3Error(Exception):
         self.message: Final = message
         self.headers: Final = headers or {}
         self.fields: Final = fields
+
+
+def translated(error: ClientError) -> S3Error:
+    """Return the S3 error for an exception of the client. Only 500 leaves open whether a change was made."""
+    text = str(error)
+    match error:
+        case DeniedError():
+            return S3Error("AccessDenied", f"Access Denied: {text}")
+        case BadRequestError() if Reason.OVER_QUOTA.value in text:
+            return S3Error("QuotaExceeded", text)
+        case BadRequestError() if Reason.TOO_LARGE.value in text:
+            return S3Error("EntityTooLarge", text)
+        case BadRequestError() if isinstance(error, UnsupportedError) or "needs cluster version" in text:
+            return S3Error("NotImplemented", text)
+        case BadRequestError():
+            return S3Error("InvalidRequest", text)
+        case NotAppliedError():
+            code = "SlowDown" if ": busy: " in text else "ServiceUnavailable"
+            return S3Error(code, f"Nothing was changed: {text}", {"Retry-After": "1"})
+        case _:
+            return S3Error("InternalError", f"The outcome is unknown: {text}")
+
+
+def new_request_id() -> str:
+    """Return the value for a response's ``x-amz-request-id``."""
+    return f"{next(_REQUEST_NUMBERS):016X}"
+
+
+def error_response(error: S3Error, raw_path: bytes = b"") -> Response:
+    """Return the response that reports an error."""
+    request_id, resource = new_request_id(), raw_path.decode("utf-8", "replace") or None
+    fields = {
+        "Code": error.code,
+        "Message": error.message,
+        **error.fields,
+        "Resource": resource,
+        "RequestId": request_id,
+    }
+    body = xml.document("Error", *(xml.field(*each) for each in fields.items()), has_namespace=False)
+    headers = {"Content-Type": "application/xml", "x-amz-request-id": request_id, **error.headers}
+    return Response(error.status, headers, body)

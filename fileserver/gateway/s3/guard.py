@@ -12,8 +12,7 @@ from functools import lru_cache
 from typing import Final
 
 from fileserver.config import ClusterConfig
-from fileserver.gateway.s3.connection import error_response
-from fileserver.gateway.s3.errors import S3Error
+from fileserver.gateway.s3.errors import S3Error, error_response
 from fileserver.gateway.s3.messages import Application, Request, Response
 from fileserver.server.http.origins import Origins
 

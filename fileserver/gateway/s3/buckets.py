@@ -1,0 +1,135 @@
+"""Buckets: the folders at the top level. One exists if it has files, of which its marker ``bucket/`` can be one."""
+
+from __future__ import annotations
+
+import re
+from contextlib import suppress
+from typing import Final
+
+from fileserver.client.errors import DeniedError, NoSuchFileError, VersionError
+from fileserver.gateway.s3 import xml
+from fileserver.gateway.s3.call import OWNER, OWNER_ID, S3Call, number, xml_response
+from fileserver.gateway.s3.conditions import attempts
+from fileserver.gateway.s3.errors import S3Error
+from fileserver.gateway.s3.listings import key_in_token, list_page, token_for
+from fileserver.gateway.s3.messages import Response
+from fileserver.gateway.s3.metadata import xml_date
+from fileserver.model.commands import Cas, CheckPrefix, Delete
+from fileserver.model.names import name_of
+from fileserver.model.queries import ListFiles
+
+_REGION: Final = "us-east-1"
+_BUCKETS_MAX: Final = 10_000
+_is_bucket_name: Final = re.compile(r"(?!.*(\.\.|\.-|-\.))(?!(\d+\.){3}\d+$)[a-z0-9][a-z0-9.-]{1,61}[a-z0-9]").fullmatch
+_GRANTEE: Final = '<Grantee xmlns:xsi="http://www.w3.org/2001/XMLSchema-instance" xsi:type="CanonicalUser">'
+
+
+async def list_buckets(call: S3Call) -> Response:
+    """Answer ListBuckets with the folders in which the user may read something."""
+    query = call.query
+    prefix, after = query.get("prefix", ""), key_in_token(query.get("continuation-token", ""))
+    count = number("max-buckets", query.get("max-buckets", str(_BUCKETS_MAX)), 1, _BUCKETS_MAX)
+    folders: list[str] = []
+    is_truncated = "/" not in prefix
+    while is_truncated and len(folders) <= count:  # Files at the top level can fill whole pages.
+        page = await list_page(call, "", prefix, "/", after, _BUCKETS_MAX)
+        folders += [each for each in page.prefixes if each != "/"]
+        after, is_truncated = page.last, page.is_truncated
+    markers = await call.lookup_all([name_of(each.encode()) for each in folders[:count]])
+    buckets = (
+        xml.element(
+            "Bucket",
+            xml.field("Name", folder.removesuffix("/")),
+            xml.field(
+                "CreationDate", xml_date(0 if marker is None or isinstance(marker, DeniedError) else marker.modified_us)
+            ),
+        )
+        for folder, marker in zip(folders, markers, strict=False)
+    )
+    return xml_response(
+        "ListAllMyBucketsResult",
+        xml.element("Owner", OWNER),
+        xml.element("Buckets", *buckets),
+        xml.field("ContinuationToken", token_for(folders[count - 1]) if len(folders) > count else None),
+        xml.field("Prefix", query.get("prefix")),
+    )
+
+
+async def create_bucket(call: S3Call) -> Response:
+    """Answer CreateBucket. As at Amazon, creating one again is an error only if the request names a region."""
+    target = call.target
+    if not _is_bucket_name(target.bucket):
+        why = "The name of a bucket has 3 to 63 lower-case letters, digits, dots and hyphens."
+        raise S3Error("InvalidBucketName", why, BucketName=target.bucket)
+    configuration = await call.document("CreateBucketConfiguration")
+    settings = {} if configuration is None else {each.tag: each for each in configuration if len(each) or each.text}
+    region = settings.pop("LocationConstraint", None)
+    if settings:
+        raise S3Error("NotImplemented", f"A bucket can't have the setting {min(settings)}.")
+    try:
+        await call.commit(Cas(target.marker, b"", 0))
+    except VersionError:
+        if region is not None and region.text != _REGION:
+            raise S3Error("BucketAlreadyOwnedByYou", "The bucket exists already.", BucketName=target.bucket) from None
+    return Response(200, {"Location": f"/{target.bucket}"})
+
+
+async def head_bucket(call: S3Call) -> Response:
+    """Answer HeadBucket."""
+    await call.require_bucket(call.target)
+    return Response(200, {"x-amz-bucket-region": _REGION})
+
+
+async def delete_bucket(call: S3Call) -> Response:
+    """Answer DeleteBucket. A marker that somebody has written content to isn't deleted."""
+    target = call.target
+    for _ in attempts():
+        marker = await call.lookup(target.marker)
+        if marker is None:
+            if not await call.files(ListFiles(target.marker, limit=1)):
+                raise target.no_such_bucket()
+        elif not marker.size:
+            with suppress(NoSuchFileError, VersionError):
+                await call.commit(Delete(target.marker, marker.version), CheckPrefix(target.marker, has_files=False))
+                break
+        files = await call.files(ListFiles(target.marker, limit=2))
+        if any(name != target.marker or file.size for name, file in files):
+            raise S3Error("BucketNotEmpty", "The bucket you tried to delete is not empty", BucketName=target.bucket)
+    return Response(204)
+
+
+async def get_location(call: S3Call) -> Response:
+    """Answer GetBucketLocation with the default region."""
+    await call.require_bucket(call.target)
+    return xml_response("LocationConstraint")
+
+
+async def get_versioning(call: S3Call) -> Response:
+    """Answer GetBucketVersioning: it has never been enabled."""
+    await call.require_bucket(call.target)
+    return xml_response("VersioningConfiguration")
+
+
+async def get_acl(call: S3Call) -> Response:
+    """Answer GetBucketAcl or GetObjectAcl with the ACL ``private``."""
+    await _require_target(call)
+    grant = xml.element("Grant", f"{_GRANTEE}{OWNER}</Grantee>", xml.field("Permission", "FULL_CONTROL"))
+    return xml_response("AccessControlPolicy", xml.element("Owner", OWNER), xml.element("AccessControlList", grant))
+
+
+async def put_acl(call: S3Call) -> Response:
+    """Answer PutBucketAcl or PutObjectAcl, which can only confirm the ACL ``private``."""
+    policy = await call.document("AccessControlPolicy")
+    if policy is None:
+        is_private = "x-amz-acl" in call.request.headers  # Other values than private don't get here.
+    else:
+        grants = [(each.findtext("Grantee/ID"), each.findtext("Permission")) for each in policy.iter("Grant")]
+        is_private = grants == [(OWNER_ID, "FULL_CONTROL")]
+    if not is_private:
+        raise S3Error("NotImplemented", "The only ACL is private. Give permissions with bin/fs users instead.")
+    await _require_target(call)
+    return Response()
+
+
+async def _require_target(call: S3Call) -> None:
+    await (call.require_object(call.target) if call.target.key else call.require_bucket(call.target))

@@ -1,0 +1,172 @@
+"""An authenticated request with its bucket, key and parameters, and what every handler needs to execute one."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Iterable
+from typing import Final
+from urllib.parse import unquote_to_bytes
+from xml.etree.ElementTree import Element
+
+import attrs
+
+from fileserver.client.core.messages import Reply, expect
+from fileserver.client.errors import DeniedError, NoSuchFileError
+from fileserver.config import ClusterConfig
+from fileserver.gateway.s3 import xml
+from fileserver.gateway.s3.authentication import Sender
+from fileserver.gateway.s3.errors import S3Error
+from fileserver.gateway.s3.messages import Request, Response
+from fileserver.gateway.s3.payload import received
+from fileserver.model.answers import Details, FilePage
+from fileserver.model.commands import Command, Proposal
+from fileserver.model.files import PATH_BYTES_MAX, File, Name
+from fileserver.model.names import name_of
+from fileserver.model.queries import Info, ListFiles, Stat
+
+OWNER_ID: Final = "quintet"
+"""Files have no owners, so everything belongs to the cluster."""
+OWNER: Final = xml.field("ID", OWNER_ID) + xml.field("DisplayName", OWNER_ID)
+_DOCUMENT_BYTES_MAX: Final = 8 << 20
+"""Enough for 1,000 keys with every character escaped, or for 10,000 parts."""
+_NUMBER_MAX: Final = 2**31 - 1
+
+
+@attrs.define(slots=True, weakref_slot=False)
+class Location:
+    """A bucket, or a key in it."""
+
+    bucket: str
+    key: str
+    """Empty for the bucket itself."""
+    name: Name
+    """That of the file; for a bucket, that of its marker."""
+
+    @classmethod
+    def of(cls, bucket: str, key: str) -> Location:
+        """Return the location of a key. Raises S3Error if no file can have its path."""
+        path = f"{bucket}/{key}".encode()
+        if len(path) > PATH_BYTES_MAX:
+            if not key:
+                raise S3Error("InvalidBucketName", "The name of the bucket is too long.", BucketName=bucket)
+            why = f"The bucket, a slash and the key can have {PATH_BYTES_MAX} bytes together."
+            raise S3Error("KeyTooLongError", why, Size=len(path), MaxSizeAllowed=PATH_BYTES_MAX)
+        return cls(bucket, key, name_of(path))
+
+    @classmethod
+    def parse(cls, encoded: bytes) -> Location:
+        """Parse ``/bucket/key`` with percent-encoding. Raises S3Error."""
+        bucket, _, key = decoded(encoded).removeprefix("/").partition("/")
+        if key and not bucket:
+            raise S3Error("InvalidBucketName", "The name of the bucket is empty.", BucketName="")
+        return cls.of(bucket, key)
+
+    @property
+    def marker(self) -> Name:
+        """The name of the bucket's marker, which is also the prefix of its files."""
+        return self.name[: self.name.index(b"/") + 1]
+
+    def no_such_bucket(self) -> S3Error:
+        """Return the error for a missing bucket."""
+        return S3Error("NoSuchBucket", "The specified bucket does not exist", BucketName=self.bucket)
+
+    def no_such_key(self) -> S3Error:
+        """Return the error for a missing object."""
+        return S3Error("NoSuchKey", "The specified key does not exist.", Key=self.key)
+
+
+def decoded(encoded: bytes) -> str:
+    """Undo percent-encoding. Raises S3Error."""
+    try:
+        return unquote_to_bytes(encoded).decode()
+    except UnicodeDecodeError:
+        raise S3Error("InvalidURI", "The URI isn't percent-encoded UTF-8.") from None
+
+
+def invalid_argument(name: str, value: str, why: str) -> S3Error:
+    """Return the error for a bad parameter or header."""
+    return S3Error("InvalidArgument", why, ArgumentName=name, ArgumentValue=value)
+
+
+def number(name: str, text: str, least: int = 0, most: int = _NUMBER_MAX) -> int:
+    """Return the value of a parameter or header as a number. Raises S3Error."""
+    if not (text.isascii() and text.isdigit() and len(text) <= len(str(most)) and least <= int(text) <= most):
+        raise invalid_argument(name, text, f"{name} must be an integer between {least} and {most}.")
+    return int(text)
+
+
+def check_version_id(version_id: str | None) -> None:
+    """Raise S3Error for any version but the one that objects have in a bucket without versioning."""
+    if version_id is not None and version_id != "null":
+        raise invalid_argument("versionId", version_id, "Invalid version id specified")
+
+
+def xml_response(name: str, *children: str) -> Response:
+    """Return a successful response that consists of a document."""
+    return Response(200, {"Content-Type": "application/xml"}, xml.document(name, *children))
+
+
+@attrs.define(slots=True, weakref_slot=False)
+class S3Call:
+    """The argument of a handler. Its methods raise S3Error and the client's exceptions."""
+
+    request: Request
+    sender: Sender
+    config: ClusterConfig
+    target: Location
+    query: dict[str, str]
+
+    def commit(self, *commands: Command) -> Awaitable[Reply]:
+        """Execute commands as a transaction."""
+        return self.sender.session.call(Proposal(commands, is_transaction=True))
+
+    async def lookup(self, name: Name) -> File | None:
+        """Return a file without its content; None if it doesn't exist."""
+        try:
+            return expect(Details, await self.sender.session.call(Info(name))).file
+        except NoSuchFileError:
+            return None
+
+    async def lookup_all(self, names: Iterable[Name]) -> list[File | DeniedError | None]:
+        """Look up many files at a time, though not at one instant. Return the error for those that are forbidden."""
+
+        async def lookup(name: Name) -> File | DeniedError | None:
+            try:
+                return await self.lookup(name)
+            except DeniedError as error:
+                return error
+
+        return await asyncio.gather(*map(lookup, names))
+
+    async def require_object(self, location: Location) -> File:
+        """Return a file without its content. Raises NoSuchKey or NoSuchBucket."""
+        file = await self.lookup(location.name)
+        if file is None:
+            await self.require_bucket(location)
+            raise location.no_such_key()
+        return file
+
+    async def files(self, query: ListFiles) -> list[tuple[Name, File]]:
+        """Return a listing."""
+        pages = expect(list, await self.sender.session.call(query))
+        return [each for page in pages for each in expect(FilePage, page).files]
+
+    async def require_bucket(self, location: Location) -> None:
+        """Raise NoSuchBucket if the user can see that a bucket doesn't exist."""
+        if await self.files(ListFiles(location.marker, limit=1)):
+            return
+        try:
+            await self.sender.session.call(Stat(location.marker))
+        except NoSuchFileError:
+            raise location.no_such_bucket() from None
+        except DeniedError:
+            return  # The user may read only a part of the bucket, and that is empty.
+
+    async def document(self, root: str) -> Element | None:
+        """Receive the body as XML; None if it is empty."""
+        async with received(self.request, self.sender, _DOCUMENT_BYTES_MAX) as payload:
+            body = payload.read_all()
+        try:
+            return xml.parse(body, root) if body else None
+        except ValueError as error:
+            raise S3Error("MalformedXML", f"The XML is malformed: {error}.") from None

@@ -1,0 +1,191 @@
+"""ListObjects in both versions, and ListObjectVersions. Each page shows the bucket at one instant."""
+
+from __future__ import annotations
+
+import sys
+from base64 import b64decode, urlsafe_b64encode
+from typing import Final
+from urllib.parse import quote
+
+import attrs
+
+from fileserver.gateway.s3 import xml
+from fileserver.gateway.s3.call import OWNER, S3Call, check_version_id, invalid_argument, number, xml_response
+from fileserver.gateway.s3.messages import Response
+from fileserver.gateway.s3.metadata import checksum_type, checksums_of, etag_of, xml_date
+from fileserver.model.files import PATH_BYTES_MAX, File
+from fileserver.model.names import name_of, path_of, stem_of
+from fileserver.model.queries import ListFiles
+
+_KEYS_MAX: Final = 1000
+_EXTRA_FILES: Final = 2000
+"""How many more files to read for a delimiter other than a slash. If that isn't enough, the page is short."""
+_SURROGATES: Final = range(0xD800, 0xE000)
+
+
+@attrs.define(slots=True)
+class Page:
+    """The keys and common prefixes that follow a marker."""
+
+    objects: list[tuple[str, File]] = attrs.field(factory=list)
+    prefixes: list[str] = attrs.field(factory=list)
+    last: str = ""
+    """The marker for the next page."""
+    is_truncated: bool = False
+    has_seen_files: bool = False
+
+
+async def list_page(call: S3Call, folder: str, prefix: str, delimiter: str, after: str, count: int) -> Page:
+    """Return up to ``count`` entries after a marker. The keys are paths without ``folder``."""
+    page = Page(last=after)
+    whole_prefix, group = (folder + prefix).encode(), _common_prefix(after, prefix, delimiter)
+    start = max(prefix, after) if group is None else _after_all(group)
+    if start is None or len(whole_prefix) > PATH_BYTES_MAX:
+        return page
+    # What follows the longest possible path can't matter, and might not fit into a request.
+    first = (folder + start).encode()[: PATH_BYTES_MAX + 4].decode(errors="ignore").encode()
+    limit = count + 2 + (0 if delimiter in ("", "/") else _EXTRA_FILES)  # The marker itself, and one entry too many.
+    query = ListFiles(name_of(stem_of(whole_prefix)), name_of(first), limit, True, with_folders=delimiter == "/")
+    files = await call.files(query)
+    page.has_seen_files = bool(files)
+    for name, file in files:
+        key = path_of(name).decode("utf-8", "replace")[len(folder) :]
+        if not key.startswith(prefix):
+            return page
+        group = _common_prefix(key, prefix, delimiter)
+        if (group or key) <= page.last:
+            continue
+        if len(page.objects) + len(page.prefixes) == count:
+            page.is_truncated = count > 0
+            return page
+        page.last = group or key
+        if group is None:
+            page.objects.append((key, file))
+        else:
+            page.prefixes.append(group)
+    page.is_truncated = len(files) == limit
+    return page
+
+
+def _common_prefix(key: str, prefix: str, delimiter: str) -> str | None:
+    """Return the common prefix that stands for a key; None if it is listed by itself."""
+    at = key.find(delimiter, len(prefix)) if delimiter and key.startswith(prefix) else -1
+    return None if at < 0 else key[: at + len(delimiter)]
+
+
+def _after_all(prefix: str) -> str | None:
+    """Return the first key after all that have a prefix; None if there is none."""
+    if not (prefix := prefix.rstrip(chr(sys.maxunicode))):
+        return None
+    following = ord(prefix[-1]) + 1
+    return prefix[:-1] + chr(_SURROGATES.stop if following in _SURROGATES else following)
+
+
+def token_for(key: str) -> str:
+    """Return the continuation token for what follows a key. It works on every server."""
+    return urlsafe_b64encode(key.encode()).decode()
+
+
+def key_in_token(token: str) -> str:
+    """Return the key in a continuation token. Raises S3Error."""
+    try:
+        return b64decode(token, b"-_", validate=True).decode()
+    except ValueError:
+        raise invalid_argument("continuation-token", token, "The continuation token provided is incorrect") from None
+
+
+class _Listing:
+    """What the three kinds of listing have in common."""
+
+    def __init__(self, call: S3Call) -> None:
+        self._call: Final = call
+        self._prefix: Final = call.query.get("prefix", "")
+        self.delimiter: Final = call.query.get("delimiter", "")
+        self._max_keys: Final = number("max-keys", call.query.get("max-keys", str(_KEYS_MAX)))
+        self._encoding: Final = call.query.get("encoding-type")
+        if self._encoding is not None and self._encoding != "url":
+            raise invalid_argument("encoding-type", self._encoding, "Invalid Encoding Method specified in Request")
+
+    async def page(self, after: str) -> Page:
+        call, count = self._call, min(self._max_keys, _KEYS_MAX)
+        page = await list_page(call, f"{call.target.bucket}/", self._prefix, self.delimiter, after, count)
+        if not page.has_seen_files:
+            await call.require_bucket(call.target)
+        return page
+
+    def key_field(self, name: str, key: str | None) -> str:
+        return xml.field(name, quote(key) if key and self._encoding else key)
+
+    def response(self, root: str, page: Page, *fields: str, entry: str = "Contents", more: str = "") -> Response:
+        """Return the document, with ``fields`` at its top and ``more`` in the ``entry`` for each object."""
+        return xml_response(
+            root,
+            xml.field("Name", self._call.target.bucket),
+            self.key_field("Prefix", self._prefix),
+            *fields,
+            xml.field("MaxKeys", self._max_keys),
+            self.key_field("Delimiter", self.delimiter or None),
+            xml.field("EncodingType", self._encoding),
+            xml.field("IsTruncated", page.is_truncated),
+            *(xml.element(entry, self.key_field("Key", key), _description(file), more) for key, file in page.objects),
+            *(xml.element("CommonPrefixes", self.key_field("Prefix", each)) for each in page.prefixes),
+        )
+
+
+def _description(file: File) -> str:
+    checksums = checksums_of(file.attributes)
+    return (
+        f"<LastModified>{xml_date(file.modified_us)}</LastModified>{xml.field('ETag', etag_of(file))}"
+        + "".join(xml.field("ChecksumAlgorithm", each.upper()) for each in checksums)
+        + xml.field("ChecksumType", checksum_type(checksums))
+        + f"<Size>{file.size}</Size><StorageClass>STANDARD</StorageClass>"
+    )
+
+
+async def list_objects(call: S3Call) -> Response:
+    """Answer ListObjects or ListObjectsV2."""
+    list_type = call.query.get("list-type", "1")
+    if list_type == "2":
+        return await _list_objects_v2(call)
+    if list_type != "1":
+        raise invalid_argument("list-type", list_type, "list-type must be 2.")
+    listing, marker = _Listing(call), call.query.get("marker", "")
+    page = await listing.page(marker)
+    return listing.response(
+        "ListBucketResult",
+        page,
+        listing.key_field("Marker", marker),
+        listing.key_field("NextMarker", page.last if page.is_truncated and listing.delimiter else None),
+        more=xml.element("Owner", OWNER),
+    )
+
+
+async def _list_objects_v2(call: S3Call) -> Response:
+    listing, token, after = _Listing(call), call.query.get("continuation-token"), call.query.get("start-after")
+    page = await listing.page(key_in_token(token) if token else after or "")
+    return listing.response(
+        "ListBucketResult",
+        page,
+        listing.key_field("StartAfter", after),
+        xml.field("ContinuationToken", token),
+        xml.field("NextContinuationToken", token_for(page.last) if page.is_truncated else None),
+        xml.field("KeyCount", len(page.objects) + len(page.prefixes)),
+        more=xml.element("Owner", OWNER) if call.query.get("fetch-owner", "").lower() == "true" else "",
+    )
+
+
+async def list_versions(call: S3Call) -> Response:
+    """Answer ListObjectVersions: each object has the one version ``null``."""
+    listing, marker, version = _Listing(call), call.query.get("key-marker", ""), call.query.get("version-id-marker", "")
+    check_version_id(version or None)
+    page = await listing.page(marker)
+    return listing.response(
+        "ListVersionsResult",
+        page,
+        listing.key_field("KeyMarker", marker),
+        xml.field("VersionIdMarker", version),
+        listing.key_field("NextKeyMarker", page.last if page.is_truncated else None),
+        xml.field("NextVersionIdMarker", "null" if page.is_truncated else None),
+        entry="Version",
+        more=xml.field("VersionId", "null") + xml.field("IsLatest", True) + xml.element("Owner", OWNER),
+    )

@@ -1,0 +1,180 @@
+"""An object's headers, ETag, checksums and parts, as the attributes of its file.
+
+Content headers keep their names in lower case. User metadata loses its prefix, so that rclone and ``bin/fs put`` share
+``mtime`` and ``mode``, unless the rest is a name with another meaning. Whatever describes the content has a name that
+begins with ``checksum-``, so appending to the file removes it.
+"""
+
+from __future__ import annotations
+
+import re
+from base64 import b64encode
+from collections.abc import Iterable, Mapping
+from datetime import UTC, datetime
+from email.utils import formatdate
+from functools import lru_cache
+from itertools import groupby
+from typing import Final
+
+from fileserver.gateway.s3 import xml
+from fileserver.gateway.s3.checksums import ALGORITHMS
+from fileserver.gateway.s3.errors import S3Error
+from fileserver.model.files import CHECKSUM_PREFIX, FLAGS_ATTRIBUTE, MICROSECONDS, Attributes, File
+
+ETAG_ATTRIBUTE: Final = f"{CHECKSUM_PREFIX}etag"
+"""The ETag without its quotation marks."""
+PARTS_ATTRIBUTE: Final = f"{CHECKSUM_PREFIX}parts"
+"""The sizes of a multipart object's parts, as `format_parts` writes them."""
+PARTS_MAX: Final = 10_000
+_NAMES: Final = (
+    "Cache-Control",
+    "Content-Disposition",
+    "Content-Encoding",
+    "Content-Language",
+    "Content-Type",
+    "Expires",
+)
+CONTENT_HEADERS: Final = {name.lower(): name for name in _NAMES}
+_ALGORITHMS: Final = {f"{CHECKSUM_PREFIX}{each}": each for each in ALGORITHMS}
+_USER: Final = "x-amz-meta-"
+_RESERVED_PREFIXES: Final = (CHECKSUM_PREFIX, _USER)
+_RESERVED: Final = frozenset(("", FLAGS_ATTRIBUTE, *CONTENT_HEADERS))
+_RCLONE_MD5_HEADER: Final = f"{_USER}md5chksum"
+_RCLONE_MD5_ATTRIBUTE: Final = f"{CHECKSUM_PREFIX}md5chksum"
+_USER_BYTES_MAX: Final = 2048
+_HEADER_BYTES_MAX: Final = 6144
+"""For user metadata and content headers together. The rest of a file's attributes is for checksums and parts."""
+_is_token: Final = re.compile(r"[\w!#$%&'*+.^`|~-]+", re.ASCII).fullmatch
+_is_etag: Final = re.compile(r"[0-9a-f]{32}(-[0-9]{1,5})?").fullmatch
+_is_checksum: Final = re.compile(r"[A-Za-z0-9+/=]{8,44}(-[0-9]{1,5})?").fullmatch
+_match_run: Final = re.compile(r"([0-9]{1,15})(?:\*([0-9]{1,5}))?").fullmatch
+_has_control_character: Final = re.compile(r"[\x00-\x08\x0a-\x1f\x7f]").search
+
+
+def attributes_from(headers: Mapping[str, str]) -> dict[str, str]:
+    """Return the attributes for the content headers and user metadata of a request. Raises S3Error."""
+    attributes, user_bytes, size_bytes = {}, 0, 0
+    for name, value in headers.items():
+        if name in CONTENT_HEADERS:
+            key = name
+        elif name.startswith(_USER):
+            key = _user_attribute(name)
+            user_bytes += len(name) - len(_USER) + len(value)
+        else:
+            continue
+        text = attributes[key] = value if value.isascii() else _text_of(value)
+        size_bytes += len(key) + len(text.encode())
+    if user_bytes > _USER_BYTES_MAX or size_bytes > _HEADER_BYTES_MAX:
+        size, most = (user_bytes, _USER_BYTES_MAX) if user_bytes > _USER_BYTES_MAX else (size_bytes, _HEADER_BYTES_MAX)
+        raise S3Error("MetadataTooLarge", "The metadata headers are too large.", Size=size, MaxSizeAllowed=most)
+    if "aws-chunked" in attributes.get("content-encoding", ""):  # That describes the request, not the object.
+        codings = [each for each in attributes.pop("content-encoding").split(",") if each.strip() != "aws-chunked"]
+        if codings:
+            attributes["content-encoding"] = ",".join(codings).strip()
+    return attributes
+
+
+def _user_attribute(header: str) -> str:
+    if header == _RCLONE_MD5_HEADER:
+        return _RCLONE_MD5_ATTRIBUTE
+    key = header.removeprefix(_USER)
+    return header if key in _RESERVED or key.startswith(_RESERVED_PREFIXES) else key
+
+
+def _text_of(value: str) -> str:
+    try:
+        return value.encode("latin-1").decode()
+    except UnicodeError:
+        return value
+
+
+def header_value(text: str) -> str:
+    """Return text as UTF-8 in a header, or encoded as in RFC 2047 if it could end the header."""
+    if text.isascii() and text.isprintable():
+        return text
+    if _has_control_character(text):
+        return f"=?UTF-8?B?{b64encode(text.encode()).decode()}?="
+    return text.encode().decode("latin-1")
+
+
+def headers_for(attributes: Attributes) -> dict[str, str]:
+    """Return the content headers and user metadata of an object."""
+    headers = {"Content-Type": "binary/octet-stream"}
+    for key, text in attributes:
+        if key in CONTENT_HEADERS:
+            headers[CONTENT_HEADERS[key]] = header_value(text)
+        elif key == _RCLONE_MD5_ATTRIBUTE:
+            headers[_RCLONE_MD5_HEADER] = header_value(text)
+        elif not key.startswith(CHECKSUM_PREFIX) and key != FLAGS_ATTRIBUTE and _is_token(key):
+            headers[_USER + key.lower().removeprefix(_USER)] = header_value(text)
+    return headers
+
+
+def content_attributes(attributes: Attributes) -> dict[str, str]:
+    """Return the attributes that stay when an object's metadata is replaced."""
+    return {key: text for key, text in attributes if key.startswith(CHECKSUM_PREFIX) and key != _RCLONE_MD5_ATTRIBUTE}
+
+
+def etag_of(file: File) -> str:
+    """Return the ETag in quotation marks. One that is made from the version has a dash, which says "not an MD5"."""
+    for key, text in file.attributes:
+        if key == ETAG_ATTRIBUTE and _is_etag(text):
+            return f'"{text}"'
+    return f'"v{file.version}-1"'
+
+
+def checksums_of(attributes: Attributes) -> dict[str, str]:
+    """Return the checksums by algorithm, in lower case. One of the parts' checksums ends in a dash and their number."""
+    return {_ALGORITHMS[key]: text for key, text in attributes if key in _ALGORITHMS and _is_checksum(text)}
+
+
+def checksum_type(checksums: Mapping[str, str]) -> str | None:
+    """Return Amazon's word for what some checksums were computed from; None if there are none."""
+    if not checksums:
+        return None
+    return "COMPOSITE" if any("-" in each for each in checksums.values()) else "FULL_OBJECT"
+
+
+def checksum_headers(checksums: Mapping[str, str]) -> dict[str, str]:
+    """Return the headers that report checksums."""
+    headers = {f"x-amz-checksum-{algorithm}": text for algorithm, text in checksums.items()}
+    if kind := checksum_type(checksums):
+        headers["x-amz-checksum-type"] = kind
+    return headers
+
+
+def checksum_fields(checksums: Mapping[str, str]) -> str:
+    """Return the elements that report checksums."""
+    fields = (xml.field(f"Checksum{algorithm.upper()}", text) for algorithm, text in checksums.items())
+    return "".join(fields) + xml.field("ChecksumType", checksum_type(checksums))
+
+
+def format_parts(sizes: Iterable[int]) -> str:
+    """Return the sizes of parts with runs of equal ones abbreviated: ``5242880*3,17``."""
+    runs = ((size, len([*run])) for size, run in groupby(sizes))
+    return ",".join(f"{size}*{count}" if count > 1 else str(size) for size, count in runs)
+
+
+def parts_of(file: File) -> list[int]:
+    """Return the sizes of an object's parts; nothing unless its attributes have sizes that add up."""
+    sizes: list[int] = []
+    for run in dict(file.attributes).get(PARTS_ATTRIBUTE, "").split(","):
+        if (match := _match_run(run)) is None or len(sizes) + (count := int(match[2] or 1)) > PARTS_MAX:
+            return []
+        sizes += [int(match[1])] * count
+    return sizes if sum(sizes) == file.size else []
+
+
+@lru_cache(maxsize=1024)
+def _http_date(seconds: int) -> str:
+    return formatdate(seconds, usegmt=True)
+
+
+def http_date(date_us: int) -> str:
+    """Return a date for a header."""
+    return _http_date(date_us // MICROSECONDS)
+
+
+def xml_date(date_us: int) -> str:
+    """Return a date for a document. It has whole seconds, since clients compare it with the header."""
+    return f"{datetime.fromtimestamp(date_us // MICROSECONDS, UTC):%Y-%m-%dT%H:%M:%S}.000Z"

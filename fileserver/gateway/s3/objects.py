@@ -1,0 +1,148 @@
+"""PutObject and CopyObject, and an object's attributes and tags."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from contextlib import aclosing, suppress
+from itertools import islice
+from typing import Final
+
+from fileserver.client.core.messages import expect
+from fileserver.client.errors import ClientError, GoneError, NoSuchFileError
+from fileserver.gateway.s3 import checksums, metadata, xml
+from fileserver.gateway.s3.call import S3Call, invalid_argument, number, xml_response
+from fileserver.gateway.s3.conditions import Checks, copy_source, write_conditionally
+from fileserver.gateway.s3.downloads import stream
+from fileserver.gateway.s3.errors import S3Error
+from fileserver.gateway.s3.messages import Response
+from fileserver.gateway.s3.payload import received
+from fileserver.model.commands import Check, Copy, Write
+from fileserver.model.files import ATTRIBUTES_BYTES_MAX, CHECKSUM_PREFIX, File, Name, attributes_bytes, with_flags
+from fileserver.model.queries import ReadRange
+
+_DIRECTIVE: Final = "x-amz-metadata-directive"
+_WANTED: Final = "x-amz-object-attributes"
+_LISTED_PARTS_MAX: Final = 1000
+
+
+async def put_object(call: S3Call) -> Response:
+    """Answer PutObject."""
+    attributes = metadata.attributes_from(call.request.headers)
+    async with received(call.request, call.sender, call.config.max_file_bytes) as payload:
+        etag = attributes[metadata.ETAG_ATTRIBUTE] = payload.md5.hex()
+        headers = {"ETag": f'"{etag}"'}
+        if payload.checksum is not None:
+            algorithm, value = payload.checksum
+            attributes[CHECKSUM_PREFIX + algorithm] = value
+            headers |= metadata.checksum_headers({algorithm: value})
+        write = Write(call.target.name, b"", 0, tuple(sorted(attributes.items())))
+        await write_conditionally(call, lambda checks: payload.send(call.sender.session, write, checks))
+    return Response(200, headers)
+
+
+async def copy_object(call: S3Call) -> Response:
+    """Answer CopyObject. The copy shares the content of its source."""
+    target, headers = call.target, call.request.headers
+    directive = headers.get(_DIRECTIVE, "COPY").upper()
+    if directive not in ("COPY", "REPLACE"):
+        raise invalid_argument(_DIRECTIVE, headers[_DIRECTIVE], "The metadata directive must be COPY or REPLACE.")
+    replacement = metadata.attributes_from(headers) if directive == "REPLACE" else None
+    algorithm = checksums.algorithm_named(named) if (named := headers.get("x-amz-checksum-algorithm")) else None
+    if checksums.checksum_in(headers) is not None:
+        raise S3Error("NotImplemented", "A copy can't be verified with a checksum. Use x-amz-copy-source-if-match.")
+
+    async def copy(checks: Checks) -> File:
+        source, file = await copy_source(call)
+        if source == target and replacement is None and algorithm is None and "x-amz-storage-class" not in headers:
+            raise S3Error("InvalidRequest", f"To copy an object to itself, change its metadata: {_DIRECTIVE}: REPLACE.")
+        values = dict(with_flags(0, file.attributes))
+        if replacement is not None:
+            values = metadata.content_attributes(file.attributes) | replacement
+        if algorithm is not None:
+            for each in checksums.ALGORITHMS:
+                values.pop(CHECKSUM_PREFIX + each, None)
+            values[CHECKSUM_PREFIX + algorithm] = await _checksum(call, source.name, file, algorithm)
+        attributes = tuple(sorted(values.items()))
+        if attributes_bytes(attributes) > ATTRIBUTES_BYTES_MAX:
+            raise S3Error("MetadataTooLarge", "The metadata is too large.", MaxSizeAllowed=ATTRIBUTES_BYTES_MAX)
+        command = Copy(source.name, target.name, attributes, keeps_attributes=False)
+        version = expect(int, await call.commit(*checks, Check(source.name, file.version), command))
+        return file._replace(version=version, attributes=attributes, modified_us=time.time_ns() // 1000)
+
+    result = await write_conditionally(call, copy)
+    with suppress(ClientError):  # The copy has been made, and only its exact date is missing.
+        if (current := await call.lookup(target.name)) is not None and current.version == result.version:
+            result = current
+    return xml_response(
+        "CopyObjectResult",
+        xml.field("LastModified", metadata.xml_date(result.modified_us)),
+        xml.field("ETag", metadata.etag_of(result)),
+        metadata.checksum_fields(metadata.checksums_of(result.attributes)),
+    )
+
+
+async def _checksum(call: S3Call, name: Name, file: File, algorithm: str) -> str:
+    """Return a checksum of a file's whole content. Raises NoSuchFileError if that version can't be read any more."""
+    known = metadata.checksums_of(file.attributes).get(algorithm)
+    if known is not None and "-" not in known:
+        return known
+    checksum = checksums.ALGORITHMS[algorithm]()
+    try:
+        pieces = await stream(call, ReadRange(name, 0, file.size, file.version))
+    except GoneError as error:
+        raise NoSuchFileError from error
+    async with aclosing(pieces):
+        async for piece in pieces:
+            await asyncio.to_thread(checksum.update, piece)
+    return checksums.encode(checksum.digest())
+
+
+async def get_attributes(call: S3Call) -> Response:
+    """Answer GetObjectAttributes."""
+    file = await call.require_object(call.target)
+    stored = metadata.checksums_of(file.attributes)
+    known = {
+        "ETag": xml.field("ETag", metadata.etag_of(file).strip('"')),
+        "Checksum": xml.element("Checksum", metadata.checksum_fields(stored)) if stored else "",
+        "ObjectParts": _parts(call, metadata.parts_of(file)),
+        "StorageClass": xml.field("StorageClass", "STANDARD"),
+        "ObjectSize": xml.field("ObjectSize", file.size),
+    }
+    text = call.request.headers.get(_WANTED, "")
+    wanted = {each.strip() for each in text.split(",")}
+    if not wanted <= known.keys():
+        raise invalid_argument(_WANTED, text, f"{_WANTED} must name some of {', '.join(known)}.")
+    response = xml_response("GetObjectAttributesResponse", *(known[each] for each in known if each in wanted))
+    response.headers["Last-Modified"] = metadata.http_date(file.modified_us)
+    return response
+
+
+def _parts(call: S3Call, sizes: list[int]) -> str:
+    if not sizes:
+        return ""
+    headers = call.request.headers
+    after = number("x-amz-part-number-marker", headers.get("x-amz-part-number-marker", "0"))
+    count = min(number("x-amz-max-parts", headers.get("x-amz-max-parts", str(_LISTED_PARTS_MAX))), _LISTED_PARTS_MAX)
+    parts = [*islice(enumerate(sizes, 1), after, after + count)]
+    return xml.element(
+        "ObjectParts",
+        xml.field("PartsCount", len(sizes)),
+        xml.field("PartNumberMarker", after),
+        xml.field("NextPartNumberMarker", after + len(parts)),
+        xml.field("MaxParts", count),
+        xml.field("IsTruncated", after + len(parts) < len(sizes)),
+        *(xml.element("Part", xml.field("PartNumber", each), xml.field("Size", size)) for each, size in parts),
+    )
+
+
+async def get_tagging(call: S3Call) -> Response:
+    """Answer GetObjectTagging: no object has tags."""
+    await call.require_object(call.target)
+    return xml_response("Tagging", xml.element("TagSet"))
+
+
+async def delete_tagging(call: S3Call) -> Response:
+    """Answer DeleteObjectTagging, which has nothing to do."""
+    await call.require_object(call.target)
+    return Response(204)
