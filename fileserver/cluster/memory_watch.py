@@ -62,7 +62,8 @@ class MemoryWatch:
         while True:
             # Reading fails while too many files are open, for example.
             with suppress(OSError):
-                reserves = self.update(free.read(), store.bytes + store.files * FILE_BYTES)
+                entries = store.files + store.multipart.entries
+                reserves = self.update(free.read(), store.bytes + store.multipart.content_bytes + entries * FILE_BYTES)
             await trio.sleep(min(max(SECONDS_PER_RESERVE * reserves, CHECK_SECONDS_MIN), CHECK_SECONDS_MAX))
 
     def update(self, memory: Memory, files_bytes: int) -> float:

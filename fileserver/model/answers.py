@@ -14,6 +14,7 @@ import attrs
 from fileserver.model.contents import Content
 from fileserver.model.events import Event
 from fileserver.model.files import File, Name
+from fileserver.model.multipart import MultipartUpload
 from fileserver.model.quotas import Quota
 from fileserver.model.users import User
 from fileserver.model.values import value
@@ -78,6 +79,22 @@ class Entry:
 
 
 @value
+class UploadList:
+    """Multipart uploads by path and id, whose attributes and parts the client doesn't want."""
+
+    uploads: Sequence[MultipartUpload]
+    clock_us: int
+
+
+@value
+class PartList:
+    """A multipart upload with some of its parts in order of number, whose content the client doesn't want."""
+
+    upload: MultipartUpload
+    clock_us: int
+
+
+@value
 class Users:
     """Users, sorted by name. Their keys and the hashes of their tokens must not reach clients."""
 
@@ -121,7 +138,21 @@ class Progress:
 
 
 Answer: TypeAlias = (
-    Done | Contents | Excerpt | Metadata | Details | Files | Entry | Users | Key | Quotas | Status | Watching | Progress
+    Done
+    | Contents
+    | Excerpt
+    | Metadata
+    | Details
+    | Files
+    | Entry
+    | UploadList
+    | PartList
+    | Users
+    | Key
+    | Quotas
+    | Status
+    | Watching
+    | Progress
 )
 
 

@@ -169,6 +169,70 @@ class DeleteAll:
     name: Name
 
 
+# Multipart uploads (:mod:`fileserver.model.multipart`)
+
+
+@command(27, "upload-begin", since=2)
+class BeginUpload:
+    """Begin a multipart upload of a file."""
+
+    name: Name
+    upload: bytes
+    """An id that no unfinished upload of this file has."""
+    attributes: Attributes = ()
+
+
+@command(28, "upload-part", since=2)
+class PutPart:
+    """Add or replace a part. The result is the upload's revision."""
+
+    name: Name
+    upload: bytes
+    number: int
+    content: Content
+    size_max: int
+    attributes: Attributes = ()
+
+
+@command(29, "upload-copy", since=2)
+class CopyPart:
+    """Add or replace a part with some bytes of a file that has the required version. The result is as for `PutPart`."""
+
+    name: Name
+    if_version: int
+    start: int
+    length: int
+    target: Name
+    """The name of the upload."""
+    upload: bytes
+    number: int
+    size_max: int
+    attributes: Attributes = ()
+
+
+@command(30, "upload-complete", since=2, needs_memory=False)
+class CompleteUpload:
+    """Create or replace a file with some parts of its upload, and discard the others. The result is its version."""
+
+    name: Name
+    upload: bytes
+    revision: int
+    """None of the parts may be newer than this."""
+    content: Content
+    """The numbers of the parts in ascending order, separated by spaces."""
+    size_max: int
+    attributes: Attributes = ()
+    """If empty, the file gets those of the upload."""
+
+
+@command(31, "upload-abort", since=2, needs_memory=False)
+class AbortUpload:
+    """Discard an upload with its parts."""
+
+    name: Name
+    upload: bytes
+
+
 # For memcached's clients. A file's new flags are ``flags & keep_flags | add_flags``.
 
 
@@ -327,11 +391,26 @@ class DropUpload:
 
 
 TransactionCommand: TypeAlias = (
-    Write | Cas | Delete | Append | Touch | Check | CheckPrefix | Copy | Rename | RenameAll | DeleteAll
+    Write
+    | Cas
+    | Delete
+    | Append
+    | Touch
+    | Check
+    | CheckPrefix
+    | Copy
+    | Rename
+    | RenameAll
+    | DeleteAll
+    | BeginUpload
+    | CompleteUpload
 )
 """The commands that clients can combine in a transaction."""
 Command: TypeAlias = (
     TransactionCommand
+    | PutPart
+    | CopyPart
+    | AbortUpload
     | Extend
     | Prepend
     | Increment

@@ -12,7 +12,7 @@ Invariants
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from typing import Final, TypeAlias
 
 PART_BYTES: Final = 128 * 1024
@@ -76,6 +76,16 @@ def add_piece(pieces: list[bytes], piece: bytes) -> None:
         pieces[-1] += piece
     elif piece:
         pieces.append(piece)
+
+
+def join_all(contents: Iterable[Content]) -> Content:
+    """Return one content after the other, copying only pieces where two of them meet."""
+    pieces: list[bytes] = []
+    for content in contents:
+        first, *rest = pieces_of(content)
+        add_piece(pieces, first)
+        pieces += rest
+    return content_of(pieces)
 
 
 def join_contents(left: Content, right: Content) -> Content:

@@ -25,6 +25,12 @@ class Reason(Enum):
     TOO_MANY_PREFIXES = "a transaction can rename or delete at most {} prefixes"
     EMPTY_PREFIX = "the prefix is empty, which would affect all files: name a folder"
     PATH_TOO_LONG = "a new path would be longer than {} bytes: choose a shorter prefix"
+    NO_UPLOAD = "there is no such upload: it may have been completed or aborted, or have expired"
+    UPLOAD_EXISTS = "this file has an upload with this id: choose another one"
+    TOO_MANY_UPLOADS = "a transaction can begin or complete only one upload"
+    BAD_PART = "a part has a number from 1 to {}, and at most {} bytes of attributes"
+    BAD_PART_LIST = "list the numbers of one or more parts in ascending order, separated by spaces"
+    PART_CHANGED = "a part is missing, or is newer than that revision: list the parts again"
     NOT_A_NUMBER = "the file doesn't contain a number"
     NUMBER_PASSED = "this client has made its change number {} already; numbers must increase"
     CLIENT_UNKNOWN = "the cluster doesn't remember this client; go on under a new name, from number 1"
@@ -183,6 +189,7 @@ NOT_FOUND: Final = NotFound()
 DENIED: Final = Denied(Reason.NO_PERMISSION)
 TOO_LARGE: Final = Invalid(Reason.TOO_LARGE)
 OVER_QUOTA: Final = Invalid(Reason.OVER_QUOTA)
+NO_UPLOAD: Final = Invalid(Reason.NO_UPLOAD)
 UPLOAD_LOST: Final = NotApplied(Reason.UPLOAD_LOST)
 IMPORTING: Final = Busy(Reason.IMPORTING, retry_seconds=5)
 

@@ -61,6 +61,27 @@ class ReadEntry:
     version: int
 
 
+@value
+class ListUploads:
+    """Ask for an `UploadList` of the unfinished multipart uploads whose names start with a prefix."""
+
+    limit: int
+    prefix: Name = b""
+    start: Name = b""
+    after: bytes = b""
+    """Of the uploads with the name `start`, only those with higher ids are listed."""
+
+
+@value
+class ListParts:
+    """Ask for the `PartList` of a multipart upload."""
+
+    name: Name
+    upload: bytes
+    limit: int
+    after: int = 0
+
+
 # Users and the cluster
 
 
@@ -189,6 +210,8 @@ SimpleQuery: TypeAlias = (
     | Info
     | ReadMany
     | ReadEntry
+    | ListUploads
+    | ListParts
     | SignIn
     | ListUsers
     | GetKey

@@ -21,6 +21,7 @@ from fileserver.model.users import USER_BYTES_MAX
 _DIGITS_MAX: Final = 30
 _ANY: Final = b"*"
 _is_ascii_name: Final = re.compile(rb"[!-~]{1,%d}" % PATH_BYTES_MAX).fullmatch
+is_upload_id: Final = re.compile(rb"[-\w]{1,64}").fullmatch
 
 
 class LineError(ValueError):
@@ -62,6 +63,12 @@ def _client_name(word: bytes) -> bytes:
     if len(word) > USER_BYTES_MAX:
         raise LineError(f"the client's name is longer than {USER_BYTES_MAX} bytes")
     return _file_name(word)
+
+
+def _upload_id(word: bytes) -> bytes:
+    if not is_upload_id(word):
+        raise LineError("the id of an upload has up to 64 letters, digits, hyphens and underscores")
+    return word
 
 
 def _quota_prefix(word: bytes) -> bytes:
@@ -122,6 +129,9 @@ VERSION: Final = _number("the version")
 VERSION_OR_ANY: Final = _or_star(VERSION, ANY_VERSION)
 VERSION_OR_NOW: Final = _or_star(VERSION, None)
 COUNT: Final = _number("the first byte or the count")
+UPLOAD: Final = Field(_upload_id, _same)
+PART: Final = _number("the number of the part")
+REVISION: Final = _number("the revision")
 SERVER_ID: Final = _number("the id of the server")
 EXPTIME: Final = _number_between(0, MAX_EXPTIME_SECONDS, "the exptime is not a whole number of seconds")
 REQUEST_NUMBER: Final = _number_between(1, VERSION_MAX, "the number of the change is not a whole number")

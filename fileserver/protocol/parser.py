@@ -11,9 +11,20 @@ Telnet's options are skipped in request lines. Content is never changed.
 from __future__ import annotations
 
 import re
-from typing import Any, Final
+from typing import Any, Final, TypeAlias
 
-from fileserver.model.commands import Cas, Copy, ImportFile, Proposal, RequestId, Write
+from fileserver.model.commands import (
+    BeginUpload,
+    Cas,
+    CompleteUpload,
+    Copy,
+    CopyPart,
+    ImportFile,
+    Proposal,
+    PutPart,
+    RequestId,
+    Write,
+)
 from fileserver.model.contents import PART_BYTES, bytes_of
 from fileserver.model.files import MAX_FILE_BYTES_DEFAULT, flags_of, with_flags
 from fileserver.model.queries import Read
@@ -30,6 +41,7 @@ _CR: Final = b"\r"
 _CRLF: Final = b"\r\n"
 _LINE_BYTES_SEARCHED: Final = LINE_BYTES_MAX + len(_CRLF)
 _NO_CHANGE_FOLLOWS: Final = "attributes must be followed by write, cas or copy"
+_TakesAttributes: TypeAlias = Write | Cas | Copy | ImportFile | BeginUpload | PutPart | CopyPart | CompleteUpload
 _match_plain: Final = re.compile(
     rb"""(?:
         read[ ]([!-~]{1,1024})
@@ -234,7 +246,7 @@ def _with_details(request: Request, details: SetDetails | BadRequest) -> Request
     if isinstance(details, BadRequest):
         return details
     command = request.commands[0] if isinstance(request, Proposal) else None
-    if not isinstance(request, Proposal) or not isinstance(command, Write | Cas | Copy | ImportFile):
+    if not isinstance(request, Proposal) or not isinstance(command, _TakesAttributes):
         return BadRequest(_NO_CHANGE_FOLLOWS, False)
     try:
         attributes = with_flags(flags_of(command.attributes), parse_attributes(bytes_of(details.content)))

@@ -24,9 +24,11 @@ from fileserver.model.answers import (
     Key,
     Metadata,
     Part,
+    PartList,
     Progress,
     Quotas,
     Status,
+    UploadList,
     Users,
     Watching,
 )
@@ -49,6 +51,7 @@ from fileserver.model.errors import (
 )
 from fileserver.model.events import Event, EventKind
 from fileserver.model.files import MICROSECONDS, File, flags_of, remaining_seconds
+from fileserver.model.multipart import MultipartUpload
 from fileserver.model.queries import Dump, Log, StreamQuery
 from fileserver.model.users import TOKEN, User
 from fileserver.protocol.details import encode_attributes, encode_entry
@@ -132,8 +135,21 @@ def encode_answer(answer: Answer) -> bytes | Sequence[bytes]:
     return _with_content(b"CONTENTS %d %d %d\r\n" % (version, size, exptime), content)
 
 
-def _encode_other_answer(
-    answer: Done | Excerpt | Metadata | Details | Files | Entry | Users | Key | Quotas | Status | Watching | Progress,
+def _encode_other_answer(  # noqa: C901 - one case for each answer
+    answer: Done
+    | Excerpt
+    | Metadata
+    | Details
+    | Files
+    | Entry
+    | UploadList
+    | PartList
+    | Users
+    | Key
+    | Quotas
+    | Status
+    | Watching
+    | Progress,
 ) -> bytes | Sequence[bytes]:
     match answer:
         case Metadata(file, clock_us):
@@ -149,6 +165,15 @@ def _encode_other_answer(
         case Entry(event):
             line = b"ENTRY %d %b %d %b\r\n" % (event.version, EVENT_WORDS[event.kind], event.size, event.name)
             return _with_content(line, event.content)
+        case UploadList(uploads, clock_us):
+            return _sized(b"UPLOADS", [b"".join(_upload_line(upload, clock_us) + b"\n" for upload in uploads)])
+        case PartList(upload, clock_us):
+            lines = [b"%b %b\n" % (_upload_line(upload, clock_us), encode_attributes(upload.attributes))]
+            for number, (revision, size, modified_us, attributes, _) in upload.parts.items():
+                lines.append(
+                    b"%d %d %d @%d %b\n" % (number, revision, size, modified_us, encode_attributes(attributes))
+                )
+            return _sized(b"PARTS", [b"".join(lines)])
         case Users(users):
             return _sized(b"USERS", [*map(_user_lines, users)])
         case Key(credential, secret):
@@ -275,6 +300,11 @@ def _log_line(event: Event, now_us: int) -> bytes:
     version, kind, name, size, _, clock_us, client, _ = event
     age = max(now_us - clock_us, 0) // MICROSECONDS
     return b"%d %b %b %d %d %b\n" % (version, EVENT_WORDS[kind], name, size, age, client or NOBODY)
+
+
+def _upload_line(upload: MultipartUpload, clock_us: int) -> bytes:
+    exptime = remaining_seconds(upload.deadline_us, clock_us)
+    return b"%b %b %d %d %d @%d" % (upload.name, upload.id, upload.revision, upload.size, exptime, upload.began_us)
 
 
 def _user_lines(user: User) -> bytes:

@@ -41,9 +41,11 @@ from fileserver.model.answers import (
     Key,
     Metadata,
     Part,
+    PartList,
     Progress,
     Quotas,
     Status,
+    UploadList,
     Users,
     Watching,
 )
@@ -51,6 +53,7 @@ from fileserver.model.contents import PART_BYTES
 from fileserver.model.errors import Error
 from fileserver.model.events import Event
 from fileserver.model.files import MICROSECONDS, Attributes, File, Name, with_flags
+from fileserver.model.multipart import MultipartUpload, UploadedPart
 from fileserver.model.quotas import Quota
 from fileserver.model.users import LEVELS, REQUESTS, TOKEN, User
 from fileserver.model.values import value
@@ -362,6 +365,26 @@ def _quotas(_size: bytes, content: bytes) -> Quotas:
     return Quotas([Quota(prefix, *map(int, numbers)) for *numbers, prefix in rows])
 
 
+def _upload(
+    name: bytes, upload_id: bytes, revision: bytes, size: bytes, exptime: bytes, date: bytes, encoded: bytes
+) -> MultipartUpload:
+    deadline_us = int(exptime) * MICROSECONDS
+    return MultipartUpload(name, upload_id, int(revision), int(size), int(date), deadline_us, _attributes(encoded))
+
+
+def _uploads(_size: bytes, content: bytes) -> UploadList:
+    return UploadList([_upload(*row) for row in _UPLOAD.rows(content.removesuffix(b"\n"))] if content else [], 0)
+
+
+def _parts(_size: bytes, content: bytes) -> PartList:
+    first, _, lines = content.removesuffix(b"\n").partition(b"\n")
+    parts = {
+        int(number): UploadedPart(int(revision), int(size), int(date), _attributes(encoded))
+        for number, revision, size, date, encoded in (_PART.rows(lines) if lines else [])
+    }
+    return PartList(_upload(*_UPLOAD.fields(first))._replace(parts=parts), 0)
+
+
 def _users(_size: bytes, content: bytes) -> Users:
     rows_of: dict[bytes, list[list[bytes]]] = {}
     for name, *row in _SETTING.rows(content.removesuffix(b"\n")) if content else []:
@@ -391,6 +414,8 @@ _FORMS: Final = {
     b"USERS": _form(b"USERS <size>", _users),
     b"KEY": _form(b"KEY <n> <word>", lambda credential, secret: Key(int(credential), secret)),
     b"QUOTAS": _form(b"QUOTAS <size>", _quotas),
+    b"UPLOADS": _form(b"UPLOADS <size>", _uploads),
+    b"PARTS": _form(b"PARTS <size>", _parts),
     b"HELP": _form(b"HELP <size>", lambda _size, text: HelpText(text)),
 }
 _LISTINGS: Final[dict[bytes, Callable[[bytes], Part]]] = {b"LIST": _file_page, b"DIR": _entry_page, b"LOG": _event_page}
@@ -405,5 +430,7 @@ _CONTENTS_LINE: Final = _FORMS[b"CONTENTS"].with_line_end()
 _FILE_LINE: Final = _FILE.with_line_end()
 _LISTED_FILE: Final = _form(b"<word> <n> <n> <n>")
 _LOGGED_EVENT: Final = _form(b"<n> <kind> <word> <n> <n> <word>")
+_UPLOAD: Final = _form(b"<word> <word> <n> <n> <n> @<n>[ <json>]")
+_PART: Final = _form(b"<n> <n> <n> @<n> <json>")
 _QUOTA: Final = _form(b"<n> <n> <n> <n> <prefix>")
 _SETTING: Final = _form(b"<word> (?:(%b)[ <word>]|%b <n>|(%b)|%b)" % (b"|".join(LEVELS), REQUESTS, TOKEN, NO_SETTINGS))

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from functools import partial
+from itertools import islice
 from typing import Final, assert_never
 
 from fileserver.model.answers import (
@@ -16,14 +17,17 @@ from fileserver.model.answers import (
     Files,
     Key,
     Metadata,
+    PartList,
     Quotas,
     Status,
+    UploadList,
     Users,
 )
 from fileserver.model.contents import part_of
-from fileserver.model.errors import IMPORTING, NOT_FOUND, Error, Gone, Invalid, Reason
+from fileserver.model.errors import IMPORTING, NO_UPLOAD, NOT_FOUND, Error, Gone, Invalid, Reason
 from fileserver.model.events import Event
 from fileserver.model.files import Name
+from fileserver.model.multipart import LISTED_MAX
 from fileserver.model.queries import (
     AdminQuery,
     ChangeMembers,
@@ -31,7 +35,9 @@ from fileserver.model.queries import (
     GetKey,
     GetStatus,
     Info,
+    ListParts,
     ListQuotas,
+    ListUploads,
     ListUsers,
     MoveLeader,
     Read,
@@ -61,7 +67,7 @@ class Reader:
         self._may_stop: Final = may_stop
         self._status: Status | None = None
 
-    def answer(self, caller: Caller, query: SimpleQuery) -> Answer | Error | None:
+    def answer(self, caller: Caller, query: SimpleQuery) -> Answer | Error | None:  # noqa: C901 - a case for each
         """Answer a query whose barrier has passed.
 
         None means that it has to wait: the caller then gets ``synchronized`` and asks again, or gets ``failed``.
@@ -88,6 +94,10 @@ class Reader:
                 return Excerpt(file, found.clock_us, content, query.with_details)
             case ReadEntry():
                 return self._read_entry(caller, query.version)
+            case ListUploads():
+                return self._list_uploads(caller, query)
+            case ListParts():
+                return self._list_parts(caller, query)
             case SignIn():
                 return DONE if self._access.sign_in(caller, query) else None
             case ListUsers():
@@ -152,6 +162,26 @@ class Reader:
     def _wait_for_expiry(self, caller: Caller, deadline_us: int) -> None:
         """Wait until the store has removed a file. Only the log decides when it is gone, not this server's clock."""
         self._backend.wait_for_clock(deadline_us, partial(guarded, caller, _end_wait, caller))
+
+    # Multipart uploads
+
+    def _list_uploads(self, caller: Caller, query: ListUploads) -> UploadList | Error:
+        prefixes = self._access.rights(caller).readable(query.prefix)
+        if not prefixes:
+            return self._access.deny(caller, "uploads", query.prefix)
+        uploads = self._store.multipart.scan(prefixes, query.start, query.after)
+        return UploadList([*islice(uploads, min(query.limit, LISTED_MAX))], self._backend.clock_us())
+
+    def _list_parts(self, caller: Caller, query: ListParts) -> PartList | Error:
+        if not query.name.startswith(self._access.rights(caller).read):
+            return self._access.deny(caller, "parts", query.name)
+        upload = self._store.multipart.get(query.name, query.upload)
+        if upload is None:
+            return NO_UPLOAD
+        limit = min(query.limit, LISTED_MAX)
+        numbers = sorted(number for number in upload.parts if number > query.after)[:limit]
+        parts = {number: upload.parts[number] for number in numbers}
+        return PartList(upload._replace(parts=parts), self._backend.clock_us())
 
     # The history
 

@@ -17,11 +17,13 @@ from typing import TypeAlias
 
 from fileserver.model.commands import BY_PREFIX_FILES_MAX, PREFIXES_MAX
 from fileserver.model.contents import Content, join_contents, size_of
-from fileserver.model.errors import DENIED, IMPORTING, OVER_QUOTA, UPLOAD_LOST, Invalid, Reason
+from fileserver.model.errors import DENIED, IMPORTING, NO_UPLOAD, OVER_QUOTA, UPLOAD_LOST, Invalid, Reason
 from fileserver.model.events import EventKind
 from fileserver.model.files import Attributes, Exptime, File, Name, after_edit, deadline_after
+from fileserver.model.multipart import ABANDONED_SECONDS, MultipartUpload, UploadedPart
 from fileserver.model.users import Rights
 from fileserver.store.checkpoint import CheckpointState
+from fileserver.store.multipart_table import UploadChange, growth_of
 from fileserver.store.refused import Refused
 from fileserver.store.state import State
 from fileserver.store.uploads import Uploads
@@ -42,6 +44,7 @@ class Changes:
         "_selected",
         "_selections",
         "_state",
+        "_upload_change",
         "_version",
         "rights",
         "session",
@@ -57,6 +60,7 @@ class Changes:
         self._overlay: dict[Name, File | None] = {}
         self._selections = self._selected = 0
         self._effects: list[_Effect] = []
+        self._upload_change: UploadChange | None = None
 
     # Files
 
@@ -172,8 +176,11 @@ class Changes:
                 (name, (new.size if new else 0) - (old.size if old else 0), bool(new) - bool(old))
                 for _, name, old, new in self._effects
             ]
+            growth += growth_of(self._upload_change or (None, None))
             if not all(quota.allows(growth) for quota in table.quotas.values()):
                 raise Refused(OVER_QUOTA)
+        if self._upload_change is not None:
+            state.change_upload(self._upload_change)
         if self._version > state.version + 1 and history.transactions is not None:
             history.transactions.add(state.version + 1, self._version)
         for kind, name, old, new in self._effects:
@@ -189,6 +196,41 @@ class Changes:
                 elif kind is EventKind.APPEND:
                     history.add_append(name, new, old.size if old else 0, state.clock_us, self._client)
             state.version += kind is not None
+
+    # Multipart uploads. A proposal can change one, which bounds its work.
+
+    def open_upload(self, name: Name, upload_id: bytes) -> MultipartUpload:
+        """Return an upload of a file that the author may change."""
+        upload = self._find_upload(name, upload_id)
+        if upload is None:
+            raise Refused(NO_UPLOAD)
+        return upload
+
+    def begin_upload(self, name: Name, upload_id: bytes, attributes: Attributes) -> None:
+        """Add an upload without parts."""
+        if self._find_upload(name, upload_id) is not None:
+            raise Refused(Invalid(Reason.UPLOAD_EXISTS))
+        deadline_us = self.deadline_us(ABANDONED_SECONDS)
+        self._upload_change = None, MultipartUpload(name, upload_id, 0, 0, self._state.date_us, deadline_us, attributes)
+
+    def put_part(
+        self, upload: MultipartUpload, number: int, content: Content, attributes: Attributes
+    ) -> MultipartUpload:
+        """Add or replace a part of an open upload, and return the new upload."""
+        part = UploadedPart(upload.revision + 1, size_of(content), self._state.date_us, attributes, content)
+        new = upload.with_part(number, part)._replace(deadline_us=self.deadline_us(ABANDONED_SECONDS))
+        self._upload_change = upload, new
+        return new
+
+    def end_upload(self, upload: MultipartUpload) -> None:
+        """Remove an open upload."""
+        self._upload_change = upload, None
+
+    def _find_upload(self, name: Name, upload_id: bytes) -> MultipartUpload | None:
+        self._authorize(name, self.rights.write)
+        if self._upload_change is not None:
+            raise Refused(Invalid(Reason.TOO_MANY_UPLOADS))
+        return self._state.multipart.get(name, upload_id)
 
     # Everything else changes at once, so it has no place in a transaction.
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from itertools import islice
+from itertools import islice, pairwise
 from typing import Final, assert_never
 
 from fileserver.model.commands import (
@@ -11,14 +11,18 @@ from fileserver.model.commands import (
     EXPIRE_NOW,
     FLUSHED_AT_ONCE,
     KEEP_EXPTIME,
+    AbortUpload,
     Append,
     BeginImport,
+    BeginUpload,
     Cas,
     Check,
     Checkpoint,
     CheckPrefix,
     Command,
+    CompleteUpload,
     Copy,
+    CopyPart,
     Delete,
     DeleteAll,
     DropUpload,
@@ -29,6 +33,7 @@ from fileserver.model.commands import (
     ImportFile,
     Increment,
     Prepend,
+    PutPart,
     RemoveUser,
     Rename,
     RenameAll,
@@ -40,7 +45,7 @@ from fileserver.model.commands import (
     Touch,
     Write,
 )
-from fileserver.model.contents import Content, bytes_of, join_contents, size_of
+from fileserver.model.contents import Content, bytes_of, join_all, join_contents, part_of, size_of
 from fileserver.model.errors import IMPORTING, NOT_FOUND, TOO_LARGE, Invalid, Reason, WrongVersion
 from fileserver.model.files import (
     FLAGS_MAX,
@@ -49,10 +54,12 @@ from fileserver.model.files import (
     Exptime,
     File,
     after_edit,
+    attributes_bytes,
     deadline_after,
     flags_of,
     with_flags,
 )
+from fileserver.model.multipart import PART_ATTRIBUTES_BYTES_MAX, PARTS_MAX, MultipartUpload
 from fileserver.model.names import is_too_long
 from fileserver.model.settings import ClusterSettings
 from fileserver.model.versions import REAL_FILES_SINCE, RECENT_IMPORTS_SINCE
@@ -64,9 +71,10 @@ from fileserver.store.state import State
 
 _NUMBERS: Final = 1 << 64
 _match_number: Final = re.compile(rb"([+-]?[0-9]{1,20}) *").fullmatch
+_is_part_list: Final = re.compile(rb"[0-9]{1,5}(?: [0-9]{1,5}){0,%d}" % (PARTS_MAX - 1)).fullmatch
 
 
-def handle(command: Command, changes: Changes) -> int | File:  # noqa: C901 - one case for each command
+def handle(command: Command, changes: Changes) -> int | File:  # noqa: C901, PLR0915 - one case for each command
     """Execute a command and return its result. Raises Refused."""
     match command:
         case Cas():
@@ -98,6 +106,16 @@ def handle(command: Command, changes: Changes) -> int | File:  # noqa: C901 - on
             for name, _ in files:
                 changes.delete(name)
             return len(files)
+        case BeginUpload():
+            changes.begin_upload(command.name, command.upload, command.attributes)
+        case PutPart():
+            return _put_part(command, changes.open_upload(command.name, command.upload), command.content, changes)
+        case CopyPart():
+            return _copy_part(command, changes)
+        case CompleteUpload():
+            return _complete_upload(command, changes)
+        case AbortUpload():
+            changes.end_upload(changes.open_upload(command.name, command.upload))
         case StagePiece():
             changes.uploads.add(changes.session, command.upload, command.content)
         case DropUpload():
@@ -120,7 +138,7 @@ def handle(command: Command, changes: Changes) -> int | File:  # noqa: C901 - on
         case SetKey():
             changes.users.set_key(changes.rights, command.name, bytes_of(command.content))
         case SetQuota():
-            changes.administer().table.set_quota(command.name, max(command.bytes_max, 0), max(command.files_max, 0))
+            changes.administer().set_quota(command.name, max(command.bytes_max, 0), max(command.files_max, 0))
         case BeginImport():
             return _begin_import(command, changes.administer())
         case ImportFile():
@@ -209,6 +227,41 @@ def _rename_all(command: RenameAll, changes: Changes) -> int:
             if name not in targets:
                 changes.delete(name)
     return len(files)
+
+
+# Multipart uploads
+
+
+def _put_part(command: PutPart | CopyPart, upload: MultipartUpload, content: Content, changes: Changes) -> int:
+    if not 0 < command.number <= PARTS_MAX or attributes_bytes(command.attributes) > PART_ATTRIBUTES_BYTES_MAX:
+        raise Refused(Invalid(Reason.BAD_PART, (PARTS_MAX, PART_ATTRIBUTES_BYTES_MAX)))
+    upload = changes.put_part(upload, command.number, content, command.attributes)
+    if upload.size > 2 * command.size_max:  # Not all parts have to be used, but a hopeless upload should fail early.
+        raise Refused(TOO_LARGE)
+    return upload.revision
+
+
+def _copy_part(command: CopyPart, changes: Changes) -> int:
+    source = changes.read(command.name)
+    upload = changes.open_upload(command.target, command.upload)
+    content = _require_version(source, command.if_version).content
+    return _put_part(command, upload, part_of(content, command.start, command.start + command.length), changes)
+
+
+def _complete_upload(command: CompleteUpload, changes: Changes) -> int:
+    upload = changes.open_upload(command.name, command.upload)
+    changes.end_upload(upload)
+    listed = bytes_of(command.content)
+    numbers = [*map(int, listed.split())] if _is_part_list(listed) else []
+    if not numbers or any(left >= right for left, right in pairwise(numbers)):
+        raise Refused(Invalid(Reason.BAD_PART_LIST))
+    parts = [part for part in map(upload.parts.get, numbers) if part and part.revision <= command.revision]
+    if len(parts) < len(numbers):
+        raise Refused(Invalid(Reason.PART_CHANGED))
+    if sum(part.size for part in parts) > command.size_max:
+        raise Refused(TOO_LARGE)
+    content = join_all(part.content for part in parts)
+    return changes.put(command.name, content, 0, command.attributes or upload.attributes).version
 
 
 # memcached
@@ -315,7 +368,7 @@ def _end_import(command: EndImport, state: State) -> None:
     if settings.users:
         state.users.replace_all(settings.users)
     for quota in settings.quotas:
-        state.table.set_quota(quota.prefix, quota.bytes_max, quota.files_max)
+        state.set_quota(quota.prefix, quota.bytes_max, quota.files_max)
     state.unfinished_import = None
 
 
@@ -326,7 +379,7 @@ def _checkpoint(command: Checkpoint, state: State) -> None:
     summary = f"{state.version} {state.clock_us} {table.digest:x} {state.users.digest:x} {sorted(table.limits())}"
     covers_details = state.cluster_version >= REAL_FILES_SINCE
     if covers_details:
-        summary += f" {state.first_date_us} {state.date_us}"
+        summary += f" {state.first_date_us} {state.date_us} {state.multipart.digest:x}"
     state.checkpoint = CheckpointState(command.name, summary.encode(), table.view((b"",), b""), covers_details)
 
 

@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import attrs
 
+from fileserver.model.files import Name
 from fileserver.store.checkpoint import CheckpointState
 from fileserver.store.clients import ClientTable
 from fileserver.store.file_table import FileTable
 from fileserver.store.history import History
 from fileserver.store.imports import Import
+from fileserver.store.multipart_table import MultipartTable, UploadChange, growth_of
 from fileserver.store.uploads import Uploads
 from fileserver.store.users import UserTable
 
@@ -28,6 +30,7 @@ class State:
     """The first date that a batch had. It stands for the dates of older files."""
     table: FileTable = attrs.field(factory=FileTable, init=False, repr=False)
     uploads: Uploads = attrs.field(factory=Uploads, init=False, repr=False)
+    multipart: MultipartTable = attrs.field(factory=MultipartTable, init=False, repr=False)
     clients: ClientTable = attrs.field(factory=ClientTable, init=False, repr=False)
     users: UserTable = attrs.field(factory=UserTable, init=False, repr=False)
     unfinished_import: Import | None = attrs.field(default=None, init=False)
@@ -36,3 +39,17 @@ class State:
     """Which commands may be used, and what they do (:mod:`fileserver.model.versions`). Not part of snapshots."""
     checkpoint: CheckpointState | None = attrs.field(default=None, init=False, repr=False)
     """The last checkpoint. Not part of snapshots."""
+
+    def set_quota(self, prefix: Name, bytes_max: int, files_max: int) -> None:
+        """Replace the limits for the files and multipart uploads with a prefix; without any, remove the quota."""
+        self.table.set_quota(prefix, bytes_max, files_max)
+        if quota := self.table.quotas.get(prefix):
+            for upload in self.multipart.scan((prefix,)):
+                quota.add(upload.name, upload.size, upload.files)
+
+    def change_upload(self, change: UploadChange) -> None:
+        """Add, replace or remove a multipart upload, and count that for the quotas."""
+        self.multipart.apply(change)
+        for growth in growth_of(change):
+            for quota in self.table.quotas.values():
+                quota.add(*growth)

@@ -15,7 +15,8 @@ Theory of operation
     The files are in a :class:`~fileserver.store.file_table.FileTable`, unfinished large contents in
     :class:`~fileserver.store.uploads.Uploads`, and what clients may send again in a
     :class:`~fileserver.store.clients.ClientTable`. Recent changes are in a :class:`~fileserver.store.history.History`.
-    A :class:`~fileserver.store.users.UserTable` says who may do what.
+    A :class:`~fileserver.store.users.UserTable` says who may do what, and a
+    :class:`~fileserver.store.multipart_table.MultipartTable` has the parts of files that clients are still uploading.
 
 Invariants
     Each write, cas, append, delete and expiry takes the next version, without gaps; nothing else takes one. No file has
@@ -81,6 +82,8 @@ class Store(State):
             self.clock_us = clock_us
             self._expire(self.table.count_due(clock_us))
             self._totals_before_expiry = None
+            while self.multipart.entries and (abandoned := self.multipart.first_due(clock_us)):
+                self.change_upload((abandoned, None))
             if self.history.next_trim_us() is not None:
                 self.history.trim(self.table.files, clock_us)
 
@@ -163,8 +166,11 @@ class Store(State):
         return self.table.quotas.values()
 
     def next_deadline_us(self) -> int | None:
-        """Return when the next file expires or replaced content goes, on the cluster clock; None if never."""
+        """Return when the next file or upload expires or replaced content goes, on the cluster clock; None if never."""
         deadline_us, trim_us = self.table.next_deadline_us(), self.history.next_trim_us()
+        if self.multipart.entries:
+            abandoned_us: int = self.multipart.deadlines[0][0]
+            deadline_us = min(abandoned_us, deadline_us or abandoned_us)
         return deadline_us if trim_us is None else min(trim_us, deadline_us or trim_us)
 
     def last_due_us(self, prefixes: tuple[Name, ...], clock_us: int) -> int:
@@ -192,6 +198,8 @@ class Store(State):
         text = f"{history} {self._totals_before_expiry or self._totals()}"
         for staged in self.uploads.staged():
             text += f" {staged.session}/{staged.upload}: {staged.size}"
+        if self.multipart.entries:
+            text += f" {self.multipart.digest:x}"
         if self.clients:
             text += f" {len(self.clients)} clients"
         if self.unfinished_import is not None:

@@ -12,8 +12,13 @@ from fileserver.cluster import machine
 from fileserver.cluster.machine import StoreMachine
 from fileserver.model import contents
 from fileserver.model.commands import (
+    AbortUpload,
+    BeginUpload,
     Checkpoint,
+    CheckPrefix,
+    CompleteUpload,
     Copy,
+    CopyPart,
     DeleteAll,
     Extend,
     Fetch,
@@ -21,6 +26,7 @@ from fileserver.model.commands import (
     Increment,
     Prepend,
     Proposal,
+    PutPart,
     RemoveUser,
     Rename,
     RenameAll,
@@ -86,6 +92,13 @@ BATCHES: Final[tuple[tuple[Proposal, ...], ...]] = (
     (*map(propose, (Extend(b"a", b"z", -1, 99, 3, 4), Prepend(b"a", b"y", -1, 99), Checkpoint(b"now"))),),
     (*map(propose, (Write(b"d/a%20b", b"x", 0, (("k", "v"),)), Copy(b"a", b"d/c"), Rename(b"d/c", b"e"))),),
     (*map(propose, (Copy(b"a", b"a/b", (("k", "v"),), False), RenameAll(b"a", b"b/"), DeleteAll(b"b/"))),),
+    (
+        *map(
+            propose, (BeginUpload(b"m", b"u"), PutPart(b"m", b"u", 1, b"x", 9), CompleteUpload(b"m", b"u", 1, b"1", 9))
+        ),
+    ),
+    (*map(propose, (BeginUpload(b"m", b"u"), CopyPart(b"a", -1, 1, 2, b"m", b"u", 1, 9, (("k", "v"),)))),),
+    (*map(propose, (BeginUpload(b"m", b"u"), CheckPrefix(b"m", False), AbortUpload(b"m", b"u"))),),
     (begin_import(b"backup", 9), import_file(b"old", 3, b"x", flags=1), end_import(b"backup", b"quota 1 2 a\n")),
 )
 

@@ -2,8 +2,8 @@
 
 Theory of operation
     :mod:`fileserver.store.formats.snapshot_chunks` describes the chunks. The header comes first, then the unfinished
-    uploads by session and number, the clients, the users, the quotas, the files in order of name with their
-    attributes, the history (:mod:`fileserver.store.formats.history_chunks`), and the end.
+    uploads by session and number, the multipart uploads, the clients, the users, the quotas, the files in order of name
+    with their attributes, the history (:mod:`fileserver.store.formats.history_chunks`), and the end.
 
     A chunk has at most :data:`CHUNK_BYTES_MAX` bytes and takes less than 1 ms, so a server can save, send or restore a
     large snapshot while it serves requests. Chunks have no checksums: the storage of snapshots adds them.
@@ -23,6 +23,7 @@ import cbor2
 
 from fileserver.model.contents import PART_BYTES, Content, content_of, size_of
 from fileserver.model.files import Attributes, File, with_flags
+from fileserver.model.multipart import MultipartUpload, UploadedPart
 from fileserver.model.versions import REAL_FILES_SINCE
 from fileserver.store.formats import legacy
 from fileserver.store.formats.columns import unpack_numbers
@@ -50,6 +51,8 @@ from fileserver.store.formats.snapshot_chunks import (
     HEADER,
     HISTORY,
     IN_PIECES,
+    MULTIPART,
+    PART,
     PIECES,
     QUOTAS,
     REPLACED,
@@ -66,6 +69,7 @@ from fileserver.store.formats.snapshot_chunks import (
     encode_clients,
     encode_files,
     load_users,
+    multipart_chunks,
     piece_chunks,
     quota_chunks,
     require_numbers,
@@ -93,7 +97,7 @@ class _Totals(NamedTuple):
 
     @classmethod
     def of(cls, state: State) -> _Totals:
-        table, uploads = state.table, len(state.uploads.staged())
+        table, uploads = state.table, len(state.uploads.staged()) + state.multipart.entries
         return cls(len(table.files), table.content_bytes, b"%x" % table.digest, uploads, len(state.clients))
 
 
@@ -104,6 +108,7 @@ class StoreSnapshot:
         unfinished = () if state.unfinished_import is None else attrs.astuple(state.unfinished_import)
         self._header = (HEADER, FORMAT, state.version, state.clock_us, *_Totals.of(state), *unfinished)
         self._uploads = state.uploads.staged()
+        self._multipart = state.multipart.copy()
         self._clients = state.clients.copy()
         self._users = state.users.copy()
         self._limits = state.table.limits()
@@ -133,6 +138,8 @@ class StoreSnapshot:
         for staged in self._uploads:
             yield from piece_chunks(staged.pieces, self._writer)
             yield cbor2.dumps((UPLOAD, staged.session, staged.upload, staged.size))
+        for upload in self._multipart:
+            yield from multipart_chunks(upload, self._writer)
         clients = iter(self._clients.items())
         while some := list(islice(clients, CLIENTS_PER_CHUNK)):
             yield encode_clients(some)
@@ -169,6 +176,13 @@ def _file_chunk(files: list[tuple[bytes, File]], writer: PieceWriter) -> bytes:
     return encode_files(names, versions, deadlines, writer.encode(contents), dates)
 
 
+def _attributes_in(pairs: list[Any]) -> Attributes:
+    attributes = tuple(map(tuple, pairs))
+    if not are_attributes(attributes):
+        raise BadSnapshot(f"an upload's attributes are invalid: {attributes!r:.50}")
+    return attributes
+
+
 @attrs.define(eq=False)
 class StoreRestore:
     """Restores a store. Pass all chunks of a snapshot to :meth:`feed`, in order, then call :meth:`finish`."""
@@ -185,6 +199,10 @@ class StoreRestore:
     _pieces: list[bytes] = attrs.field(factory=list, init=False, repr=False)
     """Pieces of the next file or upload."""
     _reader: PieceReader = attrs.field(factory=PieceReader, init=False, repr=False)
+    _multipart: MultipartUpload | None = attrs.field(default=None, init=False, repr=False)
+    """The upload whose parts are being read."""
+    _parts: dict[int, UploadedPart] = attrs.field(factory=dict, init=False, repr=False)
+    _parts_left: int = attrs.field(default=0, init=False)
     _last_name: bytes | None = attrs.field(default=None, init=False)
     _ended: bool = attrs.field(default=False, init=False)
 
@@ -224,7 +242,7 @@ class StoreRestore:
         state.history.trim(state.table.files, state.clock_us)
         state.table.finish_loading()
         for quota in self._quotas:
-            state.table.set_quota(*quota)
+            state.set_quota(*quota)
         self._replace(state)
 
     def _read_header(self, fields: list[Any]) -> None:
@@ -253,6 +271,31 @@ class StoreRestore:
         if set(map(type, fields)) != {int} or sum(map(len, self._pieces)) != size or self._state.table.files:
             raise BadSnapshot("an upload is incomplete or out of order")
         self._state.uploads.restore(StagedUpload(session, upload, tuple(self._take_pieces())))
+
+    def _read_multipart(self, fields: list[Any]) -> None:
+        name, upload_id, began_us, deadline_us, self._parts_left, *pairs = fields
+        require_numbers(began_us, deadline_us, self._parts_left)
+        if {type(name), type(upload_id)} != {bytes} or self._multipart or self._state.multipart.get(name, upload_id):
+            raise BadSnapshot("a multipart upload is invalid or out of order")
+        self._multipart = MultipartUpload(name, upload_id, 0, 0, began_us, deadline_us, _attributes_in(pairs))
+        self._add_if_complete(self._multipart)
+
+    def _read_part(self, fields: list[Any]) -> None:
+        number, revision, size, modified_us, *pairs = fields
+        require_numbers(number, revision, size, modified_us)
+        content = self._take_content()
+        if self._multipart is None or size_of(content) != size:
+            raise BadSnapshot("a part is incomplete or out of order")
+        self._parts[number] = UploadedPart(revision, size, modified_us, _attributes_in(pairs), content)
+        self._parts_left -= 1
+        self._add_if_complete(self._multipart)
+
+    def _add_if_complete(self, upload: MultipartUpload) -> None:
+        if not self._parts_left:
+            parts, self._parts, self._multipart = self._parts, {}, None
+            revision = max((part.revision for part in parts.values()), default=0)
+            size = sum(part.size for part in parts.values())
+            self._state.change_upload((None, upload._replace(revision=revision, size=size, parts=parts)))
 
     def _read_clients(self, fields: list[Any]) -> None:
         self._state.clients.restore(*decode_clients(fields))
@@ -360,6 +403,8 @@ class StoreRestore:
         HEADER: _read_header,
         PIECES: _read_pieces,
         UPLOAD: _read_upload,
+        MULTIPART: _read_multipart,
+        PART: _read_part,
         CLIENTS: _read_clients,
         USERS: _read_users,
         QUOTAS: _read_quotas,

@@ -8,6 +8,9 @@ Theory of operation
                     uploads, number of clients; during an import also the backup's name and the time it began
     ``PIECES``      pieces of long content; they belong to the next file or upload
     ``UPLOAD``      session, upload number, size; the content is in the pieces before it
+    ``MULTIPART``   name, id, date, deadline and number of parts of a multipart upload, and its ``[key, value]`` pairs
+    ``PART``        number, revision, size and date of its next part, and ``[key, value]`` pairs; the content is in the
+                    pieces before it. The header counts both kinds as uploads
     ``CLIENTS``     names (array), numbers and times of their last changes (columns), results (array)
     ``USERS``       the last credential, and for each user an array of name, credential and settings, which
                     the key's credential and the key follow if there is one
@@ -35,8 +38,9 @@ from typing import Any, Final, TypeAlias
 
 import cbor2
 
-from fileserver.model.contents import PART_BYTES
+from fileserver.model.contents import PART_BYTES, pieces_of
 from fileserver.model.files import SHORT_NAME_BYTES_MAX, File, attributes_bytes, flags_of
+from fileserver.model.multipart import MultipartUpload
 from fileserver.store.clients import LastChange
 from fileserver.store.formats.columns import pack_numbers, unpack_numbers
 from fileserver.store.formats.results import decode_result, encode_result
@@ -61,6 +65,8 @@ ATTRIBUTES: Final = 14
 SPANS: Final = 15
 DATE: Final = 16
 REPLACED: Final = 17
+MULTIPART: Final = 18
+PART: Final = 19
 IN_PIECES: Final = -1
 """Replaces the first content of a chunk if that is in the pieces before it."""
 
@@ -171,6 +177,15 @@ def piece_chunks(pieces: Sequence[bytes], writer: PieceWriter) -> Iterator[bytes
     """Encode the pieces of a content, two to a chunk."""
     for start in range(0, len(pieces), 2):
         yield cbor2.dumps((PIECES, *writer.encode(pieces[start : start + 2])))
+
+
+def multipart_chunks(upload: MultipartUpload, writer: PieceWriter) -> Iterator[bytes]:
+    """Encode a multipart upload with its parts."""
+    numbers = upload.began_us, upload.deadline_us, len(upload.parts)
+    yield cbor2.dumps((MULTIPART, upload.name, upload.id, *numbers, *upload.attributes))
+    for number, part in upload.parts.items():
+        yield from piece_chunks(pieces_of(part.content) if part.size else (), writer)
+        yield cbor2.dumps((PART, number, part.revision, part.size, part.modified_us, *part.attributes))
 
 
 def decode_chunk(chunk: bytes) -> tuple[int, list[Any]]:

@@ -8,6 +8,7 @@ from typing import Any, Final
 
 from fileserver.model.commands import BY_PREFIX_FILES_MAX, PREFIXES_MAX, TRANSACTION_COMMANDS_MAX
 from fileserver.model.files import ATTRIBUTES_BYTES_MAX, DATE_US_MAX
+from fileserver.model.multipart import PARTS_MAX
 from fileserver.model.users import SETTINGS_BYTES_MAX, hash_token
 from fileserver.protocol.details import JSON_BYTES_MAX
 from fileserver.protocol.grammar import RULES
@@ -46,6 +47,21 @@ _FIELDS: Final = {
     "many_prefixes": Field(
         (b"copy a/1 c/1\r\nrename c/1 c/2\r\nrename-all c/ d/\r\ndelete-all d/\r\n",),
         [b"rename-all b/ c/\r\n" * (PREFIXES_MAX + step) for step in (0, 1)],
+    ),
+    "upload": Field((b"one", b"two"), WORDS),
+    "part": Field((b"1", b"2"), (*NUMBERS, *around(PARTS_MAX))),
+    "revision": Field((b"100",), NUMBERS),
+    "parts_content": Field(
+        (b"1", b"1 2"),
+        (
+            *NUMBERS,
+            b"",
+            b"2 1",
+            b"1 1",
+            b"1  2",
+            b"1 " * 60_000,
+            b" ".join(b"%d" % (at + 1) for at in range(PARTS_MAX)),
+        ),
     ),
     "name": templates.NAME,
     "prefix": templates.PREFIX,
@@ -89,6 +105,7 @@ _CONTENTS: Final = {
     "change-user": "user_content",
     "import-end": "backup_content",
     "members": "members_content",
+    "upload-complete": "parts_content",
 }
 
 
@@ -134,6 +151,9 @@ def grammar(server: Mapping[str, Any]) -> Grammar:
         "write {name} 1\r\nx\r\nrename-all a/ {target}\r\ndir\r\n",
         "{many_files}rename-all many/ more/\r\ndelete-all more/\r\ndelete many/0\r\ndelete-all many/\r\n",
         "begin\r\n{many_prefixes}commit\r\n",
+        "upload-begin a/1 one\r\nupload-part a/1 one {part} {numbytes}\r\n{content}\r\nparts a/1 one {count}\r\n",
+        "upload-begin a/2 one\r\nupload-copy a/1 * {first} {count} a/2 one 1\r\nuploads {count} {prefix}\r\n",
+        "upload-begin c one\r\nupload-part c one 1 0\r\n\r\nupload-complete c one 99 {numbytes}\r\n{parts_content}\r\n",
         "checkpoint now\r\nstatus\r\ncompare now {other}\r\n",
     ]
     fields = {**_FIELDS, "members_content": _members(server)}

@@ -32,7 +32,8 @@ _NUMBERS = st.integers(0, VERSION_MAX)
 _ATTRIBUTES = st.dictionaries(st.text(min_size=1, max_size=3), st.text(max_size=3), max_size=3)
 _VALUES: dict[fields.Field, st.SearchStrategy[Any]] = {
     **dict.fromkeys((fields.NAME, fields.CLIENT, fields.WORD, fields.QUOTA_PREFIX), _NAMES),
-    **dict.fromkeys((fields.VERSION, fields.COUNT, fields.SERVER_ID), _NUMBERS),
+    **dict.fromkeys((fields.VERSION, fields.COUNT, fields.SERVER_ID, fields.PART, fields.REVISION), _NUMBERS),
+    fields.UPLOAD: st.sampled_from([b"a", b"0-_Z", b"x" * 64]),
     **dict.fromkeys((fields.EXPTIME, fields.QUOTA_LIMIT), st.integers(0, MAX_EXPTIME_SECONDS)),
     fields.USER_OR_ALL: _NAMES | st.just(b""),
     fields.VERSION_OR_ANY: _NUMBERS | st.just(commands.ANY_VERSION),
@@ -57,7 +58,7 @@ def requests(draw: st.DrawFn, rule: Rule) -> Request:
             values["keeps_attributes"] = False
     if rule.kind is commands.ImportFile:
         values["modified_us"] = draw(st.integers(0, DATE_US_MAX))
-    if rule.kind is commands.Append:
+    if hasattr(rule.kind, "size_max"):
         values["size_max"] = MAX_FILE_BYTES_DEFAULT
     if rule.kind is commands.EndImport:
         values["content"] = b"quota 1 2 p\n"

@@ -74,6 +74,8 @@ REQUESTS = {
     b"dir": b"dir other",
     b"dir-page": b"dir-page 5 a other",
     b"info-page": b"info-page 5 a other",
+    b"uploads": b"uploads 5 other",
+    b"parts": b"parts other id 5",
     b"export": b"export other",
     b"export-all": b"export-all",
     b"list": b"list other",
@@ -109,7 +111,14 @@ SINCE_VERSION_2 = {
     b"set-key": b"set-key root 0\r\n\r\n",
     b"check-some": b"check-some other",
     b"check-none": b"check-none others",
+    b"upload-begin": b"upload-begin other id",
     b"attributes": b'attributes 9\r\n{"a":"b"}\r\nwrite other 1\r\nx\r\n',
+}
+WITH_UPLOAD = {
+    b"upload-part": b"upload-part conf/a id 1 1\r\nx\r\n",
+    b"upload-copy": b"upload-copy other * 0 1 conf/b/c id 1",
+    b"upload-complete": b"upload-complete conf/a id 1 1\r\n1\r\n",
+    b"upload-abort": b"upload-abort conf/a id",
 }
 
 FOR_THE_GATEWAY = {
@@ -129,9 +138,8 @@ def test_not_even_admins_can_do_what_the_gateway_does(root: Client, command: byt
 
 
 def test_the_requests_below_are_all_there_are() -> None:
-    assert {*REQUESTS, *SINCE_VERSION_2, *OPEN_TO_ALL, *FOR_THE_GATEWAY, b"check", b"stop", b"members", b"quotas"} == {
-        *RULES
-    }
+    others = b"check", b"stop", b"members", b"quotas"
+    assert {*REQUESTS, *SINCE_VERSION_2, *WITH_UPLOAD, *OPEN_TO_ALL, *FOR_THE_GATEWAY, *others} == {*RULES}
 
 
 @pytest.mark.parametrize("command", REQUESTS)
@@ -152,6 +160,18 @@ def test_both_names_need_a_permission(anna: Client, root: Client, command: bytes
     assert ask(anna, request).startswith(DENIED if is_upgraded else b"ERR_CMD_ERR this needs cluster version 2")
     assert root.backend.store.state_hash() == before
     assert ask(root, request).startswith(b"OK") == is_upgraded
+
+
+@pytest.mark.parametrize("root", [2], indirect=True)
+@pytest.mark.parametrize("command", WITH_UPLOAD)
+def test_an_upload_has_the_permissions_of_its_file(anna: Client, root: Client, command: bytes) -> None:
+    for name in (b"conf/a", b"conf/b/c", b"conf2"):
+        assert ask(root, b"upload-begin %b id\r\nupload-part %b id 1 0\r\n\r\n" % (name, name)) == b"OK\r\nOK 1\r\n"
+    before = root.backend.store.state_hash()
+    assert ask(anna, WITH_UPLOAD[command]) == DENIED
+    assert root.backend.store.state_hash() == before
+    assert [line.split()[0] for line in ask(anna, b"uploads 9").splitlines()[1:-1]] == [b"conf/a", b"conf/b/c"]
+    assert ask(root, WITH_UPLOAD[command]).startswith(b"OK")
 
 
 @pytest.mark.parametrize("root", [2], indirect=True)

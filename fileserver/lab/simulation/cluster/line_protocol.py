@@ -11,9 +11,11 @@ from fileserver.model.commands import (
     DECLARATIONS,
     KEEP_EXPTIME,
     Append,
+    BeginUpload,
     Cas,
     Check,
     CheckPrefix,
+    CompleteUpload,
     Copy,
     Delete,
     DeleteAll,
@@ -39,7 +41,7 @@ def _encode(what: Operation, once: bytes = b"") -> bytes:
     return _encode_request(what, once)
 
 
-def _encode_request(what: Operation, once: bytes) -> bytes:
+def _encode_request(what: Operation, once: bytes) -> bytes:  # noqa: C901 - one case for each request
     match what:
         case tuple():
             return b"\r\n".join((b"begin", *map(_encode, what), once + b"commit"))
@@ -62,6 +64,11 @@ def _encode_request(what: Operation, once: bytes) -> bytes:
             return b"%b%b %b %b" % (once, DECLARATIONS[type(what)].title.encode(), what.name, what.target)
         case DeleteAll():
             return b"%bdelete-all %b" % (once, what.name)
+        case BeginUpload():
+            return b"%bupload-begin %b %b" % (once, what.name, what.upload)
+        case CompleteUpload():
+            fields = once, what.name, what.upload, what.revision, len(bytes_in(what)), bytes_in(what)
+            return b"%bupload-complete %b %b %d %d\r\n%b" % fields
         case Read():
             return b"read %b" % what.name + (b" %d" % what.version if what.version else b"")
         case Stat() | Info():

@@ -1,0 +1,62 @@
+"""Multipart uploads: files that arrive in numbered parts, in any order and through any servers.
+
+An unfinished upload is no file and takes no version, so lists, logs, watches and backups don't have it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Final, NamedTuple
+
+from fileserver.model.contents import Content
+from fileserver.model.files import Attributes, Name
+
+PARTS_MAX: Final = 10_000
+"""The highest number of a part. The lowest is 1."""
+PART_ATTRIBUTES_BYTES_MAX: Final = 256
+"""Enough for two checksums. Attributes don't count for quotas."""
+ABANDONED_SECONDS: Final = 24 * 60 * 60
+"""An upload expires when it has had no new part for so long."""
+LISTED_MAX: Final = 1000
+"""The most uploads or parts in one answer."""
+_PARTS_PER_FILE: Final = 1000
+
+
+class UploadedPart(NamedTuple):
+    """One part of an upload."""
+
+    revision: int
+    """That of the upload when this part was added."""
+    size: int
+    modified_us: int
+    attributes: Attributes
+    content: Content = b""
+
+
+class MultipartUpload(NamedTuple):
+    """An unfinished upload at one moment. Later changes don't affect it."""
+
+    name: Name
+    """The file that it will become."""
+    id: bytes
+    """Chosen by the client. Tells apart the uploads with one name."""
+    revision: int
+    """How often a part was added or replaced."""
+    size: int
+    """Of all parts together."""
+    began_us: int
+    """In microseconds since 1970."""
+    deadline_us: int
+    attributes: Attributes = ()
+    parts: Mapping[int, UploadedPart] = {}
+    """By number."""
+
+    @property
+    def files(self) -> int:
+        """How many files it counts as for quotas. Even empty parts take memory."""
+        return 1 + len(self.parts) // _PARTS_PER_FILE
+
+    def with_part(self, number: int, part: UploadedPart) -> MultipartUpload:
+        """Return the upload with a part added or replaced."""
+        size = self.size + part.size - (self.parts[number].size if number in self.parts else 0)
+        return self._replace(revision=part.revision, size=size, parts={**self.parts, number: part})
