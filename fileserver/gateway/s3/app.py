@@ -6,8 +6,6 @@ import logging
 from collections.abc import Awaitable, Callable
 from typing import Final
 
-import attrs
-
 from fileserver.client.errors import ClientError, DeniedError
 from fileserver.config import ClusterConfig
 from fileserver.gateway.line_client import Connect
@@ -15,15 +13,11 @@ from fileserver.gateway.s3.authentication import Authenticator
 from fileserver.gateway.s3.call import Location, S3Call, decoded
 from fileserver.gateway.s3.errors import S3Error, error_response, new_request_id, translated
 from fileserver.gateway.s3.messages import Application, Request, Response
-from fileserver.gateway.s3.metadata import header_value
 from fileserver.gateway.s3.routing import handler_for
 from fileserver.model.errors import Reason
 
 _logger: Final = logging.getLogger(__name__)
 _REPLAYED_BYTES_MAX: Final = 1 << 20
-_SIGNATURE_PARAMETERS: Final = frozenset(
-    f"x-amz-{each}" for each in ("algorithm", "credential", "date", "expires", "signedheaders", "signature")
-)
 
 
 def make_application(config: ClusterConfig, connect: Connect) -> Application:
@@ -33,8 +27,6 @@ def make_application(config: ClusterConfig, connect: Connect) -> Application:
     async def execute(request: Request, *, fresh: bool) -> Response:
         sender = await authenticator.authenticate(request, fresh=fresh)
         query = _parse_query(request.raw_query) if request.raw_query else {}
-        if query:
-            request = _with_query_headers(request, query)
         call = S3Call(request, sender, config, Location.parse(request.raw_path), query)
         return await handler_for(call)(call)
 
@@ -102,13 +94,3 @@ def _is_small(request: Request) -> bool:
 def _parse_query(raw_query: bytes) -> dict[str, str]:
     pairs = (pair.partition(b"=") for pair in raw_query.replace(b"+", b" ").split(b"&") if pair)
     return {decoded(name): decoded(value) for name, _, value in pairs}
-
-
-def _with_query_headers(request: Request, query: dict[str, str]) -> Request:
-    """Add the headers that a client has moved into the query of a presigned URL."""
-    moved = {
-        lower: header_value(value)
-        for name, value in query.items()
-        if (lower := name.lower()).startswith(("x-amz-", "if-")) and lower not in _SIGNATURE_PARAMETERS
-    }
-    return attrs.evolve(request, headers=request.headers | moved) if moved else request

@@ -129,7 +129,7 @@ async def write_conditionally(call: S3Call, write: Callable[[Checks], Awaitable[
             if str(error).partition(": ")[2].encode() == target.marker:
                 raise target.no_such_bucket() from None
         except VersionError as error:
-            if conditions == _ONLY_IF_NEW and error.name.encode() == target.name and error.version:
+            if conditions == _ONLY_IF_NEW and error.name.encode() == target.name:
                 raise failed("If-None-Match") from None
     raise AssertionError("the last attempt raises an error")
 

@@ -133,5 +133,5 @@ def _subresources(call: S3Call) -> list[str]:
     """
     check_version_id(call.query.get("versionId"))
     if call.request.method in ("GET", "HEAD"):
-        return sorted(_SUBRESOURCES.intersection(call.query))
+        return sorted(name for name in call.query if name in _SUBRESOURCES or name.lower() in conditions.HEADERS)
     return sorted(name for name in call.query if not name.startswith(_HARMLESS_PARAMETERS))
