@@ -1,0 +1,425 @@
+"""S3's objects, buckets and listings, with boto3 and one real server."""
+
+import hashlib
+import http.client
+import itertools
+import random
+import urllib.request
+import zlib
+from base64 import b64encode
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
+from datetime import timedelta
+from functools import partial
+
+import boto3
+import pytest
+from botocore.config import Config
+from botocore.exceptions import ClientError
+
+from fileserver import testing
+from fileserver.client import Client
+
+FILE_BYTES_MAX = 24 << 20
+BUCKETS = (f"bucket-{number}" for number in itertools.count())
+
+
+def s3_client(cluster, user="any", secret="any"):
+    config = Config(retries={"total_max_attempts": 1}, max_pool_connections=16, proxies={})
+    url = f"http://{cluster.address(1, 's3')}"
+    keys = {"aws_access_key_id": user, "aws_secret_access_key": secret}
+    return boto3.client("s3", "us-east-1", endpoint_url=url, config=config, **keys)
+
+
+class Bucket:
+    """Calls boto3's methods with the name of a bucket."""
+
+    def __init__(self, s3, name):
+        self.s3, self.name = s3, name
+
+    def __getattr__(self, method):
+        return partial(getattr(self.s3, method), Bucket=self.name)
+
+    def put(self, key, body=b"", **more):
+        return self.put_object(Key=key, Body=body, **more)["ETag"]
+
+    def get(self, key, **more):
+        return self.get_object(Key=key, **more)["Body"].read()
+
+    def keys(self):
+        return [each["Key"] for each in self.list_objects_v2().get("Contents", ())]
+
+
+def error_of(method, *arguments, **keywords):
+    """Return the code of the error that a call raises; None if it succeeds."""
+    try:
+        method(*arguments, **keywords)
+    except ClientError as error:
+        return error.response["Error"]["Code"]
+    return None
+
+
+@pytest.fixture(scope="module")
+def cluster():
+    with testing.cluster(max_file_bytes=FILE_BYTES_MAX, history_bytes=1024) as running:
+        yield running
+
+
+@pytest.fixture(scope="module")
+def s3(cluster):
+    with closing(s3_client(cluster)) as client:
+        yield client
+
+
+@pytest.fixture
+def bucket(s3):
+    created = Bucket(s3, next(BUCKETS))
+    created.create_bucket()
+    return created
+
+
+@pytest.fixture
+def files(cluster):
+    with Client(cluster.servers) as client:
+        yield client
+
+
+def raw(cluster, method, path, headers=(), body=None):
+    """Return the status, headers and body of the response to an unsigned request."""
+    with closing(http.client.HTTPConnection(str(cluster.address(1, "s3")), timeout=60)) as connection:
+        connection.request(method, path, body, dict(headers))
+        response = connection.getresponse()
+        return response.status, response.headers, response.read()
+
+
+# Objects
+
+
+def test_an_object_keeps_its_content_and_headers(bucket, files):
+    headers = {"ContentType": "text/x-a", "CacheControl": "no-store", "ContentEncoding": "br", "ContentLanguage": "de"}
+    metadata = {"colour": "red", "mtime": "12.5", "content-type": "other", "checksum-etag": "0" * 32}
+    etag = bucket.put("a b/ü+%20", b"hello", Metadata=metadata, **headers)
+    assert etag == f'"{hashlib.md5(b"hello", usedforsecurity=False).hexdigest()}"'
+    for answer in (bucket.head_object(Key="a b/ü+%20"), bucket.get_object(Key="a b/ü+%20", VersionId="null")):
+        assert answer.items() >= {**headers, "Metadata": metadata, "ETag": etag, "ContentLength": 5}.items()
+    name = f"{bucket.name}/a%20b/ü+%2520"
+    assert files.read(name).content == b"hello"
+    assert files.info(name).attributes.items() >= {"mtime": "12.5", "content-type": "text/x-a"}.items()
+    overridden = bucket.get_object(Key="a b/ü+%20", ResponseContentType="a/b", ResponseContentDisposition="x\r\ny: z")
+    assert overridden["ContentType"] == "a/b"
+    assert "y" not in overridden["ResponseMetadata"]["HTTPHeaders"]
+
+
+def test_appending_drops_the_md5_and_the_checksum(bucket, files):
+    bucket.put("log", b"one", Metadata={"md5chksum": "old", "kept": "yes"})
+    assert bucket.head_object(Key="log", ChecksumMode="ENABLED")["ChecksumCRC32"]
+    files.append(f"{bucket.name}/log", b"two")
+    head = bucket.head_object(Key="log", ChecksumMode="ENABLED")
+    assert "-" in head["ETag"]
+    assert "ChecksumCRC32" not in head
+    assert head["Metadata"] == {"kept": "yes"}
+    assert bucket.get("log", IfMatch=head["ETag"]) == b"onetwo"
+
+
+def test_attributes_that_no_header_can_carry_do_no_harm(bucket, files):
+    odd = {"a b": "c", "line": "1\n2", "checksum-etag": "x\r\n", "checksum-crc32": "\n", "checksum-parts": "1*99999"}
+    files.write(f"{bucket.name}/odd", b"x", attributes=odd)
+    answer = bucket.get_object(Key="odd", ChecksumMode="ENABLED", PartNumber=1)
+    assert (answer["Body"].read(), answer["Metadata"]) == (b"x", {"line": "=?UTF-8?B?MQoy?="})
+
+
+def test_browsers_cannot_run_an_uploaded_page(cluster, bucket):
+    bucket.put("page.html", b"<script>alert(1)</script>", ContentType="text/html")
+    _, headers, _ = raw(cluster, "GET", f"/{bucket.name}/page.html")
+    with urllib.request.urlopen(f"{cluster.url()}/files/{bucket.name}/page.html") as response:
+        assert response.headers["Content-Type"].startswith("text/plain")
+        for each in (headers, response.headers):
+            assert each["Content-Security-Policy"].startswith("sandbox;")
+            assert each["X-Content-Type-Options"] == "nosniff"
+
+
+def test_ranges(bucket):
+    content = random.Random(1).randbytes(2_000_000)
+    bucket.put("k", content)
+    parts = {"0-0": slice(1), "5-": slice(5, None), "-7": slice(-7, None), "-9999999": slice(None)}
+    parts |= {"7-600000": slice(7, 600_001), "1999999-3000000": slice(-1, None), "-900000": slice(-900_000, None)}
+    for text, part in (parts | dict.fromkeys(("9-1", "0-1,3-4", "x"), slice(None))).items():
+        assert bucket.get("k", Range=f"bytes={text}") == content[part], text
+    assert bucket.head_object(Key="k", Range="bytes=2-4")["ContentRange"] == "bytes 2-4/2000000"
+    for text in ("2000000-", "-0", f"{10**25}-"):
+        assert error_of(bucket.get, "k", Range=f"bytes={text}") == "InvalidRange"
+
+
+def test_a_download_outlasts_the_replacement_of_its_object(bucket):
+    content = random.Random(2).randbytes(FILE_BYTES_MAX)
+    bucket.put("k", content)
+    body = bucket.get_object(Key="k")["Body"]
+    for _ in range(3):
+        bucket.put("k", bytes(2000))
+    assert body.read() == content
+
+
+def test_parts_and_attributes(bucket, files):
+    files.write(f"{bucket.name}/k", b"aabbc", attributes={"checksum-parts": "2*2,1", "checksum-etag": "a" * 32 + "-3"})
+    assert [bucket.get("k", PartNumber=each) for each in (1, 2, 3)] == [b"aa", b"bb", b"c"]
+    assert bucket.head_object(Key="k", PartNumber=1)["PartsCount"] == 3
+    assert error_of(bucket.get, "k", PartNumber=4) == "InvalidPartNumber"
+    wanted = ["ETag", "ObjectSize", "ObjectParts"]
+    answer = bucket.get_object_attributes(Key="k", ObjectAttributes=wanted, MaxParts=1, PartNumberMarker=1)
+    assert (answer["ETag"], answer["ObjectSize"]) == ("a" * 32 + "-3", 5)
+    assert answer["ObjectParts"].items() >= {"Parts": [{"PartNumber": 2, "Size": 2}], "IsTruncated": True}.items()
+    assert bucket.get_object_tagging(Key="k")["TagSet"] == []
+
+
+def test_errors_have_amazons_fields(cluster, bucket):
+    with pytest.raises(ClientError) as caught:
+        bucket.get("<missing>")
+    response = caught.value.response
+    assert response["Error"].items() >= {"Code": "NoSuchKey", "Key": "<missing>"}.items()
+    assert response["ResponseMetadata"]["RequestId"]
+    assert error_of(bucket.put, "k" * 1024) == "KeyTooLongError"
+    assert error_of(bucket.put, "k", Metadata={"a": "x" * 2048}) == "MetadataTooLarge"
+    assert error_of(bucket.get, "k", VersionId="3") == "InvalidArgument"
+    assert raw(cluster, "GET", f"/{bucket.name}/%ff")[0] == 400
+    assert raw(cluster, "PATCH", f"/{bucket.name}/k")[0] == 405
+    assert raw(cluster, "POST", f"/{bucket.name}?delete", body=b"<Delete>")[0] == 400
+
+
+def test_what_is_not_supported_is_refused(cluster, bucket):
+    bucket.put("k", b"kept", ACL="private", StorageClass="STANDARD")
+    for more in (
+        {"ACL": "public-read"},
+        {"ServerSideEncryption": "AES256"},
+        {"ObjectLockLegalHoldStatus": "ON"},
+        {"Tagging": "a=b"},
+        {"StorageClass": "GLACIER"},
+        {"WriteOffsetBytes": 4},
+        {"ExpectedBucketOwner": "1"},
+    ):
+        assert error_of(bucket.put, "k", **more) == "NotImplemented", more
+    assert error_of(bucket.put_bucket_versioning, VersioningConfiguration={"Status": "Enabled"}) == "NotImplemented"
+    assert error_of(bucket.get_bucket_policy) == "NotImplemented"
+    assert raw(cluster, "PUT", f"/{bucket.name}/k?invented", body=b"x")[0] == 501
+    assert raw(cluster, "DELETE", f"/{bucket.name}", {"If-Match": "*"})[0] == 501
+    assert raw(cluster, "GET", f"/{bucket.name}/k?x-id=GetObject&nocache=1")[2] == b"kept"
+    policy = bucket.get_object_acl(Key="k")
+    bucket.put_object_acl(Key="k", AccessControlPolicy={"Owner": policy["Owner"], "Grants": policy["Grants"]})
+
+
+# Conditions
+
+
+def test_conditional_reads(bucket):
+    etag = bucket.put("k", b"x")
+    date = bucket.head_object(Key="k")["LastModified"]
+    earlier = date - timedelta(seconds=1)
+    assert bucket.list_objects_v2()["Contents"][0]["LastModified"] == date
+    for conditions, expected in (
+        ({"IfMatch": f'"other", {etag}', "IfUnmodifiedSince": earlier}, None),
+        ({"IfMatch": '"other"'}, "PreconditionFailed"),
+        ({"IfUnmodifiedSince": earlier}, "PreconditionFailed"),
+        ({"IfUnmodifiedSince": date, "IfModifiedSince": earlier}, None),
+        ({"IfNoneMatch": etag, "IfModifiedSince": earlier}, "304"),
+        ({"IfNoneMatch": '"other"', "IfModifiedSince": date}, None),
+        ({"IfModifiedSince": date}, "304"),
+    ):
+        assert error_of(bucket.get, "k", **conditions) == expected, conditions
+        on_source = {f"CopySource{name}": value for name, value in conditions.items()}
+        copied = error_of(bucket.copy_object, Key="copy", CopySource=f"{bucket.name}/k", **on_source)
+        assert copied == (expected and "PreconditionFailed"), conditions
+
+
+def test_conditional_changes(bucket):
+    assert error_of(bucket.put, "k", IfMatch="*") == "NoSuchKey"
+    etag = bucket.put("k", b"1", IfNoneMatch="*")
+    copy = partial(bucket.copy_object, CopySource=f"{bucket.name}/other")
+    bucket.put("other", b"2")
+    for change in (bucket.put_object, copy):
+        assert error_of(change, Key="k", IfNoneMatch="*") == "PreconditionFailed"
+        assert error_of(change, Key="k", IfMatch='"other"') == "PreconditionFailed"
+    for condition in ({"IfMatch": '"other"'}, {"IfMatchSize": 2}, {"IfMatchLastModifiedTime": "2020-01-01"}):
+        assert error_of(bucket.delete_object, Key="k", **condition) == "PreconditionFailed"
+    assert bucket.get("k") == b"1"
+    etag = copy(Key="k", IfMatch=etag.strip('"'))["CopyObjectResult"]["ETag"]
+    bucket.delete_object(Key="k", IfMatch=etag, IfMatchSize=1)
+    assert error_of(bucket.delete_object, Key="k", IfMatch=etag) == "NoSuchKey"
+    assert error_of(bucket.delete_object, Key="k") is None
+
+
+def test_one_of_many_conditional_changes_wins(bucket):
+    with ThreadPoolExecutor(8) as pool:
+
+        def winners(change, **condition):
+            return [*pool.map(lambda i: error_of(change, i, **condition), range(8))].count(None)
+
+        assert winners(lambda i, **more: bucket.put("k", b"a%d" % i, **more), IfNoneMatch="*") == 1
+        etag = bucket.head_object(Key="k")["ETag"]
+        assert winners(lambda i, **more: bucket.put("k", b"b%d" % i, **more), IfMatch=etag) == 1
+        etag = bucket.put("k", b"same")
+        # The version moves, but the condition holds every time.
+        assert winners(lambda _, **more: bucket.put("k", b"same", **more), IfMatch=etag) == 8
+        assert winners(lambda _, **more: bucket.delete_object(Key="k", **more), IfMatch=etag) == 1
+
+
+def test_deleting_many(bucket):
+    etags = {key: bucket.put(key, b"x") for key in ("a", "b", " c&", "d")}
+    objects = [{"Key": "a", "ETag": etags["a"]}, {"Key": "b", "ETag": '"other"'}, {"Key": " c&", "VersionId": "null"}]
+    objects += [{"Key": "missing"}, {"Key": "d", "VersionId": "7"}, {"Key": " c&"}]
+    answer = bucket.delete_objects(Delete={"Objects": objects})
+    assert [each["Key"] for each in answer["Deleted"]] == ["a", " c&", "missing", " c&"]
+    assert {each["Key"]: each["Code"] for each in answer["Errors"]} == {
+        "b": "PreconditionFailed",
+        "d": "InvalidArgument",
+    }
+    many = [{"Key": key} for key in ("b", *map(str, range(999)))]
+    assert error_of(bucket.delete_objects, Delete={"Objects": [*many, {"Key": "d"}]}) == "MalformedXML"
+    assert "Deleted" not in bucket.delete_objects(Delete={"Objects": many, "Quiet": True})
+    assert bucket.keys() == ["d"]
+
+
+def test_copies(bucket):
+    content = bytes(700_000)
+    etag = bucket.put("a ü?", content, ContentType="a/b", Metadata={"old": "1"}, ChecksumAlgorithm="SHA1")
+    copy = partial(bucket.copy_object, CopySource={"Bucket": bucket.name, "Key": "a ü?", "VersionId": "null"})
+    result = copy(Key="copy", Metadata={"ignored": "1"}, ChecksumAlgorithm="CRC32")["CopyObjectResult"]
+    assert result["ChecksumCRC32"] == b64encode(zlib.crc32(content).to_bytes(4)).decode()
+    expected = {"ETag": etag, "ContentType": "a/b", "Metadata": {"old": "1"}, "LastModified": result["LastModified"]}
+    assert bucket.head_object(Key="copy").items() >= expected.items()
+    assert error_of(copy, Key="a ü?") == "InvalidRequest"
+    copy(Key="a ü?", MetadataDirective="REPLACE", Metadata={"new": "2"})
+    answer = bucket.get_object(Key="a ü?", ChecksumMode="ENABLED")
+    assert (answer["ETag"], answer["Metadata"], answer["Body"].read()) == (etag, {"new": "2"}, content)
+    assert answer["ChecksumSHA1"]
+    assert error_of(bucket.copy_object, Key="k", CopySource=f"{bucket.name}/missing") == "NoSuchKey"
+    assert error_of(copy, Bucket="missing", Key="k") == "NoSuchBucket"
+
+
+# Buckets and listings
+
+
+def test_the_life_of_a_bucket(s3, bucket, files):
+    assert bucket.keys() == []
+    assert bucket.get_bucket_location()["LocationConstraint"] is None
+    assert "Status" not in bucket.get_bucket_versioning()
+    bucket.put("k")
+    bucket.create_bucket()
+    in_region = {"LocationConstraint": "eu-west-1"}
+    assert error_of(bucket.create_bucket, CreateBucketConfiguration=in_region) == "BucketAlreadyOwnedByYou"
+    assert error_of(bucket.delete_bucket) == "BucketNotEmpty"
+    bucket.delete_object(Key="k")
+    bucket.delete_bucket()
+    for method in (bucket.put_object, bucket.get_object, bucket.delete_object):
+        assert error_of(method, Key="k") == "NoSuchBucket"
+    assert error_of(bucket.keys) == error_of(bucket.delete_bucket) == "NoSuchBucket"
+    assert error_of(bucket.head_bucket) == "404"
+    files.write(f"{bucket.name}/made/elsewhere", b"")
+    bucket.put("k")
+    assert error_of(bucket.delete_bucket) == "BucketNotEmpty"
+    for name in ("ab", "Upper", "a..b", "10.0.0.1", "-ab"):
+        assert error_of(s3.create_bucket, Bucket=name) == "InvalidBucketName"
+
+
+def test_a_bucket_is_either_deleted_or_written_to(s3):
+    with ThreadPoolExecutor(2) as pool:
+        for name in itertools.islice(BUCKETS, 15):
+            bucket = Bucket(s3, name)
+            bucket.create_bucket()
+            errors = [*pool.map(error_of, (bucket.delete_bucket, partial(bucket.put, "k")))]
+            assert errors in ([None, "NoSuchBucket"], ["BucketNotEmpty", None])
+
+
+def test_listing_buckets(s3, files):
+    for name in ("listed-a/", "listed-b/file", "listed-c", "listed-d/"):
+        files.write(name, b"")
+    pages = s3.get_paginator("list_buckets").paginate(Prefix="listed-", PaginationConfig={"PageSize": 2})
+    assert [[each["Name"] for each in page["Buckets"]] for page in pages] == [["listed-a", "listed-b"], ["listed-d"]]
+
+
+KEYS = (
+    "a",
+    "a b",
+    "a b/c",
+    "a%",
+    "a%/x",
+    "a%20",
+    "a+",
+    "a/",
+    "a//b",
+    "a/b/c",
+    "a/c",
+    "a0",
+    "b\n",
+    "é/1",
+    "\U0010ffff/1",
+)
+
+
+@pytest.mark.parametrize(
+    ("method", "entries", "marker"),
+    [
+        ("list_objects", "Contents", "Marker"),
+        ("list_objects_v2", "Contents", "StartAfter"),
+        ("list_object_versions", "Versions", "KeyMarker"),
+    ],
+)
+def test_listings_agree_with_a_model(s3, bucket, method, entries, marker):
+    for key in KEYS:
+        bucket.put(key)
+    rng = random.Random(method)
+    for prefix, delimiter in itertools.product(("", "a", "a ", "a%", "a%2", "a/", "z"), ("", "/", "b", "\U0010ffff")):
+        after, size = rng.choice(("", "", "a", "a/", "a/b", "a b/")), rng.choice((1, 3, 1000))
+        expected = set()
+        for key in (each for each in KEYS if each.startswith(prefix)):
+            head, found, _ = key[len(prefix) :].partition(delimiter or "\0")
+            expected.add((prefix + head + found, bool(found)))
+        arguments = {"Prefix": prefix, "Delimiter": delimiter, marker: after, "PaginationConfig": {"PageSize": size}}
+        listed = []
+        for page in s3.get_paginator(method).paginate(Bucket=bucket.name, **arguments):
+            found = [(each["Key"], False) for each in page.get(entries, ())]
+            found += [(each["Prefix"], True) for each in page.get("CommonPrefixes", ())]
+            assert len(found) == size if page["IsTruncated"] else len(found) <= size
+            listed += sorted(found)
+        assert listed == sorted(each for each in expected if each[0] > after), arguments
+
+
+def test_listings_at_their_limits(bucket, files):
+    for group in range(4):
+        with files.transaction() as transaction:
+            for number in range(1000):
+                transaction.write(f"{bucket.name}/many-{group}{number:03}", b"")
+    bucket.put("z")
+    page = bucket.list_objects_v2(MaxKeys=5000)
+    assert (page["KeyCount"], page["IsTruncated"]) == (1000, True)
+    first = bucket.list_objects_v2(Delimiter="-")
+    second = bucket.list_objects_v2(Delimiter="-", ContinuationToken=first["NextContinuationToken"])
+    assert (first["CommonPrefixes"], second["Contents"][0]["Key"]) == ([{"Prefix": "many-"}], "z")
+    assert bucket.list_objects_v2(MaxKeys=0).items() >= {"KeyCount": 0, "IsTruncated": False}.items()
+    assert bucket.list_objects_v2(Prefix=" " * 1100)["KeyCount"] == 0
+    assert bucket.list_objects_v2(StartAfter="y" + " " * 3000)["KeyCount"] == 1
+    assert error_of(bucket.list_objects_v2, ContinuationToken="?") == "InvalidArgument"
+    assert error_of(bucket.list_objects, MaxKeys=-1) == "InvalidArgument"
+
+
+def test_permissions_and_quotas():
+    with testing.cluster() as cluster, Client(cluster.servers, auth=cluster.operator(cluster.address())) as operator:
+        stranger = Bucket(s3_client(cluster), "shared")
+        stranger.create_bucket()
+        stranger.put("public/k", b"x")
+        operator.users.add("root", admin=[""])
+        operator.users.add("anna", write=["shared/anna/"], read=["shared/public/"])
+        operator.users.add("bert", write=["shared/bert/"])
+        operator.users.remove("anyone")
+        operator.users.set_quota("shared/anna/", bytes_max=10)
+        anna, bert = (
+            Bucket(s3_client(cluster, each, operator.users.new_key(each)), "shared") for each in ("anna", "bert")
+        )
+        anna.put("anna/k", b"12345678")  # The gateway still believes that there are no users.
+        assert error_of(anna.put, "anna/more", b"123") == "QuotaExceeded"
+        assert error_of(anna.put, "public/k") == error_of(bert.get, "anna/k") == "AccessDenied"
+        assert error_of(bert.copy_object, Key="bert/k", CopySource="shared/anna/k") == "AccessDenied"
+        assert (bert.keys(), error_of(bert.get, "bert/k")) == ([], "NoSuchKey")
+        assert [each["Name"] for each in anna.s3.list_buckets()["Buckets"]] == ["shared"]
+        answer = anna.delete_objects(Delete={"Objects": [{"Key": key} for key in ("public/k", "anna/k", "bert/k")]})
+        assert answer["Deleted"] == [{"Key": "anna/k"}]
+        assert [each["Code"] for each in answer["Errors"]] == ["AccessDenied"] * 2
+        assert anna.keys() == ["public/k"]
