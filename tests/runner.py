@@ -45,6 +45,8 @@ COVERED = (
     "tests/stage1_fileserver/frontends/test_transactions.py",
     "tests/stage1_fileserver/service/test_watches.py",
     "tests/stage1_fileserver/frontends/memcached",
+    "tests/stage1_fileserver/gateway/s3/test_integrity.py",
+    "tests/stage1_fileserver/gateway/s3/test_signatures.py",
     "tests/stage1_fileserver/model",
     "tests/stage1_fileserver/protocol",
     "tests/stage1_fileserver/store",

@@ -87,8 +87,10 @@ class SignatureV4:
         headers, names, query = request.headers, self._signed_headers.split(";"), _query_of(request)
         unsigned = [name for name in headers if (name.startswith("x-amz-") or name == "host") and name not in names]
         if unsigned:
-            in_query = _headers_in(query)
-            if unsigned := [name for name in unsigned if in_query.get(name) != headers[name]]:
+            implied = _headers_in(query) | {CONTENT_SHA256: self._payload_hash}
+            if self._payload_hash == UNSIGNED_PAYLOAD:  # Whoever has such a URL chooses the content anyway.
+                implied[CONTENT_SHA256] = headers.get(CONTENT_SHA256, "")
+            if unsigned := [name for name in unsigned if implied.get(name) != headers[name]]:
                 why = "The request has headers that aren't signed."
                 raise S3Error("AccessDenied", why, HeadersNotSigned=", ".join(unsigned))
         encoded = sorted((_quote(name), _quote(value)) for name, value in query if name != "X-Amz-Signature")

@@ -94,6 +94,7 @@ def test_a_reused_number_can_get_the_result_of_any_other_request() -> None:
         (answers.Status({"id": 1}), b'STATUS 9\r\n{"id": 1}\r\n'),
         (answers.Watching(4), b"WATCH 4\r\n"),
         (answers.Progress(4), b"PROGRESS 4\r\n"),
+        (answers.Key(3, b"secret"), b"KEY 3 secret\r\n"),
         (answers.Quotas([Quota(b"p", 1, 2, 3, 4)]), b"QUOTAS 10\r\n1 2 3 4 p\n\r\n"),
         (
             answers.Users([User(b"a", 1, b"salt hash", ((b"read", b""),), 5), User(b"b", 0, b"", ())]),

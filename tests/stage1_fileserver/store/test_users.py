@@ -17,6 +17,7 @@ from fileserver.model.commands import (
     Proposal,
     RemoveUser,
     Result,
+    SetKey,
     SetUser,
 )
 from fileserver.model.contents import PART_BYTES
@@ -331,3 +332,40 @@ def test_empty_transactions_need_some_permission_from_cluster_version_2_on(
     run(store, add(b"root", b"admin"), by(Author(b"operator", BY_SERVER), remove(b"anyone")))
     assert run(store, once(b"anybody", 1, together())) == results
     assert len(store.clients) == clients
+
+
+KEY = b"0123456789abcdef"
+
+
+def with_key(store: Store, name: bytes, key: bytes = KEY) -> Author:
+    assert run_by(store, b"root", propose(SetKey(name, key))) == [0]
+    return Author(name, store.users.by_name[name].key_credential)
+
+
+def test_keys_and_tokens_are_replaced_separately(store: Store) -> None:
+    run_by(store, b"root", add(b"anna", b"write"))
+    by_token, old, new = signed_in(store, b"anna"), with_key(store, b"anna"), with_key(store, b"anna")
+    assert run(store, *(by(each, write(b"x")) for each in (by_token, old, new))) == [1, DENIED, 2]
+    run_by(store, b"root", change(b"anna", token(b"anna")))
+    assert run(store, *(by(each, write(b"x")) for each in (by_token, new))) == [DENIED, 3]
+    with_key(store, b"anna", b"")
+    assert run(store, by(new, write(b"x"))) == [DENIED]
+
+
+def test_a_key_is_set_by_an_admin_of_its_user(store: Store) -> None:
+    run_by(store, b"root", add(b"anna", b"admin conf/"))
+    run_by(store, b"root", propose(SetUser(b"anyone", b"read public/", exists=False)))
+    assert run_by(store, b"anna", propose(SetKey(b"root", KEY))) == [DENIED]
+    assert run(store, propose(SetKey(b"nobody", KEY))) == [DENIED]
+    assert run_by(store, b"root", propose(SetKey(b"nobody", KEY))) == [Invalid(Reason.NO_USER)]
+    for name, key in ((b"anyone", KEY), (b"anna", b"short"), (b"anna", KEY + b"\n")):
+        assert run_by(store, b"root", propose(SetKey(name, key))) == [Invalid(Reason.BAD_KEY)]
+
+
+def test_snapshots_have_keys(store: Store) -> None:
+    author = with_key(store, b"root")
+    copy = restored(store.snapshot())
+    assert copy.users.by_name[b"root"].key == KEY
+    assert copy.users.rights(author) == ALL_RIGHTS
+    assert copy.state_hash() == store.state_hash()
+    assert KEY.decode() not in repr((copy.users.by_name, SetKey(b"root", KEY)))

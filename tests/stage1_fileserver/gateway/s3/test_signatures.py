@@ -1,0 +1,187 @@
+"""Signatures, as botocore makes them."""
+
+from __future__ import annotations
+
+import time
+from email.utils import formatdate
+from urllib.parse import urlsplit
+
+import pytest
+from botocore import auth
+from botocore.awsrequest import AWSRequest
+from botocore.credentials import Credentials
+
+from fileserver.gateway.s3.errors import S3Error
+from fileserver.gateway.s3.messages import Request
+from fileserver.gateway.s3.signatures import check_expiry, headers_in_query, is_signed, signature_of
+
+SECRET = b"a secret of anna's"
+ANNA = Credentials("team/anna", SECRET.decode())
+SIGNERS = {
+    "v4": auth.S3SigV4Auth(ANNA, "s3", "moon-1"),
+    "v4 url": auth.S3SigV4QueryAuth(ANNA, "s3", "moon-1", expires=3600),
+    "v2": auth.HmacV1Auth(ANNA),
+    "v2 url": auth.HmacV1QueryAuth(ANNA, expires=3600),
+}
+EACH_SIGNER = pytest.mark.parametrize("signer", SIGNERS)
+
+
+def signed(signer, target="/b/k", headers=None):
+    sent = AWSRequest("PUT", f"http://127.0.0.1:1{target}", headers)
+    SIGNERS[signer].add_auth(sent)
+    url = urlsplit(sent.url)
+    received = {"host": url.netloc} | {name.lower(): value for name, value in sent.headers.items()}
+    return Request("PUT", url.path.encode(), url.query.encode(), received, None)
+
+
+def verified(request, secret=SECRET, later=0):
+    assert is_signed(request)
+    signature = signature_of(request, time.time() + later)
+    signature.verify(request, secret)
+    return signature.access_key
+
+
+def refusal(request, **options):
+    with pytest.raises(S3Error) as caught:
+        verified(request, **options)
+    return caught.value
+
+
+@EACH_SIGNER
+@pytest.mark.parametrize(
+    "target", ["/", "/b", "/b/a%20b/../%C3%A9%2B//", "/b?prefix=a%2Fb%20c&a-b=1&a=2", "/b/k?uploads", "/b/k?uploadId=1"]
+)
+def test_only_the_right_secret_fits(signer, target):
+    request = signed(signer, target, {"X-Amz-Meta-Note": "two  spaces", "Content-Type": "text/plain"})
+    assert verified(request) == "team/anna"
+    error = refusal(request, secret=b"another")
+    assert (error.status, error.code) == (403, "SignatureDoesNotMatch")
+    assert SECRET.decode() not in str(error.fields)
+
+
+@EACH_SIGNER
+@pytest.mark.parametrize("part", ["method", "path", "query", "header"])
+def test_a_changed_request_is_refused(signer, part):
+    request = signed(signer, "/b/k?partNumber=1", {"x-amz-meta-a": "1"})
+    match part:
+        case "method":
+            request.method = "DELETE"
+        case "path":
+            request.raw_path = b"/b/other"
+        case "query":
+            request.raw_query = request.raw_query.replace(b"partNumber=1", b"partNumber=2")
+        case _:
+            request.headers["x-amz-meta-a"] = "2"
+    assert refusal(request).code == "SignatureDoesNotMatch"
+
+
+@EACH_SIGNER
+def test_a_header_cannot_be_added(signer):
+    request = signed(signer)
+    request.headers["x-amz-copy-source"] = "b/secret"
+    error = refusal(request)
+    assert error.code == "SignatureDoesNotMatch" if "v2" in signer else error.fields["HeadersNotSigned"]
+
+
+def test_a_path_may_be_sent_in_another_spelling():
+    request = signed("v4", "/b/a%3Db")
+    request.raw_path = b"/b/a=b"
+    assert verified(request)
+
+
+@pytest.mark.parametrize("signer", ["v4 url", "v2 url"])
+def test_headers_in_the_query_are_signed(signer):
+    request = signed(signer, headers={"x-amz-meta-a": "1"}) if "v2" in signer else signed(signer, "/b/k?x-amz-meta-a=1")
+    assert headers_in_query(request) == {"x-amz-meta-a": "1"}
+    request.headers["x-amz-meta-a"] = "1"
+    assert verified(request)
+    request.raw_query += b"&x-amz-meta-b=2"
+    assert refusal(request).code == "SignatureDoesNotMatch"
+    request.raw_query += b"%0D%0ALocation:"
+    assert refusal(request).code == "InvalidArgument"
+
+
+def test_whoever_has_a_url_may_add_the_hash_of_the_content():
+    request = signed("v4 url")
+    request.headers["x-amz-content-sha256"] = "0" * 64
+    assert verified(request)
+
+
+def test_a_url_can_sign_the_content():
+    request = signed("v4 url", headers={"x-amz-content-sha256": "UNSIGNED-PAYLOAD"})
+    assert verified(request)
+    request.headers["x-amz-content-sha256"] = "0" * 64
+    assert refusal(request).code == "SignatureDoesNotMatch"
+
+
+@pytest.mark.parametrize("signer", ["v4", "v2"])
+@pytest.mark.parametrize("direction", [-1, 1])
+def test_clocks_may_differ_by_a_quarter_of_an_hour(signer, direction):
+    assert verified(signed(signer), later=direction * 800)
+    assert refusal(signed(signer), later=direction * 1000).code == "RequestTimeTooSkewed"
+
+
+def test_the_time_may_be_in_the_date_header():
+    request = signed("v4", headers={"Date": formatdate()})
+    assert "x-amz-date" not in request.headers
+    assert verified(request)
+
+
+@pytest.mark.parametrize("date", ["", "soon", "20261301T000000Z", "1 Jan 1960 00:00 GMT", "1 Jan 99999 00:00 GMT"])
+def test_a_request_needs_a_date(date):
+    request = signed("v4")
+    request.headers["x-amz-date"] = date
+    assert refusal(request).code == "AccessDenied"
+
+
+@pytest.mark.parametrize("signer", ["v4 url", "v2 url"])
+def test_urls_expire(signer):
+    request = signed(signer)
+    assert verified(request, later=3500)
+    assert refusal(request, later=3700).message == "Request has expired"
+    check_expiry(request, time.time())
+    with pytest.raises(S3Error, match="expired"):
+        check_expiry(request, time.time() + 3700)
+
+
+def test_a_url_from_the_future_is_not_valid_yet():
+    assert refusal(signed("v4 url"), later=-1000).message == "Request is not valid yet"
+    check_expiry(signed("v4 url"), 0)
+    check_expiry(signed("v4"), 0)
+
+
+@pytest.mark.parametrize(
+    ("signer", "old", "new", "code"),
+    [
+        ("v4", "AWS4-HMAC-SHA256", "Bearer", "InvalidArgument"),
+        ("v4", "SignedHeaders", "Headers", "AuthorizationHeaderMalformed"),
+        ("v4", "/s3/", "/ec2/", "AuthorizationHeaderMalformed"),
+        ("v4", "anna/2", "anna/1", "AuthorizationHeaderMalformed"),
+        ("v4", "host;", "", "AccessDenied"),
+        ("v4", "Signature=", "Signature=é", "SignatureDoesNotMatch"),
+        ("v2", ":", "", "InvalidArgument"),
+        ("v4 url", "X-Amz-Expires", "Other", "AuthorizationQueryParametersError"),
+        ("v4 url", "SHA256", "SHA1", "AuthorizationQueryParametersError"),
+        ("v4 url", "Date=", "Date=0", "AuthorizationQueryParametersError"),
+        ("v4 url", "Expires=3600", "Expires=604801", "AuthorizationQueryParametersError"),
+        ("v4 url", "Expires=3600", "Expires=3601", "SignatureDoesNotMatch"),
+        ("v2 url", "Expires=", "Expires=x", "AccessDenied"),
+        ("v2 url", "Expires=", "Expires=99999", "SignatureDoesNotMatch"),
+    ],
+)
+def test_malformed_signatures(signer, old, new, code):
+    request = signed(signer)
+    if "url" in signer:
+        request.raw_query = request.raw_query.replace(old.encode(), new.encode())
+    else:
+        request.headers["authorization"] = request.headers["authorization"].replace(old, new)
+    assert refusal(request).code == code
+
+
+def test_a_request_has_one_signature_and_says_what_its_content_is():
+    request = signed("v4")
+    del request.headers["x-amz-content-sha256"]
+    assert refusal(request).code == "InvalidRequest"
+    request.raw_query = signed("v4 url").raw_query
+    assert refusal(request).code == "InvalidArgument"
+    assert not is_signed(Request("GET", b"/b", b"prefix=Signature=", {}, None))
