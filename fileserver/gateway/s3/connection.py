@@ -73,6 +73,7 @@ class Connection(asyncio.Protocol):
         self._end_handshake: Final = end_handshake
         self._loop: Final = asyncio.get_running_loop()
         self._address = ""
+        self._other_machine = ""  # The address, unless it is local. Only those are limited.
         self._certified_user = b""
         self._is_encrypted = False
         self._is_counted = False
@@ -105,13 +106,14 @@ class Connection(asyncio.Protocol):
         self._transport = cast("asyncio.Transport", transport)
         limits, client = self._shared.limits, transport.get_extra_info("socket")
         limit_unread(client, limits)
-        self._address = other_machine(client)
+        self._address = (transport.get_extra_info("peername") or ("",))[0]
+        self._other_machine = other_machine(client)
         self._is_encrypted = transport.get_extra_info("ssl_object") is not None
         self._certified_user = user_of(transport.get_extra_info("peercert") or {})
-        if limits.is_full(self._address):
+        if limits.is_full(self._other_machine):
             self.refuse(S3Error("SlowDown", limits.why_too_many))
         else:
-            limits.add(self._address)
+            limits.add(self._other_machine)
             self._is_counted = True
         self._shared.connections.add(self)
         self._task = self._loop.create_task(self._serve())
@@ -321,7 +323,7 @@ class Connection(asyncio.Protocol):
             shared.waiting.pop(self, None)
             shared.connections.remove(self)
             if self._is_counted:
-                shared.limits.remove(self._address)
+                shared.limits.remove(self._other_machine)
 
     def _begin_waiting(self) -> None:
         limits, waiting = self._shared.limits, self._shared.waiting
