@@ -65,16 +65,19 @@ def make_application(config: ClusterConfig, connect: Connect) -> Application:
 class _RecordedBody:
     """A small body that can be received twice."""
 
-    __slots__ = ("_pieces", "_position", "_receive")
+    __slots__ = ("_pieces", "_position", "_receive", "_size_bytes")
 
     def __init__(self, receive: Callable[[], Awaitable[bytes]]) -> None:
         self._receive: Final = receive
         self._pieces: Final[list[bytes]] = []
-        self._position = 0
+        self._position = self._size_bytes = 0
 
     async def receive(self) -> bytes:
         if self._position == len(self._pieces):
             self._pieces.append(await self._receive())
+            self._size_bytes += len(self._pieces[-1])
+            if self._size_bytes > _REPLAYED_BYTES_MAX:
+                raise S3Error("IncompleteBody", "The body is far larger than x-amz-decoded-content-length says.")
         self._position += 1
         return self._pieces[self._position - 1]
 
@@ -84,11 +87,13 @@ class _RecordedBody:
 
 def _is_small(request: Request) -> bool:
     """Return whether the body is known to be small enough to keep a copy."""
+    headers = request.headers
     try:
-        size_bytes = int(request.headers.get("content-length", 0))
+        if "transfer-encoding" in headers:
+            return int(headers.get("x-amz-decoded-content-length", "")) <= _REPLAYED_BYTES_MAX // 2
+        return int(headers.get("content-length", 0)) <= _REPLAYED_BYTES_MAX
     except ValueError:
         return False
-    return size_bytes <= _REPLAYED_BYTES_MAX and "transfer-encoding" not in request.headers
 
 
 def _parse_query(raw_query: bytes) -> dict[str, str]:
