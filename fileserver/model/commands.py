@@ -308,7 +308,7 @@ class RemoveUser:
     name: Name
 
 
-@command(40, "set key", since=2, needs_memory=False)
+@command(32, "set key", since=2, needs_memory=False)
 class SetKey:
     """Replace a user's secret key for S3; with an empty one, remove it."""
 

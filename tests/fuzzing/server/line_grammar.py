@@ -129,7 +129,7 @@ def _forms(usage: str) -> Iterator[str]:
     """Yield the templates of a command, with more and more of its optional fields."""
     command, *words = usage.split()
     names = [word.strip("[<>]") for word in words]
-    if command.endswith("-user"):
+    if command.endswith(("-user", "-key", "-as")):
         names[0] = "user"
     fields = ["{%s}" % (name if name in _FIELDS else "other") for name in names]
     content = "{{{}}}\r\n".format(_CONTENTS.get(command, "content")) if "numbytes" in names else ""
