@@ -8,5 +8,6 @@ Start reading at :func:`~fileserver.gateway.app.make_app`, which lists the route
 * ``arguments``, ``preconditions``, ``uploads``: read requests
 * ``content_responses``, ``content_types``, ``problems``: build responses
 * ``routes``: a module for each group of paths
+* ``s3``: the S3 port
 * ``page``: the web page, in JavaScript
 """

@@ -19,6 +19,7 @@ from fileserver.config import (
     local_cluster,
     parse_config,
     server_at,
+    with_s3,
 )
 from raftnode.network.tls.files import TlsFiles
 
@@ -142,8 +143,23 @@ def test_tls_for_all_ports_or_single_ones(tmp_path: Path) -> None:
     assert (config.tls_key("client", "cert"), config.tls_key("http", "cert")) == ("tls.cert", "tls.http.cert")
     assert parse_config(config.to_json()) == config
     only_web = parse_config(json.dumps(document(tls={"http": {"cert": "web.pem"}})))
-    assert [port for port in PORTS if only_web.tls_of(port)] == ["http"]
+    assert [port for port in PORTS if only_web.tls_of(port)] == ["http", "s3"]
+    assert only_web.tls_key("s3", "cert") == "tls.http.cert"
+    assert parse_config(json.dumps(document(tls=tls | {"s3": False}))).tls_of("s3") is None
     assert not any(map(parse_config(json.dumps(document())).tls_of, PORTS))
+
+
+def test_a_later_member_has_the_usual_s3_port_if_the_first_ones_have_one() -> None:
+    first, second, later, high = parse_config("1 a 8080\n2 b 8080\n3 c 8080\n4 d 8080").servers
+    high = attrs.evolve(high, client=Address("d", 65300))
+    config = parse_config(json.dumps(document(servers=[server(1) | {"s3": "a:80"}, server(2)])))
+    assert parse_config(config.to_json()) == config
+    assert with_s3(config.server(1)).s3 == Address("a", 80)
+    found = [config.completed(each).s3 for each in (first, second, later, high)]
+    assert found == [Address("a", 80), None, Address("c", 8380), None]
+    assert parse_config("1 a 8080").completed(later).s3 is None
+    with pytest.raises(ConfigError, match='too high; give it an address "s3"'):
+        with_s3(high)
 
 
 def test_a_plain_list_of_servers() -> None:

@@ -123,8 +123,6 @@ class Connection(asyncio.Protocol):
         if self._failure is None:
             self._unparsed += data
             self._parse()
-        else:
-            self._wake()  # See `_linger`.
 
     def eof_received(self) -> bool:
         """Go on answering a client that has only said that it sends no more, as ``nc -N`` does."""
@@ -414,7 +412,7 @@ class Connection(asyncio.Protocol):
             self._transport.write(data)
 
     async def _linger(self) -> None:
-        """Discard input for as long as it keeps coming, within a limit.
+        """Discard input until the client closes the connection, or for a limited time.
 
         Many clients read no response before they have sent everything, and closing the socket could destroy it.
         """
@@ -423,10 +421,11 @@ class Connection(asyncio.Protocol):
         if self._transport.can_write_eof() and not self._transport.is_closing():
             with suppress(OSError):
                 self._transport.write_eof()
-        end = monotonic() + (REQUEST_SECONDS if self._requests else LINGER_SECONDS)
+        self._deadline = math.inf
         with suppress(TimeoutError):
-            while not self._has_eof and monotonic() < end:
-                await asyncio.wait_for(self._change(), LINGER_SECONDS)
+            async with asyncio.timeout(REQUEST_SECONDS if self._requests else LINGER_SECONDS):
+                while not self._has_eof:
+                    await self._change()
 
 
 def _headers_of(fields: list[tuple[bytes, bytes]]) -> dict[str, str]:

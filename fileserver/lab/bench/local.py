@@ -13,7 +13,7 @@ from typing import Any
 
 import attrs
 
-from fileserver.config import ClusterConfig, ConfigError, local_cluster
+from fileserver.config import ClusterConfig, ConfigError, local_cluster, with_s3
 from fileserver.local_cluster import directory as cluster_directory
 from fileserver.local_cluster.processes import POLL_SECONDS, LocalCluster, NotReady
 from fileserver.server import ports
@@ -24,11 +24,11 @@ _ON_A_DISK = Path("/var/tmp")
 
 
 def free_cluster(nodes: int, *, host: str = "127.0.0.1") -> ClusterConfig:
-    """Return a configuration whose ports are free. Raises NotReady if none was found."""
+    """Return a configuration whose ports are free, also those for S3. Raises NotReady if none was found."""
     for _ in range(100):
         config = local_cluster(nodes=nodes, host=host, port=random.randrange(_LEAST_PORT, _MOST_PORT))
         try:
-            ports.check_free(pair for server in config.servers for pair in ports.addresses_of(server))
+            ports.check_free(pair for server in config.servers for pair in ports.addresses_of(with_s3(server)))
         except ports.AddressUnusable:
             continue
         return config

@@ -53,6 +53,17 @@ def test_a_port_in_use_is_found_before_anything_is_created(tmp_path: Path) -> No
     assert list(tmp_path.iterdir()) == []
 
 
+def test_an_existing_cluster_gets_s3_ports_if_they_are_free(tmp_path: Path) -> None:
+    config = prepare(tmp_path, Request(), lambda _: free_cluster(2))
+    wanted = [Address("127.0.0.1", server.client.port + 300) for server in config.servers]
+    said = rf"port {wanted[1].port} is in use \(S3 port of server 2\)"
+    with socket.create_server(attrs.astuple(wanted[1])), pytest.raises(Unusable, match=said):
+        prepare(tmp_path, Request(s3=True), new_cluster)
+    assert load_config(tmp_path / "cluster.json") == config
+    prepare(tmp_path, Request(s3=True), new_cluster)
+    assert [server.s3 for server in load_config(tmp_path / "cluster.json").servers] == wanted
+
+
 def test_an_unwritable_log_is_reported(tmp_path: Path) -> None:
     (tmp_path / "server-2" / "server.log").mkdir(parents=True)
     with pytest.raises(Unusable, match=r"server-2/server\.log: Is a directory"):

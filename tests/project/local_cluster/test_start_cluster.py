@@ -108,7 +108,7 @@ def test_a_ready_cluster_accepts_connections_on_all_ports_and_has_its_files_in_p
 def test_a_ready_cluster_says_where_its_data_is_and_how_to_connect(cluster: Cluster) -> None:
     """``bin/fs`` finds it from any directory, without ``--servers``."""
     said, _, command = cluster.ready_line.rstrip().partition("; connect with ")
-    assert said.endswith(f"; data in {cluster.directory}")
+    assert said.endswith(f"; S3 at http://{cluster.config.servers[0].s3}; data in {cluster.directory}")
     assert "--servers" not in command
     with cluster.client() as client:
         client.write("greeting", b"hello")
@@ -254,6 +254,7 @@ def test_another_number_of_nodes_adds_and_removes_servers(tmp_path: Path) -> Non
             with Client([first]) as client:
                 assert client.append("sizes", str(len(voters))) > 0
                 assert [server["id"] for server in client.status()["servers"] if server["wanted"]] == voters
+            socket.create_connection((first.host, first.port + 300 + voters[-1] - 1), timeout=10).close()
             process.send_signal(signal.SIGTERM)
             assert process.wait(timeout=60) == 0
         if number == 1:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import attrs
 import pytest
 
-from fileserver.config import ClusterConfig, parse_config
+from fileserver.config import Address, ClusterConfig, parse_config
 from fileserver.server.exposure import why_exposed
 
 USERS, TLS = "add users with bin/fs users add", "encrypt connections with bin/start_cluster --tls"
@@ -18,6 +18,13 @@ def config(host: str, **settings: object) -> ClusterConfig:
 @pytest.mark.parametrize("host", ["127.0.0.1", "127.0.1.1", "localhost", "[::1]"])
 def test_servers_that_only_their_own_machine_can_reach(host: str) -> None:
     assert why_exposed(config(host), has_users=False) is None
+
+
+def test_the_s3_port_counts_as_well() -> None:
+    servers = (attrs.evolve(config("localhost").servers[0], s3=Address("0.0.0.0", 8380)),)
+    assert USERS in str(why_exposed(config("localhost", servers=servers), has_users=False))
+    tls = {"client": {"cert": "c.pem"}}
+    assert TLS in str(why_exposed(config("localhost", servers=servers, tls=tls), has_users=True))
 
 
 @pytest.mark.parametrize("host", ["0.0.0.0", "10.0.0.1", "files.example.com", "[::]"])

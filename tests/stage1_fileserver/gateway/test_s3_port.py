@@ -1,0 +1,324 @@
+"""The HTTP server of the S3 port, in front of a small application."""
+
+from __future__ import annotations
+
+import asyncio
+import hashlib
+import socket
+import threading
+from collections.abc import AsyncGenerator, Callable, Iterator
+from contextlib import ExitStack, contextmanager, suppress
+from http.client import HTTPResponse, IncompleteRead
+
+import pytest
+import uvloop
+
+from fileserver.config import parse_config
+from fileserver.gateway.http_connection import HEAD_BYTES_MAX
+from fileserver.gateway.metrics import RequestCounts
+from fileserver.gateway.s3 import connection, xml
+from fileserver.gateway.s3.errors import S3Error, error_response
+from fileserver.gateway.s3.guard import guarded
+from fileserver.gateway.s3.messages import Request, Response
+from fileserver.gateway.s3.port import S3Port
+from fileserver.server.http.limits import ConnectionLimits
+
+PATIENCE = 60
+PIECE = bytes(1 << 16)
+LARGE = 1 << 27
+"""More than the buffers of two sockets can take."""
+
+
+class Port:
+    """A port whose application does what the path says."""
+
+    def __init__(self, listener: socket.socket) -> None:
+        self.address = listener.getsockname()
+        self.stop: Callable[[], object] = lambda: None
+        self.has_begun, self.may_go_on, self.has_ended = threading.Event(), threading.Event(), threading.Event()
+        self.produced_bytes = 0
+
+    async def answer(self, request: Request) -> Response:
+        path = request.raw_path.decode()
+        if path == "/refuse":
+            return Response(403)
+        if path == "/broken-header":
+            return Response(200, {"a": "b\r\nc: d"})
+        if path in {"/large", "/failing", "/short"}:
+            return Response(200, {"Content-Length": str(LARGE)}, self.produce(path))
+        if path == "/wait":
+            self.has_begun.set()
+            await asyncio.to_thread(self.may_go_on.wait, PATIENCE)
+        digest = hashlib.sha256()
+        try:
+            while piece := await request.receive():
+                digest.update(piece)
+        except S3Error as error:
+            return error_response(error)
+        seen = {"path": path, "query": request.raw_query.decode(), "a": request.headers.get("a", "")}
+        return Response(200, seen, digest.digest())
+
+    async def produce(self, path: str) -> AsyncGenerator[bytes, None]:
+        try:
+            for _ in range(LARGE // len(PIECE) if path == "/large" else 1):
+                self.produced_bytes += len(PIECE)
+                yield PIECE
+            if path == "/failing":
+                raise S3Error("InternalError", "the server has gone")
+        finally:
+            self.has_ended.set()
+
+    def connect(self, sent: bytes = b"") -> socket.socket:
+        client = socket.create_connection(self.address, PATIENCE)
+        client.sendall(sent)
+        return client
+
+
+@contextmanager
+def serving(**limits: float) -> Iterator[Port]:
+    listener = socket.create_server(("127.0.0.1", 0))
+    port, is_ready = Port(listener), threading.Event()
+    application = guarded(port.answer, parse_config("1 files.example.com 8080"))
+    patient = {"idle_seconds": PATIENCE, "head_seconds": PATIENCE, "unread_seconds": PATIENCE}
+
+    async def serve() -> None:
+        stop, loop = asyncio.Event(), asyncio.get_running_loop()
+        port.stop = lambda: loop.call_soon_threadsafe(stop.set)
+        is_ready.set()
+        s3 = S3Port(application, ConnectionLimits(**patient | limits), RequestCounts("S3"))
+        await s3.serve([listener], stop, PATIENCE)
+
+    thread = threading.Thread(target=uvloop.run, args=(serve(),))
+    thread.start()
+    assert is_ready.wait(PATIENCE)
+    try:
+        yield port
+    finally:
+        port.may_go_on.set()
+        with suppress(RuntimeError):  # The test has stopped it.
+            port.stop()
+        thread.join()
+
+
+@pytest.fixture
+def port() -> Iterator[Port]:
+    with serving() as running:
+        yield running
+
+
+def head(line: str, *fields: str) -> bytes:
+    return "\r\n".join([f"{line} HTTP/1.1", *fields, "", ""]).encode()
+
+
+def response_on(client: socket.socket, method: str = "GET") -> HTTPResponse:
+    response = HTTPResponse(client, method=method)
+    response.begin()
+    return response
+
+
+def body_on(client: socket.socket) -> bytes:
+    with response_on(client) as response:
+        return response.read()
+
+
+def rest_of(client: socket.socket) -> bytes:
+    with client.makefile("rb") as file:
+        return file.read()
+
+
+def error_on(client: socket.socket) -> tuple[int, str | None]:
+    """Return the status and the code of an error, after which the connection has to end."""
+    with response_on(client) as response:
+        found = response.status, xml.parse(response.read(), "Error").findtext("Code")
+    assert rest_of(client) == b""
+    return found
+
+
+def sha256(content: bytes) -> bytes:
+    return hashlib.sha256(content).digest()
+
+
+def test_one_connection_carries_requests_of_all_forms(port: Port) -> None:
+    with port.connect(b"\r\n" + head("GET http://localhost/b/k%20?x=1", "A: 1 ", "a: 2")) as client:
+        with response_on(client) as response:
+            assert [*map(response.getheader, ("path", "query", "a"))] == ["/b/k%20", "x=1", "1,2"]
+            assert response.getheader("Date")
+            assert response.read() == sha256(b"")
+        client.sendall(head("HEAD /b/k"))
+        with response_on(client, "HEAD") as response:
+            assert response.getheader("Content-Length") == "32"
+        for request in (
+            head("PUT /b/k", "Content-Length: 5") + b"hello",
+            head("PUT /b/k", "Transfer-Encoding: chunked") + b"2\r\nhe\r\n3\r\nllo\r\n0\r\n\r\n",
+            head("PUT /b/k", "Connection: Upgrade", "Upgrade: h2c", "Content-Length: 5") + b"hello",
+            b"PUT /b/k HTTP/1.0\r\nConnection: keep-alive\r\nContent-Length: 5\r\n\r\nhello",
+        ):
+            for pieces in ([request], [bytes([byte]) for byte in request]):
+                for piece in pieces:
+                    client.sendall(piece)
+                assert body_on(client) == sha256(b"hello")
+        client.sendall(b"GET / HTTP/1.0\r\n\r\n")
+        assert rest_of(client).endswith(sha256(b""))
+
+
+def test_pipelined_requests_are_answered_in_order_after_the_client_has_finished(port: Port) -> None:
+    requests = b"".join(head(f"PUT /{number}", "Content-Length: 1") + b"x" for number in range(600))
+    with port.connect(requests) as client:
+        client.shutdown(socket.SHUT_WR)
+        paths = [line for line in rest_of(client).split(b"\r\n") if line.startswith(b"path: ")]
+    assert paths == [b"path: /%d" % number for number in range(600)]
+
+
+def test_the_body_is_asked_for_only_if_the_application_wants_it(port: Port) -> None:
+    expecting = ("Expect: 100-continue", "Content-Length: 5")
+    with port.connect(head("PUT /b/k", *expecting)) as client:
+        assert client.recv(100) == b"HTTP/1.1 100 Continue\r\n\r\n"
+        client.sendall(b"hello")
+        assert body_on(client) == sha256(b"hello")
+        client.sendall(head("PUT /refuse", *expecting))
+        said = rest_of(client)
+    assert said.startswith(b"HTTP/1.1 403 ")
+    assert b"Connection: close" in said
+
+
+def test_an_unread_body_is_never_taken_for_a_request(port: Port) -> None:
+    inner = head("GET /inner")
+    with port.connect(head("PUT /refuse", f"Content-Length: {len(inner)}") + inner) as client:
+        assert body_on(client) == b""
+        client.sendall(head("GET /next"))
+        with response_on(client) as response:
+            assert response.getheader("path") == "/next"
+
+
+def test_a_client_that_sends_everything_first_sees_an_early_error(port: Port) -> None:
+    size = 1 << 24
+    with port.connect(head("PUT /refuse", f"Content-Length: {size}") + bytes(size)) as client:
+        assert rest_of(client).startswith(b"HTTP/1.1 403 ")
+
+
+@pytest.mark.parametrize(
+    ("sent", "error"),
+    [
+        (b"read x\r\n", (400, "InvalidRequest")),
+        (b"\x16\x03\x01\x02\x00", (400, "InvalidRequest")),
+        (head("PUT /b/k", "Content-Length: -1"), (400, "InvalidRequest")),
+        (head("PUT /b/k", "Content-Length: 1", "Content-Length: 2"), (400, "InvalidRequest")),
+        (head("PUT /b/k", "Content-Length: 1", "Transfer-Encoding: chunked"), (400, "InvalidRequest")),
+        (head("PUT /b/k", "Transfer-Encoding: chunked") + b"no number\r\n", (400, "InvalidRequest")),
+        (head("PUT /b/k", "Transfer-Encoding: gzip, chunked"), (501, "NotImplemented")),
+        (head("CONNECT localhost:80"), (405, "MethodNotAllowed")),
+        (head("GET /", "a: " + "x" * HEAD_BYTES_MAX), (400, "RequestHeaderSectionTooLarge")),
+        (b"GET /" + b"x" * HEAD_BYTES_MAX, (400, "RequestHeaderSectionTooLarge")),
+    ],
+    ids=range(10),
+)
+def test_malformed_requests_get_an_error_document(port: Port, sent: bytes, error: tuple[int, str]) -> None:
+    with port.connect(sent) as client:
+        assert error_on(client) == error
+
+
+def test_a_body_that_ends_early_is_an_error(port: Port) -> None:
+    with port.connect(head("PUT /b/k", "Content-Length: 5") + b"he") as client:
+        client.shutdown(socket.SHUT_WR)
+        assert error_on(client) == (400, "IncompleteBody")
+
+
+def test_silent_clients_are_disconnected() -> None:
+    with serving(idle_seconds=0.1) as port, port.connect() as client:
+        assert rest_of(client) == b""
+    with serving(head_seconds=0.1) as port, port.connect(b"GET / HT") as client:
+        assert error_on(client) == (400, "RequestTimeout")
+    with serving(unread_seconds=2) as port, port.connect(head("PUT /b/k", "Content-Length: 5")) as client:
+        assert error_on(client) == (400, "RequestTimeout")
+
+
+def test_the_connection_that_has_waited_longest_makes_room(port: Port, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(connection, "WAITING_MAX", 2)
+    with ExitStack() as stack:
+        clients = []
+        for _ in range(3):
+            clients.append(stack.enter_context(port.connect(head("GET /"))))
+            body_on(clients[-1])
+        assert rest_of(clients[0]) == b""
+        clients[1].sendall(head("GET /"))
+        assert body_on(clients[1]) == sha256(b"")
+
+
+def test_connections_per_address(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(connection, "other_machine", lambda _: "another machine")
+    with serving(per_address=1) as port, port.connect(head("GET /")) as first:
+        body_on(first)
+        with port.connect(head("GET /")) as second:
+            assert error_on(second) == (503, "SlowDown")
+        first.shutdown(socket.SHUT_WR)
+        rest_of(first)
+        with port.connect(head("GET /")) as third:
+            assert body_on(third) == sha256(b"")
+
+
+def test_an_upload_waits_for_the_application(port: Port) -> None:
+    with port.connect(head("PUT /wait", f"Content-Length: {LARGE}")) as client:
+        content, sent = memoryview(bytes(LARGE)), 0
+        client.settimeout(0.2)
+        with suppress(TimeoutError):
+            while sent < LARGE:
+                sent += client.send(content[sent:])
+        assert sent < LARGE / 2
+        port.may_go_on.set()
+        client.settimeout(PATIENCE)
+        client.sendall(content[sent:])
+        assert body_on(client) == sha256(content)
+
+
+def test_a_download_waits_for_the_client_and_ends_when_it_leaves(port: Port) -> None:
+    with port.connect(head("GET /large")) as client:
+        assert client.recv(12) == b"HTTP/1.1 200"
+        with port.connect(head("GET /")) as other:
+            assert body_on(other) == sha256(b"")
+    assert port.has_ended.wait(PATIENCE)
+    assert port.produced_bytes < LARGE / 2
+    with port.connect(head("GET /large")) as client:
+        assert len(body_on(client)) == LARGE
+
+
+@pytest.mark.parametrize("path", ["/failing", "/short", "/broken-header"])
+def test_a_response_that_goes_wrong_cuts_the_connection(port: Port, path: str) -> None:
+    with port.connect(head(f"GET {path}")) as client, pytest.raises((IncompleteRead, ConnectionError)):
+        body_on(client)
+
+
+def test_a_stop_closes_idle_connections_and_lets_requests_finish(port: Port) -> None:
+    with port.connect(head("GET /")) as idle, port.connect(head("GET /wait")) as busy:
+        body_on(idle)
+        assert port.has_begun.wait(PATIENCE)
+        port.stop()
+        assert rest_of(idle) == b""
+        port.may_go_on.set()
+        said = rest_of(busy)
+    assert b"Connection: close" in said
+    assert said.endswith(sha256(b""))
+
+
+LINK = ("Sec-Fetch-Site: cross-site", "Sec-Fetch-Mode: navigate")
+
+
+@pytest.mark.parametrize(
+    ("request_head", "status"),
+    [
+        (head("PUT /b/k", "Host: files.example.com:8380"), 200),
+        (head("PUT /b/k", "Host: [::1]:8380"), 200),
+        (head("GET /b/k?X-Amz-Signature=0", "Host: other.example.com"), 403),
+        (head("GET /b/k", "Sec-Fetch-Site: none"), 200),
+        (head("PUT /b/k", "Sec-Fetch-Mode: cors"), 200),  # as Node.js sends it
+        (head("GET /b/k?a=b&X-Amz-Signature=0", *LINK), 200),
+        (head("GET /b/k?Signature=0", *LINK), 200),
+        (head("GET /b/k", *LINK), 403),
+        (head("POST /b/k?Signature=0", *LINK), 403),
+        (head("GET /b/k?Signature=0", "Sec-Fetch-Site: same-site", "Sec-Fetch-Mode: no-cors"), 403),
+        (head("POST /b?delete", "Origin: http://other.example.com"), 403),
+        (head("DELETE /b/k", "Sec-Fetch-Site: same-origin"), 403),
+    ],
+)
+def test_web_pages_can_only_link_to_presigned_urls(port: Port, request_head: bytes, status: int) -> None:
+    with port.connect(request_head) as client, response_on(client) as response:
+        assert response.status == status
