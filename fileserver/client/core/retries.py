@@ -93,6 +93,11 @@ class Retries:
         """How long it is until the timeout."""
         return self.deadline - self._driver.now()
 
+    @property
+    def maybe_applied(self) -> bool:
+        """Whether an attempt that failed may have made the change."""
+        return self._unsettled is not None
+
     def extend(self, flow_seconds: float) -> None:
         """Don't count the time in which content flowed: the timeout is for the time without progress."""
         self.deadline += flow_seconds

@@ -11,9 +11,11 @@ from fileserver.client.core.call import Call
 from fileserver.client.core.connection import Connection
 from fileserver.client.core.driver import Channel
 from fileserver.client.core.failures import NoConnectionError
+from fileserver.client.core.messages import Reply
 from fileserver.client.core.pipelining import PipeliningSession
 from fileserver.client.core.retries import Retries
 from fileserver.client.drivers.asynchronous import AnyioDriver
+from fileserver.client.errors import BadRequestError, OutcomeUnknownError
 from fileserver.config import Address
 from fileserver.gateway.line_client import Connect, Requester
 from fileserver.gateway.s3.errors import S3Error
@@ -92,6 +94,17 @@ class _SenderSession(_PrivateSession):
     def retire(self) -> None:
         super().retire()
         self._uncounted.retire()
+
+    async def perform(self, call: Call, timeout_seconds: float | None = None) -> Reply:
+        try:
+            return await super().perform(call, timeout_seconds)
+        except BadRequestError as error:
+            # A server can refuse a repetition without recognizing it, for example if the key was replaced meanwhile.
+            if call.retries.maybe_applied:
+                raise OutcomeUnknownError(
+                    f"the change got no reply, and its repetition was refused: {error}"
+                ) from error
+            raise
 
     def submit(self, call: Call) -> Awaitable[None]:
         self.was_used = True
