@@ -24,9 +24,9 @@ FILE_BYTES_MAX = 24 << 20
 BUCKETS = (f"bucket-{number}" for number in itertools.count())
 
 
-def s3_client(cluster, user="any", secret="any"):
+def s3_client(cluster, user="any", secret="any", server_id=1):
     config = Config(retries={"total_max_attempts": 1}, max_pool_connections=16, proxies={})
-    url = f"http://{cluster.address(1, 's3')}"
+    url = f"http://{cluster.address(server_id, 's3')}"
     keys = {"aws_access_key_id": user, "aws_secret_access_key": secret}
     return boto3.client("s3", "us-east-1", endpoint_url=url, config=config, **keys)
 

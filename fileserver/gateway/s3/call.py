@@ -162,9 +162,9 @@ class S3Call:
         except DeniedError:
             return  # The user may read only a part of the bucket, and that is empty.
 
-    async def document(self, root: str) -> Element | None:
-        """Receive the body as XML; None if it is empty."""
-        async with received(self.request, self.sender, _DOCUMENT_BYTES_MAX) as payload:
+    async def document(self, root: str, *, with_checksum: bool = True) -> Element | None:
+        """Receive the body as XML; None if it is empty. ``with_checksum`` is as for `received`."""
+        async with received(self.request, self.sender, _DOCUMENT_BYTES_MAX, with_checksum=with_checksum) as payload:
             body = payload.read_all()
         try:
             return xml.parse(body, root) if body else None

@@ -5,7 +5,7 @@ from __future__ import annotations
 import hashlib
 import zlib
 from base64 import b64decode, b64encode
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from functools import partial
 from typing import Final, Protocol
 
@@ -41,10 +41,15 @@ class _Crc:
         return self._value.to_bytes(self._size_bytes, "big")
 
 
+CRCS: Final = {
+    "crc32": anycrc.Model("CRC32"),
+    "crc32c": anycrc.Model("CRC32-ISCSI"),
+    "crc64nvme": anycrc.Model("CRC64-NVME"),
+}
 ALGORITHMS: Final[Mapping[str, Callable[[], Hash]]] = {
     "crc32": partial(_Crc, zlib.crc32, 4),
-    "crc32c": partial(_Crc, anycrc.Model("CRC32-ISCSI").calc, 4),
-    "crc64nvme": partial(_Crc, anycrc.Model("CRC64-NVME").calc, 8),
+    "crc32c": partial(_Crc, CRCS["crc32c"].calc, 4),
+    "crc64nvme": partial(_Crc, CRCS["crc64nvme"].calc, 8),
     "sha1": partial(hashlib.sha1, usedforsecurity=False),
     "sha256": hashlib.sha256,
 }
@@ -68,6 +73,14 @@ def checksum_in(headers: Mapping[str, str]) -> tuple[str, str] | None:
     if len(found) > 1:
         raise S3Error("InvalidRequest", f"Send only one {HEADER_PREFIX} header.")
     return found[0] if found else None
+
+
+def combine(algorithm: str, parts: Iterable[tuple[bytes, int]]) -> bytes:
+    """Return one of the `CRCS` of some content, given the digest and the size of each of its parts."""
+    value = 0
+    for digest, size_bytes in parts:
+        value = CRCS[algorithm].combine(value, int.from_bytes(digest, "big"), size_bytes)
+    return value.to_bytes(_SIZES[algorithm], "big")
 
 
 def decode(algorithm: str, value: str) -> bytes:

@@ -21,6 +21,7 @@ from fileserver.gateway.s3.messages import Response
 from fileserver.model.answers import Excerpt
 from fileserver.model.contents import bytes_of
 from fileserver.model.files import MICROSECONDS, File
+from fileserver.model.multipart import PARTS_MAX
 from fileserver.model.queries import ReadRange
 from fileserver.protocol.reply_parser import Streamed
 
@@ -118,7 +119,7 @@ def _requested_range(call: S3Call, file: File) -> tuple[int, int] | None:
 
 def _numbered_part(call: S3Call, file: File, headers: dict[str, str]) -> tuple[int, int] | None:
     """Return the first byte and the length of a part, and add the number of parts to the headers."""
-    wanted = number("partNumber", call.query["partNumber"], 1, metadata.PARTS_MAX)
+    wanted = number("partNumber", call.query["partNumber"], 1, PARTS_MAX)
     if "range" in call.request.headers:
         raise S3Error("InvalidRequest", "A request can't have both Range and partNumber.")
     if sizes := metadata.parts_of(file):

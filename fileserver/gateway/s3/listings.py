@@ -13,7 +13,7 @@ from fileserver.gateway.s3 import xml
 from fileserver.gateway.s3.call import OWNER, S3Call, check_version_id, invalid_argument, number, xml_response
 from fileserver.gateway.s3.messages import Response
 from fileserver.gateway.s3.metadata import checksum_type, checksums_of, etag_of, xml_date
-from fileserver.model.files import PATH_BYTES_MAX, File
+from fileserver.model.files import PATH_BYTES_MAX, File, Name
 from fileserver.model.names import name_of, path_of, stem_of
 from fileserver.model.queries import ListFiles
 
@@ -38,21 +38,21 @@ class Page:
 async def list_page(call: S3Call, folder: str, prefix: str, delimiter: str, after: str, count: int) -> Page:
     """Return up to ``count`` entries after a marker. The keys are paths without ``folder``."""
     page = Page(last=after)
-    whole_prefix, group = (folder + prefix).encode(), _common_prefix(after, prefix, delimiter)
-    start = max(prefix, after) if group is None else _after_all(group)
+    whole_prefix, group = (folder + prefix).encode(), common_prefix(after, prefix, delimiter)
+    start = max(prefix, after) if group is None else after_all(group)
     if start is None or len(whole_prefix) > PATH_BYTES_MAX:
         return page
-    # What follows the longest possible path can't matter, and might not fit into a request.
-    first = (folder + start).encode()[: PATH_BYTES_MAX + 4].decode(errors="ignore").encode()
     limit = count + 2 + (0 if delimiter in ("", "/") else _EXTRA_FILES)  # The marker itself, and one entry too many.
-    query = ListFiles(name_of(stem_of(whole_prefix)), name_of(first), limit, True, with_folders=delimiter == "/")
+    query = ListFiles(
+        name_of(stem_of(whole_prefix)), start_name(folder + start), limit, True, with_folders=delimiter == "/"
+    )
     files = await call.files(query)
     page.has_seen_files = bool(files)
     for name, file in files:
         key = path_of(name).decode("utf-8", "replace")[len(folder) :]
         if not key.startswith(prefix):
             return page
-        group = _common_prefix(key, prefix, delimiter)
+        group = common_prefix(key, prefix, delimiter)
         if (group or key) <= page.last:
             continue
         if len(page.objects) + len(page.prefixes) == count:
@@ -67,13 +67,18 @@ async def list_page(call: S3Call, folder: str, prefix: str, delimiter: str, afte
     return page
 
 
-def _common_prefix(key: str, prefix: str, delimiter: str) -> str | None:
+def start_name(path: str) -> Name:
+    """Return the name at which to start a listing, without what follows the longest path: that might not fit."""
+    return name_of(path.encode()[: PATH_BYTES_MAX + 4].decode(errors="ignore").encode())
+
+
+def common_prefix(key: str, prefix: str, delimiter: str) -> str | None:
     """Return the common prefix that stands for a key; None if it is listed by itself."""
     at = key.find(delimiter, len(prefix)) if delimiter and key.startswith(prefix) else -1
     return None if at < 0 else key[: at + len(delimiter)]
 
 
-def _after_all(prefix: str) -> str | None:
+def after_all(prefix: str) -> str | None:
     """Return the first key after all that have a prefix; None if there is none."""
     if not (prefix := prefix.rstrip(chr(sys.maxunicode))):
         return None
@@ -94,6 +99,14 @@ def key_in_token(token: str) -> str:
         raise invalid_argument("continuation-token", token, "The continuation token provided is incorrect") from None
 
 
+def url_encoding(call: S3Call) -> str | None:
+    """Return ``url`` if the keys in a listing have to be percent-encoded, or else None. Raises S3Error."""
+    encoding = call.query.get("encoding-type")
+    if encoding is not None and encoding != "url":
+        raise invalid_argument("encoding-type", encoding, "Invalid Encoding Method specified in Request")
+    return encoding
+
+
 class _Listing:
     """What the three kinds of listing have in common."""
 
@@ -102,9 +115,7 @@ class _Listing:
         self._prefix: Final = call.query.get("prefix", "")
         self.delimiter: Final = call.query.get("delimiter", "")
         self._max_keys: Final = number("max-keys", call.query.get("max-keys", str(_KEYS_MAX)))
-        self._encoding: Final = call.query.get("encoding-type")
-        if self._encoding is not None and self._encoding != "url":
-            raise invalid_argument("encoding-type", self._encoding, "Invalid Encoding Method specified in Request")
+        self._encoding: Final = url_encoding(call)
 
     async def page(self, after: str) -> Page:
         call, count = self._call, min(self._max_keys, _KEYS_MAX)

@@ -20,12 +20,12 @@ from fileserver.gateway.s3 import xml
 from fileserver.gateway.s3.checksums import ALGORITHMS
 from fileserver.gateway.s3.errors import S3Error
 from fileserver.model.files import CHECKSUM_PREFIX, FLAGS_ATTRIBUTE, MICROSECONDS, Attributes, File
+from fileserver.model.multipart import PARTS_MAX
 
 ETAG_ATTRIBUTE: Final = f"{CHECKSUM_PREFIX}etag"
 """The ETag without its quotation marks."""
 PARTS_ATTRIBUTE: Final = f"{CHECKSUM_PREFIX}parts"
 """The sizes of a multipart object's parts, as `format_parts` writes them."""
-PARTS_MAX: Final = 10_000
 _NAMES: Final = (
     "Cache-Control",
     "Content-Disposition",

@@ -17,6 +17,7 @@ import attrs
 from fileserver.client.core.call import Call
 from fileserver.client.core.session import Session
 from fileserver.client.errors import NoSuchFileError, VersionError
+from fileserver.gateway.s3 import checksums
 from fileserver.gateway.s3.authentication import Sender
 from fileserver.gateway.s3.errors import S3Error
 from fileserver.gateway.s3.integrity import BodyVerifier
@@ -74,6 +75,17 @@ class Payload:
     def read_all(self) -> bytes:
         """Return the content. Use this only where ``size_max`` is small."""
         return self._content if self._file is None else _read(self._file, 0, self.size)
+
+    async def compute(self, algorithm: str) -> str:
+        """Return a checksum that the client hasn't sent, in Base64."""
+        checksum = checksums.ALGORITHMS[algorithm]()
+        for offset in range(0, self.size, _BLOCK_BYTES):
+            if self._file is None:
+                block = self._content[offset : offset + _BLOCK_BYTES]
+            else:
+                block = await asyncio.to_thread(_read, self._file, offset, _BLOCK_BYTES)
+            await asyncio.to_thread(checksum.update, block)
+        return checksums.encode(checksum.digest())
 
     async def send(self, session: Session, command: Command, before: Sequence[Command] = ()) -> int:
         """Execute a command with this content, in a transaction after ``before`` if there are any.

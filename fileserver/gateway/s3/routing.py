@@ -5,7 +5,16 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 from typing import Final, NamedTuple, TypeAlias
 
-from fileserver.gateway.s3 import buckets, conditions, deletions, downloads, listings, objects
+from fileserver.gateway.s3 import (
+    buckets,
+    conditions,
+    deletions,
+    downloads,
+    listings,
+    multipart,
+    multipart_listings,
+    objects,
+)
 from fileserver.gateway.s3.call import S3Call, check_version_id
 from fileserver.gateway.s3.conditions import COPY_SOURCE
 from fileserver.gateway.s3.errors import S3Error
@@ -48,6 +57,13 @@ _ROUTES: Final = {
     "DELETE object tagging": _Route(objects.delete_tagging),
     "GET object acl": _Route(buckets.get_acl),
     "PUT object acl": _Route(buckets.put_acl),
+    "POST object uploads": _Route(multipart.create_upload),
+    "PUT object partNumber uploadId": _Route(multipart.upload_part),
+    "COPY object partNumber uploadId": _Route(multipart.copy_part, _ON_SOURCE),
+    "POST object uploadId": _Route(multipart.complete_upload, _ON_WRITE),
+    "DELETE object uploadId": _Route(multipart.abort_upload),
+    "GET object uploadId": _Route(multipart_listings.list_parts),
+    "GET bucket uploads": _Route(multipart_listings.list_uploads),
 }
 _SUBRESOURCES: Final = frozenset(
     """abac accelerate acl analytics annotation attributes cors default-storage-class delete encryption events

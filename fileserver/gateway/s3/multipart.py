@@ -1,0 +1,426 @@
+"""Multipart uploads: beginning one, adding parts, and completing or aborting it.
+
+The store keeps the parts (:mod:`fileserver.model.multipart`), so every request can go to another server. A part has its
+MD5 and checksum as attributes, from which those of the object are computed without reading any content.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import hashlib
+import re
+import secrets
+import time
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import aclosing, contextmanager, suppress
+from itertools import pairwise
+from typing import Final, NamedTuple
+from urllib.parse import quote
+from xml.etree.ElementTree import Element
+
+from fileserver.client.core.messages import expect
+from fileserver.client.errors import BadRequestError, GoneError, NoSuchFileError, VersionError
+from fileserver.gateway.s3 import checksums, metadata, xml
+from fileserver.gateway.s3.call import S3Call, invalid_argument, number, xml_response
+from fileserver.gateway.s3.conditions import attempts, copy_source, write_conditionally
+from fileserver.gateway.s3.downloads import stream
+from fileserver.gateway.s3.errors import S3Error
+from fileserver.gateway.s3.messages import Response
+from fileserver.gateway.s3.payload import received
+from fileserver.model.answers import PartList
+from fileserver.model.commands import AbortUpload, BeginUpload, CompleteUpload, CopyPart, Proposal, PutPart
+from fileserver.model.errors import Reason
+from fileserver.model.files import ATTRIBUTES_BYTES_MAX, CHECKSUM_PREFIX, Attributes, File, attributes_bytes
+from fileserver.model.multipart import LISTED_MAX, PARTS_MAX, MultipartUpload, UploadedPart
+from fileserver.model.queries import ListParts, ReadRange
+from fileserver.protocol.fields import is_upload_id
+
+PART_BYTES_MIN: Final = 5 << 20
+"""For all parts but the last."""
+_ALGORITHM_ATTRIBUTE: Final = f"{CHECKSUM_PREFIX}algorithm"
+_TYPE_ATTRIBUTE: Final = f"{CHECKSUM_PREFIX}type"
+_UPLOAD_ATTRIBUTE: Final = f"{CHECKSUM_PREFIX}upload"
+"""The id of the upload that has made an object, by which a repeated completion is recognised."""
+_ALGORITHM_HEADER: Final = "x-amz-checksum-algorithm"
+_TYPE_HEADER: Final = "x-amz-checksum-type"
+_RANGE_HEADER: Final = "x-amz-copy-source-range"
+_SIZE_HEADER: Final = "x-amz-mp-object-size"
+_COMPOSITE: Final = "COMPOSITE"
+_FULL_OBJECT: Final = "FULL_OBJECT"
+_match_range: Final = re.compile(r"bytes=([0-9]{1,18})-([0-9]{1,18})").fullmatch
+_is_md5: Final = re.compile(r"[0-9a-f]{32}").fullmatch
+
+
+class Scheme(NamedTuple):
+    """How the checksum of an object is computed."""
+
+    algorithm: str
+    type: str
+
+
+class _Choice(NamedTuple):
+    """A part as the request to complete an upload describes it."""
+
+    number: int
+    etag: str
+    checksums: dict[str, str]
+
+
+# Finding an upload
+
+
+def _upload_id(call: S3Call) -> bytes:
+    upload_id = call.query["uploadId"].encode()
+    if not is_upload_id(upload_id):
+        raise _no_such_upload(call)
+    return upload_id
+
+
+def _no_such_upload(call: S3Call) -> S3Error:
+    why = "The specified upload does not exist. It may have been completed or aborted, or have expired."
+    return S3Error("NoSuchUpload", why, UploadId=call.query["uploadId"])
+
+
+def _has_reason(error: BadRequestError, reason: Reason) -> bool:
+    return str(error).endswith(reason.value)
+
+
+@contextmanager
+def _requiring_upload(call: S3Call) -> Iterator[None]:
+    """Raise NoSuchUpload if the server says that there is none."""
+    try:
+        yield
+    except BadRequestError as error:
+        if _has_reason(error, Reason.NO_UPLOAD):
+            raise _no_such_upload(call) from None
+        raise
+
+
+async def find_upload(call: S3Call, count: int = 0, after: int = 0) -> MultipartUpload:
+    """Return the request's upload with up to ``count`` of its parts. Raises NoSuchUpload or NoSuchBucket."""
+    try:
+        with _requiring_upload(call):
+            query = ListParts(call.target.name, _upload_id(call), count, after)
+            return expect(PartList, await call.sender.session.call(query)).upload
+    except S3Error:
+        await call.require_bucket(call.target)
+        raise
+
+
+def scheme_of(upload: MultipartUpload) -> Scheme | None:
+    """Return the checksum that was asked for when an upload began, if any."""
+    attributes = dict(upload.attributes)
+    algorithm, kind = attributes.get(_ALGORITHM_ATTRIBUTE, ""), attributes.get(_TYPE_ATTRIBUTE, "")
+    return Scheme(algorithm, kind) if algorithm in checksums.ALGORITHMS and kind in _types_for(algorithm) else None
+
+
+def _types_for(algorithm: str) -> tuple[str, ...]:
+    """Return the types of checksum that Amazon allows with an algorithm. The first is the default."""
+    if algorithm == "crc64nvme":
+        return (_FULL_OBJECT,)
+    return (_COMPOSITE, _FULL_OBJECT) if algorithm in checksums.CRCS else (_COMPOSITE,)
+
+
+def etag_of(part: UploadedPart) -> str:
+    """Return the ETag of a part in quotation marks."""
+    return metadata.etag_of(File(part.revision, 0, part.size, b"", part.attributes))
+
+
+def checksum_fields(attributes: Attributes) -> str:
+    """Return the elements that report the checksums of a part."""
+    stored = metadata.checksums_of(attributes)
+    return "".join(xml.field(f"Checksum{algorithm.upper()}", text) for algorithm, text in stored.items())
+
+
+# Beginning and aborting
+
+
+async def create_upload(call: S3Call) -> Response:
+    """Answer CreateMultipartUpload."""
+    target, attributes = call.target, metadata.attributes_from(call.request.headers)
+    if scheme := _requested_scheme(call.request.headers):
+        attributes |= {_ALGORITHM_ATTRIBUTE: scheme.algorithm, _TYPE_ATTRIBUTE: scheme.type}
+    upload_id = f"{time.time_ns():016x}{secrets.token_hex(16)}"  # S3 lists the uploads of one key by their age.
+    begin = BeginUpload(target.name, upload_id.encode(), tuple(sorted(attributes.items())))
+    await write_conditionally(call, lambda checks: call.commit(*checks, begin))
+    response = xml_response(
+        "InitiateMultipartUploadResult",
+        xml.field("Bucket", target.bucket),
+        xml.field("Key", target.key),
+        xml.field("UploadId", upload_id),
+    )
+    if scheme:
+        response.headers |= {_ALGORITHM_HEADER: scheme.algorithm.upper(), _TYPE_HEADER: scheme.type}
+    return response
+
+
+def _requested_scheme(headers: Mapping[str, str]) -> Scheme | None:
+    if checksums.checksum_in(headers) is not None:
+        raise S3Error("InvalidRequest", "Send the checksum of the object when you complete the upload.")
+    if _ALGORITHM_HEADER not in headers:
+        if _TYPE_HEADER in headers:
+            raise S3Error("InvalidRequest", f"{_TYPE_HEADER} can only be used together with {_ALGORITHM_HEADER}.")
+        return None
+    algorithm = checksums.algorithm_named(headers[_ALGORITHM_HEADER])
+    types = _types_for(algorithm)
+    kind = headers.get(_TYPE_HEADER, types[0]).upper()
+    if kind not in types:
+        raise S3Error("InvalidRequest", f"With {algorithm.upper()}, {_TYPE_HEADER} must be {' or '.join(types)}.")
+    return Scheme(algorithm, kind)
+
+
+async def abort_upload(call: S3Call) -> Response:
+    """Answer AbortMultipartUpload. That works even if the bucket has been deleted, and frees the parts."""
+    try:
+        with _requiring_upload(call):
+            await call.sender.session.call(Proposal((AbortUpload(call.target.name, _upload_id(call)),)))
+    except S3Error:
+        await call.require_bucket(call.target)
+        raise
+    return Response(204)
+
+
+# Adding parts
+
+
+def _part_attributes(md5: bytes, checksum: tuple[str, str] | None) -> Attributes:
+    stored = {CHECKSUM_PREFIX + checksum[0]: checksum[1]} if checksum else {}
+    return tuple(sorted({metadata.ETAG_ATTRIBUTE: md5.hex(), **stored}.items()))
+
+
+async def upload_part(call: S3Call) -> Response:
+    """Answer UploadPart."""
+    part_number = number("partNumber", call.query["partNumber"], 1, PARTS_MAX)
+    upload, size_max = await find_upload(call), call.config.max_file_bytes
+    async with received(call.request, call.sender, size_max) as payload:
+        checksum, scheme = payload.checksum, scheme_of(upload)
+        if scheme is not None:
+            checksum = checksum or (scheme.algorithm, await payload.compute(scheme.algorithm))
+            if checksum[0] != scheme.algorithm:
+                raise _wrong_algorithm(scheme, checksum[0])
+        part = PutPart(upload.name, upload.id, part_number, b"", size_max, _part_attributes(payload.md5, checksum))
+        with _requiring_upload(call):
+            await payload.send(call.sender.session, part)
+    headers = {checksums.HEADER_PREFIX + checksum[0]: checksum[1]} if checksum else {}
+    return Response(200, {"ETag": f'"{payload.md5.hex()}"', **headers})
+
+
+def _wrong_algorithm(scheme: Scheme, algorithm: str) -> S3Error:
+    why = f"The upload was created for {scheme.algorithm.upper()} checksums, and this one is {algorithm.upper()}."
+    return S3Error("InvalidRequest", why)
+
+
+async def copy_part(call: S3Call) -> Response:
+    """Answer UploadPartCopy. The content is read for its checksums, but the part shares that of its source."""
+    part_number = number("partNumber", call.query["partNumber"], 1, PARTS_MAX)
+    if checksums.checksum_in(call.request.headers) is not None:
+        raise S3Error("NotImplemented", "A copy can't be verified with a checksum. Use x-amz-copy-source-if-match.")
+    upload, size_max = await find_upload(call), call.config.max_file_bytes
+    for _ in attempts():
+        source, file = await copy_source(call)
+        start, length = _copied_range(call.request.headers.get(_RANGE_HEADER), file.size)
+        with suppress(GoneError, NoSuchFileError, VersionError), _requiring_upload(call):  # The source has changed.
+            attributes = await _describe(call, ReadRange(source.name, start, length, file.version), scheme_of(upload))
+            place = upload.name, upload.id, part_number
+            copy = CopyPart(source.name, file.version, start, length, *place, size_max, attributes)
+            await call.sender.session.call(Proposal((copy,)))
+            return xml_response(
+                "CopyPartResult",
+                xml.field("LastModified", metadata.xml_date(time.time_ns() // 1000)),
+                xml.field("ETag", f'"{dict(attributes)[metadata.ETAG_ATTRIBUTE]}"'),
+                checksum_fields(attributes),
+            )
+    raise AssertionError("the last attempt raises an error")
+
+
+def _copied_range(text: str | None, size: int) -> tuple[int, int]:
+    """Return the first byte and the length."""
+    if text is None:
+        return 0, size
+    match = _match_range(text)
+    if match is None or int(match[1]) > int(match[2]):
+        raise invalid_argument(_RANGE_HEADER, text, f"{_RANGE_HEADER} must have the form bytes=first-last.")
+    first, last = int(match[1]), int(match[2])
+    if last >= size:
+        raise S3Error("InvalidRange", f"The source has only {size} bytes.", RangeRequested=text, ActualObjectSize=size)
+    return first, last + 1 - first
+
+
+async def _describe(call: S3Call, query: ReadRange, scheme: Scheme | None) -> Attributes:
+    """Return the attributes of a part that consists of a range of a file."""
+    md5 = hashlib.md5(usedforsecurity=False)
+    hashes = [md5, checksums.ALGORITHMS[scheme.algorithm]()] if scheme else [md5]
+
+    def update(piece: bytes) -> None:
+        for each in hashes:
+            each.update(piece)
+
+    async with aclosing(await stream(call, query)) as pieces:
+        async for piece in pieces:
+            await asyncio.to_thread(update, piece)
+    return _part_attributes(md5.digest(), (scheme.algorithm, checksums.encode(hashes[1].digest())) if scheme else None)
+
+
+# Completing
+
+
+async def complete_upload(call: S3Call) -> Response:
+    """Answer CompleteMultipartUpload. It can be repeated until the object is changed."""
+    target = call.target
+    choices = _parse_choices(await call.document("CompleteMultipartUpload", with_checksum=False))
+    try:
+        attributes = await _complete(call, choices)
+    except S3Error as error:
+        # A client that repeats its request must not be told that it has lost against itself.
+        file = await call.lookup(target.name) if error.code in ("NoSuchUpload", "PreconditionFailed") else None
+        made = {(_UPLOAD_ATTRIBUTE, call.query["uploadId"]), (metadata.ETAG_ATTRIBUTE, _combined_etag(choices))}
+        if file is None or not made.issubset(file.attributes):
+            raise
+        attributes = file.attributes
+    origin = f"{'https' if call.request.is_encrypted else 'http'}://{call.request.headers.get('host', '')}"
+    return xml_response(
+        "CompleteMultipartUploadResult",
+        xml.field("Location", f"{origin}/{quote(target.bucket)}/{quote(target.key)}"),
+        xml.field("Bucket", target.bucket),
+        xml.field("Key", target.key),
+        xml.field("ETag", f'"{_combined_etag(choices)}"'),
+        metadata.checksum_fields(metadata.checksums_of(attributes)),
+    )
+
+
+def _parse_choices(root: Element | None) -> list[_Choice]:
+    choices = []
+    for part in [] if root is None else root.findall("Part"):
+        fields = {child.tag: (child.text or "").strip() for child in part}
+        if "PartNumber" not in fields or "ETag" not in fields:
+            raise S3Error("MalformedXML", "Each Part needs a PartNumber and an ETag.")
+        stated = {
+            checksums.algorithm_named(tag.removeprefix("Checksum")): text
+            for tag, text in fields.items()
+            if tag.startswith("Checksum") and text
+        }
+        choices.append(_Choice(number("PartNumber", fields["PartNumber"]), fields["ETag"].strip('"'), stated))
+    if not 0 < len(choices) <= PARTS_MAX:
+        raise S3Error("MalformedXML", f"List from 1 to {PARTS_MAX} parts.")
+    if any(left.number >= right.number for left, right in pairwise(choices)):
+        raise S3Error("InvalidPartOrder", "The list of parts must be in ascending order of their numbers.")
+    return choices
+
+
+def _combined_etag(choices: Sequence[_Choice]) -> str:
+    """Return the ETag as Amazon computes it. Parts that came through the line protocol have no MD5."""
+    digests = (bytes.fromhex(each.etag) if _is_md5(each.etag) else each.etag.encode() for each in choices)
+    return f"{hashlib.md5(b''.join(digests), usedforsecurity=False).hexdigest()}-{len(choices)}"
+
+
+async def _complete(call: S3Call, choices: Sequence[_Choice]) -> Attributes:
+    """Create the object, and return its attributes."""
+    numbers = b" ".join(b"%d" % each.number for each in choices)
+
+    async def commit(command: CompleteUpload) -> None:
+        with _requiring_upload(call):
+            await write_conditionally(call, lambda checks: call.commit(*checks, command))
+
+    for _ in attempts():
+        upload = await _with_all_parts(call)
+        attributes = _object_attributes(call, upload, choices)
+        try:
+            size_max = call.config.max_file_bytes
+            await commit(CompleteUpload(upload.name, upload.id, upload.revision, numbers, size_max, attributes))
+        except BadRequestError as error:
+            if not _has_reason(error, Reason.PART_CHANGED):
+                raise
+        else:
+            return attributes
+    raise AssertionError("the last attempt raises an error")
+
+
+async def _with_all_parts(call: S3Call) -> MultipartUpload:
+    """Return the upload. It has the revision of the first page, so the store refuses parts that have changed since."""
+    upload = page = await find_upload(call, LISTED_MAX)
+    parts = dict(page.parts)
+    while len(page.parts) == LISTED_MAX:
+        page = await find_upload(call, LISTED_MAX, max(page.parts))
+        parts |= page.parts
+    return upload._replace(parts=parts)
+
+
+def _object_attributes(call: S3Call, upload: MultipartUpload, choices: Sequence[_Choice]) -> Attributes:
+    """Check the request against the parts, and return the attributes of the object."""
+    parts = [_chosen_part(upload, choice) for choice in choices]
+    _check_sizes(call, choices, parts)
+    values = {key: text for key, text in upload.attributes if key not in (_ALGORITHM_ATTRIBUTE, _TYPE_ATTRIBUTE)}
+    values |= {metadata.ETAG_ATTRIBUTE: _combined_etag(choices), _UPLOAD_ATTRIBUTE: upload.id.decode()}
+    values |= _object_checksum(call.request.headers, scheme_of(upload), choices, parts)
+    sizes = {metadata.PARTS_ATTRIBUTE: metadata.format_parts(part.size for part in parts)}
+    for fitting in (values | sizes, values):  # Hundreds of different sizes don't fit. The object then is one part.
+        if attributes_bytes(attributes := tuple(sorted(fitting.items()))) <= ATTRIBUTES_BYTES_MAX:
+            return attributes
+    raise S3Error("MetadataTooLarge", "The metadata is too large.", MaxSizeAllowed=ATTRIBUTES_BYTES_MAX)
+
+
+def _chosen_part(upload: MultipartUpload, choice: _Choice) -> UploadedPart:
+    part = upload.parts.get(choice.number)
+    if (
+        part is None
+        or etag_of(part) != f'"{choice.etag}"'
+        or not choice.checksums.items() <= metadata.checksums_of(part.attributes).items()
+    ):
+        why = f"Part {choice.number} wasn't uploaded, or has another ETag or checksum."
+        raise S3Error("InvalidPart", why, UploadId=upload.id.decode(), PartNumber=choice.number, ETag=choice.etag)
+    return part
+
+
+def _check_sizes(call: S3Call, choices: Sequence[_Choice], parts: Sequence[UploadedPart]) -> None:
+    for choice, part in zip(choices, parts[:-1], strict=False):
+        if part.size < PART_BYTES_MIN:
+            raise S3Error(
+                "EntityTooSmall",
+                f"All parts but the last must have at least {PART_BYTES_MIN} bytes.",
+                ProposedSize=part.size,
+                MinSizeAllowed=PART_BYTES_MIN,
+                PartNumber=choice.number,
+                ETag=choice.etag,
+            )
+    size, size_max = sum(part.size for part in parts), call.config.max_file_bytes
+    if size > size_max:
+        why = f"The object would be larger than {size_max} bytes."
+        raise S3Error("EntityTooLarge", why, ProposedSize=size, MaxSizeAllowed=size_max)
+    if call.request.headers.get(_SIZE_HEADER, str(size)) != str(size):
+        raise S3Error("InvalidRequest", f"The parts have {size} bytes, which isn't what {_SIZE_HEADER} says.")
+
+
+def _object_checksum(
+    headers: Mapping[str, str], scheme: Scheme | None, choices: Sequence[_Choice], parts: Sequence[UploadedPart]
+) -> dict[str, str]:
+    """Compute the object's checksum if it has one, check it against the headers, and return it as an attribute."""
+    stated, stated_type = checksums.checksum_in(headers), headers.get(_TYPE_HEADER, "").upper()
+    if scheme is None:
+        if stated is None:
+            return {}
+        is_composite = "-" in stated[1] or stated[0] not in checksums.CRCS
+        scheme = Scheme(stated[0], _COMPOSITE if is_composite else _FULL_OBJECT)
+    elif scheme.type == _COMPOSITE and not all(choice.checksums for choice in choices):
+        raise S3Error("InvalidRequest", f"List each part with its {scheme.algorithm.upper()} checksum.")
+    if stated is not None and stated[0] != scheme.algorithm:
+        raise _wrong_algorithm(scheme, stated[0])
+    if stated_type not in ("", scheme.type):
+        raise S3Error("BadDigest", f"The upload has a checksum of the type {scheme.type}.")
+    value = _combined_checksum(scheme, parts)
+    if stated is not None and stated[1] not in (value, value.partition("-")[0]):
+        raise S3Error("BadDigest", f"The object doesn't match its {scheme.algorithm.upper()} checksum.")
+    return {CHECKSUM_PREFIX + scheme.algorithm: value}
+
+
+def _combined_checksum(scheme: Scheme, parts: Sequence[UploadedPart]) -> str:
+    algorithm = scheme.algorithm
+    values = [metadata.checksums_of(part.attributes).get(algorithm, "") for part in parts]
+    if not all(values):
+        why = f"Not all parts have a {algorithm.upper()} checksum. Create the upload with {_ALGORITHM_HEADER}."
+        raise S3Error("InvalidRequest", why)
+    digests = [checksums.decode(algorithm, value) for value in values]
+    if scheme.type == _FULL_OBJECT:
+        return checksums.encode(checksums.combine(algorithm, zip(digests, (each.size for each in parts), strict=True)))
+    checksum = checksums.ALGORITHMS[algorithm]()
+    checksum.update(b"".join(digests))
+    return f"{checksums.encode(checksum.digest())}-{len(parts)}"

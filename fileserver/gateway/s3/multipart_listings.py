@@ -1,0 +1,123 @@
+"""ListMultipartUploads and ListParts."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncGenerator
+from contextlib import aclosing
+from typing import Final
+from urllib.parse import quote
+
+from fileserver.client.core.messages import expect
+from fileserver.gateway.s3 import xml
+from fileserver.gateway.s3.call import OWNER, S3Call, invalid_argument, number, xml_response
+from fileserver.gateway.s3.listings import after_all, common_prefix, start_name, url_encoding
+from fileserver.gateway.s3.messages import Response
+from fileserver.gateway.s3.metadata import xml_date
+from fileserver.gateway.s3.multipart import checksum_fields, etag_of, find_upload, scheme_of
+from fileserver.model.answers import UploadList
+from fileserver.model.files import PATH_BYTES_MAX
+from fileserver.model.multipart import LISTED_MAX, MultipartUpload
+from fileserver.model.names import name_of, path_of, stem_of
+from fileserver.model.queries import ListUploads
+from fileserver.protocol.fields import is_upload_id
+
+_OWNERSHIP: Final = (
+    xml.element("Initiator", OWNER) + xml.element("Owner", OWNER) + xml.field("StorageClass", "STANDARD")
+)
+
+
+async def list_parts(call: S3Call) -> Response:
+    """Answer ListParts."""
+    count = min(number("max-parts", call.query.get("max-parts", str(LISTED_MAX))), LISTED_MAX)
+    after = number("part-number-marker", call.query.get("part-number-marker") or "0")
+    upload = await find_upload(call, count, after)
+    last, scheme = max(upload.parts, default=after), scheme_of(upload)
+    is_truncated = 0 < count == len(upload.parts) and bool((await find_upload(call, 1, last)).parts)
+    return xml_response(
+        "ListPartsResult",
+        xml.field("Bucket", call.target.bucket),
+        xml.field("Key", call.target.key),
+        xml.field("UploadId", upload.id.decode()),
+        _OWNERSHIP,
+        xml.field("ChecksumAlgorithm", scheme.algorithm.upper() if scheme else None),
+        xml.field("ChecksumType", scheme.type if scheme else None),
+        xml.field("PartNumberMarker", after),
+        xml.field("NextPartNumberMarker", last),
+        xml.field("MaxParts", count),
+        xml.field("IsTruncated", is_truncated),
+        *(
+            xml.element(
+                "Part",
+                xml.field("PartNumber", part_number),
+                xml.field("LastModified", xml_date(part.modified_us)),
+                xml.field("ETag", etag_of(part)),
+                xml.field("Size", part.size),
+                checksum_fields(part.attributes),
+            )
+            for part_number, part in upload.parts.items()
+        ),
+    )
+
+
+async def list_uploads(call: S3Call) -> Response:
+    """Answer ListMultipartUploads."""
+    query, encoding = call.query, url_encoding(call)
+    prefix, delimiter, marker = query.get("prefix", ""), query.get("delimiter", ""), query.get("key-marker", "")
+    id_marker = query.get("upload-id-marker", "") if marker else ""
+    if id_marker and not is_upload_id(id_marker.encode()):
+        raise invalid_argument("upload-id-marker", id_marker, "This isn't the id of an upload.")
+    count = min(number("max-uploads", query.get("max-uploads", str(LISTED_MAX))), LISTED_MAX)
+    await call.require_bucket(call.target)
+    entries: list[tuple[str, MultipartUpload | None]] = []
+    async with aclosing(_entries(call, prefix, delimiter, marker, id_marker)) as following:
+        async for entry in following:
+            entries.append(entry)
+            if len(entries) > count:
+                break
+    is_truncated, entries = 0 < count < len(entries), entries[:count]
+    last_key, last_upload = entries[-1] if entries else ("", None)
+
+    def key_field(name: str, key: str | None) -> str:
+        return xml.field(name, quote(key) if key and encoding else key)
+
+    return xml_response(
+        "ListMultipartUploadsResult",
+        xml.field("Bucket", call.target.bucket),
+        key_field("KeyMarker", marker),
+        xml.field("UploadIdMarker", id_marker),
+        key_field("NextKeyMarker", last_key),
+        xml.field("NextUploadIdMarker", last_upload.id.decode() if last_upload else ""),
+        key_field("Prefix", prefix),
+        key_field("Delimiter", delimiter or None),
+        xml.field("MaxUploads", count),
+        xml.field("EncodingType", encoding),
+        xml.field("IsTruncated", is_truncated),
+        *(xml.element("Upload", key_field("Key", key), _description(upload)) for key, upload in entries if upload),
+        *(xml.element("CommonPrefixes", key_field("Prefix", key)) for key, upload in entries if not upload),
+    )
+
+
+def _description(upload: MultipartUpload) -> str:
+    return xml.field("UploadId", upload.id.decode()) + _OWNERSHIP + xml.field("Initiated", xml_date(upload.began_us))
+
+
+async def _entries(
+    call: S3Call, prefix: str, delimiter: str, marker: str, id_marker: str
+) -> AsyncGenerator[tuple[str, MultipartUpload | None], None]:
+    """Yield the keys with their uploads, and the common prefixes with None, that follow the markers."""
+    folder = f"{call.target.bucket}/"
+    whole_prefix, group = (folder + prefix).encode(), common_prefix(marker, prefix, delimiter)
+    while len(whole_prefix) <= PATH_BYTES_MAX:
+        start = after_all(group) if group is not None else marker if id_marker or not marker else f"{marker}\0"
+        if start is None:
+            return
+        after = id_marker.encode() if group is None else b""
+        query = ListUploads(LISTED_MAX, name_of(stem_of(whole_prefix)), start_name(folder + start), after)
+        uploads = expect(UploadList, await call.sender.session.call(query)).uploads
+        for upload in uploads:
+            marker, id_marker = path_of(upload.name).decode("utf-8", "replace")[len(folder) :], upload.id.decode()
+            previous, group = group, common_prefix(marker, prefix, delimiter)
+            if marker.startswith(prefix) and (group is None or group != previous):
+                yield (marker, upload) if group is None else (group, None)
+        if len(uploads) < LISTED_MAX:
+            return
