@@ -15,11 +15,12 @@ from urllib.parse import quote, unquote_to_bytes
 from fileserver.model.files import NAME_BYTES_MAX, PATH_BYTES_MAX, Name
 
 AFTER_ALL_PATHS: Final = b"\xff\xff"
-_is_plain: Final = re.compile(rb"[!-~]+").fullmatch
+_is_printable_ascii: Final = re.compile(rb"[ -~]+").fullmatch
 _LAST_SPACE: Final = 0x3000
 _UNDECODED_BYTES: Final = range(0xDC80, 0xDD00)
 """How the error handler ``surrogateescape`` represents bytes that aren't UTF-8."""
 _PERCENT: Final = ord("%")
+_SPACE: Final = ord(" ")
 _AFTER_PERCENT: Final = (
     rb"(?:[01][0-9A-F]|20|7F|C2%(?:[89][0-9A-F]|A0)|E1%9A%80|E2%80%(?:8[0-9A]|A[89F])|E2%81%9F|E3%80%80)"
 )
@@ -48,7 +49,10 @@ def name_of(path: bytes) -> Name:
 
 def path_of(name: Name) -> bytes:
     """Return the path of the file with this name."""
-    return _ESCAPE.sub(_unescape, name) if _PERCENT in name else name
+    if _PERCENT not in name:
+        return name
+    path = name.replace(b"%20", b" ")  # Most names have no other escapes.
+    return _ESCAPE.sub(_unescape, name) if _PERCENT in path else path
 
 
 def _unescape(escape: re.Match[bytes]) -> bytes:
@@ -81,8 +85,8 @@ def path_ranges(prefix: Name) -> list[tuple[bytes, bytes]]:
 
 def stored_name(name: bytes) -> Name:
     """Return a name that was given with white space or control characters as they are: ``a b`` becomes ``a%20b``."""
-    if _is_plain(name):
-        return name
+    if _is_printable_ascii(name):
+        return name.replace(b" ", b"%20") if _SPACE in name else name
     return name.decode("utf-8", "surrogateescape").translate(_escapes()).encode()
 
 
