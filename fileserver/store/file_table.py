@@ -18,12 +18,12 @@ from typing import Final
 from zlib import crc32
 
 import attrs
-from sortedcontainers import SortedKeyList, SortedList
+from sortedcontainers import SortedList
 
 from fileserver.model.contents import Content
 from fileserver.model.files import FLAGS_ATTRIBUTE, FLAGS_MAX, NAME_BYTES_MAX, Attributes, File, Name
-from fileserver.model.names import path_of
 from fileserver.model.quotas import Quota
+from fileserver.store.path_index import PathIndex
 from fileserver.store.replaced import Kept
 from fileserver.store.stored_file import NO_FILE, StoredFile, as_file, size_in
 from fileserver.store.views import PathView, StoreView
@@ -67,7 +67,7 @@ class FileTable:
 
     files: dict[Name, StoredFile] = attrs.field(factory=dict, init=False)
     names: SortedList = attrs.field(factory=SortedList, init=False)
-    by_path: SortedKeyList = attrs.field(factory=lambda: SortedKeyList(key=path_of), init=False)
+    by_path: PathIndex = attrs.field(init=False)
     """The names in the order of listings. Snapshots and checkpoints have the order of names, as in earlier releases."""
     deadlines: SortedList = attrs.field(factory=SortedList, init=False)
     """A tuple (deadline in microseconds, version, name) for each file that expires."""
@@ -77,6 +77,10 @@ class FileTable:
     """By prefix."""
     content_bytes: int = attrs.field(default=0, init=False)
     digest: int = attrs.field(default=0, init=False)
+
+    def __attrs_post_init__(self) -> None:
+        """Create the index of paths."""
+        self.by_path = PathIndex(self.names)
 
     def get(self, name: Name) -> File | None:
         """Return a file, or None if it doesn't exist."""
@@ -89,7 +93,7 @@ class FileTable:
 
     def view_by_path(self, prefixes: tuple[Name, ...], start: Name) -> PathView:
         """Open a view as `view` does, but in order of path."""
-        return PathView(prefixes, start, self.files, self.by_path, self.views)
+        return PathView(prefixes, start, self.files, self.names, self.views, self.by_path)
 
     def names_with(self, prefix: Name) -> Iterator[Name]:
         """Yield the names that start with ``prefix``, in order. The table must not change meanwhile."""
@@ -113,8 +117,8 @@ class FileTable:
         for view in self.views:
             view.save(name, old)
         if old is NO_FILE:
-            self.names.add(name)
             self.by_path.add(name)
+            self.names.add(name)
         old_version, old_deadline_us, old_size, _, old_attributes, _ = old
         version, deadline_us, size, content, attributes, modified_us = file
         if old_deadline_us:
@@ -248,6 +252,7 @@ class FileTable:
         if any(deadlines):
             expiring = zip(deadlines, versions, names, strict=True)
             self.deadlines.update([deadline for deadline in expiring if deadline[0]])
+        self.by_path.load(names)
         self.files.update(zip(names, zip(versions, deadlines, sizes, contents, repeat(()), dates), strict=True))
 
     def load_attributes(self, name: Name, attributes: Attributes) -> None:
@@ -255,6 +260,6 @@ class FileTable:
         self.put(name, as_file(self.files[name])._replace(attributes=attributes))
 
     def finish_loading(self) -> None:
-        """Index the names, which takes much longer if done chunk by chunk."""
+        """Sort the names, which takes much longer if done chunk by chunk."""
         self.names.update(self.files)
-        self.by_path.update(self.files)
+        self.by_path.finish_loading()

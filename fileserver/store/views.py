@@ -32,6 +32,7 @@ from sortedcontainers import SortedKeyList, SortedList
 
 from fileserver.model.files import FOLDER, File
 from fileserver.model.names import AFTER_ALL_PATHS, path_of, path_ranges
+from fileserver.store.path_index import PathIndex
 from fileserver.store.stored_file import NO_FILE, StoredFile, as_file, size_in
 
 SAVED_FILE_BYTES: Final = 300
@@ -159,6 +160,7 @@ class StoreView:
 class PathView(StoreView):
     """A view in order of path, which can also show a folder in place of all files in it."""
 
+    _by_path: PathIndex = attrs.field(repr=False)
     _next_path: bytes = attrs.field(default=b"", init=False)
     """The lowest path that is still to come."""
     _saved_names: SortedKeyList = attrs.field(factory=lambda: SortedKeyList(key=path_of), init=False, repr=False)
@@ -245,10 +247,7 @@ class PathView(StoreView):
         return zip(names, map(as_file, map(self._records.__getitem__, keys)), strict=True)
 
     def _range(self, prefix: bytes, start: bytes, end: bytes) -> Iterator[bytes]:
-        ranges = (
-            self._names.irange_key(max(low, start), min(high, end), inclusive=(True, False))
-            for low, high in path_ranges(prefix)
-        )
+        ranges = (self._by_path.between(max(low, start), min(high, end)) for low, high in path_ranges(prefix))
         return filter(methodcaller("startswith", prefix), chain.from_iterable(ranges))
 
 
