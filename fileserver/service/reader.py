@@ -186,8 +186,7 @@ class Reader:
     # The history
 
     def _read_past(self, name: Name, version: int) -> Contents | Error:
-        replaced = self._store.history.replaced
-        if replaced is not None and (file := replaced.find(name, version)):
+        if file := self._store.history.replaced_file(name, version):
             return Contents(file, 0)
         event = self._event(version)
         if not isinstance(event, Event):
@@ -196,10 +195,8 @@ class Reader:
         return NOT_FOUND if file is None else Contents(file, event.clock_us)
 
     def _describe_replaced(self, caller: Caller, name: Name) -> Details | Error | None:
-        replaced = self._store.history.replaced
-        kept = replaced.by_name.get(name) if replaced else None
         # No file has version 0, but the permission is checked all the same.
-        found = self._read(caller, name, kept[0] if kept else 0, "info")
+        found = self._read(caller, name, self._store.history.replaced_version(name), "info")
         return Details(name, found.file, found.clock_us) if isinstance(found, Contents) else found
 
     def _read_entry(self, caller: Caller, version: int) -> Entry | Error:

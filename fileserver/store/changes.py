@@ -185,7 +185,7 @@ class Changes:
             history.transactions.add(state.version + 1, self._version)
         for kind, name, old, new in self._effects:
             if old is not None and kind is not None and kind is not EventKind.APPEND:
-                history.add_replaced(name, old)
+                history.add_replaced(old)
             if new is None:
                 table.remove(name)
                 history.add_removal(EventKind.DELETE, name, state.clock_us, self._client)

@@ -148,18 +148,19 @@ def _write_all(state: State, writes: Writes) -> range | None:
                 authors = ()
             elif NOT_SIGNED_IN in credentials:
                 authors = tuple(name if proof else b"" for name, proof in zip(authors, credentials, strict=True))
-    versions = range(state.version + 1, state.version + 1 + len(names))
+    last_version = state.version
+    versions = range(last_version + 1, last_version + 1 + len(names))
     if writes.numbers:
         keys = [*map(_client_key, writes.authors, credentials, writes.clients)] if credentials else writes.clients
         if not state.clients.record_all(keys, writes.numbers, versions, clock_us):
             return None
     deadlines = tuple(map(deadline_after, writes.exptimes, repeat(clock_us))) if writes.exptimes else ()
+    table, history = state.table, state.history
+    bytes_before = table.content_bytes
+    old_versions, old_contents = table.put_all(names, last_version, deadlines, writes.contents, state.date_us)
     state.version += len(names)
-    history = state.history
-    old = state.table.put_all(names, versions, deadlines, writes.contents, state.date_us, history.first_with_content)
-    if old and history.replaced is not None:
-        history.replaced.add_new(old)
-    history.add_writes(names, writes.contents, writes.sizes, clock_us, deadlines, authors)
+    row = names, writes.contents, writes.sizes, clock_us, deadlines, authors
+    history.add_writes(row, old_versions, old_contents, table.content_bytes - bytes_before)
     return versions
 
 

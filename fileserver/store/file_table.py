@@ -24,7 +24,6 @@ from fileserver.model.contents import Content
 from fileserver.model.files import FLAGS_ATTRIBUTE, FLAGS_MAX, NAME_BYTES_MAX, Attributes, File, Name
 from fileserver.model.quotas import Quota
 from fileserver.store.path_index import PathIndex
-from fileserver.store.replaced import Kept
 from fileserver.store.stored_file import NO_FILE, StoredFile, as_file, size_in
 from fileserver.store.views import PathView, StoreView
 
@@ -71,6 +70,8 @@ class FileTable:
     """The names in the order of listings. Snapshots and checkpoints have the order of names, as in earlier releases."""
     deadlines: SortedList = attrs.field(factory=SortedList, init=False)
     """A tuple (deadline in microseconds, version, name) for each file that expires."""
+    may_expire: bool = attrs.field(default=False, init=False)
+    """Whether there are `deadlines`. Every batch asks, and this is faster."""
     views: list[StoreView] = attrs.field(factory=list, init=False)
     """The open views."""
     quotas: dict[Name, Quota] = attrs.field(factory=dict, init=False)
@@ -114,21 +115,26 @@ class FileTable:
     def put(self, name: Name, file: StoredFile) -> None:
         """Create or replace a file."""
         old = self.files.get(name, NO_FILE)
-        for view in self.views:
-            view.save(name, old)
+        if self.views:
+            for view in self.views:
+                view.save(name, old)
         if old is NO_FILE:
             self.by_path.add(name)
             self.names.add(name)
         old_version, old_deadline_us, old_size, _, old_attributes, _ = old
         version, deadline_us, size, content, attributes, modified_us = file
-        if old_deadline_us:
-            self.deadlines.remove((old_deadline_us, old_version, name))
-        if deadline_us:
-            self.deadlines.add((deadline_us, version, name))
-        for quota in self.quotas.values():
-            quota.add(name, size - old_size, bool(version) - bool(old_version))
+        if old_deadline_us or deadline_us:
+            if old_deadline_us:
+                self.deadlines.remove((old_deadline_us, old_version, name))
+            if deadline_us:
+                self.deadlines.add((deadline_us, version, name))
+            self.may_expire = bool(deadline_us or self.deadlines)
+            self.digest += fingerprint(0, deadline_us - old_deadline_us)
+        if self.quotas:
+            for quota in self.quotas.values():
+                quota.add(name, size - old_size, bool(version) - bool(old_version))
         self.content_bytes += size - old_size
-        self.digest += fingerprint(version - old_version, deadline_us - old_deadline_us)
+        self.digest += version - old_version
         if attributes == old_attributes:
             attributes = old_attributes
         else:
@@ -137,37 +143,36 @@ class FileTable:
         self.files[name] = (version, deadline_us, size, content, attributes, modified_us)
 
     def put_all(
-        self,
-        names: Sequence[Name],
-        versions: range,
-        deadlines: Sequence[int],
-        contents: Sequence[bytes],
-        modified_us: int,
-        oldest_version: int,
-    ) -> dict[Name, Kept]:
-        """Create or replace files without attributes, and return the replaced ones from before ``oldest_version``.
+        self, names: Sequence[Name], version: int, deadlines: Sequence[int], contents: Sequence[bytes], modified_us: int
+    ) -> tuple[list[int], list[Content]]:
+        """Create or replace files without attributes, and return the versions and content that they had.
 
-        ``deadlines`` may be empty if none of the files expires.
+        The files get the versions after ``version``. ``deadlines`` may be empty if none of them expires.
         """
-        files, views, version_growth = self.files, self.views, 0
-        replaced: dict[Name, Kept] = {}
-        for name, version, deadline_us, content in zip(names, versions, deadlines or repeat(0), contents):  # noqa: B905
+        files, is_plain, place = self.files, not (deadlines or self.views), -1
+        old_versions = [0] * len(names)
+        old_contents: list[Content] = [*contents]  # Overwriting is faster than appending.
+        for name in names:
             old_version, old_deadline_us, old_size, old_content, old_attributes, _ = files.get(name, NO_FILE)
+            place += 1  # `enumerate` and `zip` are slower.
+            version += 1
+            old_versions[place] = old_version
+            old_contents[place] = old_content
+            content = contents[place]
             size = len(content)
-            if old_version < oldest_version and old_version:
-                replaced[name] = old_version, old_size, old_content
-            if not old_version or deadline_us or old_deadline_us or old_attributes or views:
-                self.put(name, (version, deadline_us, size, content, (), modified_us))
-                continue
-            # What is left of `put`, which takes twice as long. Most changes of a busy server come here.
-            files[name] = (version, 0, size, content, (), modified_us)
-            version_growth += version - old_version
-            if size != old_size:
-                self.content_bytes += size - old_size
-                for quota in self.quotas.values():
-                    quota.add(name, size - old_size, 0)
-        self.digest += version_growth
-        return replaced
+            if is_plain and old_version and not old_deadline_us and not old_attributes:
+                # What is left of `put`, which takes twice as long. Most changes of a busy server come here.
+                files[name] = (version, 0, size, content, (), modified_us)
+                if size != old_size:
+                    self.content_bytes += size - old_size
+                    if self.quotas:
+                        for quota in self.quotas.values():
+                            quota.add(name, size - old_size, 0)
+            else:
+                self.put(name, (version, deadlines[place] if deadlines else 0, size, content, (), modified_us))
+                self.digest -= version - old_version  # All versions are added below.
+        self.digest += (place + 1) * (2 * version - place) // 2 - sum(old_versions)
+        return old_versions, old_contents
 
     def remove(self, name: Name) -> None:
         """Remove a file, which must exist."""
@@ -207,11 +212,11 @@ class FileTable:
 
     def next_deadline_us(self) -> int | None:
         """Return the earliest deadline; None if no file expires."""
-        return self.deadlines[0][0] if self.deadlines else None
+        return self.deadlines[0][0] if self.may_expire else None
 
     def count_due(self, clock_us: int) -> int:
         """Count the files that expire at ``clock_us`` or earlier."""
-        if not self.deadlines or self.deadlines[0][0] > clock_us:
+        if not self.may_expire or self.deadlines[0][0] > clock_us:
             return 0
         due: int = self.deadlines.bisect_left((clock_us + 1,))
         return due
@@ -252,6 +257,7 @@ class FileTable:
         if any(deadlines):
             expiring = zip(deadlines, versions, names, strict=True)
             self.deadlines.update([deadline for deadline in expiring if deadline[0]])
+            self.may_expire = True
         self.by_path.load(names)
         self.files.update(zip(names, zip(versions, deadlines, sizes, contents, repeat(()), dates), strict=True))
 

@@ -348,7 +348,6 @@ def _import_file(command: ImportFile, state: State) -> int:
             content, modified_us = command.content, command.modified_us or state.date_us
             file = File(command.version, deadline_us, size_of(content), content, command.attributes, modified_us)
             state.table.put(command.name, file)
-            state.history.discard_replaced(command.name)  # It may have been imported before, and have expired.
     else:
         _require_version(file, command.version)
         state.table.put(command.name, file._replace(attributes=command.attributes or file.attributes))

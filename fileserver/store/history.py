@@ -15,9 +15,9 @@ Theory of operation
     `changes_min` are always known. The contents of a run that a file no longer has are counted as a whole, those
     of a current run only as far as it was appended. This follows from the log alone, so it is the same on every server.
 
-    What a change has replaced stays as long as that change's own content (:mod:`fileserver.store.replaced`). It has a
-    budget of the same size. To keep that, changes go too, but only after `GRACE_US`: otherwise watchers would miss the
-    deletion of a large file.
+    What a change has replaced stays as long as that change's own content (:mod:`fileserver.store.replaced`). It may
+    exceed the content of the changes, much of which it shares, by the limit. Beyond that, changes go too, but only
+    after `GRACE_US`: otherwise watchers would miss the deletion of a large file.
 
 Invariants
     ``first_version <= first_with_content``. The changes from ``first_version`` on are kept, and from
@@ -27,16 +27,17 @@ Invariants
 from __future__ import annotations
 
 from bisect import bisect_right
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Sequence
+from itertools import islice
 from typing import Final, NamedTuple, TypeAlias
 
 import attrs
 
-from fileserver.model.contents import PART_BYTES, Content, part_of
+from fileserver.model.contents import PART_BYTES, Content, part_of, size_of
 from fileserver.model.events import Event, EventKind
 from fileserver.model.files import SHORT_NAME_BYTES_MAX, File, Name
-from fileserver.store.replaced import NOTHING_KEPT, ReplacedContent
-from fileserver.store.stored_file import NO_FILE, StoredFile
+from fileserver.store.replaced import GROUP_CHANGES_MAX, ReplacedContent
+from fileserver.store.stored_file import StoredFile
 from fileserver.store.transaction_spans import TransactionSpans
 
 HISTORY_BYTES_DEFAULT: Final = 64 << 20
@@ -44,7 +45,7 @@ CHANGES_MIN: Final = 1000
 CHANGE_BYTES: Final = 150
 """What a change takes besides its content, about."""
 GRACE_US: Final = 5_000_000
-WRITES_MAX: Final = 256
+WRITES_MAX: Final = GROUP_CHANGES_MAX
 """The most changes in one row."""
 ROWS_DROPPED: Final = 256
 """Old rows are dropped together, because that moves all others."""
@@ -138,42 +139,41 @@ class History:
         """Keep replaced content from now on, unless that is done already."""
         self.replaced = self.replaced or ReplacedContent()
 
-    def add_replaced(self, name: Name, old: StoredFile) -> None:
-        """Note that a change has replaced or removed a file."""
+    def add_replaced(self, old: StoredFile) -> None:
+        """Note that the next change replaces or removes a file."""
         version, _, size, content, _, _ = old
-        if version < self.first_with_content and self.replaced is not None:
-            self.replaced.add(name, version, size, content)
-
-    def discard_replaced(self, name: Name) -> None:
-        """Note that a file was created without a change."""
-        if self.replaced is not None:
-            self.replaced.discard(name)
+        if self.replaced is not None and self.limit_bytes:
+            self.replaced.add(self.next_version, (version,), (content,), size)
 
     def add_writes(
-        self,
-        names: tuple[Name, ...],
-        contents: tuple[bytes, ...],
-        sizes: tuple[int, ...],
-        clock_us: int,
-        deadlines: tuple[int, ...],
-        clients: tuple[bytes, ...],
+        self, row: WritesRow, old_versions: Sequence[int], old_contents: Sequence[Content], growth_bytes: int
     ) -> None:
-        """Add writes of at most `PART_BYTES` each; the arguments are the fields of a `WritesRow`."""
-        size = sum(sizes)
-        if size > PART_BYTES or len(names) > WRITES_MAX:  # A row has to fit into a chunk of a snapshot.
-            for half in (slice(len(names) // 2), slice(len(names) // 2, None)):
-                self.add_writes(names[half], contents[half], sizes[half], clock_us, deadlines[half], clients[half])
+        """Add writes of at most `PART_BYTES` each, with what they have replaced and how much larger they are."""
+        names, contents, sizes, clock_us, deadlines, clients = row
+        size, count, version = sum(sizes), len(names), self.next_version
+        if size > PART_BYTES or count > WRITES_MAX:  # A row has to fit into a chunk of a snapshot.
+            assert contents is not None, "the writes are new"
+            for half in (slice(count // 2), slice(count // 2, None)):
+                row = names[half], contents[half], sizes[half], clock_us, deadlines[half], clients[half]
+                growth_bytes = sum(sizes[half]) - sum(map(size_of, old_contents[half]))
+                self.add_writes(row, old_versions[half], old_contents[half], growth_bytes)
             return
         if self.run_of:
             for name in self.run_of.keys() & names:
                 self._end_run(name)
-        self._add((names, contents, sizes, clock_us, deadlines, clients), len(names), size)
+        self.next_version = version + count
+        if self.limit_bytes:  # Every batch passes through here, so `_add` is inlined.
+            self.rows.append(row)
+            self._starts.append(version)
+            self.kept_bytes += size + CHANGE_BYTES * count
+            if self.replaced is not None:
+                self.replaced.add(version, old_versions, tuple(old_contents), size - growth_bytes)
 
     def add_write(self, name: Name, file: File, clock_us: int, client: bytes) -> None:
         """Add a change that has given a file new content."""
         self._end_run(name)
         row = (int(EventKind.WRITE), name, file.content, 0, file.size, file.deadline_us, clock_us, client)
-        self._add(row, 1, file.size + _extra_bytes(name))
+        self._add(row, file.size + _extra_bytes(name))
 
     def add_append(self, name: Name, file: File, start: int, clock_us: int, client: bytes) -> None:
         """Add an append that has led to this file, whose size was ``start`` before."""
@@ -185,19 +185,19 @@ class History:
         run_start = start if run is None else run.start
         self.runs[number] = Run(file.content, run_start, file.size, self.next_version, is_current=True)
         row = (int(EventKind.APPEND), name, number, start, file.size, file.deadline_us, clock_us, client)
-        self._add(row, 1, file.size - start + _extra_bytes(name))
+        self._add(row, file.size - start + _extra_bytes(name))
 
     def add_removal(self, kind: EventKind, name: Name, clock_us: int, client: bytes = b"") -> None:
         """Add a deletion or an expiry."""
         self._end_run(name)
-        self._add((int(kind), name, b"", 0, 0, 0, clock_us, client), 1, _extra_bytes(name))
+        self._add((int(kind), name, b"", 0, 0, 0, clock_us, client), _extra_bytes(name))
 
-    def _add(self, row: Row, changes: int, size: int) -> None:
+    def _add(self, row: ChangeRow, size: int) -> None:
         if self.limit_bytes:
             self.rows.append(row)
             self._starts.append(self.next_version)
-            self.kept_bytes += size + CHANGE_BYTES * changes
-        self.next_version += changes
+            self.kept_bytes += size + CHANGE_BYTES
+        self.next_version += 1
 
     def _end_run(self, name: Name) -> None:
         number = self.run_of.pop(name, None)
@@ -210,22 +210,36 @@ class History:
 
     def next_trim_us(self) -> int | None:
         """Return when `trim` has to be called even if nothing changes; None if never."""
-        if self.replaced is None or self.replaced.size_bytes <= self.limit_bytes or self._gone == len(self.rows):
+        if self.replaced is None or self.replaced.size_bytes <= self.limit_bytes + self.kept_bytes:
             return None
         row = self.rows[self._gone]
         return (row[3] if len(row) == WRITES_FIELDS else row[6]) + GRACE_US
 
-    def trim(self, files: Mapping[Name, StoredFile], clock_us: int) -> None:
-        """Drop what exceeds the limits, given the current files and time. To be called after every batch."""
+    def trim(self, clock_us: int) -> None:
+        """Drop what exceeds the limits, given the current time. To be called after every batch."""
         if not self.limit_bytes:
             self.restart(self.next_version)  # A snapshot may have brought changes from before, or from another server.
             return
-        while self.kept_bytes > self.limit_bytes or (self.next_trim_us() or clock_us + 1) <= clock_us:
-            if self.replaced is not None:
-                self._move_to_replaced(self._gone, self.replaced, files)
-            self._drop_content(self._gone)
+        rows, replaced = self.rows, self.replaced
+        while self.kept_bytes > self.limit_bytes or (
+            replaced is not None
+            and replaced.size_bytes > self.limit_bytes  # This saves a call for most batches.
+            and (self.next_trim_us() or clock_us + 1) <= clock_us
+        ):
+            row = rows[self._gone]
+            if len(row) == WRITES_FIELDS:
+                names, _, sizes, written_us, deadlines, clients = row
+                rows[self._gone] = names, None, sizes, written_us, deadlines, clients
+                self.kept_bytes -= sum(sizes) + CHANGE_BYTES * len(sizes)
+                self.first_with_content += len(sizes)
+            else:
+                self._drop_content(self._gone, row)
+                self.first_with_content += 1
             self._gone += 1
-            self.first_with_content = self._start(self._gone)
+            if replaced is not None:
+                replaced.drop_before(self.first_with_content)
+        if self._gone < ROWS_DROPPED:
+            return
         known = min(self._gone, bisect_right(self._starts, self.next_version - self.changes_min) - 1)
         if known >= ROWS_DROPPED:
             del self.rows[:known], self._starts[:known]
@@ -240,37 +254,7 @@ class History:
     def _start(self, row: int) -> int:
         return self._starts[row] if row < len(self._starts) else self.next_version
 
-    def _move_to_replaced(self, place: int, replaced: ReplacedContent, files: Mapping[Name, StoredFile]) -> None:
-        """Drop what the changes of a row have replaced, and keep their own content if later ones have replaced it."""
-        row, version = self.rows[place], self._starts[place]
-        if len(row) == WRITES_FIELDS:
-            kept, growth = replaced.by_name, 0
-            # Every write of a busy server passes through here, so `discard` and `add` are inlined.
-            for name, size, content in zip(row[0], row[2], row[1] or ()):  # noqa: B905
-                if files.get(name, NO_FILE)[0] == version:
-                    growth -= kept.pop(name, NOTHING_KEPT)[1]
-                else:
-                    growth += size - kept.get(name, NOTHING_KEPT)[1]
-                    kept[name] = version, size, content
-                version += 1
-            replaced.size_bytes += growth
-            return
-        kind, name, written, _, end, *_ = row
-        replaced.discard(name)
-        if isinstance(written, int):
-            run = self.runs[written]
-            if run.last_version == version and not run.is_current:
-                replaced.add(name, version, end, run.content)
-        elif kind == EventKind.WRITE and written is not None and files.get(name, NO_FILE)[0] != version:
-            replaced.add(name, version, end, written)
-
-    def _drop_content(self, place: int) -> None:
-        row = self.rows[place]
-        if len(row) == WRITES_FIELDS:
-            names, _, sizes, clock_us, deadlines, clients = row
-            self.kept_bytes -= sum(sizes) + CHANGE_BYTES * len(sizes)
-            self.rows[place] = names, None, sizes, clock_us, deadlines, clients
-            return
+    def _drop_content(self, place: int, row: ChangeRow) -> None:
         what, name, content, start, end, *others = row
         self.kept_bytes -= CHANGE_BYTES + _extra_bytes(name)
         if isinstance(content, int):
@@ -323,6 +307,35 @@ class History:
             return None
         assert event.content is not None, "its content is kept"
         return File(version, event.deadline_us, event.size, event.content)
+
+    def content(self, version: int) -> Content | None:
+        """Return the content of a file as a change left it; None if that isn't kept, or if it removed the file."""
+        if not self.first_with_content <= version < self.next_version:
+            return None
+        place = bisect_right(self._starts, version) - 1
+        row = self.rows[place]
+        if len(row) == WRITES_FIELDS and row[1] is not None:
+            return row[1][version - self._starts[place]]
+        file = self.file(version)
+        return None if file is None else file.content
+
+    def replaced_file(self, name: Name, version: int) -> File | None:
+        """Return a version from before `first_with_content` if a later change has replaced it, without attributes."""
+        if self.replaced is not None and 0 < version < self.first_with_content:
+            for change, content in self.replaced.find(version):
+                if next(self.changes(change, change + 1)).name == name:
+                    return File(version, 0, size_of(content), content)
+        return None
+
+    def replaced_version(self, name: Name) -> int:
+        """Return the version of a file that `replaced_file` finds; 0 if there is none. This searches all rows."""
+        if self.replaced is not None:
+            for place, row in enumerate(islice(self.rows, self._gone, None), self._gone):
+                if name in row[0] if len(row) == WRITES_FIELDS else name == row[1]:
+                    offset = row[0].index(name) if len(row) == WRITES_FIELDS else 0
+                    version = self.replaced.replaced_by(self._starts[place] + offset)
+                    return version if version < self.first_with_content else 0
+        return 0
 
     # Snapshots
 

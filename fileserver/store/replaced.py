@@ -1,50 +1,107 @@
-"""Content that a change in the history has replaced, although the change that wrote it is no longer there.
+"""The content that the changes in the history have replaced or removed.
 
-For each name that is at most one version: the one before the oldest change of that name whose content is kept.
+Theory of operation
+    Nearly every write replaces something, and hardly any of that is ever read. So there is no index to maintain: the
+    content is in a queue, in groups of consecutive changes, and its versions are in one byte string with eight bytes
+    for each change. A read searches that string.
+
+Invariants
+    The changes of a group are in the same row of the history, so groups leave as a whole.
 """
 
 from __future__ import annotations
 
+from array import array
+from bisect import bisect_right
+from collections import deque
+from collections.abc import Iterator, Sequence
 from operator import itemgetter
 from typing import Final, TypeAlias
 
 import attrs
 
 from fileserver.model.contents import Content
-from fileserver.model.files import File, Name
 
-Kept: TypeAlias = tuple[int, int, Content]
-"""The version, the size and the content."""
-NOTHING_KEPT: Final = (-1, 0, b"")
+Group: TypeAlias = tuple[int, tuple[Content, ...], int]
+"""The version of the first change, the content that each change has replaced, and the sum of its sizes."""
+GROUP_CHANGES_MAX: Final = 256
+_VERSION_BYTES: Final = 8
+_PACKED_AT_ONCE: Final = 1024
 
 
-@attrs.define(repr=False)
+def _swapped(versions: list[int] | bytearray) -> array[int]:
+    """Reverse the bytes of each version. A search is fastest if the last byte varies most."""
+    swapped = array("Q", versions)
+    swapped.byteswap()
+    return swapped
+
+
+@attrs.define(eq=False, repr=False)
 class ReplacedContent:
-    """The replaced content of one history."""
+    """The replaced content of one history. The attributes are for reading only."""
 
-    by_name: dict[Name, Kept] = attrs.field(factory=dict)
     size_bytes: int = 0
+    next_change: int = 0
+    """The version after that of the last change that was added."""
+    _groups: deque[Group] = attrs.field(factory=deque)
+    _versions: bytearray = attrs.field(factory=bytearray)
+    """What each change from `_first_packed` on has replaced; 0 for nothing."""
+    _first_packed: int = 0
+    _unpacked: list[int] = attrs.field(factory=list)
+    """The same for the remaining changes up to `next_change`. Packing many at once is cheaper."""
 
-    def add(self, name: Name, version: int, size: int, content: Content) -> None:
-        """Keep a version of a file, instead of any other."""
-        self.size_bytes += size - self.by_name.get(name, NOTHING_KEPT)[1]
-        self.by_name[name] = version, size, content
+    def add(self, change: int, versions: Sequence[int], contents: tuple[Content, ...], size: int) -> None:
+        """Add a group, whose first change has the version ``change``."""
+        if not self._groups:
+            self._first_packed, self._versions, self._unpacked = change, bytearray(), []
+        elif change != self.next_change:
+            self._unpacked += [0] * (change - self.next_change)
+        self._unpacked += versions
+        self._groups.append((change, contents, size))
+        self.next_change = change + len(versions)
+        self.size_bytes += size
+        if len(self._unpacked) >= _PACKED_AT_ONCE:
+            self._pack()
 
-    def add_new(self, by_name: dict[Name, Kept]) -> None:
-        """Keep versions of files for which nothing is kept yet."""
-        self.by_name.update(by_name)
-        self.size_bytes += sum(map(itemgetter(1), by_name.values()))
+    def drop_before(self, change: int) -> None:
+        """Drop what earlier changes have replaced."""
+        groups = self._groups
+        while groups and groups[0][0] < change:
+            self.size_bytes -= groups.popleft()[2]
 
-    def discard(self, name: Name) -> None:
-        """Drop what is kept for a name, if anything."""
-        if kept := self.by_name.pop(name, None):
-            self.size_bytes -= kept[1]
+    def _pack(self) -> None:
+        """Leave exactly the versions from the first group on in `_versions`."""
+        first = self._groups[0][0] if self._groups else self.next_change
+        self._versions += _swapped(self._unpacked)
+        del self._versions[: _VERSION_BYTES * (first - self._first_packed)]
+        self._first_packed, self._unpacked = first, []
 
-    def find(self, name: Name, version: int) -> File | None:
-        """Return a version of a file if it is kept."""
-        kept_version, size, content = self.by_name.get(name, NOTHING_KEPT)
-        return File(version, 0, size, content) if kept_version == version else None
+    def find(self, version: int) -> Iterator[tuple[int, Content]]:
+        """Yield each change that has replaced a version, with its content. Only imports can lead to more than one."""
+        self._pack()
+        pattern, offset = _swapped([version]).tobytes(), -1
+        while (offset := self._versions.find(pattern, offset + 1)) >= 0:
+            if offset % _VERSION_BYTES == 0:
+                change = self._first_packed + offset // _VERSION_BYTES
+                first, contents, _ = self._groups[bisect_right(self._groups, change, key=itemgetter(0)) - 1]
+                yield change, contents[change - first]
+
+    def replaced_by(self, change: int) -> int:
+        """Return the version that a change has replaced; 0 if none is kept."""
+        self._pack()
+        if not self._first_packed <= change < self.next_change:
+            return 0
+        offset = _VERSION_BYTES * (change - self._first_packed)
+        return _swapped(self._versions[offset : offset + _VERSION_BYTES])[0]
+
+    def groups(self) -> Iterator[tuple[int, Sequence[int], tuple[Content, ...]]]:
+        """Yield the first change, the versions and the content of each group."""
+        self._pack()
+        for change, contents, _ in self._groups:
+            offset = _VERSION_BYTES * (change - self._first_packed)
+            yield change, _swapped(self._versions[offset : offset + _VERSION_BYTES * len(contents)]), contents
 
     def copy(self) -> ReplacedContent:
         """Return a copy that shares the content."""
-        return ReplacedContent(self.by_name.copy(), self.size_bytes)
+        self._pack()
+        return attrs.evolve(self, groups=self._groups.copy(), versions=self._versions.copy(), unpacked=[])

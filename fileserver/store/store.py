@@ -73,19 +73,20 @@ class Store(State):
         self.date_us = batch.date_us or self.date_us
         self.first_date_us = self.first_date_us or batch.date_us
         results = execute_batch(self, session, batch)
-        self.history.trim(self.table.files, self.clock_us)
+        self.history.trim(self.clock_us)
         return results
 
     def advance(self, clock_us: int) -> None:
         """Advance the clock; files that are due by ``clock_us`` expire."""
         if clock_us > self.clock_us:
             self.clock_us = clock_us
-            self._expire(self.table.count_due(clock_us))
+            if self.table.may_expire and (due := self.table.count_due(clock_us)):
+                self._expire(due)
             self._totals_before_expiry = None
             while self.multipart.entries and (abandoned := self.multipart.first_due(clock_us)):
                 self.change_upload((abandoned, None))
             if self.history.next_trim_us() is not None:
-                self.history.trim(self.table.files, clock_us)
+                self.history.trim(clock_us)
 
     def begin_to_advance(self, clock_us: int) -> bool:
         """Prepare for `advance` if many files are due by ``clock_us``: expire some of them, and return False.
@@ -100,12 +101,11 @@ class Store(State):
         return False
 
     def _expire(self, files: int) -> None:
-        if files:
-            for name, file in self.table.expire(files):
-                self.history.add_replaced(name, file)
-                self.history.add_removal(EventKind.EXPIRE, name, file.deadline_us)
-            self.version += files
-            self.history.trim(self.table.files, self.clock_us)
+        for name, file in self.table.expire(files):
+            self.history.add_replaced(file)
+            self.history.add_removal(EventKind.EXPIRE, name, file.deadline_us)
+        self.version += files
+        self.history.trim(self.clock_us)
 
     def upgrade(self, cluster_version: int) -> None:
         """Use a higher cluster version from now on. Snapshots of the store neither contain nor change it."""

@@ -62,14 +62,15 @@ _Read: TypeAlias = Callable[[int], bytes]
 
 _PLAIN: Final = b"\2"
 _COMPRESSED: Final = b"\3"
+_MARKS: Final = (_PLAIN, _COMPRESSED)
 _END: Final = b"\xff"
 _SIZE: Final = struct.Struct("<I")
 _SECTION: Final = struct.Struct("<BI")
 _EXPTIMES, _AUTHORS, _CREDENTIALS, _ONCE, _CAS = 1, 2, 4, 8, 16
 _RUN_KINDS: Final = frozenset(kind for kind in range(32) if kind & (_AUTHORS | _CREDENTIALS) != _CREDENTIALS)
 _ROWS: Final = 128
-_DATE: Final = 129
-_DATE_SECTION: Final = struct.Struct("<BIQ")
+_DATE_US: Final = struct.Struct("<Q")
+_DATE_HEAD: Final = _SECTION.pack(129, _DATE_US.size)
 _ROWS_DEPTH: Final = 7
 """The section, a proposal, its commands, a command, its attributes, an attribute, and a string."""
 
@@ -87,7 +88,8 @@ class BadBatch(ValueError):
 class Batch(list[Proposal | Writes]):
     """The proposals of a log entry."""
 
-    date_us = 0
+    __slots__ = ("date_us",)
+    date_us: int
     """When it was proposed, in microseconds since 1970; 0 if it doesn't say."""
 
 
@@ -101,7 +103,7 @@ def encode_batch(
     """
     if cluster_version < TYPED_BATCHES_SINCE:
         return legacy.encode_batch(proposals, cluster_version, compress=compress)
-    parts = [_PLAIN, _DATE_SECTION.pack(_DATE, 8, min(date_us, DATE_US_MAX))] if date_us > 0 else [_PLAIN]
+    parts = [_PLAIN, _DATE_HEAD, _DATE_US.pack(min(date_us, DATE_US_MAX))] if date_us > 0 else [_PLAIN]
     content_bytes = 0
     try:
         for command_type, group in groupby(proposals, run_type):
@@ -190,21 +192,25 @@ def decode_batch(payload: Payload, cluster_version: int) -> Batch:
     """
     read = payload.read
     mark = read(1)
+    batch = Batch()
+    batch.date_us = 0
     try:
         if mark == legacy.BATCH_MARK:
-            return Batch(legacy.decode_batch(payload))
-        if mark not in (_PLAIN, _COMPRESSED) or cluster_version < TYPED_BATCHES_SINCE:
+            batch += legacy.decode_batch(payload)
+            return batch
+        if mark not in _MARKS or cluster_version < TYPED_BATCHES_SINCE:
             raise ValueError(f"cluster version {cluster_version} has no batches that start with 0x{mark.hex()}")
         if mark == _COMPRESSED:
             (size,) = _SIZE.unpack(read(_SIZE.size))
             read = BytesIO(decompress_block(read(), size)).read
-        batch = Batch()
         # Reads past the end return too little, but then the end mark is missing too.
         while (head := read(_SECTION.size)) != _END:
+            if head == _DATE_HEAD:
+                (date_us,) = _DATE_US.unpack(read(8))
+                batch.date_us = date_us if date_us < DATE_US_MAX else DATE_US_MAX  # noqa: FURB136  # `min` is slow.
+                continue
             kind, count = _SECTION.unpack(head)
-            if kind == _DATE and count == 8:
-                batch.date_us = min(int.from_bytes(read(8), "little"), DATE_US_MAX)
-            elif kind == _ROWS:
+            if kind == _ROWS:
                 batch += _decode_rows(read(count), read, cluster_version)
             else:
                 batch.append(_decode_run(kind, count, read))
@@ -218,11 +224,20 @@ def decode_batch(payload: Payload, cluster_version: int) -> Batch:
 def _decode_run(kind: int, count: int, read: _Read) -> Writes:
     if kind not in _RUN_KINDS or not count:
         raise ValueError(f"a section is empty or has the unknown kind {kind}")
-    names = tuple(map(read, read(count)))
-    sizes = sizes_column(count).unpack(read(4 * count))
-    if sum(sizes) > PART_BYTES and max(sizes) > PART_BYTES:  # Adding is faster.
+    if count == 1:  # Most batches of a server that isn't busy. It takes half the time without iterators.
+        names: tuple[bytes, ...] = (read(read(1)[0]),)
+        sizes = _SIZE.unpack(read(4))
+        size_max = sizes[0]
+        writes = Writes(names, (read(size_max),), sizes)
+    else:
+        names = tuple(map(read, read(count)))
+        sizes = sizes_column(count).unpack(read(4 * count))
+        size_max = max(sizes) if sum(sizes) > PART_BYTES else 0  # Adding is faster.
+        writes = Writes(names, tuple(map(read, sizes)), sizes)
+    if size_max > PART_BYTES:
         raise ValueError(f"a plain write has more than {PART_BYTES} bytes")
-    writes = Writes(names, tuple(map(read, sizes)), sizes)
+    if not kind:
+        return writes
     if kind & _EXPTIMES:
         writes.exptimes = numbers_column(count).unpack(read(8 * count))
         _check_exptimes(writes.exptimes)

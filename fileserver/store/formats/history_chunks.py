@@ -5,7 +5,7 @@ Theory of operation
 
     ===========  =====================================================================================================
     ``HISTORY``  next version, first version, first version with content, number of runs; since cluster version 2
-                 also the number of transactions
+                 also the number of transactions and the size of the replaced content
     ``RUN``      number, start, end, last version; then the name of the file if it still has this content. Otherwise the
                  content is in the pieces before
     ``CHANGES``  rows of the history (:data:`fileserver.store.history.Row`). A row of writes lacks its deadlines and
@@ -14,7 +14,8 @@ Theory of operation
     ``SPANS``    the first and last versions of transactions, in turn
     ===========  =====================================================================================================
 
-    ``REPLACED`` comes last, with a name, a version and its content for each row (:mod:`fileserver.store.replaced`).
+    ``REPLACED`` comes last (:mod:`fileserver.store.replaced`). Each row has the version of a change, the versions that
+    it and the next changes have replaced, and their content, or null where the history has that already.
 
     What the files have isn't repeated: instead of a content that a file still has there is `SHARED`. A content in
     pieces is in the chunks before; its row is the first of a chunk and has `IN_PIECES`.
@@ -23,7 +24,7 @@ Theory of operation
 from __future__ import annotations
 
 from collections.abc import Callable, Container, Iterator, Sequence
-from itertools import pairwise
+from itertools import count, pairwise
 from typing import Any, Final, cast
 
 import cbor2
@@ -45,7 +46,7 @@ from fileserver.store.formats.snapshot_chunks import (
     require_numbers,
 )
 from fileserver.store.history import WRITES_FIELDS, History, Row, Run
-from fileserver.store.replaced import ReplacedContent
+from fileserver.store.replaced import GROUP_CHANGES_MAX, ReplacedContent
 from fileserver.store.transaction_spans import TransactionSpans
 
 RUN_FIELDS: Final = 4
@@ -62,7 +63,7 @@ def history_chunks(history: History, current_versions: Container[int], writer: P
         yield cbor2.dumps(head)
     else:
         bounds = history.transactions.bounds
-        yield cbor2.dumps((*head, len(bounds) // 2))
+        yield cbor2.dumps((*head, len(bounds) // 2, history.replaced.size_bytes if history.replaced else 0))
         for start in range(0, len(bounds), _BOUNDS_PER_CHUNK):
             yield cbor2.dumps((SPANS, *bounds[start : start + _BOUNDS_PER_CHUNK]))
     names = {number: name for name, number in history.run_of.items()}
@@ -86,20 +87,30 @@ def history_chunks(history: History, current_versions: Container[int], writer: P
     if rows:
         yield _rows_chunk(rows)
     if history.replaced is not None:
-        yield from _replaced_chunks(history.replaced, writer)
+        yield from _replaced_chunks(history.replaced, history, writer)
 
 
-def _replaced_chunks(replaced: ReplacedContent, writer: PieceWriter) -> Iterator[bytes]:
-    rows: list[Sequence[Any]] = []
+def _replaced_chunks(replaced: ReplacedContent, history: History, writer: PieceWriter) -> Iterator[bytes]:
+    rows: list[tuple[int, list[int], list[Any]]] = []
     chunk_bytes = 0
-    for name, (version, size, content) in replaced.by_name.items():
-        if rows and chunk_bytes + size > PART_BYTES:
-            yield cbor2.dumps((REPLACED, *rows))
-            rows, chunk_bytes = [], 0
-        if isinstance(content, tuple):
-            yield from piece_chunks(content, writer)
-        rows.append((name, version, *writer.encode([IN_PIECES if isinstance(content, tuple) else content])))
-        chunk_bytes += len(name) + size + _ROW_BYTES
+    for first, versions, contents in replaced.groups():
+        for change, version, content in zip(count(first), versions, contents):
+            is_stored = history.content(version) != content
+            size_bytes = _ROW_BYTES + (size_of(content) if is_stored else 0)
+            if rows and (chunk_bytes + size_bytes > PART_BYTES or (is_stored and isinstance(content, tuple))):
+                yield cbor2.dumps((REPLACED, *rows))
+                rows, chunk_bytes = [], 0
+            if change == first or not rows:
+                rows.append((change, [], []))
+            rows[-1][1].append(version)
+            chunk_bytes += size_bytes
+            if not is_stored:
+                rows[-1][2].append(None)
+            elif isinstance(content, tuple):
+                yield from piece_chunks(content, writer)
+                rows[-1][2].append(IN_PIECES)
+            else:
+                rows[-1][2].extend(writer.encode([content]))
     if rows:
         yield cbor2.dumps((REPLACED, *rows))
 
@@ -108,14 +119,22 @@ def load_replaced(
     history: History, fields: Sequence[Any], reader: PieceReader, take_pieces: Callable[[], Content]
 ) -> None:
     """Add the rows of a ``REPLACED`` to a history."""
-    if history.replaced is None:
+    replaced, oldest = history.replaced, history.first_with_content
+    if replaced is None:
         raise BadSnapshot("a history of cluster version 1 has replaced content")
-    for name, version, field in fields:
-        require_numbers(version)
-        (content,) = (take_pieces(),) if field == IN_PIECES else reader.decode([field])
-        if type(name) is not bytes or not isinstance(content, bytes | tuple) or name in history.replaced.by_name:
+    for change, versions, encoded in fields:
+        require_numbers(change, *versions)
+        contents: tuple[Any, ...] = tuple(
+            history.content(version) if field is None else take_pieces() if field == IN_PIECES else field
+            for version, field in zip(versions, reader.decode(encoded), strict=True)
+        )
+        if (
+            not set(map(type, contents)) <= {bytes, tuple}
+            or not 0 < len(versions) <= GROUP_CHANGES_MAX
+            or not max(oldest, replaced.next_change) <= change <= history.next_version - len(versions)
+        ):
             raise BadSnapshot("a row of replaced content is damaged")
-        history.replaced.add(name, version, size_of(content), content)
+        replaced.add(change, versions, contents, sum(map(size_of, contents)))
 
 
 def _rows_chunk(rows: Sequence[Sequence[Any]]) -> bytes:
@@ -146,17 +165,17 @@ def _encode_row(version: int, row: Row, current_versions: Container[int]) -> tup
     return (what, name, field, *others), len(name) + size_bytes + _ROW_BYTES, pieces
 
 
-def begin_history(history: History, fields: Sequence[Any]) -> tuple[int, int]:
-    """Decode a ``HISTORY`` for a new history, and return the numbers of runs and transactions to come."""
+def begin_history(history: History, fields: Sequence[Any]) -> tuple[int, int, int]:
+    """Decode a ``HISTORY`` for a new history, and return how many runs, transactions and replaced bytes are to come."""
     next_version, first_version, first_with_content, runs, *optional = fields
-    (transactions,) = optional or (0,)
+    transactions, replaced_bytes = optional or (0, 0)
     require_numbers(*fields)
     if not 0 < first_version <= first_with_content <= next_version:
         raise BadSnapshot("the versions of the history are out of order")
     history.begin_loading(next_version, first_version, first_with_content)
     if optional:
         history.transactions, history.replaced = TransactionSpans(), ReplacedContent()
-    return runs, transactions
+    return runs, transactions, replaced_bytes
 
 
 def load_spans(history: History, fields: Sequence[Any]) -> None:

@@ -196,6 +196,7 @@ class StoreRestore:
     _quotas: list[tuple[bytes, int, int]] = attrs.field(factory=list, init=False)
     _runs_left: int = attrs.field(default=0, init=False)
     _transactions_left: int = attrs.field(default=0, init=False)
+    _replaced_bytes: int = attrs.field(default=0, init=False)
     _pieces: list[bytes] = attrs.field(factory=list, init=False, repr=False)
     """Pieces of the next file or upload."""
     _reader: PieceReader = attrs.field(factory=PieceReader, init=False, repr=False)
@@ -236,10 +237,12 @@ class StoreRestore:
             raise BadSnapshot("the snapshot is incomplete")
         if _Totals.of(state) != self._totals or self._runs_left or self._transactions_left or self._pieces:
             raise BadSnapshot("the totals in the header don't match the files")
+        if state.history.replaced is not None and state.history.replaced.size_bytes != self._replaced_bytes:
+            raise BadSnapshot("the replaced content is incomplete")
         if not self._has_history:
             state.history.restart(state.version + 1)
         # Its limits may be lower than those of the server that made the snapshot.
-        state.history.trim(state.table.files, state.clock_us)
+        state.history.trim(state.clock_us)
         state.table.finish_loading()
         for quota in self._quotas:
             state.set_quota(*quota)
@@ -346,7 +349,7 @@ class StoreRestore:
         if self._has_history:
             raise BadSnapshot("the history begins twice")
         self._has_history = True
-        self._runs_left, self._transactions_left = begin_history(self._state.history, fields)
+        self._runs_left, self._transactions_left, self._replaced_bytes = begin_history(self._state.history, fields)
 
     def _read_run(self, fields: list[Any]) -> None:
         history = self._begun_history()

@@ -177,3 +177,13 @@ def content_of_file(store: Store, name: bytes) -> bytes | None:
     """Return a file's content in one piece; None if there is no such file."""
     file = store.lookup(name)
     return None if file is None else joined(file.content)
+
+
+def replaced_in(store: Store) -> tuple[int, list[tuple[int, int, bytes]]]:
+    """Return the size of the replaced content, and each change with the version and content that it has replaced."""
+    replaced = store.history.replaced
+    return replaced.size_bytes, [
+        (first + place, version, joined(contents[place]))
+        for first, versions, contents in replaced.groups()
+        for place, version in enumerate(versions)
+    ]

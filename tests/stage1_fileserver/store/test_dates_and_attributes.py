@@ -29,6 +29,7 @@ from tests.stage1_fileserver.store.store_commands import (
     propose,
     quota,
     rename,
+    replaced_in,
     restored,
     run,
     together,
@@ -116,7 +117,7 @@ def test_chunks_have_room_for_the_longest_names_and_the_most_attributes() -> Non
     assert max(map(len, chunks)) <= CHUNK_BYTES_MAX
     again = restored(chunks)
     assert again.view().next_slice(200) == store.view().next_slice(200)
-    assert (again.history.kept_bytes, again.history.replaced) == (store.history.kept_bytes, store.history.replaced)
+    assert (again.history.kept_bytes, replaced_in(again)) == (store.history.kept_bytes, replaced_in(store))
 
 
 @pytest.mark.parametrize("size", [20_000, 3 * PART_BYTES])
@@ -127,7 +128,7 @@ def test_copies_share_their_content_in_a_snapshot_and_after_it(size: int) -> Non
     chunks = [*store.snapshot()]
     assert sum(map(len, chunks)) < 2 * size
     again = restored(chunks)
-    files = [again.lookup(b"0"), again.lookup(b"19"), again.history.replaced.find(b"original", 1)]
+    files = [again.lookup(b"0"), again.lookup(b"19"), again.history.replaced_file(b"original", 1)]
     assert len({tuple(map(id, pieces_of(file.content))) for file in files}) == 1
 
 
@@ -144,11 +145,21 @@ def test_a_snapshot_holds_no_content_that_it_has_written() -> None:
 
 @pytest.mark.parametrize(
     ("version", "rows"),
-    [(1, [(b"a", 1, b"")]), (2, [("a", 1, b"")]), (2, [(b"a", 1, 7)]), (2, [(b"a", 1, b"")] * 2)],
+    [
+        (1, [(1, [0], [b""])]),
+        (2, [("1", [0], [b""])]),
+        (2, [(1, [], [])]),
+        (2, [(1, [0], [])]),
+        (2, [(1, [0], ["text"])]),
+        (2, [(1, [0], [b""])] * 2),
+        (2, [(3, [0], [b""])]),
+        (2, [(1, [2], [None])]),
+        (2, [(1, [3], [None])]),
+    ],
 )
 def test_damaged_replaced_content_is_refused(version: int, rows: list) -> None:
     store = new_store(cluster_version=version)
-    run(store, write(b"a"))
-    *chunks, _ = store.snapshot()
+    run(store, write(b"a"), delete(b"a"))
+    chunks = [chunk for chunk in store.snapshot() if cbor2.loads(chunk)[0] not in (REPLACED, END)]
     with pytest.raises(BadSnapshot):
         restored([*chunks, cbor2.dumps((REPLACED, *rows)), cbor2.dumps((END,))])

@@ -57,7 +57,8 @@ class HistoryMachine(RuleBasedStateMachine):
     def write_many(self, names: list[bytes], content: bytes, deadline_us: int, client: bytes) -> None:
         clock_us, count = 10 * (len(self.made) + 1), len(names)
         optional = [(value,) * count if value else () for value in (deadline_us, client)]
-        self.history.add_writes(tuple(names), (content,) * count, (len(content),) * count, clock_us, *optional)
+        row = tuple(names), (content,) * count, (len(content),) * count, clock_us, *optional
+        self.history.add_writes(row, [0] * count, [b""] * count, count * len(content))
         for name in names:
             self.files[name] = content
             self._note(EventKind.WRITE, name, content, deadline_us, client)
@@ -85,7 +86,7 @@ class HistoryMachine(RuleBasedStateMachine):
 
     @rule()
     def trim(self) -> None:
-        self.history.trim({}, 0)
+        self.history.trim(0)
         assert self.history.kept_bytes <= LIMIT_BYTES
         assert self.history.first_version <= max(1, len(self.made) - 4)
 
@@ -125,7 +126,7 @@ def test_a_growing_log_file_is_kept_once() -> None:
         start = size_of(content)
         content = join_contents(content, b"line\n")
         history.add_append(b"log", file_with(content), start, 0, b"")
-    history.trim({}, 0)
+    history.trim(0)
     assert history.first_with_content == 1
     assert history.kept_bytes == 2000 * (5 + CHANGE_BYTES)
 
@@ -139,9 +140,9 @@ def test_the_content_of_a_deleted_file_counts_as_a_whole() -> None:
 
 def test_nothing_is_kept_without_a_limit() -> None:
     history = History(0)
-    history.add_writes((b"a", b"b"), (b"", b""), (0, 0), 0, (), ())
+    history.add_writes(((b"a", b"b"), (b"", b""), (0, 0), 0, (), ()), [0, 0], [b"", b""], 0)
     history.add_append(b"a", file_with(b"x"), 0, 0, b"")
-    history.trim({}, 0)
+    history.trim(0)
     assert history.first_version == history.first_with_content == history.next_version == 4
     assert history.kept_bytes == 0
 

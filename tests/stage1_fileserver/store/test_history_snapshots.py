@@ -58,7 +58,7 @@ def test_writes_keep_their_clients_and_deadlines(cluster_version: int, kind: int
     store = new_store(cluster_version=cluster_version)
     run(store, by(Author(b"anna"), write(b"a", b"1")), write(b"a", b"2", exptime=1))
     chunks = list(store.snapshot())
-    assert cbor2.loads(chunks[-2])[0] == kind
+    assert {cbor2.loads(chunk)[0] for chunk in chunks} & {CHANGES, WRITES} == {kind}
     assert [(event.client, event.deadline_us) for event in listed(restored(chunks))] == [(b"anna", 0), (b"", 10**6)]
 
 
@@ -119,7 +119,7 @@ def test_a_restored_store_keeps_to_the_limits_of_its_own_history() -> None:
 
 
 def test_changes_that_release_0_2_left_in_an_empty_history_are_dropped() -> None:
-    store = new_store()
+    store = new_store(cluster_version=1)
     run(store, write(b"large", bytes(300_000)), write(b"large", b"small"), append(b"log", b"line"))
     run(store, append(b"ended", b"line"), delete(b"ended"))
     store.history.begin_loading(6, 6, 6)  # As after history_bytes was set to 0.

@@ -23,6 +23,7 @@ from tests.stage1_fileserver.store.store_commands import (
     new_store,
     rename,
     rename_all,
+    replaced_in,
     restored,
     run,
     together,
@@ -48,7 +49,7 @@ steps = st.tuples(st.lists(proposals, max_size=3), st.sampled_from([0, 0, SECOND
 
 
 def read(store: Store, name: bytes, version: int) -> bytes | None:
-    file = store.history.replaced.find(name, version) or store.find_version([name])(version)
+    file = store.history.replaced_file(name, version) or store.find_version([name])(version)
     return None if file is None else joined(file.content)
 
 
@@ -72,7 +73,7 @@ def test_replaced_content_lasts_exactly_as_long_as_its_change(steps: list) -> No
             run(each, *batch, clock_us=clock_us)
         twin = reloaded(twin) if restores else twin
         first = store.history.first_with_content
-        assert (twin.history.first_with_content, twin.history.replaced) == (first, store.history.replaced)
+        assert (twin.history.first_with_content, replaced_in(twin)) == (first, replaced_in(store))
         events = [*model.history.changes(1, model.version + 1)]
         for event in events:
             successor = next((each for each in events[event.version :] if each.name == event.name), None)
@@ -83,9 +84,13 @@ def test_replaced_content_lasts_exactly_as_long_as_its_change(steps: list) -> No
                 assert found is None
             else:  # An append replaces nothing.
                 assert found == expected or (found is None and successor.kind is EventKind.APPEND)
-        replaced = store.history.replaced
-        assert replaced.size_bytes == sum(size for _, size, _ in replaced.by_name.values())
-        assert replaced.size_bytes <= LIMIT_BYTES or clock_us < store.next_deadline_us() <= clock_us + GRACE_US
+        for name in {event.name for event in events}:
+            kept = [each.version for each in events if store.history.replaced_file(name, each.version)]
+            assert [store.history.replaced_version(name)] == (kept or [0])
+        size_bytes, replaced = replaced_in(store)
+        assert size_bytes == sum(len(content) for _, _, content in replaced)
+        if size_bytes > LIMIT_BYTES + store.history.kept_bytes:
+            assert clock_us < store.next_deadline_us() <= clock_us + GRACE_US
 
 
 def test_a_large_deleted_file_leaves_the_memory_without_further_changes() -> None:
@@ -103,13 +108,37 @@ def test_cluster_version_1_keeps_nothing() -> None:
     store = new_store(History(LIMIT_BYTES), cluster_version=1)
     run(store, write(b"a", bytes(2000)))
     run(store, write(b"a"))
+    assert store.history.replaced_version(b"a") == 0
     store.upgrade(2)
     assert read(store, b"a", 1) is None
 
 
-def test_a_file_that_was_imported_twice_is_counted_once() -> None:
+def test_a_file_that_was_imported_twice_can_be_read() -> None:
     store = new_store()
     run(store, begin_import(b"x", 1), import_file(b"a", 1, b"old", exptime=1))
     run(store, import_file(b"a", 1, b"old"), end_import(b"x"), write(b"a", b"new"), clock_us=SECOND_US)
     assert (read(store, b"a", 1), content_of_file(store, b"a")) == (b"old", b"new")
-    assert restored(store.snapshot()).history.replaced == store.history.replaced
+    assert replaced_in(restored(store.snapshot())) == replaced_in(store)
+
+
+def test_only_the_version_and_name_of_a_replaced_file_find_it() -> None:
+    store = new_store(History(LIMIT_BYTES))
+    run(store, write(b"a", b"old"), *[write(b"b", bytes(2000))] * 300)
+    run(store, write(b"a"), write(b"new"))
+    assert read(store, b"a", 1) == b"old"
+    # The bytes of version 256 occur across those of the versions 1 and 0.
+    assert [read(store, b"a", 256), read(store, b"b", 1), read(store, b"new", 0)] == [None] * 3
+
+
+def test_replaced_content_is_found_among_thousands_of_changes() -> None:
+    store, names = new_store(History(500_000)), [b"%d" % number for number in range(3000)]
+    for content in b"1", b"2", b"3":
+        run(store, *[write(name, name + content) for name in names])
+    assert store.history.first_with_content < 6001
+    assert [read(store, name, version) for version, name in enumerate(names, 3001)] == [name + b"2" for name in names]
+
+
+def test_a_disabled_history_keeps_nothing() -> None:
+    store = new_store(History(0))
+    run(store, write(b"a", b"1"), write(b"a", b"2"), delete(b"a"))
+    assert (store.version, replaced_in(store), read(store, b"a", 2)) == (3, (0, []), None)

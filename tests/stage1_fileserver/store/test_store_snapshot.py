@@ -15,6 +15,7 @@ from fileserver.model.files import FLAGS_MAX, Attributes, with_flags
 from fileserver.model.users import Author
 from fileserver.store.formats.snapshot import CHUNK_BYTES_MAX, FILES_PER_CHUNK
 from fileserver.store.formats.snapshot_chunks import (
+    CHANGES,
     END,
     FILES,
     FORMAT,
@@ -23,8 +24,10 @@ from fileserver.store.formats.snapshot_chunks import (
     IN_PIECES,
     PIECES,
     QUOTAS,
+    REPLACED,
     UPLOAD,
     USERS,
+    WRITES,
     BadSnapshot,
 )
 from fileserver.store.store import Store
@@ -215,9 +218,11 @@ class TestBadSnapshots:
         header, clients, *others = store.snapshot()
         self.check_refused([header, clients, clients, *others])
 
-    def test_a_missing_part_of_the_history(self) -> None:
-        *chunks, _, end = busy_store().snapshot()
-        self.check_refused([*chunks, end])
+    @pytest.mark.parametrize("kinds", [(REPLACED,), (CHANGES, WRITES), (CHANGES, WRITES, REPLACED)])
+    def test_a_missing_part_of_the_history(self, kinds: tuple) -> None:
+        store = new_store()
+        run(store, write(b"x", b"old"), write(b"x", b"new"))
+        self.check_refused([chunk for chunk in store.snapshot() if cbor2.loads(chunk)[0] not in kinds])
 
     def test_a_history_that_ends_before_it_begins(self) -> None:
         header, _, end = new_store().snapshot()
