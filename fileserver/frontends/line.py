@@ -142,11 +142,15 @@ class LineConversation(Conversation[Request]):
             self._reply_at_once(self._refuse(error))
             return
         queries.append(first)
-        if requests:
+        if type(first) is not Read or first.version is not None:  # Plain reads are spared the call.
+            budget -= service.charge_search(self, first)
+        if requests and budget > 0:
             for each in islice(requests, budget // QUERY_COST):
-                if type(each) not in _READS or (is_restricted and self._refusal(None)):
+                if budget <= 0 or type(each) not in _READS or (is_restricted and self._refusal(None)):
                     break
                 queries.append(each)
+                if type(each) is not Read or each.version is not None:
+                    budget -= service.charge_search(self, each)
             del requests[: len(queries) - 1]
         self._in_flight = count = len(queries)
         service.synchronize(self, count)

@@ -54,6 +54,8 @@ from fileserver.service.backend import Backend
 from fileserver.service.caller import Caller, guarded
 
 _TITLES: Final = {Stop: "stop", ChangeMembers: "members", MoveLeader: "leader", Compare: "compare"}
+_NAMES_SEARCHED_PER_COST: Final = 12
+_VERSIONS_SEARCHED_PER_COST: Final = 250
 
 
 class Reader:
@@ -113,6 +115,18 @@ class Reader:
                 return self._administer(caller, query) or DONE
             case _:
                 assert_never(query)
+
+    def search_cost(self, query: object) -> int:
+        """Return what a query costs in addition because it searches the history for replaced content."""
+        history = self._store.history
+        changes = history.next_version - history.first_with_content
+        if isinstance(query, Info) and query.is_replaced:
+            return changes // _NAMES_SEARCHED_PER_COST
+        if isinstance(query, Read | ReadRange) and 0 < (query.version or 0) < history.first_with_content:
+            file = self._store.lookup(query.name)
+            if file is None or file.version != query.version:
+                return changes // _VERSIONS_SEARCHED_PER_COST
+        return 0
 
     def forget_status(self) -> None:
         """Compute the status anew for the next query. Those of one barrier share it, since thousands may ask."""

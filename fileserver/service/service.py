@@ -176,6 +176,12 @@ class Service:
         batch.queries += count
         caller.account.cost += count * QUERY_COST
 
+    def charge_search(self, caller: Caller, query: object) -> int:
+        """Charge a caller if its query has to search the history, and return the cost."""
+        cost = self._reader.search_cost(query)
+        caller.account.cost += cost
+        return cost
+
     def synchronize_for(self, caller: Caller, query: Query) -> None:
         """Wait until the store is recent enough for one query of any kind."""
         barrier = self._barrier(caller, query)
