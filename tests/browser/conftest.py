@@ -26,7 +26,7 @@ PATIENCE_SECONDS: Final = 20
 Visit = Callable[..., Page]
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="module")  # While Playwright is open, other tests in its thread could not run asyncio.
 def browser() -> Iterator[Browser]:
     program = shutil.which("chromium") or shutil.which("google-chrome")
     if program is None:
