@@ -109,7 +109,6 @@ DIFFERENCES = [
     (b"ma i N0 q\n", b"", b"HD\n"),
     (b"ms j 0\n\nmg j h\n", b"HD\nHD h1\n", b"HD\nHD h0\n"),
     (b"ms k 1\n9\nmd k I\nincr k 1000000\nmg k\n", b"HD\nHD\n1000009\nHD X W\n", b"HD\nHD\n1000009\nHD\n"),
-    (b"mg %b\n" % (b"\xff" * 100), b"CLIENT_ERROR\n", b"EN\n"),
     (b"ms l 1\n9\nma l T1000\nmg l t\n", b"HD\nHD\nHD t1000\n", b"HD\nHD\nHD t-1\n"),
     (b"me none\n", b"ERROR\n", b"EN\n"),
     (b"flush_all 1000\n", b"CLIENT_ERROR\n", b"OK\n"),
