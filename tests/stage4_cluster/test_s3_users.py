@@ -21,8 +21,10 @@ from botocore.config import Config
 from botocore.exceptions import ClientError
 
 from fileserver.client import Client
+from fileserver.local_cluster.certificates import make_certificates
 from fileserver.testing import cluster
 
+TLS = {"allow_plain": True, "client_cert": "optional"}
 LARGE = random.Random(1).randbytes(3_000_000)
 
 
@@ -33,8 +35,8 @@ class Site:
         self.servers, self._stack = servers, stack
         self.admin = stack.enter_context(Client(servers.servers, tls=servers.tls, auth=servers.operator))
 
-    def s3(self, user="anybody", key="anything", *, scheme="https", server=1, signature="s3v4"):
-        config = Config(signature_version=signature, retries={"total_max_attempts": 1}, proxies={})
+    def s3(self, user="anybody", key="anything", *, scheme="https", server=1, signature="s3v4", **options):
+        config = Config(signature_version=signature, retries={"total_max_attempts": 1}, proxies={}, **options)
         client = boto3.client(
             "s3",
             "moon-1",
@@ -77,7 +79,7 @@ class Site:
 
 @pytest.fixture(scope="module")
 def servers():
-    with pytest.MonkeyPatch.context() as patch, cluster(2, tls={"allow_plain": True}, audit_log=True) as running:
+    with pytest.MonkeyPatch.context() as patch, cluster(2, tls=TLS, audit_log=True) as running:
         patch.setenv("AWS_EC2_METADATA_DISABLED", "true")
         yield running
 
@@ -148,6 +150,7 @@ def test_a_key_ends_on_all_servers_at_once(site):
     assert read(new) == b"content"
     assert [refusal(read, each) for each in old] == ["SignatureDoesNotMatch"] * 2
     users.remove_key("anna")
+    assert refusal(new.delete_objects, Bucket="b", Delete={"Objects": [{"Key": "k"}]}) == "InvalidAccessKeyId"
     assert refusal(new.put_object, Bucket="b", Key="k", Body=b"") == "InvalidAccessKeyId"
     newest = site.s3("anna", users.new_key("anna"))
     assert read(newest) == b"content"
@@ -173,6 +176,16 @@ def test_a_signed_header_cannot_be_overridden_in_the_query(site):
     for target, headers in ((url, {}), (changed, {"x-amz-meta-by": "anna"})):
         assert site.fetch("PUT", target, b"", headers)[0] == 200
         assert s3.head_object(Bucket="b", Key="k")["Metadata"] == {"by": "anna"}
+
+
+def test_unsigned_requests_are_those_of_the_certificate(site):
+    directory = site.servers.directory / "certificates"
+    make_certificates(directory, None, ["dora"])
+    site.admin.users.add("dora", write=["b/"], has_token=False)
+    s3 = site.s3(signature=UNSIGNED, client_cert=(str(directory / "dora.pem"), str(directory / "dora.key")))
+    s3.put_object(Bucket="b", Key="k", Body=b"")
+    assert site.author() == "dora"
+    assert refusal(s3.put_object, Bucket="other", Key="k", Body=b"") == "AccessDenied"
 
 
 def test_a_large_body_is_not_awaited_without_permission(site):

@@ -34,7 +34,7 @@ def make_application(config: ClusterConfig, connect: Connect) -> Application:
         """Repeat a request that is denied, since the cached credentials may be outdated. It has changed nothing."""
         body = None
         if request.method in ("PUT", "POST"):
-            if not _is_small(request):
+            if request.method == "POST" or not _is_small(request):  # DeleteObjects reports denials key by key.
                 return await execute(request, fresh=True)
             body = _RecordedBody(request.receive)
             request.receive = body.receive
