@@ -13,6 +13,7 @@ Invariants
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
+from itertools import chain
 from typing import Final, TypeAlias
 
 PART_BYTES: Final = 128 * 1024
@@ -79,13 +80,16 @@ def add_piece(pieces: list[bytes], piece: bytes) -> None:
 
 
 def join_all(contents: Iterable[Content]) -> Content:
-    """Return one content after the other, copying only pieces where two of them meet."""
-    pieces: list[bytes] = []
-    for content in contents:
-        first, *rest = pieces_of(content)
-        add_piece(pieces, first)
-        pieces += rest
-    return content_of(pieces)
+    """Return one content after the other, copying only short pieces, and each at most once."""
+    groups: list[list[bytes]] = [[]]
+    room = PART_BYTES
+    for piece in filter(None, chain.from_iterable(map(pieces_of, contents))):
+        if len(piece) > room:
+            groups.append([])
+            room = PART_BYTES
+        groups[-1].append(piece)
+        room -= len(piece)
+    return content_of([*map(b"".join, groups)])
 
 
 def join_contents(left: Content, right: Content) -> Content:
