@@ -8,6 +8,7 @@ from datetime import UTC, datetime
 
 import pytest
 
+from fileserver.gateway.s3 import checksums
 from fileserver.gateway.s3.errors import S3Error
 from fileserver.gateway.s3.integrity import BodyVerifier
 from fileserver.gateway.s3.messages import Request
@@ -166,3 +167,13 @@ def test_signed_chunks(make):
 def test_chunks_and_trailers_cannot_be_changed(old, new):
     headers, body, chunks = signed_trailer()
     assert outcome(headers, body.replace(old, new), chunks, 1000) == "SignatureDoesNotMatch"
+
+
+@pytest.mark.parametrize("algorithm", checksums.CRCS)
+def test_the_crcs_of_parts_combine_to_that_of_the_whole(algorithm: str) -> None:
+    parts = []
+    for content in (DIGITS[:4], b"", DIGITS[4:]):
+        crc = checksums.ALGORITHMS[algorithm]()
+        crc.update(content)
+        parts.append((crc.digest(), len(content)))
+    assert checksums.combine(algorithm, parts).hex() == CHECK_VALUES[algorithm]
