@@ -185,6 +185,21 @@ def test_errors_have_amazons_fields(cluster, bucket):
     assert raw(cluster, "POST", f"/{bucket.name}?delete", body=b"<Delete>")[0] == 400
 
 
+def test_an_upload_that_would_be_misunderstood_changes_nothing(cluster, bucket):
+    bucket.put("key", b"whole")
+    path = f"/{bucket.name}/key"
+    with closing(http.client.HTTPConnection(str(cluster.address(1, "s3")), timeout=60)) as connection:
+        connection.putrequest("PUT", path)
+        connection.endheaders()
+        assert connection.getresponse().status == 411
+    assert raw(cluster, "PUT", path, {"Content-Range": "bytes 4-4/5"}, b"e")[0] == 501
+    assert raw(cluster, "PUT", f"{path}?content-md5={'A' * 22}%3D%3D", body=b"other")[0] == 400
+    bucket.put("source", b"other")
+    ranged = {"x-amz-copy-source": f"{bucket.name}/source", "x-amz-copy-source-range": "bytes=0-1"}
+    assert raw(cluster, "PUT", path, ranged)[0] == 501
+    assert bucket.get("key") == b"whole"
+
+
 def test_what_is_not_supported_is_refused(cluster, bucket):
     bucket.put("k", b"kept", ACL="private", StorageClass="STANDARD")
     for more in (

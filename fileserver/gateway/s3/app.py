@@ -27,6 +27,9 @@ def make_application(config: ClusterConfig, connect: Connect) -> Application:
     async def execute(request: Request, *, fresh: bool) -> Response:
         sender = await authenticator.authenticate(request, fresh=fresh)
         query = _parse_query(request.raw_query) if request.raw_query else {}
+        for name in ("content-md5", "Content-MD5") if query else ():  # Signers move it there in presigned URLs.
+            if name in query:
+                request.headers.setdefault("content-md5", query[name])
         call = S3Call(request, sender, config, Location.parse(request.raw_path), query)
         return await handler_for(call)(call)
 

@@ -17,7 +17,7 @@ from fileserver.gateway.s3 import xml
 from fileserver.gateway.s3.authentication import Sender
 from fileserver.gateway.s3.errors import S3Error
 from fileserver.gateway.s3.messages import Request, Response
-from fileserver.gateway.s3.payload import received
+from fileserver.gateway.s3.payload import Payload, received
 from fileserver.model.answers import Details, FilePage
 from fileserver.model.commands import Command, Proposal
 from fileserver.model.files import PATH_BYTES_MAX, File, Name
@@ -161,6 +161,13 @@ class S3Call:
             raise location.no_such_bucket() from None
         except DeniedError:
             return  # The user may read only a part of the bucket, and that is empty.
+
+    def content(self) -> Payload:
+        """Return the content of an object or a part, for ``async with``."""
+        headers = self.request.headers
+        if "content-length" not in headers and "transfer-encoding" not in headers:
+            raise S3Error("MissingContentLength", "Send Content-Length, even if the content is empty.")
+        return received(self.request, self.sender, self.config.max_file_bytes)
 
     async def document(self, root: str, *, with_checksum: bool = True) -> Element | None:
         """Receive the body as XML; None if it is empty. ``with_checksum`` is as for `received`."""

@@ -26,7 +26,6 @@ from fileserver.gateway.s3.conditions import attempts, copy_source, write_condit
 from fileserver.gateway.s3.downloads import stream
 from fileserver.gateway.s3.errors import S3Error
 from fileserver.gateway.s3.messages import Response
-from fileserver.gateway.s3.payload import received
 from fileserver.model.answers import PartList
 from fileserver.model.commands import AbortUpload, BeginUpload, CompleteUpload, CopyPart, Proposal, PutPart
 from fileserver.model.errors import Reason
@@ -192,7 +191,7 @@ async def upload_part(call: S3Call) -> Response:
     """Answer UploadPart."""
     part_number = number("partNumber", call.query["partNumber"], 1, PARTS_MAX)
     upload, size_max = await find_upload(call), call.config.max_file_bytes
-    async with received(call.request, call.sender, size_max) as payload:
+    async with call.content() as payload:
         checksum, scheme = payload.checksum, scheme_of(upload)
         if scheme is not None:
             checksum = checksum or (scheme.algorithm, await payload.compute(scheme.algorithm))

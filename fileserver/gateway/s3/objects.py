@@ -16,7 +16,6 @@ from fileserver.gateway.s3.conditions import Checks, copy_source, write_conditio
 from fileserver.gateway.s3.downloads import stream
 from fileserver.gateway.s3.errors import S3Error
 from fileserver.gateway.s3.messages import Response
-from fileserver.gateway.s3.payload import received
 from fileserver.model.commands import Check, Copy, Write
 from fileserver.model.files import ATTRIBUTES_BYTES_MAX, CHECKSUM_PREFIX, File, Name, attributes_bytes, with_flags
 from fileserver.model.queries import ReadRange
@@ -29,7 +28,7 @@ _LISTED_PARTS_MAX: Final = 1000
 async def put_object(call: S3Call) -> Response:
     """Answer PutObject."""
     attributes = metadata.attributes_from(call.request.headers)
-    async with received(call.request, call.sender, call.config.max_file_bytes) as payload:
+    async with call.content() as payload:
         etag = attributes[metadata.ETAG_ATTRIBUTE] = payload.md5.hex()
         headers = {"ETag": f'"{etag}"'}
         if payload.checksum is not None:

@@ -25,8 +25,8 @@ Handler: TypeAlias = Callable[[S3Call], Awaitable[Response]]
 
 class _Route(NamedTuple):
     handler: Handler
-    conditions: tuple[str, ...] = ()
-    """The conditional headers that the handler evaluates."""
+    headers: tuple[str, ...] = ()
+    """The guarded headers that the handler evaluates."""
 
 
 _ON_WRITE: Final = ("if-match", "if-none-match", "if-unmodified-since")
@@ -59,7 +59,7 @@ _ROUTES: Final = {
     "PUT object acl": _Route(buckets.put_acl),
     "POST object uploads": _Route(multipart.create_upload),
     "PUT object partNumber uploadId": _Route(multipart.upload_part),
-    "COPY object partNumber uploadId": _Route(multipart.copy_part, _ON_SOURCE),
+    "COPY object partNumber uploadId": _Route(multipart.copy_part, (*_ON_SOURCE, f"{COPY_SOURCE}-range")),
     "POST object uploadId": _Route(multipart.complete_upload, _ON_WRITE),
     "DELETE object uploadId": _Route(multipart.abort_upload),
     "GET object uploadId": _Route(multipart_listings.list_parts),
@@ -84,10 +84,12 @@ _HARMLESS_PARAMETERS: Final = (
 )
 _METHODS: Final = ("GET", "HEAD", "PUT", "POST", "DELETE")
 _GUARDED_HEADERS: Final = (
+    "content-range",
     "if-",
     "x-amz-acl",
     "x-amz-bucket-",
     "x-amz-copy-source-if-",
+    "x-amz-copy-source-range",
     "x-amz-copy-source-server-side-encryption",
     "x-amz-expected-bucket-owner",
     "x-amz-grant-",
@@ -135,7 +137,7 @@ def handler_for(call: S3Call) -> Handler:
         why = "The specified method is not allowed against this resource."
         raise S3Error("MethodNotAllowed", why, Method=request.method, ResourceType=kind.upper())
     for name, value in request.headers.items():
-        if name.startswith(_GUARDED_HEADERS) and name not in route.conditions:
+        if name.startswith(_GUARDED_HEADERS) and name not in route.headers:
             is_default = (name, value.lower()) in _DEFAULTS or (not value and "if-" not in name)
             if not is_default:
                 raise S3Error("NotImplemented", f"The header {name} isn't supported in this request.", Header=name)
