@@ -229,6 +229,16 @@ def test_the_checksum_of_the_object_follows_from_its_parts(bucket, algorithm, ki
         assert (answer[field], answer["ChecksumType"]) == (expected, kind)
 
 
+def test_each_part_of_an_object_keeps_its_checksum_even_if_it_is_empty(bucket):
+    upload, contents = Upload(bucket, ChecksumAlgorithm="SHA256"), (LARGE, b"")
+    upload.complete(*(upload.put(number, each, ChecksumAlgorithm="SHA256") for number, each in enumerate(contents, 1)))
+    listed = bucket.get_object_attributes(Key="key", ObjectAttributes=["ObjectParts"])["ObjectParts"]["Parts"]
+    for number, content in enumerate(contents, 1):
+        part = bucket.get_object(Key="key", PartNumber=number, ChecksumMode="ENABLED")
+        assert part["Body"].read() == content
+        assert part["ChecksumSHA256"] == listed[number - 1]["ChecksumSHA256"] == checksum("SHA256", content)
+
+
 def test_a_missing_checksum_of_a_part_is_computed(cluster, bucket):
     assert error_of(Upload, bucket, ChecksumAlgorithm="SHA1", ChecksumType="FULL_OBJECT") == "InvalidRequest"
     assert error_of(Upload, bucket, ChecksumType="COMPOSITE") == "InvalidRequest"

@@ -56,11 +56,11 @@ async def _get(call: S3Call) -> Response:
     part = _numbered_part(call, file, headers) if "partNumber" in call.query else _requested_range(call, file)
     first, size = part or (0, file.size)
     headers["Content-Length"] = str(size)
-    if part is not None:
+    if part is not None and size:  # No range can describe an empty part.
         headers["Content-Range"] = f"bytes {first}-{first + size - 1}/{file.size}"
-    if size == file.size and request.headers.get("x-amz-checksum-mode", "").upper() == "ENABLED":
-        headers |= metadata.checksum_headers(metadata.checksums_of(file.attributes))
-    response = Response(200 if part is None else 206, headers)
+    if request.headers.get("x-amz-checksum-mode", "").upper() == "ENABLED":
+        headers |= _checksum_headers(call, file, size)
+    response = Response(206 if "Content-Range" in headers else 200, headers)
     if request.method == "GET":
         beginning = bytes_of(excerpt.content)[:size] if first == start else b""
         rest = ReadRange(target.name, first + len(beginning), size - len(beginning), file.version)
@@ -79,6 +79,14 @@ def _headers(call: S3Call, file: File) -> dict[str, str]:
             if (text := call.query.get(f"response-{key}")) is not None:
                 headers[name] = metadata.header_value(text)
     return headers
+
+
+def _checksum_headers(call: S3Call, file: File, size: int) -> dict[str, str]:
+    """Return the checksums of what is sent, if they are known. Their type is always that of the object."""
+    whole = metadata.checksums_of(file.attributes)
+    if "partNumber" in call.query and (part := metadata.part_checksums_of(file, int(call.query["partNumber"]))):
+        return metadata.checksum_headers(part) | {"x-amz-checksum-type": metadata.checksum_type(whole) or ""}
+    return metadata.checksum_headers(whole) if size == file.size else {}
 
 
 def _likely_range(call: S3Call) -> tuple[int, int]:
@@ -117,7 +125,7 @@ def _requested_range(call: S3Call, file: File) -> tuple[int, int] | None:
     return first, end - first
 
 
-def _numbered_part(call: S3Call, file: File, headers: dict[str, str]) -> tuple[int, int] | None:
+def _numbered_part(call: S3Call, file: File, headers: dict[str, str]) -> tuple[int, int]:
     """Return the first byte and the length of a part, and add the number of parts to the headers."""
     wanted = number("partNumber", call.query["partNumber"], 1, PARTS_MAX)
     if "range" in call.request.headers:
@@ -128,7 +136,7 @@ def _numbered_part(call: S3Call, file: File, headers: dict[str, str]) -> tuple[i
     if wanted > len(sizes):
         why = "The requested partnumber is not satisfiable"
         raise S3Error("InvalidPartNumber", why, PartNumberRequested=wanted, ActualPartCount=len(sizes))
-    return (sum(sizes[: wanted - 1]), sizes[wanted - 1]) if sizes[wanted - 1] else None
+    return sum(sizes[: wanted - 1]), sizes[wanted - 1]
 
 
 async def stream(call: S3Call, query: ReadRange, beginning: bytes = b"") -> AsyncGenerator[bytes, None]:

@@ -26,6 +26,8 @@ ETAG_ATTRIBUTE: Final = f"{CHECKSUM_PREFIX}etag"
 """The ETag without its quotation marks."""
 PARTS_ATTRIBUTE: Final = f"{CHECKSUM_PREFIX}parts"
 """The sizes of a multipart object's parts, as `format_parts` writes them."""
+PART_CHECKSUMS_PREFIX: Final = f"{PARTS_ATTRIBUTE}-"
+"""With an algorithm, the attribute that has the checksums of the parts, separated by commas."""
 _NAMES: Final = (
     "Cache-Control",
     "Content-Disposition",
@@ -111,8 +113,9 @@ def headers_for(attributes: Attributes) -> dict[str, str]:
 
 
 def content_attributes(attributes: Attributes) -> dict[str, str]:
-    """Return the attributes that stay when an object's metadata is replaced."""
-    return {key: text for key, text in attributes if key.startswith(CHECKSUM_PREFIX) and key != _RCLONE_MD5_ATTRIBUTE}
+    """Return the attributes that stay when an object's metadata is replaced. The parts' checksums might not fit."""
+    dropped = (_RCLONE_MD5_ATTRIBUTE, PART_CHECKSUMS_PREFIX)
+    return {key: text for key, text in attributes if key.startswith(CHECKSUM_PREFIX) and not key.startswith(dropped)}
 
 
 def etag_of(file: File) -> str:
@@ -143,10 +146,14 @@ def checksum_headers(checksums: Mapping[str, str]) -> dict[str, str]:
     return headers
 
 
+def part_checksum_fields(checksums: Mapping[str, str]) -> str:
+    """Return the elements that report the checksums of a part."""
+    return "".join(xml.field(f"Checksum{algorithm.upper()}", text) for algorithm, text in checksums.items())
+
+
 def checksum_fields(checksums: Mapping[str, str]) -> str:
-    """Return the elements that report checksums."""
-    fields = (xml.field(f"Checksum{algorithm.upper()}", text) for algorithm, text in checksums.items())
-    return "".join(fields) + xml.field("ChecksumType", checksum_type(checksums))
+    """Return the elements that report the checksums of an object."""
+    return part_checksum_fields(checksums) + xml.field("ChecksumType", checksum_type(checksums))
 
 
 def format_parts(sizes: Iterable[int]) -> str:
@@ -163,6 +170,17 @@ def parts_of(file: File) -> list[int]:
             return []
         sizes += [int(match[1])] * count
     return sizes if sum(sizes) == file.size else []
+
+
+def part_checksums_of(file: File, number: int) -> dict[str, str]:
+    """Return the checksums of an object's part by algorithm, if they were kept. The first part has the number 1."""
+    attributes = dict(file.attributes)
+    return {
+        algorithm: text
+        for algorithm in checksums_of(file.attributes)
+        for text in attributes.get(PART_CHECKSUMS_PREFIX + algorithm, "").split(",")[number - 1 : number]
+        if _is_checksum(text)
+    }
 
 
 @lru_cache(maxsize=1024)

@@ -127,8 +127,7 @@ def etag_of(part: UploadedPart) -> str:
 
 def checksum_fields(attributes: Attributes) -> str:
     """Return the elements that report the checksums of a part."""
-    stored = metadata.checksums_of(attributes)
-    return "".join(xml.field(f"Checksum{algorithm.upper()}", text) for algorithm, text in stored.items())
+    return metadata.part_checksum_fields(metadata.checksums_of(attributes))
 
 
 # Beginning and aborting
@@ -352,7 +351,13 @@ def _object_attributes(call: S3Call, upload: MultipartUpload, choices: Sequence[
     values |= {metadata.ETAG_ATTRIBUTE: _combined_etag(choices), _UPLOAD_ATTRIBUTE: upload.id.decode()}
     values |= _object_checksum(call.request.headers, scheme_of(upload), choices, parts)
     sizes = {metadata.PARTS_ATTRIBUTE: metadata.format_parts(part.size for part in parts)}
-    for fitting in (values | sizes, values):  # Hundreds of different sizes don't fit. The object then is one part.
+    stored = [metadata.checksums_of(part.attributes) for part in parts]
+    part_checksums = {
+        metadata.PART_CHECKSUMS_PREFIX + algorithm: ",".join(each.get(algorithm, "") for each in stored)
+        for algorithm in metadata.checksums_of(tuple(values.items()))
+    }
+    # Hundreds of checksums or different sizes don't fit. Without the sizes, the object is one part.
+    for fitting in (values | sizes | part_checksums, values | sizes, values):
         if attributes_bytes(attributes := tuple(sorted(fitting.items()))) <= ATTRIBUTES_BYTES_MAX:
             return attributes
     raise S3Error("MetadataTooLarge", "The metadata is too large.", MaxSizeAllowed=ATTRIBUTES_BYTES_MAX)

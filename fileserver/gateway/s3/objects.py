@@ -61,6 +61,7 @@ async def copy_object(call: S3Call) -> Response:
         if algorithm is not None:
             for each in checksums.ALGORITHMS:
                 values.pop(CHECKSUM_PREFIX + each, None)
+                values.pop(metadata.PART_CHECKSUMS_PREFIX + each, None)
             values[CHECKSUM_PREFIX + algorithm] = await _checksum(call, source.name, file, algorithm)
         attributes = tuple(sorted(values.items()))
         if attributes_bytes(attributes) > ATTRIBUTES_BYTES_MAX:
@@ -104,7 +105,7 @@ async def get_attributes(call: S3Call) -> Response:
     known = {
         "ETag": xml.field("ETag", metadata.etag_of(file).strip('"')),
         "Checksum": xml.element("Checksum", metadata.checksum_fields(stored)) if stored else "",
-        "ObjectParts": _parts(call, metadata.parts_of(file)),
+        "ObjectParts": _parts(call, file),
         "StorageClass": xml.field("StorageClass", "STANDARD"),
         "ObjectSize": xml.field("ObjectSize", file.size),
     }
@@ -117,8 +118,8 @@ async def get_attributes(call: S3Call) -> Response:
     return response
 
 
-def _parts(call: S3Call, sizes: list[int]) -> str:
-    if not sizes:
+def _parts(call: S3Call, file: File) -> str:
+    if not (sizes := metadata.parts_of(file)):
         return ""
     headers = call.request.headers
     after = number("x-amz-part-number-marker", headers.get("x-amz-part-number-marker", "0"))
@@ -131,7 +132,15 @@ def _parts(call: S3Call, sizes: list[int]) -> str:
         xml.field("NextPartNumberMarker", after + len(parts)),
         xml.field("MaxParts", count),
         xml.field("IsTruncated", after + len(parts) < len(sizes)),
-        *(xml.element("Part", xml.field("PartNumber", each), xml.field("Size", size)) for each, size in parts),
+        *(
+            xml.element(
+                "Part",
+                xml.field("PartNumber", each),
+                xml.field("Size", size),
+                metadata.part_checksum_fields(metadata.part_checksums_of(file, each)),
+            )
+            for each, size in parts
+        ),
     )
 
 
