@@ -3,7 +3,8 @@
 Start reading at :func:`~fileserver.gateway.app.make_app`, which lists the routes.
 
 * ``serving``, ``http_connection``, ``https_connection``, ``metrics``: accept connections and count their requests
-* ``line_client``, ``asyncio_channel``, ``private_connections``, ``server_status``: talk to the server
+* ``line_client``, ``asyncio_channel``, ``asyncio_driver``, ``private_connections``, ``server_status``: talk to
+  the server
 * ``request_guard``, ``authentication``: decide whether a request is allowed, and who sends it
 * ``arguments``, ``preconditions``, ``uploads``: read requests
 * ``content_responses``, ``content_types``, ``problems``: build responses

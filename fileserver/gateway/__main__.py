@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import ctypes
 import logging
 import os
@@ -21,18 +20,20 @@ _PR_SET_PDEATHSIG: Final = 1
 def main() -> None:
     """Serve until the server process ends or sends SIGTERM."""
     if len(sys.argv) != 2 or not stat.S_ISSOCK(os.fstat(0).st_mode):
-        sys.exit("bin/fileserver starts this process when its HTTP port is used")
+        sys.exit("bin/fileserver starts this process when its HTTP or S3 port is used")
     _end_with_parent()
     server_id = int(sys.argv[1])
     with server_log.configure(None, to_stderr=True, context={"server": server_id, "process": "web"}):
         logging.getLogger().setLevel(logging.WARNING)  # Uvicorn logs every start.
         try:
-            from fileserver.gateway.serving import serve  # noqa: PLC0415 - a missing library gets one line in the log
+            import uvloop  # noqa: PLC0415 - a missing library gets one line in the log
+
+            from fileserver.gateway.serving import serve  # noqa: PLC0415
         except ImportError as error:
             logging.error("can't serve HTTP: install the requirements", extra={"why": str(error)})
             sys.exit(1)
         try:
-            asyncio.run(serve(server_id, socket.socket(fileno=os.dup(0))))
+            uvloop.run(serve(server_id, socket.socket(fileno=os.dup(0))))
         except ConfigError as error:  # A certificate may have been damaged since the server read it.
             logging.error("can't serve HTTP", extra={"why": str(error)})
             sys.exit(1)

@@ -13,7 +13,6 @@ from collections.abc import Callable
 from ssl import SSLContext
 from typing import Final, cast
 
-from fileserver.client.drivers.system import RECEIVE_BYTES
 from raftnode.network.tls.names import certified_name
 
 
@@ -86,7 +85,6 @@ class AsyncioChannel(asyncio.Protocol):
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         """Keep the transport."""
         self._transport = cast("asyncio.Transport", transport)
-        transport.max_size = RECEIVE_BYTES  # type: ignore[attr-defined]  # The default is too large for malloc's heap.
 
     def data_received(self, data: bytes) -> None:
         """Keep data for `receive`."""

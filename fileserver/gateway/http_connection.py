@@ -177,7 +177,7 @@ class HttpConnection(H11Protocol):
 
         What still arrives is discarded for a moment, since closing the socket earlier could destroy the response.
         """
-        if self._is_refused:
+        if self._is_refused or self.transport.is_closing():
             return
         self._is_refused = True
         if self.conn.our_state in {h11.IDLE, h11.SEND_RESPONSE}:

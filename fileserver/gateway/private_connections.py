@@ -7,24 +7,31 @@ from __future__ import annotations
 
 import asyncio
 import socket
+from typing import Final
 
 from fileserver.gateway.asyncio_channel import AsyncioChannel
 from fileserver.gateway.line_client import Requester
 from fileserver.server.http.introductions import send_introduction
+
+_TURNS_MAX: Final = 100
+"""How long to wait for the channel. Uvloop sends what was written only at the end of a turn of its loop."""
 
 
 async def connect_privately(
     channel: socket.socket, writer: asyncio.StreamWriter, requester: Requester
 ) -> AsyncioChannel:
     """Return a new connection for the line protocol. ``writer`` is that of the channel. Raises OSError."""
-    if writer.transport.get_write_buffer_size():  # The message would end up in the middle of another.
-        raise BlockingIOError("the server process doesn't respond")
+    turns = 0
+    while writer.transport.get_write_buffer_size():  # The message would end up in the middle of another.
+        if (turns := turns + 1) > _TURNS_MAX:
+            raise BlockingIOError("the server process doesn't respond")
+        await asyncio.sleep(0)
     ours, theirs = socket.socketpair()
     try:
         with theirs:
             send_introduction(ours, requester.address, requester.certified_user)
             socket.send_fds(channel, [b"\n"], [theirs.fileno()])
-        return (await asyncio.get_running_loop().create_connection(AsyncioChannel, sock=ours))[1]
+        return (await asyncio.get_running_loop().create_unix_connection(AsyncioChannel, sock=ours))[1]
     except BaseException:
         ours.close()
         raise

@@ -429,13 +429,18 @@ class Connection(asyncio.Protocol):
 
 
 def _headers_of(fields: list[tuple[bytes, bytes]]) -> dict[str, str]:
-    headers = {name.lower().decode("latin-1"): value.rstrip(b" \t").decode("latin-1") for name, value in fields}
+    headers = {_name_of(name): value.decode("latin-1").rstrip(" \t") for name, value in fields}
     if len(headers) < len(fields):
         values: dict[str, list[str]] = {name: [] for name in headers}
         for name, value in fields:
-            values[name.lower().decode("latin-1")].append(value.rstrip(b" \t").decode("latin-1"))
+            values[_name_of(name)].append(value.decode("latin-1").rstrip(" \t"))
         return {name: ",".join(each) for name, each in values.items()}
     return headers
+
+
+@lru_cache(maxsize=64)
+def _name_of(sent: bytes) -> str:
+    return sent.decode("latin-1").lower()
 
 
 def _length_of(response: Response) -> str | None:

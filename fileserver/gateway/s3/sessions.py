@@ -14,9 +14,9 @@ from fileserver.client.core.failures import NoConnectionError
 from fileserver.client.core.messages import Reply
 from fileserver.client.core.pipelining import PipeliningSession
 from fileserver.client.core.retries import Retries
-from fileserver.client.drivers.asynchronous import AnyioDriver
 from fileserver.client.errors import BadRequestError, OutcomeUnknownError
 from fileserver.config import Address
+from fileserver.gateway.asyncio_driver import AsyncioDriver
 from fileserver.gateway.line_client import Connect, Requester
 from fileserver.gateway.s3.errors import S3Error
 from fileserver.model.errors import Busy, Reason
@@ -40,7 +40,7 @@ class Identity(NamedTuple):
     credential: int = NOT_SIGNED_IN
 
 
-class _PrivateDriver(AnyioDriver):
+class _PrivateDriver(AsyncioDriver):
     """Connects to the own server, whichever is asked for."""
 
     def __init__(self, connect: Connect, identity: Identity, *, is_counted: bool) -> None:
