@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import closing
 from itertools import islice
 from typing import Final
@@ -80,6 +80,7 @@ class LineConversation(Conversation[Request]):
         "_counts_each",
         "_is_counted",
         "_max_file_bytes",
+        "_owed",
         "_transaction",
         "_was_collected",
         "_watch",
@@ -90,6 +91,7 @@ class LineConversation(Conversation[Request]):
         super().__init__(service, RequestParser(max_file_bytes), notify, address)
         self._max_file_bytes: Final = max_file_bytes
         self._transaction: Transaction | None = None
+        self._owed: Sequence[bytes] = ()  # For each transaction in flight, the replies before that to its commit.
         self._watch: Subscription | None = None
         self._was_collected = False  # The last long reply was built in memory.
         self._is_counted = False  # The current HTTP request has been counted against the user's limit.
@@ -103,6 +105,8 @@ class LineConversation(Conversation[Request]):
     # Requests
 
     def _begin_group(self, budget: int) -> None:
+        if self.is_relayed and self._transaction is None and self._watch is None and self._begin_transactions(budget):
+            return
         request = self._requests.pop(0)
         if self._transaction is not None:
             self._continue_transaction(self._transaction, request)
@@ -211,6 +215,41 @@ class LineConversation(Conversation[Request]):
 
     # Transactions
 
+    def _begin_transactions(self, budget: int) -> bool:
+        """Begin the next transactions as one group, if they have arrived whole and are valid; return whether so.
+
+        Each of the gateway's S3 writes is a transaction. One by one, each would take a round of replication.
+        """
+        service, requests = self._service, self._requests
+        is_restricted = service.is_restricted or self._follows_timeout
+        group: list[Proposal] = []
+        start = 0
+        while start < len(requests) and (proposal := self._transaction_at(start)) is not None:
+            budget -= cost_of(proposal)
+            if (group and budget < 0) or (is_restricted and self._refusal(proposal)):
+                break
+            group.append(proposal)
+            start += len(proposal.commands) + 2
+        if group:
+            del requests[:start]
+            self._owed = [OK + QUEUED * len(each.commands) for each in group]
+            self._in_flight = len(group)
+            service.propose(self, group)
+        return bool(group)
+
+    def _transaction_at(self, start: int) -> Proposal | None:
+        """Return the transaction that begins at this waiting request; None if there is no complete and valid one."""
+        if type(self._requests[start]) is not Begin:
+            return None
+        with closing(Transaction(self._service.upload_memory, self._max_file_bytes)) as transaction:
+            for request in islice(self._requests, start + 1, None):
+                if type(request) is Commit:
+                    proposal = transaction.commit(request.once)
+                    return proposal if isinstance(proposal, Proposal) else None
+                if transaction.add(request) is not None:
+                    break
+        return None
+
     def _continue_transaction(self, transaction: Transaction, request: Request) -> None:
         if isinstance(request, Quit):
             self._close_after(OK)
@@ -243,7 +282,22 @@ class LineConversation(Conversation[Request]):
 
     def applied(self, proposals: Sequence[Proposal], results: Sequence[Result]) -> None:
         """Reply to a group of changes."""
-        self._complete(encode_results(results, proposals))
+        if self._owed:
+            self._complete_transactions(map(encode_results, zip(results), zip(proposals)))
+        else:
+            self._complete(encode_results(results, proposals))
+
+    def failed(self, error: Error) -> None:
+        """Reply to all requests in flight with an error."""
+        if self._owed:
+            self._note_failure(error, self._in_flight)
+            self._complete_transactions([encode_error(error)] * self._in_flight)
+        else:
+            super().failed(error)
+
+    def _complete_transactions(self, outcomes: Iterable[bytes]) -> None:
+        owed, self._owed = self._owed, ()
+        self._complete(b"".join(earlier + outcome for earlier, outcome in zip(owed, outcomes, strict=True)))
 
     def _answer(self, request: Request) -> Reply | None:
         query: Query = request  # type: ignore[assignment]  # only queries get here, and `cast` would cost a call

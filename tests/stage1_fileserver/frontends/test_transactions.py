@@ -6,6 +6,7 @@ import pytest
 
 from fileserver.model.commands import TRANSACTION_COMMANDS_MAX
 from fileserver.model.contents import PART_BYTES
+from fileserver.model.errors import NotApplied, Reason
 from fileserver.service.upload_memory import UPLOAD_MEMORY_BYTES
 from tests.stage1_fileserver.fake_backend import Client
 
@@ -118,3 +119,39 @@ def test_open_transactions_share_the_memory_for_uploads(client: Client) -> None:
     assert commit == refused
     client.service.upload_memory.release(1)
     assert asks(client, b"begin", b"write x 1", b"1", b"commit")[-1] == b"OK 1"
+
+
+def pipelined(*bodies: bytes) -> bytes:
+    return b"".join(b"begin\r\n%b\r\ncommit\r\n" % body for body in bodies)
+
+
+@pytest.fixture
+def gateway() -> Client:
+    client = Client()
+    client.conversation.is_relayed = True
+    return client
+
+
+def test_the_transactions_of_the_gateway_share_a_round_of_replication(gateway: Client) -> None:
+    gateway.sends(pipelined(b"write x 1\r\n1", b"check x 0\r\nwrite x 1\r\n2", b"check x 1\r\nwrite y 1\r\n3"))
+    assert gateway.backend.changes_waiting == 3
+    replies = gateway.takes_all().replace(b"OK\r\nQUEUED\r\n", b"").splitlines()
+    assert replies == [b"OK 1", b"QUEUED", b"ERR_VERSION 1 x", b"QUEUED", b"OK 2"]
+
+
+def test_the_gateway_gets_the_same_replies_as_other_clients(gateway: Client, client: Client) -> None:
+    large = b"write large %d\r\n%b" % (PART_BYTES + 1, bytes(PART_BYTES + 1))
+    bodies = b"write x 0\r\n", b"read x", b"remove-user anna", large, b"begin", b"abort", b"delete none", b"delete x"
+    sent = pipelined(*bodies) + b"begin\r\ncommit\r\nread x\r\nbegin\r\nwrite z 0\r\n\r\n"
+    for piece in (sent, b"commit\r\n"):
+        gateway.sends(piece)
+        client.sends(piece)
+        assert gateway.takes_all() == client.takes_all()
+
+
+def test_each_transaction_of_a_group_that_fails_gets_all_its_replies(gateway: Client) -> None:
+    gateway.sends(pipelined(b"delete x", b"delete y"))
+    gateway.backend.batches.pop().failed(NotApplied(Reason.EARLIER_TIMEOUT))
+    words = [line.split()[0] for line in gateway.takes_all().splitlines()]
+    assert words == [b"OK", b"QUEUED", b"ERR_INTERNAL"] * 2
+    assert asks(gateway, b"write x 0", b"") == [b"OK 1"]
