@@ -10,7 +10,7 @@ from collections.abc import Callable, Coroutine, Iterable
 from contextlib import ExitStack, suppress
 from functools import partial
 from http import HTTPStatus
-from typing import Any, Final, Generic, TypeVar
+from typing import Any, Final, NamedTuple
 
 import uvicorn
 
@@ -23,7 +23,6 @@ from fileserver.server.monitoring.probes import NEEDS_HTTPS
 from fileserver.server.tls import CHECK_SECONDS, Encryption, InUse
 from raftnode.network.tls.tls_socket import FIRST_RECORD
 
-_Connection = TypeVar("_Connection", bound=asyncio.Protocol)
 _PAUSE_SECONDS: Final = 0.1
 """How long to accept nobody after the system ran out of files."""
 
@@ -41,20 +40,27 @@ def follow_certificates(config: ClusterConfig, server_id: int, in_use: InUse) ->
     return encryption
 
 
+class Handshake(NamedTuple):
+    """What a connection has to act on as soon as it is made, before any data arrives."""
+
+    end: Callable[[], None]
+    """Stops counting the handshake, since the connection counts itself."""
+    lacks_tls: bool
+    """Whether the client has to be refused for that reason."""
+
+
 class HttpsServer(uvicorn.Server):
     """An HTTP server whose connections come from an `HttpsAcceptor`. Uvicorn only has ports with TLS or without."""
 
     def __init__(self, config: uvicorn.Config, port: TlsPort, limits: ConnectionLimits) -> None:
         super().__init__(config)
 
-        def make(end_handshake: Callable[[], None]) -> _HttpsConnection:
+        def make(handshake: Handshake) -> _HttpsConnection:
             return _HttpsConnection(
-                end_handshake, limits, config=config, server_state=self.server_state, app_state=self.lifespan.state
+                handshake, limits, config=config, server_state=self.server_state, app_state=self.lifespan.state
             )
 
-        self._acceptor: Final = HttpsAcceptor(
-            port, limits, make, lambda connection: connection.refuse(HTTPStatus.BAD_REQUEST, NEEDS_HTTPS)
-        )
+        self._acceptor: Final = HttpsAcceptor(port, limits, make)
 
     async def startup(self, sockets: list[socket.socket] | None = None) -> None:
         """Start to accept connections on the sockets."""
@@ -67,24 +73,16 @@ class HttpsServer(uvicorn.Server):
         await super().shutdown(sockets)
 
 
-class HttpsAcceptor(Generic[_Connection]):
+class HttpsAcceptor:
     """Accepts connections, and tells by the first byte of each whether it uses TLS.
 
     Clients without TLS need an explanation, or are welcome during a transition.
     """
 
-    def __init__(
-        self,
-        port: TlsPort,
-        limits: ConnectionLimits,
-        make: Callable[[Callable[[], None]], _Connection],
-        refuse_plain: Callable[[_Connection], None],
-    ) -> None:
-        """``make`` gets a function that the connection calls when it is made, and from then on counts itself."""
+    def __init__(self, port: TlsPort, limits: ConnectionLimits, make: Callable[[Handshake], asyncio.Protocol]) -> None:
         self._port: Final = port
         self._limits: Final = limits
         self._make: Final = make
-        self._refuse_plain: Final = refuse_plain
         self._over_limit: Final[set[socket.socket]] = set()  # They get a brief handshake, to learn the reason.
         self._tasks: Final[set[asyncio.Task[None]]] = set()
 
@@ -133,14 +131,12 @@ class HttpsAcceptor(Generic[_Connection]):
                 async with asyncio.timeout(min(seconds, limits.idle_seconds)):
                     beginning = await _first_byte(client)
                 uses_tls = beginning == bytes([FIRST_RECORD])
-                _, connection = await loop.connect_accepted_socket(
-                    partial(self._make, handshake.close),
+                await loop.connect_accepted_socket(
+                    partial(self._make, Handshake(handshake.close, lacks_tls=not (uses_tls or self._port.allow_plain))),
                     client,
                     ssl=self._port.context if uses_tls else None,
                     ssl_handshake_timeout=seconds if uses_tls else None,
                 )
-                if not (uses_tls or self._port.allow_plain):
-                    self._refuse_plain(connection)
             except BaseException:
                 client.close()
                 raise
@@ -149,16 +145,17 @@ class HttpsAcceptor(Generic[_Connection]):
 class _HttpsConnection(HttpConnection):
     """A connection whose requests have the user whom the client's certificate names."""
 
-    def __init__(self, end_handshake: Callable[[], None], limits: ConnectionLimits, **arguments: Any) -> None:
-        """``end_handshake`` stops counting the handshake, since the connection counts itself."""
+    def __init__(self, handshake: Handshake, limits: ConnectionLimits, **arguments: Any) -> None:
         super().__init__(limits, **arguments)
-        self._end_handshake: Final = end_handshake
+        self._handshake: Final = handshake
 
     def connection_made(self, transport: asyncio.Transport) -> None:  # type: ignore[override]
         """See asyncio.Protocol."""
-        self._end_handshake()
+        self._handshake.end()
         self.app_state = {**self.app_state, CERTIFIED_USER: user_of(transport.get_extra_info("peercert") or {})}
         super().connection_made(transport)
+        if self._handshake.lacks_tls:
+            self.refuse(HTTPStatus.BAD_REQUEST, NEEDS_HTTPS)
 
 
 async def _first_byte(client: socket.socket) -> bytes:

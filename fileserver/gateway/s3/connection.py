@@ -6,7 +6,7 @@ import asyncio
 import logging
 import math
 from collections import deque
-from collections.abc import AsyncGenerator, Callable
+from collections.abc import AsyncGenerator
 from contextlib import suppress
 from email.utils import formatdate
 from functools import lru_cache, partial
@@ -20,11 +20,12 @@ import httptools
 from fileserver.frontends.listeners import other_machine
 from fileserver.frontends.tls_acceptor import user_of
 from fileserver.gateway.http_connection import HEAD_BYTES_MAX, LINGER_SECONDS, WAITING_MAX, limit_unread
+from fileserver.gateway.https_connection import Handshake
 from fileserver.gateway.metrics import RequestCounts
 from fileserver.gateway.s3.errors import S3Error, error_response
 from fileserver.gateway.s3.messages import Application, Request, Response
 from fileserver.server.http.limits import REQUEST_SECONDS, UNAUTHENTICATED_BYTES_MAX, ConnectionLimits
-from fileserver.server.monitoring.probes import is_other_protocol
+from fileserver.server.monitoring.probes import NEEDS_HTTPS, is_other_protocol
 
 _BUFFER_BYTES: Final = 256 * 1024
 """Stop reading while the application hasn't taken this much of a body."""
@@ -67,10 +68,9 @@ class Connection(asyncio.Protocol):
     _transport: asyncio.Transport
     _task: asyncio.Task[None]
 
-    def __init__(self, shared: Shared, end_handshake: Callable[[], None] | None = None) -> None:
-        """``end_handshake`` stops counting the TLS handshake, since the connection counts itself."""
+    def __init__(self, shared: Shared, handshake: Handshake | None = None) -> None:
         self._shared: Final = shared
-        self._end_handshake: Final = end_handshake
+        self._handshake: Final = handshake
         self._loop: Final = asyncio.get_running_loop()
         self._address = ""
         self._other_machine = ""  # The address, unless it is local. Only those are limited.
@@ -101,8 +101,10 @@ class Connection(asyncio.Protocol):
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         """See asyncio.Protocol."""
-        if self._end_handshake:
-            self._end_handshake()
+        if self._handshake is not None:
+            self._handshake.end()
+            if self._handshake.lacks_tls:
+                self.refuse(S3Error("InvalidRequest", NEEDS_HTTPS))
         self._transport = cast("asyncio.Transport", transport)
         limits, client = self._shared.limits, transport.get_extra_info("socket")
         limit_unread(client, limits)

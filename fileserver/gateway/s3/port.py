@@ -14,10 +14,8 @@ from fileserver.frontends.tls_acceptor import TlsPort
 from fileserver.gateway.https_connection import HttpsAcceptor
 from fileserver.gateway.metrics import RequestCounts
 from fileserver.gateway.s3.connection import Connection, Shared
-from fileserver.gateway.s3.errors import S3Error
 from fileserver.gateway.s3.messages import Application
 from fileserver.server.http.limits import ConnectionLimits
-from fileserver.server.monitoring.probes import NEEDS_HTTPS
 from fileserver.server.ports import BACKLOG
 
 _CHECK_SECONDS: Final = 0.25
@@ -43,7 +41,7 @@ class S3Port:
                     server = await loop.create_server(partial(Connection, self._shared), sock=each, backlog=BACKLOG)
                     accepting.callback(server.close)
             else:
-                acceptor = HttpsAcceptor(self._tls, self._shared.limits, partial(Connection, self._shared), _refuse)
+                acceptor = HttpsAcceptor(self._tls, self._shared.limits, partial(Connection, self._shared))
                 acceptor.start(listeners)
                 accepting.callback(acceptor.stop)
             await stop.wait()
@@ -59,7 +57,3 @@ class S3Port:
             await asyncio.sleep(_CHECK_SECONDS)
             for each in self._shared.connections:
                 each.check_deadline(now)
-
-
-def _refuse(connection: Connection) -> None:
-    connection.refuse(S3Error("InvalidRequest", NEEDS_HTTPS))
