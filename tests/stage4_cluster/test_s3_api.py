@@ -292,6 +292,12 @@ def test_deleting_many(bucket):
     assert bucket.keys() == ["d"]
 
 
+def test_a_plus_in_the_source_of_a_copy_is_a_space(cluster, bucket):
+    bucket.put("a b+c", b"content")
+    assert raw(cluster, "PUT", f"/{bucket.name}/copy", {"x-amz-copy-source": f"{bucket.name}/a+b%2Bc"})[0] == 200
+    assert bucket.get("copy") == b"content"
+
+
 def test_copies(bucket):
     content = bytes(700_000)
     etag = bucket.put("a ü?", content, ContentType="a/b", Metadata={"old": "1"}, ChecksumAlgorithm="SHA1")

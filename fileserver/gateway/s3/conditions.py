@@ -151,7 +151,7 @@ async def copy_source(call: S3Call) -> tuple[Location, File]:
     headers = call.request.headers
     path, _, query = headers[COPY_SOURCE].encode("latin-1").partition(b"?versionId=")
     check_version_id(decoded(query) or None)
-    source = Location.parse(path)
+    source = Location.parse(path.replace(b"+", b" "))  # As at Amazon. s5cmd relies on it.
     if not source.key:
         raise invalid_argument(COPY_SOURCE, headers[COPY_SOURCE], "The copy source must have the form bucket/key.")
     conditions = Conditions.parse(headers, f"{COPY_SOURCE}-")
