@@ -15,16 +15,24 @@ from itertools import combinations, permutations
 from typing import NamedTuple
 
 from fileserver.lab.linearizability.history import (
+    ABSENT,
     Append,
     Cas,
+    ConditionFailed,
     Delete,
     Deleted,
+    DeleteObject,
+    Done,
     Found,
+    GetObject,
+    Got,
     NotFound,
     Operation,
     Outcome,
+    PutObject,
     Read,
     Refused,
+    S3Action,
     Stat,
     Touch,
     VersionMismatch,
@@ -51,7 +59,7 @@ def is_linearizable(operations: Sequence[Operation], early_slack_us: int, late_s
     """Return whether there is a valid order."""
     operations = [one for one in operations if not isinstance(one.outcome, Refused)]
     known = [one for one in operations if one.outcome is not None]
-    unknown = [one for one in operations if one.outcome is None and not isinstance(one.action, Read | Stat)]
+    unknown = [one for one in operations if one.outcome is None and not isinstance(one.action, Read | Stat | GetObject)]
     top = max((_greatest_version(one) for one in operations), default=0) + len(operations) + 1
     for count in range(len(unknown) + 1):
         for used in combinations(unknown, count):
@@ -109,7 +117,9 @@ def _results(
 ) -> Iterator[tuple[File, Outcome]]:
     """Return the effect of the request and its reply, for every version that it may get."""
     action = operation.action
-    if isinstance(action, Write | Append) or (isinstance(action, Cas) and action.expected == (file.version or 0)):
+    if isinstance(action, S3Action):
+        yield from _s3_results(file, action, top)
+    elif isinstance(action, Write | Append) or (isinstance(action, Cas) and action.expected == (file.version or 0)):
         yield from _puts(file, action, window, top, early, late)
     elif file.version is None:
         yield file, NotFound()
@@ -123,6 +133,21 @@ def _results(
         yield file._replace(expires_from=begin, expires_until=end), Written(file.version)
     else:
         yield file, Found(file.version, len(file.contents), digest_of(file.contents))
+
+
+def _s3_results(file: File, action: S3Action, top: int) -> Iterator[tuple[File, Outcome]]:
+    """Return the effect of a request through S3 and its reply, for every version that it may get."""
+    versions = range(file.counter + 1, top + 1)
+    if action.expected not in (None, ABSENT if file.version is None else digest_of(file.contents)):
+        yield file, NotFound() if file.version is None else ConditionFailed()
+    elif isinstance(action, PutObject):
+        yield from ((File(version, version, action.contents), Done()) for version in versions)
+    elif isinstance(action, GetObject):
+        yield file, NotFound() if file.version is None else Got(digest_of(file.contents))
+    elif file.version is None:
+        yield file, Done()
+    else:
+        yield from ((File(None, version), Done()) for version in versions)
 
 
 def _puts(

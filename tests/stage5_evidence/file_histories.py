@@ -8,21 +8,29 @@ from random import Random
 import attrs
 
 from fileserver.lab.linearizability.history import (
+    ABSENT,
     Action,
     Append,
     Cas,
+    ConditionFailed,
     Delete,
     Deleted,
+    Done,
     Found,
+    GetObject,
+    Got,
     NotFound,
     Operation,
     Outcome,
+    PutObject,
     Read,
+    S3Action,
     Stat,
     Touch,
     VersionMismatch,
     Write,
     Written,
+    digest_of,
     found,
     found_by_stat,
 )
@@ -80,7 +88,20 @@ class FileServer:
         self.files[name] = _File(self.version, contents, deadline_us)
         return Written(self.version)
 
+    def digest(self, name: str) -> str:
+        return digest_of(self.files[name].contents) if name in self.files else ABSENT
+
+    def _run_s3(self, name: str, action: S3Action) -> Outcome:
+        if action.expected not in (None, self.digest(name)):
+            return ConditionFailed() if name in self.files else NotFound()
+        if isinstance(action, GetObject):
+            return Got(self.digest(name)) if name in self.files else NotFound()
+        self.run(name, Write(action.contents) if isinstance(action, PutObject) else Delete())
+        return Done()
+
     def run(self, name: str, action: Action) -> Outcome:
+        if isinstance(action, S3Action):
+            return self._run_s3(name, action)
         file = self.files.get(name)
         match action:
             case Write(contents, expires_us):
@@ -126,7 +147,7 @@ def valid_history(random: Random, shape: Shape) -> list[Operation]:
     operations = []
     for serial, planned in enumerate(sorted(_plan(random, shape), key=lambda planned: planned.effect_us)):
         name = f"f{random.randrange(shape.files)}"
-        action = _action(random, shape, serial, server)
+        action = _action(random, shape, serial, server, name)
         lag_us = random.randint(0, shape.clock_lag_us)
         server.advance(planned.effect_us - lag_us)
         outcome: Outcome | None = None
@@ -165,7 +186,7 @@ def _plan(random: Random, shape: Shape) -> list[_Planned]:
     return plan
 
 
-def _action(random: Random, shape: Shape, serial: int, server: FileServer) -> Action:
+def _action(random: Random, shape: Shape, serial: int, server: FileServer, name: str) -> Action:
     """Draw a request."""
     contents = b"%d" % (random.randrange(shape.contents) if shape.contents else serial)
     expires_us = random.randint(1, 3) * SECOND_US if random.random() < shape.expiring else None
@@ -183,6 +204,9 @@ def _action(random: Random, shape: Shape, serial: int, server: FileServer) -> Ac
             return Touch(expires_us)
         case kind if kind is Stat:
             return Stat()
+        case kind if issubclass(kind, S3Action):
+            tag = random.choice([None, server.digest(name), server.digest(name), digest_of(b"0")])
+            return PutObject(contents, tag) if kind is PutObject else kind(tag or None)
         case _:
             return Read()
 

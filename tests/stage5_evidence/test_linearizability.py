@@ -6,15 +6,22 @@ import pytest
 
 from fileserver.lab.linearizability.checker import check
 from fileserver.lab.linearizability.history import (
+    ABSENT,
     Action,
     Append,
     Cas,
+    ConditionFailed,
     Delete,
     Deleted,
+    DeleteObject,
+    Done,
     Found,
+    GetObject,
+    Got,
     NotFound,
     Operation,
     Outcome,
+    PutObject,
     Read,
     Refused,
     Stat,
@@ -35,6 +42,8 @@ A, B, C = Write(b"a"), Write(b"b"), Write(b"c")
 READ, STAT = Read(), Stat()
 GONE = NotFound()
 UNKNOWN = None
+DONE, FAILED = Done(), ConditionFailed()
+IS_A, IS_B = digest_of(b"a"), digest_of(b"b")
 
 
 def at(
@@ -60,6 +69,12 @@ def in_turn(*steps: tuple[Action, Outcome | None], file: str = "f") -> list[Oper
 FOR_1_S, FOR_3_S = Write(b"a", 1 * SECOND_US), Write(b"a", 3 * SECOND_US)
 
 GOOD: dict[str, list[Operation]] = {
+    "S3 creates once": in_turn((PutObject(b"a", ABSENT), DONE), (PutObject(b"b", ABSENT), FAILED)),
+    "S3 and cas take turns": in_turn(
+        (A, ok(1)), (PutObject(b"b", IS_A), DONE), (Cas(5, b"c"), ok(6)), (DeleteObject(IS_B), FAILED)
+    ),
+    "S3 deletes what isn't there": in_turn((DeleteObject(), DONE), (GetObject(), GONE)),
+    "S3 puts without a reply": in_turn((A, ok(1)), (PutObject(b"b", IS_A), UNKNOWN), (GetObject(IS_B), Got(IS_B))),
     "nothing happened": [],
     "no file at first": in_turn((READ, GONE), (STAT, GONE), (Delete(), GONE), (Touch(), GONE), (Cas(3, b"a"), GONE)),
     "read what was written": in_turn((A, ok(1)), (READ, found(1, b"a")), (STAT, found_by_stat(1, 1))),
@@ -134,6 +149,23 @@ GOOD: dict[str, list[Operation]] = {
 }
 
 BAD: dict[str, list[Operation]] = {
+    "If-None-Match is ignored": in_turn((A, ok(1)), (PutObject(b"b", ABSENT), DONE)),
+    "If-Match is ignored by a put": in_turn((A, ok(1)), (B, ok(2)), (PutObject(b"c", IS_A), DONE)),
+    "If-Match is ignored by a deletion": in_turn((A, ok(1)), (B, ok(2)), (DeleteObject(IS_A), DONE)),
+    "If-Match is ignored by a get": in_turn((A, ok(1)), (B, ok(2)), (GetObject(IS_A), Got(IS_B))),
+    "If-Match holds after an append": in_turn((A, ok(1)), (Append(b"b"), ok(2)), (PutObject(b"c", IS_A), DONE)),
+    "two clients get a lock": [at(0, 1, PutObject(b"a", ABSENT), DONE), at(0, 1, PutObject(b"b", ABSENT), DONE, 1)],
+    "a put and a cas both win": [
+        at(0, 1, A, ok(1)), at(2, 3, PutObject(b"b", IS_A), DONE), at(2, 3, Cas(1, b"c"), ok(3), 1)
+    ],
+    "the winner is told that it lost": in_turn((PutObject(b"a", ABSENT), FAILED), (GetObject(), Got(IS_A))),
+    "a put without a reply ignores its condition": in_turn(
+        (A, ok(1)), (PutObject(b"b", ABSENT), UNKNOWN), (READ, found(2, b"b"))
+    ),
+    "two clients delete the same content": [
+        at(0, 1, A, ok(1)), at(2, 3, DeleteObject(IS_A), DONE), at(2, 3, DeleteObject(IS_A), DONE, 1)
+    ],
+    "stale get": in_turn((PutObject(b"a"), DONE), (B, ok(2)), (GetObject(), Got(IS_A))),
     "stale read": in_turn((A, ok(1)), (B, ok(2)), (READ, found(1, b"a"))),
     "stale stat": in_turn((A, ok(1)), (Append(b"b"), ok(2)), (STAT, found_by_stat(1, 1))),
     "stale read of no file": in_turn((A, ok(1)), (READ, GONE)),

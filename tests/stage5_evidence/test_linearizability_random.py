@@ -8,11 +8,26 @@ import attrs
 import pytest
 
 from fileserver.lab.linearizability.checker import check
-from fileserver.lab.linearizability.history import Append, Cas, Delete, NotFound, Operation, Read, Touch, Write
+from fileserver.lab.linearizability.history import (
+    Append,
+    Cas,
+    Delete,
+    DeleteObject,
+    GetObject,
+    NotFound,
+    Operation,
+    PutObject,
+    Read,
+    Stat,
+    Touch,
+    Write,
+)
 from fileserver.lab.linearizability.search import Verdict
 from tests.stage5_evidence.brute_force import is_linearizable
 from tests.stage5_evidence.file_histories import Shape, changed_history, valid_history
 
+S3_KINDS = (PutObject, PutObject, DeleteObject, GetObject)
+ALL_KINDS = (*S3_KINDS, Write, Cas, Delete, Append, Touch, Read, Stat)
 SHAPES = {
     "plain": Shape(operations=6),
     "few contents": Shape(operations=6, contents=2, unknown=0.4),
@@ -26,6 +41,8 @@ SHAPES = {
         operations=5, clients=3, unknown=0.3, expiring=0.8, step_us=400_000, kinds=(Write, Touch, Touch, Delete, Read)
     ),
     "wide": Shape(operations=5, clients=5, unknown=0.2, expiring=0.2),
+    "S3": Shape(operations=5, clients=3, unknown=0.2, kinds=(*S3_KINDS, Read), contents=3),
+    "both protocols": Shape(operations=5, clients=3, unknown=0.2, expiring=0.2, kinds=ALL_KINDS),
 }
 HISTORIES = 200
 """The number of valid histories of each shape. There are twice as many changed ones."""
@@ -81,6 +98,7 @@ def test_agrees_with_trying_every_order_on_histories_of_anything() -> None:
         Shape(operations=400, clients=10, files=4, unknown=0.02, expiring=0.3, clock_lag_us=900_000),
         Shape(operations=300, clients=6, unknown=0.1, kinds=(Write, Delete, Read)),
         Shape(operations=300, clients=6, unknown=0.1, kinds=(Append, Delete, Read)),
+        Shape(operations=250, clients=5, unknown=0.02, expiring=0.1, kinds=ALL_KINDS),
     ],
 )
 def test_true_histories_are_accepted(shape: Shape) -> None:

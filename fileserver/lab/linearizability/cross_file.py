@@ -18,7 +18,9 @@ from fileserver.lab.linearizability.history import (
     Cas,
     Deleted,
     Found,
+    Got,
     Operation,
+    PutObject,
     Touch,
     VersionMismatch,
     Write,
@@ -104,12 +106,12 @@ def _phantoms(operations: Sequence[Operation]) -> Iterator[str]:
     appended = {operation.file for operation in operations if isinstance(operation.action, Append)}
     sent_us: dict[tuple[str, str], int] = {}
     for operation in operations:
-        if isinstance(operation.action, Write | Cas) and operation.file not in appended:
+        if isinstance(operation.action, Write | Cas | PutObject) and operation.file not in appended:
             key = operation.file, digest_of(operation.action.contents)
             sent_us[key] = min(sent_us.get(key, operation.called_us), operation.called_us)
     for operation in operations:
         outcome = operation.outcome
-        if not isinstance(outcome, Found) or outcome.digest is None or operation.file in appended:
+        if not isinstance(outcome, Found | Got) or outcome.digest is None or operation.file in appended:
             continue
         called_us = sent_us.get((operation.file, outcome.digest))
         if called_us is None:

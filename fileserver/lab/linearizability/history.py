@@ -100,7 +100,38 @@ class Stat:
     """Ask for everything but the content."""
 
 
-Action: TypeAlias = Write | Cas | Delete | Append | Touch | Read | Stat
+# Requests through S3, whose replies show no versions. `expected` is the digest of the content whose ETag is sent in
+# If-Match, or None if there is no condition.
+
+ABSENT: Final = ""
+"""Instead of a digest: there is no such file. As a condition, it stands for ``If-None-Match: *``."""
+
+
+@attrs.frozen(slots=True)
+class PutObject:
+    """Set the file's content if the condition holds. The file never expires."""
+
+    contents: bytes
+    expected: str | None = None
+
+
+@attrs.frozen(slots=True)
+class DeleteObject:
+    """Delete the file if the condition holds. Without a condition, it succeeds if there is no such file."""
+
+    expected: str | None = None
+
+
+@attrs.frozen(slots=True)
+class GetObject:
+    """Ask for the content if the condition holds."""
+
+    expected: str | None = None
+
+
+S3Action: TypeAlias = PutObject | DeleteObject | GetObject
+LineAction: TypeAlias = Write | Cas | Delete | Append | Touch | Read | Stat
+Action: TypeAlias = LineAction | S3Action
 
 
 # Replies.
@@ -147,7 +178,24 @@ class Refused:
     """Certainly not carried out: ``ERR_BUSY``, ``ERR_CMD_ERR``, ``ERR_REDIRECT``, ``ERR_INTERNAL not applied``."""
 
 
-Outcome: TypeAlias = Written | Deleted | VersionMismatch | NotFound | Found | Refused
+@attrs.frozen(slots=True)
+class Done:
+    """Status 200 or 204 after a change through S3."""
+
+
+@attrs.frozen(slots=True)
+class Got:
+    """Status 200 with an object."""
+
+    digest: str
+
+
+@attrs.frozen(slots=True)
+class ConditionFailed:
+    """Status 412: the file wasn't changed."""
+
+
+Outcome: TypeAlias = Written | Deleted | VersionMismatch | NotFound | Found | Refused | Done | Got | ConditionFailed
 
 
 def found(version: int, contents: bytes, seconds_left: int = 0) -> Found:

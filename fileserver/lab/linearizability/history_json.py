@@ -16,33 +16,18 @@ import binascii
 import json
 from base64 import b64decode, b64encode
 from collections.abc import Iterable, Iterator
-from typing import Any, Final, cast
+from typing import Any, Final, cast, get_args
 
 import attrs
 
 from fileserver.lab.linearizability.history import (
     Action,
-    Append,
-    Cas,
-    Delete,
-    Deleted,
-    Found,
-    NotFound,
     Operation,
     Outcome,
-    Read,
-    Refused,
-    Stat,
-    Touch,
-    VersionMismatch,
-    Write,
-    Written,
 )
 
-_ACTIONS: Final[dict[str, Any]] = {kind.__name__: kind for kind in (Write, Cas, Delete, Append, Touch, Read, Stat)}
-_OUTCOMES: Final[dict[str, Any]] = {
-    kind.__name__: kind for kind in (Written, Deleted, VersionMismatch, NotFound, Found, Refused)
-}
+_ACTIONS: Final[dict[str, Any]] = {kind.__name__: kind for kind in get_args(Action)}
+_OUTCOMES: Final[dict[str, Any]] = {kind.__name__: kind for kind in get_args(Outcome)}
 _MEMBERS: Final = {"client", "file", "action", "called_us", "returned_us", "outcome"}
 _ANNOTATED: Final[dict[str, tuple[type, ...]]] = {
     "int": (int,),

@@ -28,15 +28,23 @@ from typing import Final, NamedTuple
 import attrs
 
 from fileserver.lab.linearizability.history import (
+    ABSENT,
     Action,
     Append,
     Cas,
+    ConditionFailed,
     Delete,
     Deleted,
+    DeleteObject,
+    Done,
     Found,
+    GetObject,
+    Got,
     NotFound,
     Outcome,
+    PutObject,
     Read,
+    S3Action,
     Stat,
     Touch,
     VersionMismatch,
@@ -66,7 +74,7 @@ class FileState(NamedTuple):
     """The latest time at which the file may expire."""
 
 
-NO_FILE: Final = FileState(0, 0, 0, "", NEVER_US, NEVER_US)
+NO_FILE: Final = FileState(0, 0, 0, ABSENT, NEVER_US, NEVER_US)
 """The state before the first change."""
 _EMPTY: Final = NO_FILE._replace(digest=digest_of(b""))
 
@@ -92,8 +100,19 @@ class Model:
     def answer(
         self, state: FileState, action: Action, outcome: Outcome, earliest_us: int, latest_us: int
     ) -> FileState | None:
-        """Return the state after an operation with this outcome; None if the outcome isn't possible in this state."""
+        """Return the state after an operation with this outcome; None if the outcome isn't possible in this state.
+
+        A put through S3 that succeeds is left to :meth:`change`, because its reply doesn't show its version.
+        """
         match outcome:
+            case Done():
+                if isinstance(action, DeleteObject) and state.version:
+                    return self.change(state, action, 0, earliest_us, latest_us)
+                fits = action == DeleteObject(None)
+            case Got(digest):
+                fits = isinstance(action, GetObject) and _holds(action, state) and digest == state.digest
+            case ConditionFailed():
+                fits = isinstance(action, S3Action) and state.version > 0 and not _holds(action, state)
             case Written(version):
                 fits = isinstance(action, Write | Cas | Append) or (
                     isinstance(action, Touch) and state.version == version
@@ -128,6 +147,10 @@ class Model:
 
         Return None if the action has no effect in this state, or can't get this version.
         """
+        if isinstance(action, S3Action):
+            if not _holds(action, state):
+                return None
+            action = Write(action.contents) if isinstance(action, PutObject) else Delete()
         match action:
             case Delete(expected):
                 if not state.version or expected not in (None, state.version):
@@ -161,8 +184,15 @@ class Model:
         )
 
 
+def _holds(action: S3Action, state: FileState) -> bool:
+    """Return whether the action's condition holds, if it has one."""
+    return action.expected in (None, state.digest)
+
+
 def _needs_a_file(action: Action) -> bool:
     """Return whether the action fails if there is no such file."""
+    if isinstance(action, PutObject | DeleteObject):
+        return action.expected not in (None, ABSENT)
     return not isinstance(action, Write | Append) and not (isinstance(action, Cas) and action.expected == 0)
 
 

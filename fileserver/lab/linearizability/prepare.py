@@ -7,7 +7,7 @@ without a reply if no file expires.
 Versions in replies leave the search few choices. An acknowledged change *makes* its version. A reply that shows the
 file's current version *observes* it, and so does a successful cas or delete that names a version. An *orphan* is a
 version that is mentioned but that no acknowledged change has made. If it exists, an operation with an unknown outcome
-has made it.
+has made it, or a put through S3, whose reply shows no version.
 
 If an append made a version, and the version just before it was of the same file, then the content of one determines the
 content of the other. So later reads show early what an append without a reply may have added.
@@ -30,10 +30,13 @@ from fileserver.lab.linearizability.history import (
     Delete,
     Deleted,
     Found,
+    GetObject,
     Operation,
     Outcome,
+    PutObject,
     Read,
     Refused,
+    S3Action,
     Stat,
     Touch,
     VersionMismatch,
@@ -93,6 +96,8 @@ class FileHistory:
     """The digest of each version, as reads have shown it."""
     expires: bool
     """Whether any action sets an expiry, so that time matters."""
+    has_s3: bool
+    """Whether any operation went through S3."""
 
 
 def prepare(operations: Iterable[Operation], elsewhere: Set[int] = frozenset()) -> FileHistory:
@@ -128,6 +133,7 @@ def prepare(operations: Iterable[Operation], elsewhere: Set[int] = frozenset()) 
         orphan_digests=frozenset(digests[version] for version in orphans if version in digests),
         digests=digests,
         expires=expires,
+        has_s3=any(isinstance(one.action, S3Action) for one in kept),
     )
 
 
@@ -152,7 +158,7 @@ def _infer_digests(digests: dict[int, str], known: Iterable[Entry], own: Set[int
 def _matters(operation: Operation) -> bool:
     """Return whether the operation may have changed something, or shows something."""
     if operation.outcome is None:
-        return not isinstance(operation.action, Read | Stat)
+        return not isinstance(operation.action, Read | Stat | GetObject)
     return not isinstance(operation.outcome, Refused)
 
 
@@ -181,8 +187,8 @@ def _entry(operation: Operation, index: int) -> Entry:
             observes = _expected(action)
         case Found(version) | VersionMismatch(version):
             observes = version
-        case _:  # The outcome is unknown, or there is no such file.
+        case _:  # The outcome is unknown, or shows no version.
             pass
     returned_us = NEVER_US if operation.returned_us is None else operation.returned_us
-    digest = digest_of(action.contents) if outcome is None and isinstance(action, Write | Cas) else ""
+    digest = digest_of(action.contents) if outcome is None and isinstance(action, Write | Cas | PutObject) else ""
     return Entry(operation, action, outcome, index, operation.called_us, returned_us, makes, observes, digest)

@@ -8,15 +8,21 @@ from typing import Final
 import attrs
 
 from fileserver.lab.linearizability.history import (
+    ABSENT,
     Action,
     Append,
     Cas,
+    ConditionFailed,
     Delete,
     Deleted,
+    Done,
     Found,
+    Got,
     Operation,
     Outcome,
+    PutObject,
     Refused,
+    S3Action,
     Touch,
     VersionMismatch,
     Write,
@@ -137,7 +143,9 @@ def _describe_action(action: Action) -> str:
     word = type(action).__name__.lower()
     if isinstance(action, Cas) or (isinstance(action, Delete) and action.expected is not None):
         word += f" version {action.expected}"
-    if isinstance(action, Write | Cas | Append):
+    if isinstance(action, S3Action) and action.expected is not None:
+        word += " if absent" if action.expected == ABSENT else f" if digest {action.expected[:8]}"
+    if isinstance(action, Write | Cas | Append | PutObject):
         shown = action.contents[:_SHOWN_BYTES]
         word += f" {shown!r}" + (f"... ({len(action.contents)} bytes)" if shown != action.contents else "")
     if isinstance(action, Append) and action.keep_expiry:
@@ -160,7 +168,11 @@ def _describe_outcome(outcome: Outcome | None) -> str:
             return f"version {version}, {size_bytes} bytes{contents}{left}"
         case VersionMismatch(version):
             return f"not done: the version is {version}"
-        case Deleted():
+        case Got(digest):
+            return f"digest {digest[:8]}"
+        case ConditionFailed():
+            return "not done: the condition is false"
+        case Deleted() | Done():
             return "done"
         case Refused():
             return "refused"

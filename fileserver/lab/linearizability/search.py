@@ -19,10 +19,10 @@ These shortcuts make it fast without changing the result:
 * Unknown operations are tried last, and equal ones in order of call. A configuration isn't entered if an equal one was
   entered that had used fewer unknown operations, because those that remain there include those that remain here.
 * A change with an unknown outcome is *unseen* until something depends on it. No write follows it, and no unknown
-  deletion without a version, because they have the same effect without it. If time doesn't matter, an unseen change is
-  only tried if it may enable a known operation.
-* A change with an unknown outcome has the version of an orphan, or the lowest version that isn't mentioned. All
-  unmentioned versions are equivalent.
+  deletion without a version, because they have the same effect without it. If time doesn't matter and nothing went
+  through S3, an unseen change is only tried if it may enable a known operation.
+* A change with an unknown outcome, or a put through S3, has the version of an orphan, or the lowest version that isn't
+  mentioned. All unmentioned versions are equivalent.
 
 Invariants:
 
@@ -39,7 +39,19 @@ from typing import Final, NamedTuple
 
 import attrs
 
-from fileserver.lab.linearizability.history import Action, Append, Cas, Delete, Deleted, NotFound, Touch, Write
+from fileserver.lab.linearizability.history import (
+    Action,
+    Append,
+    Cas,
+    Delete,
+    Deleted,
+    DeleteObject,
+    Done,
+    NotFound,
+    PutObject,
+    Touch,
+    Write,
+)
 from fileserver.lab.linearizability.model import NEVER_US, NO_FILE, FileState, Model
 from fileserver.lab.linearizability.prepare import Entry, FileHistory
 
@@ -70,6 +82,7 @@ class _Use(NamedTuple):
 
 
 _NO_USE: Final = _Use(change=False, deletion=False)
+_ANY_USE: Final = _Use(change=True, deletion=True)
 
 
 class _Undo(NamedTuple):
@@ -264,6 +277,8 @@ class Search:
 
     def _is_harmless(self, entry: Entry) -> bool:
         """Return whether adding this operation, which doesn't change the state, can't prevent anything later."""
+        if isinstance(entry.outcome, Done):  # A deletion that finds no file now may delete one later.
+            return False
         if not self._history.expires:
             return True
         # A touch that changes nothing now may change something later.
@@ -281,9 +296,16 @@ class Search:
         earliest_us = max(self._earliest_us, entry.called_us)
         made = self._made + (entry.makes > 0)
         for view in self._model.views(self._state, earliest_us, first_return_us):
-            state = self._model.answer(view, entry.action, entry.outcome, earliest_us, first_return_us)
-            if state is not None and self._can_be_completed(state, made, entry.observes):
-                yield state
+            if isinstance(entry.action, PutObject) and isinstance(entry.outcome, Done):
+                versions = self._free_versions(entry, view, self._orphans_due(), _ANY_USE)
+                states = [
+                    self._model.change(view, entry.action, each, earliest_us, first_return_us) for each in versions
+                ]
+            else:
+                states = [self._model.answer(view, entry.action, entry.outcome, earliest_us, first_return_us)]
+            for state in states:
+                if state is not None and self._can_be_completed(state, made, entry.observes):
+                    yield state
 
     def _unknown_choices(self, enabled: Sequence[Entry], first_return_us: int) -> Iterator[Choice]:
         """Return the operations with unknown outcomes that may take effect next and be useful."""
@@ -321,7 +343,7 @@ class Search:
         return [entry for *_, entry in sorted(ranked)]
 
     def _orphans_due(self) -> Sequence[int]:
-        """Return the orphans that an unknown change may make now: up to the first with remaining observers."""
+        """Return the orphans that a change may make now: up to the first with remaining observers."""
         orphans = self._history.orphans
         below = self._history.made[self._made] if self._made < len(self._history.made) else NEVER_US
         first = bisect_right(orphans, self._state.last_version)
@@ -333,8 +355,8 @@ class Search:
 
     def _use(self, enabled: Sequence[Entry], orphans: Sequence[int]) -> _Use:
         """Return what an unseen change could be useful for."""
-        if self._history.expires:
-            return _Use(change=True, deletion=True)
+        if self._history.expires or self._history.has_s3:
+            return _ANY_USE
         # Without expiry, one of these known operations comes after the unseen changes.
         present = append = absent = False
         for entry in enabled:
@@ -351,8 +373,8 @@ class Search:
         return _Use(change=present or append or by_unknown, deletion=absent or append or by_unknown)
 
     def _free_versions(self, entry: Entry, view: FileState, orphans: Sequence[int], use: _Use) -> Iterator[int]:
-        """Return the versions that an unknown change may get, as far as they make a difference."""
-        if isinstance(entry.action, Delete | Touch):
+        """Return the versions that a change may get if no reply shows its own, as far as they make a difference."""
+        if isinstance(entry.action, Delete | DeleteObject | Touch):
             if use.deletion:
                 yield 0
             return

@@ -13,6 +13,7 @@ from fileserver.lab.linearizability.history import (
     Cas,
     Delete,
     Deleted,
+    LineAction,
     NotFound,
     Outcome,
     Read,
@@ -30,7 +31,7 @@ from fileserver.lab.replies import BadReply, Reply
 _SECOND_US: Final = 1_000_000
 
 
-def encode(file: str, action: Action) -> bytes:
+def encode(file: str, action: LineAction) -> bytes:
     """Return the bytes of a request."""
     name = file.encode()
     match action:
