@@ -108,7 +108,7 @@ async def until_all_gone(outside: int) -> None:
 @pytest.mark.parametrize("running", [(), IGNORING_SIGINT], indirect=True, ids=["foreground", "background"])
 async def test_a_run_that_is_terminated_leaves_nothing_behind(tmp_path: Path, running: subprocess.Popen[str]) -> None:
     await until_under_way(tmp_path)
-    assert len(children_of(running.pid)) == 6, "five servers and the program itself"
+    assert len(children_of(running.pid)) == 11, "five servers, their gateways and the program itself"
     assert places_of(running.pid)
     running.send_signal(signal.SIGTERM)
     status = await trio.to_thread.run_sync(running.wait)

@@ -23,10 +23,12 @@ _MOST_PORT = 30_000  # Linux uses higher ports for outgoing connections.
 _ON_A_DISK = Path("/var/tmp")
 
 
-def free_cluster(nodes: int, *, host: str = "127.0.0.1") -> ClusterConfig:
+def free_cluster(nodes: int, *, host: str = "127.0.0.1", s3: bool = False) -> ClusterConfig:
     """Return a configuration whose ports are free, also those for S3. Raises NotReady if none was found."""
     for _ in range(100):
         config = local_cluster(nodes=nodes, host=host, port=random.randrange(_LEAST_PORT, _MOST_PORT))
+        if s3:
+            config = attrs.evolve(config, servers=tuple(map(with_s3, config.servers)))
         try:
             ports.check_free(pair for server in config.servers for pair in ports.addresses_of(with_s3(server)))
         except ports.AddressUnusable:

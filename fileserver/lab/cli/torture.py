@@ -109,10 +109,10 @@ def main(
 ) -> None:
     """Run real servers under real faults, and check that nothing is lost.
 
-    Clients read and change files through all servers. Meanwhile, servers are killed, paused and restarted, the network
-    is partitioned, disks are full or slow, clocks jump, and files are damaged. In the end, all servers must have the
-    same state, and the replies must be linearizable. The exit status is 1 if they aren't, if a planned fault had no
-    effect, or if there was too little load.
+    Clients read and change files through all servers; every third one uses S3 with conditions. Meanwhile, servers are
+    killed, paused and restarted, the network is partitioned, disks are full or slow, clocks jump, and files are
+    damaged. In the end, all servers must have the same state, and the replies must be linearizable. The exit status is
+    1 if they aren't, if a planned fault had no effect, or if there was too little load.
 
     If the system allows it, which usually takes root, all this happens in separate network, mount and process
     namespaces, so that nothing is left behind. Otherwise there are proxies between the servers, and no full disks.

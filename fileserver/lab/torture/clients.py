@@ -13,13 +13,16 @@ from __future__ import annotations
 import itertools
 from collections import Counter
 from collections.abc import Callable, Sequence
+from http import HTTPStatus
 
 import attrs
+import h11
 import trio
 
 from fileserver.config import Address
-from fileserver.lab.linearizability.history import Action, Operation, Outcome, Refused
+from fileserver.lab.linearizability.history import Action, Operation, Outcome, Refused, S3Action
 from fileserver.lab.replies import BadReply, ReplyBuffer
+from fileserver.lab.torture.s3_wire import S3Wire
 from fileserver.lab.torture.wire import encode, outcome_of
 from fileserver.lab.torture.workload import Workload
 
@@ -57,7 +60,9 @@ class Record:
         """Record an operation."""
         self.operations.append(operation)
         outcome = "unknown" if operation.outcome is None else type(operation.outcome).__name__.lower()
-        self.counts[type(operation.action).__name__.lower(), outcome] += 1
+        action = operation.action
+        is_conditional = isinstance(action, S3Action) and action.expected is not None
+        self.counts["conditional " * is_conditional + type(action).__name__.lower(), outcome] += 1
 
     @property
     def answered(self) -> int:
@@ -95,7 +100,7 @@ class _Lost(Exception):
 
 
 class Connection:
-    """A connection to a server, for one request at a time."""
+    """A connection to a server's client port, for one request at a time."""
 
     def __init__(self, stream: trio.SocketStream) -> None:
         self._stream = stream
@@ -108,6 +113,7 @@ class Connection:
             _Lost: the connection ended without a reply.
             BadReply: the reply doesn't fit the request.
         """
+        assert not isinstance(action, S3Action)
         try:
             await self._stream.send_all(encode(file, action))
             while (reply := self._buffer.next()) is None:
@@ -120,11 +126,56 @@ class Connection:
         return outcome_of(action, reply)
 
 
+class S3Connection:
+    """A connection to a server's S3 port, for one request at a time."""
+
+    def __init__(self, stream: trio.SocketStream, wire: S3Wire) -> None:
+        self._stream = stream
+        self._wire = wire
+        self._http = h11.Connection(h11.CLIENT)
+
+    async def ask(self, file: str, action: Action) -> Outcome | None:
+        """Send a request and return the outcome; None if it is unknown. Raises _Lost and BadReply."""
+        assert isinstance(action, S3Action)
+        head, body = await self._exchange(self._wire.encode(file, action))
+        return self._wire.outcome_of(action, head, body)
+
+    async def create_bucket(self, name: str) -> bool:
+        """Create a bucket, and return whether it is known to exist."""
+        request = h11.Request(method="PUT", target=f"/{name}", headers=[("Host", "localhost")])
+        try:
+            head, body = await self._exchange([request, h11.EndOfMessage()])
+        except _Lost:
+            return False
+        return head.status_code == HTTPStatus.OK or b"BucketAlreadyOwnedByYou" in body
+
+    async def _exchange(self, request: Sequence[h11.Event]) -> tuple[h11.Response, bytes]:
+        events: list[object] = []
+        try:
+            if self._http.our_state is not h11.IDLE:
+                self._http.start_next_cycle()  # This fails if the last response has closed the connection.
+            await self._stream.send_all(b"".join(self._http.send(event) or b"" for event in request))
+            while not isinstance(event := self._http.next_event(), h11.EndOfMessage):
+                if event is not h11.NEED_DATA:
+                    events.append(event)
+                elif piece := await self._stream.receive_some(_RECEIVE_BYTES):
+                    self._http.receive_data(bytes(piece))
+                else:
+                    raise _Lost
+        except (OSError, trio.BrokenResourceError, h11.LocalProtocolError) as error:
+            raise _Lost from error
+        except h11.RemoteProtocolError as error:
+            raise BadReply(str(error)) from error
+        (head,) = (event for event in events if isinstance(event, h11.Response))
+        return head, b"".join(event.data for event in events if isinstance(event, h11.Data))
+
+
 class Client:
     """A client that goes from server to server."""
 
-    def __init__(self, record: Record, servers: Sequence[Address], first: int) -> None:
-        """Begin with the server at position ``first``."""
+    def __init__(self, record: Record, servers: Sequence[Address], first: int, s3: S3Wire | None = None) -> None:
+        """Begin with the server at position ``first``. With ``s3``, the addresses are those of S3 ports."""
+        self._s3 = s3
         self._record = record
         self._servers = servers
         self._position = first % len(servers)
@@ -149,12 +200,12 @@ class Client:
         self, stream: trio.SocketStream, workload: Workload, pacer: Pacer, is_over: Callable[[], bool]
     ) -> None:
         """Send requests to one server, for a while or until something goes wrong."""
-        connection = Connection(stream)
+        connection = self.connection(stream)
         for _ in range(OPERATIONS_A_STAY):
             await pacer.permission()
             if is_over():
                 return
-            file, action = workload.draw()
+            file, action = workload.draw(for_s3=self._s3 is not None)
             operation = await self.perform(connection, file, action)
             workload.note(operation)
             if operation.outcome is None:
@@ -165,7 +216,11 @@ class Client:
                 await trio.sleep(BACK_OFF_SECONDS)
                 return
 
-    async def perform(self, connection: Connection, file: str, action: Action) -> Operation:
+    def connection(self, stream: trio.SocketStream) -> Connection | S3Connection:
+        """Return a connection with this client's protocol."""
+        return Connection(stream) if self._s3 is None else S3Connection(stream, self._s3)
+
+    async def perform(self, connection: Connection | S3Connection, file: str, action: Action) -> Operation:
         """Perform one operation and record it."""
         outcome: Outcome | None = None
         called_us = now_us()

@@ -1,10 +1,10 @@
 """One run: real servers, clients and faults, and a check that nothing was lost.
 
 1. Start the servers in their environment, and wait for a leader.
-2. Clients send requests through all servers and record the history, while faults happen as planned. A server that ends
-   by itself is a finding.
+2. Clients send requests through all servers and record the history, while faults happen as planned. Every third
+   client uses S3, on the same files as the others. A server that ends by itself is a finding.
 3. Heal everything. The servers must agree on the leader, the applied index and the state. Then read every file once
-   more through every server, as part of the history.
+   more through both ports of every server, as part of the history.
 4. Check the history with `fileserver.lab.linearizability`. If an acknowledged change was lost or made twice, no order
    of the operations on that file explains the replies.
 
@@ -21,18 +21,20 @@ from typing import Protocol
 import attrs
 import trio
 
+from fileserver.config import Address
 from fileserver.lab.linearizability import checker
-from fileserver.lab.linearizability.history import Operation, Read
+from fileserver.lab.linearizability.history import GetObject, Operation, Read
 from fileserver.lab.linearizability.history_json import dump_history
 from fileserver.lab.linearizability.report import Report as Judgement
-from fileserver.lab.torture.clients import Client, Connection, Pacer, Record, connect
+from fileserver.lab.torture.clients import BACK_OFF_SECONDS, Client, Pacer, Record, S3Connection, connect
 from fileserver.lab.torture.environment import Environment
 from fileserver.lab.torture.injection import disk_faults, network_faults, process_faults
 from fileserver.lab.torture.injection.faults import FaultInjector, Injection, Run
 from fileserver.lab.torture.injection.plan import FaultKind, Plan
 from fileserver.lab.torture.report import Load, Report
+from fileserver.lab.torture.s3_wire import S3Wire
 from fileserver.lab.torture.servers import Servers, TimedOut
-from fileserver.lab.torture.workload import Workload
+from fileserver.lab.torture.workload import BUCKET, Workload
 
 READY_SECONDS = 60.0
 AGREEMENT_SECONDS = 90.0
@@ -42,6 +44,7 @@ connect, for a snapshot, and for few CPUs.
 LATE_SLACK_US = 10**13
 """How late a file may expire: there is no limit, because cluster time stands still without a majority."""
 WATCH_SECONDS = 0.2
+S3_CLIENT_EVERY = 3
 INJECTIONS: dict[FaultKind, Injection] = {
     FaultKind.KILL: process_faults.kill,
     FaultKind.PAUSE: process_faults.pause,
@@ -86,6 +89,7 @@ async def torture(options: Options, environment: Environment, watcher: Watcher) 
     """
     servers = environment.servers
     record = Record()
+    s3 = S3Wire()
     problems: list[str] = []
     async with trio.open_nursery() as nursery:
         await nursery.start(environment.network.run)
@@ -94,10 +98,11 @@ async def torture(options: Options, environment: Environment, watcher: Watcher) 
             for server in servers.ids:
                 servers.launch(server)
             await servers.until_agreed(READY_SECONDS)
+            await _until_s3_answers(servers)
             run = Run(servers, environment.network, environment.disks, trio.current_time())
             workload = Workload(options.plan.seed)
             watcher.phase("faults")
-            await _under_faults(options, run, record, workload, problems, watcher)
+            await _under_faults(options, run, record, workload, s3, problems, watcher)
             load = Load(run.now_us() / 1e6, record.answered, dict(record.by_server))
             problems += [
                 f"server {server} answered nothing"
@@ -107,7 +112,7 @@ async def torture(options: Options, environment: Environment, watcher: Watcher) 
             watcher.phase("agreeing")
             state_hash = await _agree(servers, problems)
             watcher.phase("reading back")
-            await _read_back(servers, record, workload.names, problems)
+            await _read_back(servers, record, workload.names, s3, problems)
             await _stop(servers, problems)
         finally:
             servers.end_all()
@@ -131,23 +136,44 @@ async def torture(options: Options, environment: Environment, watcher: Watcher) 
     )
 
 
+async def _until_s3_answers(servers: Servers) -> None:
+    """Create the bucket through every server, which starts its gateway process. Raises TimedOut."""
+    for server in servers.ids:
+        with trio.move_on_after(READY_SECONDS) as waiting:
+            while not await _create_bucket(servers.s3_address(server)):  # noqa: ASYNC110
+                await trio.sleep(BACK_OFF_SECONDS)
+        if waiting.cancelled_caught:
+            raise TimedOut(f"the S3 port of server {server} doesn't answer within {READY_SECONDS:.0f} s")
+
+
+async def _create_bucket(address: Address) -> bool:
+    stream = await connect(address)
+    if stream is None:
+        return False
+    async with stream:
+        return await S3Connection(stream, S3Wire()).create_bucket(BUCKET)
+
+
 def _judge(operations: list[Operation]) -> Judgement:
     return checker.check(operations, late_slack_us=LATE_SLACK_US)
 
 
 async def _under_faults(
-    options: Options, run: Run, record: Record, workload: Workload, problems: list[str], watcher: Watcher
+    options: Options, run: Run, record: Record, workload: Workload, s3: S3Wire, problems: list[str], watcher: Watcher
 ) -> None:
     """Let clients work while the plan is carried out, until the time is over and everything is healed."""
     is_over = False
     addresses = [run.servers.client_address(server) for server in run.servers.ids]
+    s3_addresses = [run.servers.s3_address(server) for server in run.servers.ids]
     pacer = Pacer(options.rate)
     async with trio.open_nursery() as watching:
         watching.start_soon(_watch, run, record, problems, watcher)
         # Clients aren't cancelled: a change that was sent but isn't in the history would look like a bug.
         async with trio.open_nursery() as working:
             for number in range(options.clients):
-                working.start_soon(Client(record, addresses, number).work, workload, pacer, lambda: is_over)
+                uses_s3 = number % S3_CLIENT_EVERY == S3_CLIENT_EVERY - 1
+                client = Client(record, s3_addresses, number, s3) if uses_s3 else Client(record, addresses, number)
+                working.start_soon(client.work, workload, pacer, lambda: is_over)
             await FaultInjector(run, options.plan, INJECTIONS).run()
             await trio.sleep_until(run.started_at + options.plan.duration_us / 1e6)
             is_over = True
@@ -178,27 +204,31 @@ async def _agree(servers: Servers, problems: list[str]) -> str:
     return str(statuses[servers.ids[0]]["state_hash"])
 
 
-async def _read_back(servers: Servers, record: Record, names: Collection[str], problems: list[str]) -> None:
-    """Read every file through every server, as part of the history."""
-    addresses = [servers.client_address(server) for server in servers.ids]
+async def _read_back(servers: Servers, record: Record, names: Collection[str], s3: S3Wire, problems: list[str]) -> None:
+    """Read every file through both ports of every server, as part of the history."""
 
-    async def read_all(position: int) -> None:
-        client = Client(record, addresses, position)
-        stream = await connect(addresses[position])
+    async def read_all(server: int, address: Address, wire: S3Wire | None) -> None:
+        client = Client(record, [address], 0, wire)
+        stream = await connect(address)
         if stream is None:
-            problems.append(f"server {servers.ids[position]} doesn't accept a connection at the end")
+            problems.append(f"server {server} doesn't accept a connection at {address} at the end")
             return
         async with stream:
-            connection = Connection(stream)
+            connection = client.connection(stream)
             for name in names:
-                operation = await client.perform(connection, name, Read())
+                operation = await client.perform(connection, name, Read() if wire is None else GetObject())
                 if operation.outcome is None:
-                    problems.append(f"server {servers.ids[position]} doesn't answer a read of {name} at the end")
+                    problems.append(f"server {server} doesn't answer a read of {name} at {address} at the end")
                     return
 
+    try:
+        await _until_s3_answers(servers)
+    except TimedOut as error:
+        problems.append(str(error))
     async with trio.open_nursery() as nursery:
-        for position in range(len(addresses)):
-            nursery.start_soon(read_all, position)
+        for server in servers.ids:
+            nursery.start_soon(read_all, server, servers.client_address(server), None)
+            nursery.start_soon(read_all, server, servers.s3_address(server), s3)
 
 
 async def _stop(servers: Servers, problems: list[str]) -> None:

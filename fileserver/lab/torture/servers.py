@@ -106,7 +106,8 @@ class Servers:
         for other in self.ids:
             addresses = self.network.addresses(other)
             peer = addresses.peer if other == server else self.network.peer_address((server, other))
-            rows.append({"id": other, "client": str(addresses.client), "http": str(addresses.http), "peer": str(peer)})
+            ports = {"client": addresses.client, "http": addresses.http, "s3": addresses.s3, "peer": peer}
+            rows.append({"id": other, **{key: str(address) for key, address in ports.items()}})
         return {"cluster": "torture", "servers": rows, **settings}
 
     # Where things are
@@ -118,6 +119,10 @@ class Servers:
     def client_address(self, server: int) -> Address:
         """Return a server's address for clients."""
         return self.network.addresses(server).client
+
+    def s3_address(self, server: int) -> Address:
+        """Return a server's address for S3."""
+        return self.network.addresses(server).s3
 
     def controls(self, server: int) -> Controls:
         """Return the controls of a server's disk speed and clock."""

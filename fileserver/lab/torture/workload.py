@@ -9,32 +9,43 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from random import Random
+from typing import TypeAlias
 
 import attrs
 
 from fileserver.lab.linearizability.history import (
+    ABSENT,
     Action,
     Append,
     Cas,
     Delete,
+    DeleteObject,
+    Done,
     Found,
+    GetObject,
+    Got,
     NotFound,
     Operation,
+    PutObject,
     Read,
     Stat,
     Touch,
     VersionMismatch,
     Write,
     Written,
+    digest_of,
 )
 
 _SECOND_US = 1_000_000
+BUCKET = "torture"
 OPERATIONS_MAX = 250
 """The number of requests for which a file is used."""
 UNKNOWN_MAX = 4
 """After this many changes with an unknown outcome, a file is no longer used."""
 FILES_IN_USE = 12
 _PADDING_BYTES_MAX = 120
+_CONTESTED_S3, _CONTESTED_LINE = 0.7, 0.1
+"""The share of requests for the file whose ETag was seen last. Otherwise conditions would rarely hold, or race."""
 
 
 @attrs.define(slots=True)
@@ -46,20 +57,27 @@ class _File:
     unknown: int = 0
     version: int = 0
     """The last version seen; 0 if the file didn't exist."""
+    digest: str | None = None
+    """Of the last content whose ETag was seen."""
+
+
+_Makers: TypeAlias = dict[Callable[[_File], Action], int]
+"""Functions that draw a request, with their weights."""
 
 
 class Workload:
     """Draws requests, which depend on the seed and on earlier outcomes."""
 
-    def __init__(self, seed: int, prefix: str = "torture") -> None:
+    def __init__(self, seed: int, prefix: str = BUCKET) -> None:
         self._random = Random(f"workload {seed}")
         self._prefix = prefix
         self._files_made = 0
         self._contents_made = 0
         self._in_use: dict[str, _File] = {}
+        self._contested = ""
         self.names: list[str] = []
         """All files used so far, the oldest first."""
-        makers = {
+        self._line_makers: _Makers = {
             self._read: 34,
             self._stat: 5,
             self._write: 16,
@@ -69,21 +87,23 @@ class Workload:
             self._delete: 7,
             self._touch: 5,
         }
-        self._makers: tuple[Callable[[_File], Action], ...] = tuple(makers)
-        self._weights = tuple(makers.values())
+        self._s3_makers: _Makers = {self._get_object: 40, self._put_object: 45, self._delete_object: 15}
 
-    def draw(self) -> tuple[str, Action]:
+    def draw(self, *, for_s3: bool = False) -> tuple[str, Action]:
         """Return a file name and what to do with the file."""
         while len(self._in_use) < FILES_IN_USE:
             self._files_made += 1
             name = f"{self._prefix}/{self._files_made}"
             self._in_use[name] = _File(name)
             self.names.append(name)
-        file = self._random.choice(list(self._in_use.values()))
+        file = self._in_use.get(self._contested)
+        if file is None or self._random.random() >= (_CONTESTED_S3 if for_s3 else _CONTESTED_LINE):
+            file = self._random.choice(list(self._in_use.values()))
         file.operations += 1
         if file.operations >= OPERATIONS_MAX:
             del self._in_use[file.name]
-        (maker,) = self._random.choices(self._makers, self._weights)
+        makers = self._s3_makers if for_s3 else self._line_makers
+        (maker,) = self._random.choices(list(makers), list(makers.values()))
         return file.name, maker(file)
 
     def note(self, operation: Operation) -> None:
@@ -96,7 +116,11 @@ class Workload:
             file.version = outcome.version
         elif isinstance(outcome, NotFound):
             file.version = 0
-        elif outcome is None and not isinstance(operation.action, Read | Stat):
+        elif isinstance(outcome, Got):
+            file.digest, self._contested = outcome.digest, file.name
+        elif isinstance(outcome, Done) and isinstance(operation.action, PutObject):
+            file.digest, self._contested = digest_of(operation.action.contents), file.name
+        elif outcome is None and not isinstance(operation.action, Read | Stat | GetObject):
             file.unknown += 1
             if file.unknown >= UNKNOWN_MAX:
                 del self._in_use[file.name]
@@ -132,3 +156,12 @@ class Workload:
 
     def _touch(self, _file: _File) -> Action:
         return Touch(self._random.choice((None, _SECOND_US, 3 * _SECOND_US, 60 * _SECOND_US)))
+
+    def _get_object(self, file: _File) -> Action:
+        return GetObject(self._random.choice((None, None, None, file.digest)))
+
+    def _put_object(self, file: _File) -> Action:
+        return PutObject(self._contents(), self._random.choice((None, ABSENT, ABSENT, *[file.digest] * 4)))
+
+    def _delete_object(self, file: _File) -> Action:
+        return DeleteObject(self._random.choice((None, *[file.digest] * 3)))

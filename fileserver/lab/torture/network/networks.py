@@ -21,6 +21,7 @@ class Addresses:
     client: Address
     http: Address
     peer: Address
+    s3: Address
 
 
 @attrs.define(slots=True)

@@ -40,10 +40,11 @@ class ProxyNetwork:
         self._traffic: defaultdict[Link, Traffic] = defaultdict(Traffic)
         self._changed = trio.Event()
         self._open = ExitStack()
-        config = free_cluster(len(ids))
+        config = free_cluster(len(ids), s3=True)
         self._addresses = {
-            server: Addresses(found.client, found.http, found.peer)
+            server: Addresses(found.client, found.http, found.peer, found.s3)
             for server, found in zip(ids, config.servers, strict=True)
+            if found.s3 is not None
         }
         self._listeners: dict[Link, socket.socket] = {}
         for link in ((source, to) for source in ids for to in ids if source != to):

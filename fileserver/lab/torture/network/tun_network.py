@@ -37,7 +37,7 @@ from fileserver.lab.torture.network.networks import Addresses, Traffic
 from fileserver.lab.torture.network.shapes import Link
 
 DEVICE = Path("/dev/net/tun")
-_CLIENT_PORT, _HTTP_PORT, _PEER_PORT, _PROBE_PORT = 8080, 8180, 9080, 7
+_CLIENT_PORT, _HTTP_PORT, _PEER_PORT, _S3_PORT, _PROBE_PORT = 8080, 8180, 9080, 8380, 7
 _TABLE = 77
 _SET_INTERFACE = 0x400454CA
 _TUN_WITHOUT_HEADER = 0x0001 | 0x1000
@@ -140,7 +140,7 @@ class TunNetwork:
     def addresses(self, server: int) -> Addresses:
         """See FaultyNetwork."""
         host = host_of(server)
-        return Addresses(Address(host, _CLIENT_PORT), Address(host, _HTTP_PORT), Address(host, _PEER_PORT))
+        return Addresses(*(Address(host, port) for port in (_CLIENT_PORT, _HTTP_PORT, _PEER_PORT, _S3_PORT)))
 
     def peer_address(self, link: Link) -> Address:
         """See FaultyNetwork."""
