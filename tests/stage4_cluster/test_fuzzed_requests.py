@@ -21,3 +21,4 @@ async def test_no_request_hurts_a_server(tmp_path: Path, *, has_users: bool) -> 
     assert not found, "\n".join(found)
     assert fuzzing.conversations_count == CONVERSATIONS
     assert {"WATCH", "QUEUED", "ERR_CMD_ERR", "STORED", "VALUE", "HTTP/1.1 200", "HTTP/1.1 400"} <= {*fuzzing.replies}
+    assert {"S3 MalformedXML", "S3 InvalidArgument"} <= {*fuzzing.replies}, "requests get past the authentication"

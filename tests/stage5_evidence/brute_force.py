@@ -21,7 +21,6 @@ from fileserver.lab.linearizability.history import (
     ConditionFailed,
     Delete,
     Deleted,
-    DeleteObject,
     Done,
     Found,
     GetObject,

@@ -14,6 +14,8 @@ from tests.fuzzing.server.templates import TOKENS, Flood, Grammar, Template
 _USERS: Final = (b"root",) * 10 + (b"anna",) * 4 + (b"",) * 4 + (b"slow", b"nobody")
 """Who signs in. Most requests need an admin to get far, and ``nobody`` has a wrong token."""
 _MUTATED_BYTES_MAX: Final = 4096
+WEB_PORTS: Final = ("http", "s3")
+"""Those of the web process, which speak HTTP."""
 
 
 @attrs.frozen
@@ -59,17 +61,17 @@ class Case:
         port, user = self.grammar.port, random.choice(_USERS)
         if isinstance(self.request, Flood):
             flood = self.request
-            return Conversation(port, _signed_in(port, user, flood.beginning), flood.repeated, flood.size_bytes)
+            return Conversation(port, signed_in(port, user, flood.beginning), flood.repeated, flood.size_bytes)
         data = self.request.fill(random, version, self.given)
         if port == "client":
             data = _in_context(data, random, version)
-        if port != "http":
+        if port not in WEB_PORTS:
             before, after = (self._usual(random, version) if random.random() < 0.3 else b"" for _ in range(2))
             data = before + data + after
         # Only `members` has addresses, and a changed one could belong to somebody else.
         if self.is_mutated and len(data) <= _MUTATED_BYTES_MAX and b"members" not in data:
             data = mutate(data, data, random, (b" ", b"\r\n", b"\n", b"\xff", b"%", b"9" * 20), _MUTATED_BYTES_MAX)
-        return Conversation(port, _signed_in(port, user, data))
+        return Conversation(port, signed_in(port, user, data))
 
     def _usual(self, random: Random, version: int) -> bytes:
         """Return a usual request. It doesn't begin an import, which would block all changes."""
@@ -111,13 +113,15 @@ def _in_context(request: bytes, random: Random, version: int) -> bytes:
     )
 
 
-def _signed_in(port: str, user: bytes, data: bytes) -> bytes:
+def signed_in(port: str, user: bytes, data: bytes) -> bytes:
     """Return the requests as those of a user, unless that is empty."""
     token = TOKENS.get(user, b"wrong")
     if not user or b"\r\nAuthorization:" in data or b"\r\nCookie:" in data:
         return data
     if port == "http":
         return data.replace(b"\r\nHost:", b"\r\nAuthorization: Bearer %b.%b\r\nHost:" % (user, token), 1)
+    if port == "s3":
+        return data.replace(b"\r\nHost:", b"\r\nAuthorization: <signed by %b>\r\nHost:" % user, 1)
     if port == "memcached":
         return b"set auth 0 0 %d\r\n%b %b\r\n%b" % (len(user) + 1 + len(token), user, token, data)
     return b"auth %b %b\r\n%b" % (user, token, data)

@@ -11,7 +11,9 @@ from tests.fuzzing.server import templates
 from tests.fuzzing.server.templates import NUMBERS, WORDS, Field, Flood, Grammar, Template
 
 
-def _in_url(field: Field) -> Field:
+def in_url(field: Field) -> Field:
+    """Return a field with percent-encoded values, and some that are encoded badly."""
+
     def quoted(value: bytes) -> bytes:
         return value if value == templates.RECENT else quote_from_bytes(value).encode()
 
@@ -20,29 +22,57 @@ def _in_url(field: Field) -> Field:
 
 _LISTS: Final = (b"," * 30_000, b" " * 30_000 + b"x", b'"1", ' * 6000, b'"' * 30_000, b"a=b;" * 7000)
 """Header values that a careless parser takes quadratic time for."""
-_TEXTS: Final = (*WORDS, *_LISTS)
-_HOSTS: Final = (*_TEXTS, b"[", b"[::1", b"[x]:1", b"a@b", *(b"localhost:" + number for number in NUMBERS))
+TEXTS: Final = (*WORDS, *_LISTS)
+_HOSTS: Final = (*TEXTS, b"[", b"[::1", b"[x]:1", b"a@b", *(b"localhost:" + number for number in NUMBERS))
+HTTP_DATES: Final = (
+    *(b"Thu, 01 Jan %b 00:00:00 GMT" % year for year in (b"0000", b"0001", b"1969", b"9999", b"9" * 400)),
+    *(
+        b"Thu, 31 Feb 2026 25:61:61 GMT",
+        b"Thu, 01 Jan 2026 00:00:00 +" + b"9" * 30,
+        b"1 Jan 1 1.1",
+        b"",
+        b"\xff",
+        *_LISTS,
+    ),
+)
 _CREDENTIALS: Final = [*((word, b"annas-token") for word in WORDS), *((b"anna", word) for word in WORDS)]
-_FIELDS: Final = {
-    "name": _in_url(templates.NAME),
-    "prefix": _in_url(templates.PREFIX),
-    "version": _in_url(templates.VERSION),
-    "number": _in_url(templates.NUMBER),
-    "seconds": _in_url(templates.SECONDS),
+FIELDS: Final = {
+    "name": in_url(templates.NAME),
+    "prefix": in_url(templates.PREFIX),
+    "version": in_url(templates.VERSION),
+    "number": in_url(templates.NUMBER),
+    "seconds": in_url(templates.SECONDS),
     "size": templates.CONTENT_SIZE,
     "content": templates.CONTENT,
     "raw_number": templates.NUMBER,
     "raw_seconds": templates.SECONDS,
     "raw_version": templates.VERSION,
-    "text": Field((b"anna",), _TEXTS),
+    "text": Field((b"anna",), TEXTS),
     "method": Field((b"GET", b"HEAD"), (b"PUT", b"POST", b"PATCH", b"DELETE", b"OPTIONS", b"CONNECT", b"x" * 5000)),
     "path": Field(
         (b"/", b"/health", b"/livez", b"/readyz", b"/status", b"/metrics", b"/cluster", b"/session", b"/files"),
         (b"/openapi.json", b"*", b"", b"//", b"//[", b"http://[", b"/page/x/..", b"/%73tatus", b"/status%0A"),
     ),
     "http": Field((b"HTTP/1.1", b"HTTP/1.0"), (b"", b"HTTP/2.0", b"HTTP/0.9", b"HTTP/1.11")),
-    "tags": Field((b"*", b'"1", W/"2"'), (*_TEXTS, *(b'"%b"' % number for number in NUMBERS))),
+    "tags": Field((b"*", b'"1", W/"2"'), (*TEXTS, *(b'"%b"' % number for number in NUMBERS))),
     "range": Field((b"bytes=0-1", b"bytes=-2", b"bytes=0-1,3-4"), [b"bytes=" + each for each in _LISTS]),
+    "date": Field((b"Thu, 01 Jan 2026 00:00:00 GMT",), HTTP_DATES),
+    "destination": Field(
+        (b"/files/a/2", b"http://localhost/files/b/", b"/files/?name=a/3"),
+        (
+            *_LISTS,
+            b"",
+            b"/",
+            b"/files",
+            b"/files/",
+            b"/files/?name=",
+            b"/files/?name=a&name=b",
+            b"//[",
+            b"http://[/files/a",
+        ),
+    ),
+    "overwrite": Field((b"T", b"F"), (b"", b"t", b"\xff", *_LISTS)),
+    "transfer": Field((b"MOVE", b"COPY"), ()),
     "host": Field((b"localhost", b"127.0.0.1:80"), _HOSTS),
     "origin": Field((b"http://localhost", b"null"), [b"http://" + host for host in _HOSTS]),
     "authorization": Field(
@@ -52,7 +82,7 @@ _FIELDS: Final = {
             *(b"Basic", b"Basic \xff", b"Bearer", b"Bearer .", b"Bearer \xff.\xff", b"Digest x", *_LISTS),
         ),
     ),
-    "cookie": Field((b64encode(b"anna:annas-token"),), _TEXTS),
+    "cookie": Field((b64encode(b"anna:annas-token"),), TEXTS),
     "session_content": Field(
         (b'{"user": "anna", "token": "annas-token"}',),
         (
@@ -90,9 +120,17 @@ _REQUESTS: Final = (
     _request("DELETE /files/{name}"),
     _request("DELETE /files/a/1", 'If-Match: "{raw_version}"'),
     _request("GET /files?prefix={prefix}&after={name}&limit={number}"),
+    _request("GET /files?prefix={prefix}&delimiter=/&after={name}"),
+    _request("{method} /files?prefix={prefix}&format=zip"),
+    _request("DELETE /files?prefix={prefix}"),
+    _request("{transfer} /files/{name}", "Destination: /files/{name}"),
+    _request("{transfer} /files/a/1", "Destination: {destination}", "Overwrite: {overwrite}", "If-Match: {tags}"),
+    _request("MOVE /files/{prefix}/", "Destination: /files/b/"),
+    _request("MOVE /files/a/", "Destination: /files/{prefix}", "Overwrite: {overwrite}"),
+    _request("GET /files/a/1", "If-Modified-Since: {date}", "If-Unmodified-Since: {date}"),
     _request("GET /log?from={version}&to={version}&prefix={prefix}&client={name}"),
     _request("GET /log/{version}"),
-    _request("GET /replaced?path={name}"),
+    _request("{method} /replaced?path={name}"),
     _request("GET /watch?prefix={prefix}&after={version}&pause={number}&latest={number}"),
     _request("GET /watch", "Last-Event-ID: {raw_version}"),
     _request("GET /set?key={name}&val={name}"),
@@ -112,13 +150,14 @@ _REQUESTS: Final = (
 _CHUNK: Final = b"10000\r\n%b\r\n" % bytes(0x10000)
 GRAMMAR: Final = Grammar(
     "http",
-    [Template(text, _FIELDS) for text in _REQUESTS],
+    [Template(text, FIELDS) for text in _REQUESTS],
     (
         Flood(b"GET /", b"x"),
         Flood(b"GET / HTTP/1.1\r\n", b"Header: value\r\n"),
         Flood(_request("PUT /files/a/1", _CHUNKED).encode(), _CHUNK),
         Flood(_request("POST /session", _CHUNKED, "Content-Length: 1").encode(), _CHUNK),
         Flood(_request("GET /watch", "Content-Length: 2000000000").encode(), b"x"),
+        Flood(b"", b"GET /files?format=zip HTTP/1.1\r\nHost: localhost\r\n\r\n", 100_000),
         Flood(b"", b"GET /files/a/large HTTP/1.1\r\nHost: localhost\r\n\r\n", 100_000),
     ),
 )

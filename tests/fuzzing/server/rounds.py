@@ -18,8 +18,8 @@ from typing import Final
 import trio
 
 from tests.fuzzing.findings import Finding, FindingKind
-from tests.fuzzing.server import http_grammar, line_grammar, memcached_grammar
-from tests.fuzzing.server.conversations import Case, Conversation, cases
+from tests.fuzzing.server import http_grammar, line_grammar, memcached_grammar, s3_grammar
+from tests.fuzzing.server.conversations import WEB_PORTS, Case, Conversation, cases
 from tests.fuzzing.server.subject import SERVER, Subject
 
 TARGET: Final = "server"
@@ -37,6 +37,7 @@ _RECEIVED_BYTES_MAX: Final = 4 << 20
 _PINGS: Final = {"client": b"client ping\r\n", "http": b"OPTIONS /files HTTP/1.1\r\nHost: localhost\r\n\r\n"}
 """Requests that each process answers by itself, with a reply of a few bytes."""
 _find_replies: Final = re.compile(rb"^(?:HTTP/1\.1 \d{3}|[A-Z_]{2,20}\b)", re.MULTILINE).findall
+_find_codes: Final = re.compile(rb"<Code>(\w+)</Code>").findall
 
 
 class Round:
@@ -46,7 +47,7 @@ class Round:
         self.findings: Final[dict[str, Finding]] = {}
         """The first finding for each place."""
         self.replies: Final[Counter[str]] = Counter()
-        """How often each reply was seen, by its first word or its status."""
+        """How often each reply was seen, by its first word, its status, or its S3 error code."""
         self.conversations_count = 0
         self.longest_stall_ns = 0
         self._subject: Final = subject
@@ -57,7 +58,12 @@ class Round:
     async def run(self, seed: str, count_max: int | None = None) -> None:
         """Send the cases of this seed, or a limited number of them."""
         random, subject = Random(seed), self._subject
-        grammars = (line_grammar.grammar(subject.entry), memcached_grammar.GRAMMAR, http_grammar.GRAMMAR)
+        grammars = (
+            line_grammar.grammar(subject.entry),
+            memcached_grammar.GRAMMAR,
+            http_grammar.GRAMMAR,
+            s3_grammar.GRAMMAR,
+        )
         chosen = cases(grammars, random)[:count_max]
         # Only a new cluster accepts an import, and it accepts nothing else until that has ended.
         importing = [case for case in chosen if case.begins_with("import", "import-file")]
@@ -150,7 +156,8 @@ class Round:
                     if not ended.is_set():
                         await trio.sleep(0.001)
 
-        pids = {port: pid for port, pid in self._subject.pids().items() if port in ("client", conversation.port)}
+        pinged = ("client", "http") if conversation.port in WEB_PORTS else ("client",)
+        pids = {port: pid for port, pid in self._subject.pids().items() if port in pinged}
         streams = {port: await self._subject.connect(port) for port in pids}
         ended = self._begin(conversation, nursery)
         async with trio.open_nursery() as pings:
@@ -166,15 +173,17 @@ class Round:
     async def _converse(self, conversation: Conversation, ended: trio.Event) -> None:
         """Send and receive until the server closes the connection or falls silent."""
         received = bytearray()
+        if b"<upload>" in conversation.data:
+            await self._subject.renew_upload()
 
         async def send() -> None:
             block = conversation.repeated * (65536 // max(1, len(conversation.repeated)) + 1)
             try:
-                await stream.send_all(conversation.data)
+                await stream.send_all(self._subject.finished(conversation.port, conversation.data))
                 for _ in range(conversation.repeated_bytes // max(1, len(block))):
                     await stream.send_all(block)
                     patience.deadline = trio.current_time() + _SILENCE_SECONDS
-                if conversation.port != "http":  # HTTP servers take that for the end of the client.
+                if conversation.port not in WEB_PORTS:  # HTTP servers take that for the end of the client.
                     await stream.send_eof()
             except trio.BrokenResourceError:
                 pass  # The server has refused it.
@@ -195,7 +204,8 @@ class Round:
             patience.cancel()
         ended.set()
         self.replies.update(reply.decode() for reply in _find_replies(bytes(received[:4096])))
-        if received.startswith(b"HTTP/1.1 500"):
+        self.replies.update(f"S3 {code.decode()}" for code in _find_codes(bytes(received[:4096])))
+        if received.removeprefix(b"HTTP/1.1 100 Continue\r\n\r\n").startswith(b"HTTP/1.1 500"):
             place = f"status 500 for {conversation.data[:100]!r}"
             self._note(FindingKind.EXCEPTION, place, received.decode("latin-1"), [conversation])
 

@@ -11,8 +11,10 @@ from typing import Any, Final
 
 import trio
 
+from tests.fuzzing.server import s3_grammar, s3_signing
+from tests.fuzzing.server.conversations import signed_in
 from tests.fuzzing.server.line_grammar import token_setting
-from tests.fuzzing.server.templates import MAX_FILE_BYTES
+from tests.fuzzing.server.templates import KEYS, MAX_FILE_BYTES
 from tests.stage4_cluster.harness import READY_SECONDS, Cluster, eventually
 
 SERVER: Final = 1
@@ -37,11 +39,15 @@ class Subject:
             allow_flush=True,
             audit_log=True,
         )
-        self.entry: Final[dict[str, Any]] = json.loads(self.cluster.config_file.read_text())["servers"][0]
+        config = json.loads(self.cluster.config_file.read_text())
+        self.entry: Final[dict[str, Any]] = config["servers"][0]
         """The server's entry in ``cluster.json``."""
+        self.entry["s3"] = f"127.0.0.1:{self.cluster.port(SERVER) + 300}"
+        self.cluster.config_file.write_text(json.dumps(config))
         self.has_users: Final = has_users
         self.version = 0
         """The latest version that the server is known to have given out."""
+        self._upload_id = b""
         self._log_offsets = dict.fromkeys(("server.log", "output"), 0)
 
     async def connect(self, port: str) -> trio.SocketStream:
@@ -53,6 +59,19 @@ class Subject:
             client.close()
             raise
         return trio.SocketStream(client)
+
+    def finished(self, port: str, data: bytes) -> bytes:
+        """Return the bytes to send now for a conversation's data."""
+        return s3_signing.finished(data.replace(b"<upload>", self._upload_id)) if port == "s3" else data
+
+    async def _ask_s3(self, request: bytes) -> bytes:
+        return await self.ask("s3", self.finished("s3", signed_in("s3", b"root", request)))
+
+    async def renew_upload(self) -> None:
+        """Begin a multipart upload with one part, since fuzzed requests end the one they refer to."""
+        if found := re.search(rb"<UploadId>(.*)</UploadId>", await self._ask_s3(s3_grammar.BEGIN_UPLOAD)):
+            self._upload_id = found[1]
+            await self._ask_s3(s3_grammar.PUT_PART)
 
     async def ask(self, port: str, requests: bytes) -> bytes:
         """Send requests, the last of which closes the connection, and return all replies."""
@@ -81,6 +100,8 @@ class Subject:
         assert await self.ask("memcached", b"version\r\nquit\r\n"), "the memcached port doesn't answer"
         page = await self.ask("http", b"GET /session HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n")
         assert page.startswith(b"HTTP/1.1 "), f"the HTTP port doesn't answer: {page[:200]!r}"
+        refusal = await self.ask("s3", b"?\r\n\r\n")  # A valid request would wait for an import to end.
+        assert refusal.startswith(b"HTTP/1.1 "), f"the S3 port doesn't answer: {refusal[:200]!r}"
 
     async def reset(self, *, is_importing: bool = False) -> None:
         """Undo what keeps fuzzed requests from getting far: quotas, changed users and missing files."""
@@ -90,6 +111,7 @@ class Subject:
         for name, permissions in _PERMISSIONS.items() if self.has_users else ():
             settings = b"%b\n%b" % (permissions, token_setting(name))
             requests += b"add-user %b %d\r\n%b\r\n" % (name, len(settings), settings)
+            requests += b"set-key %b %d\r\n%b\r\n" % (name, len(KEYS[name]), KEYS[name])
         if self.has_users:
             requests += b"remove-user anyone\r\n"
         for line in (await self.operate(b"quotas\r\n")).split(b"\n")[1:-2][:100]:

@@ -20,6 +20,8 @@ from fileserver.protocol.requests import LINE_BYTES_MAX
 MAX_FILE_BYTES: Final = 2 * PART_BYTES + 1000
 """The server's limit. A file of this size travels through the log in three pieces."""
 TOKENS: Final = {b"root": b"roots-token", b"anna": b"annas-token", b"slow": b"slows-token"}
+KEYS: Final = {user: b"secret-key-of-" + user for user in TOKENS}
+"""For S3."""
 SIZE: Final = b"<size>"
 """As a value, the size of the request's content."""
 RECENT: Final = b"<recent>"

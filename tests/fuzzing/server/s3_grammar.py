@@ -1,0 +1,228 @@
+"""The requests of the S3 port. `s3_signing` replaces placeholders such as ``<length>``, and `subject` ``<upload>``."""
+
+from __future__ import annotations
+
+from base64 import b64encode
+from hashlib import md5
+from typing import Final
+
+from tests.fuzzing.server import templates
+from tests.fuzzing.server.http_grammar import FIELDS, HTTP_DATES, TEXTS, in_url
+from tests.fuzzing.server.templates import NUMBERS, WORDS, Field, Flood, Grammar, Template, around
+
+_ALGORITHMS: Final = (b"crc32", b"crc32c", b"crc64nvme", b"sha1", b"sha256")
+_ETAG: Final = b'"%b"' % md5(b"hello").hexdigest().encode()
+_DIGESTS: Final = (
+    b"",
+    b"=",
+    b"\xff",
+    b"AAAAAA==-2",
+    b"A" * 30_000,
+    *(b64encode(bytes(n)) for n in (3, 4, 8, 16, 20, 32)),
+)
+_IN_XML: Final = (
+    *WORDS,
+    b"&",
+    b"&#0;",
+    b"&#xD800;",
+    b"&#99999999999;",
+    b"&x;",
+    b"<a/>",
+    b"<![CDATA[1]]>",
+    b"<a>" * 9000,
+)
+_DOCUMENTS: Final = (
+    *(b"", b"x", b"\xff", b"<a/>", b"<Delete/>", b"<CompleteMultipartUpload/>", b"<a>" * 100_000, b" " * (5 << 20)),
+    *(b'<?xml version="1.0" encoding="%b"?><Delete/>' % name for name in (b"utf-16", b"big5", b"hex", b"x", b"")),
+    b'<!DOCTYPE a [<!ENTITY b "bb"><!ENTITY c "&b;&b;&b;">]><Delete>&c;</Delete>',
+    b"<Delete %b/>" % b"".join(b'a%d="" ' % number for number in range(50_000)),
+    b"<Delete>%b</Delete>" % (b"<a/>" * 250_000),
+    *(b"<Delete>%b</Delete>" % (b"<Object><Key>1</Key></Object>" * count) for count in (1000, 1001)),
+    *(b"<Delete><Object/></Delete>", b"<CompleteMultipartUpload><Part/></CompleteMultipartUpload>"),
+    b"<CompleteMultipartUpload>%b</CompleteMultipartUpload>"
+    % b"".join(b"<Part><PartNumber>%d</PartNumber><ETag>x</ETag></Part>" % (at + 1) for at in range(10_001)),
+)
+_TIMESTAMPS: Final = (b"", b"x", b"\xb2", b"00000000T000000Z", b"00010101T000000Z", b"99991231T235959Z", *HTTP_DATES)
+_CREDENTIALS: Final = (
+    *(word + b"/<scope>" for word in WORDS),
+    b"",
+    b"root",
+    b"root////",
+    b"root/1/\xff/s3/aws4_request",
+)
+_KEY: Final = Field((b"1", b"2", b"large", b"parts", b"b/c", b"b/"), WORDS)
+_FIELDS: Final = {
+    **FIELDS,
+    "bucket": in_url(Field((b"a", b"a", b"public", b"new-bucket"), (*WORDS, b"a" * 63, b"a" * 64, b"1.2.3.4"))),
+    "key": in_url(_KEY),
+    "word": in_url(Field((b"", b"/", b"1"), WORDS)),
+    "text": Field((b"text",), TEXTS),
+    "tags": Field((b"*", _ETAG), FIELDS["tags"].extreme),
+    "subresource": Field(
+        (b"location", b"versioning", b"tagging", b"acl", b"uploads", b"versions", b"attributes", b"delete"),
+        (
+            b"policy",
+            b"cors",
+            b"select",
+            b"uploadId",
+            b"partNumber",
+            b"versionId",
+            b"acl&acl",
+            b"=",
+            b"%ff",
+            b"&" * 9000,
+        ),
+    ),
+    "any_method": Field((b"GET", b"HEAD", b"PUT", b"POST", b"DELETE"), FIELDS["method"].extreme),
+    "token": in_url(Field((b"",), (*_DIGESTS, *(b64encode(word) for word in WORDS)))),
+    "upload": Field((b"<upload>",), (*in_url(_KEY).extreme, b"<upload>0", b"0" * 32)),
+    "part": Field((b"1", b"1", b"2"), (*in_url(templates.NUMBER).extreme, *around(10_000))),
+    "algorithm": Field(_ALGORITHMS, (b"", b"md5", b"CRC32", b"crc32,sha1", b"x" * 5000)),
+    "checksum_type": Field((b"COMPOSITE", b"FULL_OBJECT"), (b"", b"x", b"\xff")),
+    "digest": Field((b"NhCmhg==",), _DIGESTS),
+    "payload_hash": Field(
+        (b"UNSIGNED-PAYLOAD", b"<sha256>"),
+        (b"", b"\xff" * 64, b"0" * 64, b"STREAMING-", b"STREAMING-AWS4-HMAC-SHA256-PAYLOAD-TRAILER"),
+    ),
+    "directive": Field((b"COPY", b"REPLACE"), (b"", b"x", b"\xff")),
+    "source": Field((b"a/1", b"/a/large"), (*in_url(templates.NAME).extreme, b"a", b"a/", b"a/1?versionId=", b"a/1?")),
+    "metadata": Field((b"name",), (b"", b"a b", b"\xff", b"x" * 2048, b"x" * 9000, b"mtime", b"mode", b"content-type")),
+    "in_xml": Field((b"1", b"2"), (*_IN_XML, *NUMBERS)),
+    "etag_in_xml": Field((_ETAG,), _IN_XML),
+    "document": Field((b"<CreateBucketConfiguration/>",), _DOCUMENTS),
+    "chunk_size": Field((b"5",), FIELDS["chunk_size"].extreme),
+    "chunked_size": Field((b"5",), templates.CONTENT_SIZE.extreme),
+    "signature": Field((b"<signature>",), (b"", b"\xff", b"0" * 64, b"0" * 30_000)),
+    "timestamp": Field((b"<now>",), _TIMESTAMPS),
+    "timestamp_in_url": Field((b"<now>",), in_url(Field((), _TIMESTAMPS)).extreme),
+    "credential": Field((b"root/<scope>",), _CREDENTIALS),
+    "credential_in_url": Field((b"root/<scope>",), [word + b"/<scope>" for word in in_url(_KEY).extreme]),
+    "expires": Field((b"<soon>",), in_url(templates.NUMBER).extreme),
+}
+
+
+def _request(line: str, *headers: str, body: str = "") -> str:
+    """Return a template with the headers that every signed request has, unless they are given."""
+    usual = ["Content-Length: <length>", "x-amz-date: <now>", "x-amz-content-sha256: UNSIGNED-PAYLOAD"]
+    given = {header.partition(":")[0].replace("Transfer-Encoding", "Content-Length") for header in headers}
+    lines = [f"{line} HTTP/1.1", *headers, *(header for header in usual if header.partition(":")[0] not in given)]
+    return "\r\n".join([*lines, "Host: localhost", "Connection: close", "", body])
+
+
+def _chunked(kind: str, size: str, *headers: str, body: str) -> str:
+    headers = (f"x-amz-content-sha256: STREAMING-{kind}", f"x-amz-decoded-content-length: {size}", *headers)
+    return _request("PUT /a/2", "Content-Encoding: aws-chunked", *headers, body=body)
+
+
+_IN_UPLOAD: Final = "/a/parts?uploadId=<upload>"
+_COMPLETION: Final = (
+    "<CompleteMultipartUpload><Part><PartNumber>{}</PartNumber><ETag>{}</ETag>{}</Part></CompleteMultipartUpload>"
+)
+_ONE_PART: Final = _COMPLETION.format(1, _ETAG.decode(), "")
+BEGIN_UPLOAD: Final = _request("POST /a/parts?uploads").encode()
+PUT_PART: Final = _request(f"PUT {_IN_UPLOAD}&partNumber=1", body="hello").encode()
+"""The two requests that make the upload which others refer to."""
+_REQUESTS: Final = (
+    # Buckets and listings
+    _request("{any_method} {path}"),
+    _request("{any_method} /{bucket}"),
+    _request("{any_method} /a?{subresource}"),
+    _request("PUT /{bucket}", "x-amz-acl: private", body="{document}"),
+    _request("GET /?prefix={word}&max-buckets={number}&continuation-token={token}"),
+    _request("GET /a?prefix={word}&delimiter={word}&marker={word}&max-keys={number}"),
+    _request("GET /a?list-type=2&encoding-type=url&prefix={word}&delimiter={word}&start-after={word}"),
+    _request("GET /a?list-type=2&continuation-token={token}&fetch-owner=true"),
+    _request("GET /a?versions&key-marker={word}&version-id-marker={word}"),
+    # Objects
+    _request("{any_method} /a/{key}"),
+    _request("{any_method} /a/1?{subresource}"),
+    _request("GET /a/large", "Range: bytes={raw_number}-{raw_number}"),
+    _request("GET /a/1", "Range: {range}", "If-Range: {tags}", "x-amz-checksum-mode: ENABLED"),
+    _request("GET /a/{key}?partNumber={part}"),
+    _request("GET /a/1", "If-Match: {tags}", "If-Modified-Since: {date}", "If-Unmodified-Since: {date}"),
+    _request("GET /a/1?response-content-type={word}&response-expires={word}", "If-None-Match: {tags}"),
+    _request("GET /a/parts?attributes", "x-amz-object-attributes: ETag,ObjectParts", "x-amz-max-parts: {raw_number}"),
+    _request("GET /a/1?attributes", "x-amz-object-attributes: {text}"),
+    _request("PUT /a/{key}", "Content-Length: {size}", "Expect: 100-continue", body="{content}"),
+    _request("PUT /a/1", "If-Match: {tags}", "x-amz-content-sha256: {payload_hash}", body="hello"),
+    _request("PUT /a/2", "If-None-Match: *", "Content-Type: {text}", "x-amz-meta-{metadata}: {text}"),
+    _request("PUT /a/1", "Content-MD5: {digest}", body="hello"),
+    _request("PUT /a/1", "x-amz-checksum-{algorithm}: {digest}", body="hello"),
+    _request("PUT /a/1", "Transfer-Encoding: chunked", body="{chunk_size}\r\nhello\r\n0\r\nA: {text}\r\n\r\n"),
+    _chunked(
+        "AWS4-HMAC-SHA256-PAYLOAD",
+        "{chunked_size}",
+        body="{chunk_size};chunk-signature={signature}\r\nhello\r\n0;chunk-signature={signature}\r\n\r\n",
+    ),
+    _chunked(
+        "UNSIGNED-PAYLOAD-TRAILER",
+        "5",
+        "x-amz-trailer: x-amz-checksum-crc32",
+        body="{chunk_size}\r\nhello\r\n0\r\nx-amz-checksum-crc32:{digest}\r\n\r\n",
+    ),
+    _chunked("UNSIGNED-PAYLOAD-TRAILER", "0", "x-amz-trailer: {text}", body="0\r\n{text}\r\n\r\n"),
+    _request("PUT /a/{key}", "x-amz-copy-source: {source}", "x-amz-metadata-directive: {directive}"),
+    _request("PUT /a/2", "x-amz-copy-source: a/1", "x-amz-copy-source-if-match: {tags}", "If-Match: {tags}"),
+    _request("PUT /a/2", "x-amz-copy-source: a/1", "x-amz-copy-source-if-modified-since: {date}"),
+    _request("PUT /a/2", "x-amz-copy-source: a/large", "x-amz-checksum-algorithm: {algorithm}"),
+    _request("DELETE /a/{key}", "If-Match: {tags}"),
+    _request("DELETE /a/1", "x-amz-if-match-size: {raw_number}", "x-amz-if-match-last-modified-time: {date}"),
+    _request("POST /a?delete", "Content-MD5: <md5>", body="{document}"),
+    _request(
+        "POST /a?delete",
+        "Content-MD5: <md5>",
+        body="<Delete><Object><Key>{in_xml}</Key></Object><Object><Key>2</Key><ETag>{etag_in_xml}</ETag></Object></Delete>",
+    ),
+    # Multipart uploads
+    _request("POST /a/{key}?uploads", "x-amz-checksum-algorithm: {algorithm}", "x-amz-checksum-type: {checksum_type}"),
+    _request("GET /a?uploads&prefix={word}&delimiter={word}&key-marker={word}&upload-id-marker={upload}"),
+    _request("GET /a?uploads&max-uploads={number}"),
+    _request("{any_method} /a/parts?uploadId={upload}"),
+    _request(f"GET {_IN_UPLOAD}&max-parts={{number}}&part-number-marker={{number}}"),
+    _request(f"PUT {_IN_UPLOAD}&partNumber={{part}}", "Content-Length: {size}", body="{content}"),
+    _request(
+        f"PUT {_IN_UPLOAD}&partNumber=2",
+        "x-amz-copy-source: {source}",
+        "x-amz-copy-source-range: bytes={raw_number}-{raw_number}",
+    ),
+    _request(f"POST {_IN_UPLOAD}", body="{document}"),
+    _request(f"POST {_IN_UPLOAD}", body=_COMPLETION.format("{in_xml}", "{etag_in_xml}", "")),
+    _request(f"POST {_IN_UPLOAD}", "x-amz-mp-object-size: {raw_number}", "If-Match: {tags}", body=_ONE_PART),
+    _request(f"POST {_IN_UPLOAD}", "x-amz-checksum-{algorithm}: {digest}", body=_ONE_PART),
+    # Who sends it
+    _request("GET /a/1", "Authorization: {authorization}"),
+    _request("GET /a/1", "Authorization: AWS {text}:{signature}", "x-amz-date: {timestamp}"),
+    _request(
+        "GET /a/1",
+        "Authorization: AWS4-HMAC-SHA256 Credential={credential}, SignedHeaders={text}, Signature={signature}",
+        "x-amz-date: {timestamp}",
+    ),
+    (
+        "GET /a/1?X-Amz-Algorithm=AWS4-HMAC-SHA256&X-Amz-Credential={credential_in_url}&X-Amz-Date={timestamp_in_url}"
+        "&X-Amz-Expires={number}&X-Amz-SignedHeaders=host&X-Amz-Signature=0 HTTP/1.0\r\nhost: localhost\r\n\r\n"
+    ),
+    (
+        "PUT /a/1?AWSAccessKeyId={name}&Expires={expires}&Signature=0&x-amz-meta-a={word} HTTP/1.0\r\n"
+        "host: localhost\r\nContent-Length: 0\r\n\r\n"
+    ),
+    _request("{any_method} /a/1", "Origin: {origin}", "Sec-Fetch-Site: cross-site"),
+    "{method} /a/1 {http}\r\nHost: {host}\r\nConnection: close\r\n\r\n",
+)
+_CHUNK: Final = b"10000\r\n%b\r\n" % bytes(0x10000)
+_ENDLESS: Final = "Content-Length: 2000000000"
+GRAMMAR: Final = Grammar(
+    "s3",
+    [Template(text, _FIELDS) for text in _REQUESTS],
+    (
+        Flood(b"GET /", b"x"),
+        Flood(b"GET / HTTP/1.1\r\n", b"Header: value\r\n"),
+        Flood(b"GET / HTTP/1.1\r\nHeader: ", b"x"),
+        Flood(_request("PUT /a/1", "Transfer-Encoding: chunked").encode(), _CHUNK),
+        Flood(_request("PUT /a/1", "Transfer-Encoding: chunked", body="0\r\nTrailer: ").encode(), b"x"),
+        Flood(_chunked("UNSIGNED-PAYLOAD-TRAILER", "5", _ENDLESS, body="").encode(), _CHUNK),
+        Flood(_chunked("UNSIGNED-PAYLOAD-TRAILER", "0", _ENDLESS, body="0\r\n").encode(), b"a:b\r\n"),
+        Flood(_request("POST /a?delete", "Content-MD5: <md5>", "Transfer-Encoding: chunked").encode(), _CHUNK),
+        Flood(_request("GET /a/1", _ENDLESS).encode(), b"x"),
+        Flood(b"", b"GET /a/large HTTP/1.1\r\nHost: localhost\r\n\r\n", 100_000),
+    ),
+)
