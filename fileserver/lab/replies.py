@@ -9,7 +9,17 @@ from typing import Final
 
 import attrs
 
-_SIZE_AT: Final = {b"CONTENTS": 1, b"LIST": 0, b"LOG": 0, b"ENTRY": 2, b"EVENT": 2, b"STATUS": 0, b"INFO": 0, b"DIR": 0}
+_SIZE_AT: Final = {
+    b"CONTENTS": 1,
+    b"LIST": 0,
+    b"LOG": 0,
+    b"ENTRY": 2,
+    b"EVENT": 2,
+    b"STATUS": 0,
+    b"INFO": 0,
+    b"DIR": 0,
+    b"PARTS": 0,
+}
 """Which field is the size of the content that follows the line."""
 
 

@@ -7,7 +7,7 @@ SECOND_US = 1_000_000
 SMALL_MESSAGES = (
     "servers=3 faults=none clients=6 think-us=300000 files=3 initial-files=0 big=0.0 loss=0.0 "
     "snapshot-log-bytes=1000000 append-bytes=200 inflight-messages=1 turn-us=20000 pass-us=0 "
-    "heartbeat-us=60000 election-us-min=300000 election-us-max=600000"
+    "heartbeat-us=60000 election-us-min=300000 election-us-max=600000 uploaders=0"
 )
 
 

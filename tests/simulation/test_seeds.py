@@ -49,7 +49,7 @@ def test_random_runs_throttle_clients_and_take_the_fast_path(monkeypatch: pytest
 
 LOCKERS = (
     "servers=3 clients=1 lockers=3 watchers=0 users=0 memcached=0 careless=0 verifiers=0 programs=0 followers=0 "
-    "files=1 initial-files=0 big=0 greedy=0 loss=0 long-delays=0 old-servers=0 think-us=4000000 folders=0"
+    "files=1 initial-files=0 big=0 greedy=0 loss=0 long-delays=0 old-servers=0 think-us=4000000 folders=0 uploaders=0"
 )
 
 

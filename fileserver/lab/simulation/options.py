@@ -78,6 +78,8 @@ class Load:
     """The number of clients that fail to sign in, and make other mistakes."""
     verifiers: int = 0
     """The number of clients that compare the servers, as bin/fs verify does."""
+    uploaders: int = 0
+    """The number of clients that make multipart uploads."""
 
     @property
     def has_large_state(self) -> bool:

@@ -8,13 +8,16 @@ from __future__ import annotations
 
 from itertools import cycle
 from typing import ClassVar
+from unittest.mock import patch
 
+from fileserver.lab.simulation.checks.model import ABANDONED_SECONDS
 from fileserver.lab.simulation.cluster.careless_client import CarelessClient
 from fileserver.lab.simulation.cluster.clients import SimulatedClient
 from fileserver.lab.simulation.cluster.faults import FaultInjector
 from fileserver.lab.simulation.cluster.memcached_client import MemcachedClient
 from fileserver.lab.simulation.cluster.network import SimulatedNetwork
 from fileserver.lab.simulation.cluster.server import SimulatedServer
+from fileserver.lab.simulation.cluster.uploading_client import UploadingClient
 from fileserver.lab.simulation.cluster.users import Operator, UserClient
 from fileserver.lab.simulation.cluster.verifying_client import VerifyingClient
 from fileserver.lab.simulation.cluster.watching_client import WatchingClient
@@ -27,6 +30,7 @@ from fileserver.lab.simulation.programs.requests import RequestingProgram
 from fileserver.lab.simulation.recovery import AnyClient, check_recovery
 from fileserver.lab.simulation.runs import settings
 from fileserver.lab.simulation.watcher import Watcher
+from fileserver.store import changes
 
 
 class Simulation:
@@ -74,6 +78,7 @@ class Simulation:
             (MemcachedClient, "memcached", load.memcached),
             (CarelessClient, "careless", load.careless),
             (VerifyingClient, "verifier", load.verifiers),
+            (UploadingClient, "uploader", load.uploaders),
         ):
             self.clients += [kind(self.environment, self.servers, f"{name}-{number}") for number in range(count)]
         self.programs: list[Program] = [
@@ -97,10 +102,12 @@ class Simulation:
         Raises:
             Violation, InvariantViolation: a promise was broken.
         """
-        self.start()
-        self.faults.begin()
-        self.loop.run_until(duration_us)
-        self.heal_and_check()
+        # No setting, since all replicas must agree on it, and so must the tools that replay their logs.
+        with patch.object(changes, "ABANDONED_SECONDS", ABANDONED_SECONDS):
+            self.start()
+            self.faults.begin()
+            self.loop.run_until(duration_us)
+            self.heal_and_check()
 
     def start(self) -> None:
         """Start all servers and clients."""

@@ -16,6 +16,7 @@ from tests.simulation.planted import (
     lost_majority,
     membership,
     messages,
+    multipart,
     past,
     permissions,
     proposals,
@@ -39,6 +40,7 @@ BUGS: Final[dict[str, type[BuggyServer]]] = {
         replies,
         features,
         folders,
+        multipart,
         proposals,
         client,
     )

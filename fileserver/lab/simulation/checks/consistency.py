@@ -27,19 +27,20 @@ import attrs
 
 from fileserver.lab.replies import Reply
 from fileserver.lab.simulation.checks.history import HistoryChecker, HistoryLimits
-from fileserver.lab.simulation.checks.model import NEVER_WAS, Applied, FilesModel, FileState, Outcome
+from fileserver.lab.simulation.checks.model import NEVER_WAS, Applied, FilesModel, FileState, Outcome, UploadState
 from fileserver.lab.simulation.checks.requests import (
     ANY_IDENTITY,
     CACHED,
     LOCK,
     FolderCommand,
     Request,
+    UploadCommand,
     Violation,
     bytes_in,
     in_one_piece,
     unescaped,
 )
-from fileserver.model.commands import Append, Cas, Command, Delete, Result, Touch, Write, name_in
+from fileserver.model.commands import Append, Cas, Command, Delete, RequestId, Result, Touch, Write, name_in
 from fileserver.model.contents import pieces_of
 from fileserver.model.errors import DENIED, TOO_LARGE, UPLOAD_LOST, Error
 from fileserver.model.files import Attributes, File, with_flags
@@ -84,6 +85,8 @@ class ConsistencyChecker:
         self.served = 0
         """The number of replies that tell an outcome."""
         self.changes_acknowledged = 0
+        self.upload_changes: dict[RequestId | None, Applied] = {}
+        """The commands for multipart uploads, which all have an identity."""
         self._results: dict[int, list[Outcome]] = {}
         self._state_hashes: dict[int, tuple[str, int]] = {}
         self._carried_out: dict[bytes, Applied] = {}
@@ -138,6 +141,8 @@ class ConsistencyChecker:
         """Check a server's store after an entry; ``history`` is the replica's checksum of its log."""
         if index == self.applied_index and store.version != self.model.version:
             raise Violation(f"entry {index}: version {store.version}, and it should be {self.model.version}")
+        if index == self.applied_index:
+            self._check_uploads(server_id, store)
         # The server's own hash doesn't cover every byte of every file.
         view = store.view()
         files = tuple(view.next_slice(store.files + 1))
@@ -145,6 +150,18 @@ class ConsistencyChecker:
         found = store.state_hash(history), hash((files, store.first_date_us))
         if self._state_hashes.setdefault(index, found) != found:
             raise Violation(f"entry {index}: server {server_id} is in another state than the others were")
+
+    def _check_uploads(self, server_id: int, store: Store) -> None:
+        found = {
+            (upload.name, upload.id): UploadState(
+                upload.deadline_us,
+                upload.revision,
+                {number: (part.revision, b"".join(pieces_of(part.content))) for number, part in upload.parts.items()},
+            )
+            for upload in store.multipart.copy()
+        }
+        if found != self.model.uploads:
+            raise Violation(f"server {server_id} has other multipart uploads than it should: {[*found]}")
 
     def forget_log(self) -> None:
         """Begin again without entries, since a majority has lost them. What clients have asked for stays known."""
@@ -154,6 +171,7 @@ class ConsistencyChecker:
         self.past = HistoryChecker(self.model, self._clock_bound_us, self._history_limits)
         self.past.limits_vary, self.past.last_old_version = earlier.limits_vary, earlier.last_old_version
         self._made.clear()
+        self.upload_changes.clear()
         self.applied_index = self.known_index = 0
         for known in (self._results, self._state_hashes, self._carried_out, self._others, self._denied, self._refused):
             known.clear()
@@ -186,6 +204,10 @@ class ConsistencyChecker:
         if applied.outcome == UPLOAD_LOST:
             raise Violation(f"a change was proposed without all pieces of its content: {applied}")
         if applied.is_repetition or name_in(commands[0]).startswith((LOCK, CACHED)):
+            return
+        if isinstance(commands[-1], UploadCommand):
+            if self.upload_changes.setdefault(proposal.once, applied) is not applied:
+                raise Violation(f"a change was made twice: {applied}")
             return
         if not proposal.is_transaction and not isinstance(commands[0], (Write, Cas, Append)):
             if isinstance(commands[0], Delete | Touch | FolderCommand):

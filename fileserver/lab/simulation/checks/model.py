@@ -11,17 +11,26 @@ from __future__ import annotations
 
 from bisect import bisect_right
 from collections import defaultdict
+from collections.abc import Mapping
 from io import BytesIO
 from typing import NamedTuple, TypeAlias
 
 import attrs
 
-from fileserver.lab.simulation.checks.requests import CACHED, Violation, attributes_in, bytes_in, unescaped
+from fileserver.lab.simulation.checks.requests import (
+    CACHED,
+    UploadCommand,
+    Violation,
+    attributes_in,
+    bytes_in,
+    unescaped,
+)
 from fileserver.lab.simulation.checks.users import UsersModel
 from fileserver.model import commands as c
 from fileserver.model.commands import ANY_VERSION, KEEP_EXPTIME, Aborted, Command, Proposal, name_in
 from fileserver.model.errors import (
     DENIED,
+    NO_UPLOAD,
     NOT_FOUND,
     OVER_QUOTA,
     TOO_LARGE,
@@ -96,6 +105,29 @@ class Step(NamedTuple):
     after: FileState
 
 
+@attrs.frozen(slots=True)
+class UploadState:
+    """An unfinished multipart upload."""
+
+    deadline_us: int = 0
+    revision: int = 0
+    parts: Mapping[int, tuple[int, bytes]] = attrs.Factory(dict)
+    """The revision and content of each, by number."""
+
+    @property
+    def size(self) -> int:
+        """The bytes of all parts."""
+        return sum(len(content) for _, content in self.parts.values())
+
+    def listed(self) -> list[tuple[int, int, int]]:
+        """Return the number, revision and size of each part."""
+        return [(number, revision, len(content)) for number, (revision, content) in sorted(self.parts.items())]
+
+
+Uploads: TypeAlias = Mapping[tuple[bytes, bytes], UploadState]
+"""By name and id. It is replaced, never changed."""
+ABANDONED_SECONDS = 4
+"""When simulated servers let a multipart upload expire. Real ones wait for longer than a run lasts."""
 CLIENT_REMEMBERED_US = 3_600_000_000
 NEVER_WAS = FileState(0, 0, b"", 0, 0)
 
@@ -135,6 +167,9 @@ class FilesModel:
         self.steps: defaultdict[bytes, list[Step]] = defaultdict(list)
         """All commands for each of memcached's keys, also the refused ones."""
         self.users = UsersModel()
+        self.uploads: Uploads = {}
+        self._past_uploads: list[tuple[int, Uploads]] = [(0, self.uploads)]
+        """What they were from each index on."""
         self.changes: dict[int, PastChange] = {}
         """By version."""
         self.replaced: dict[int, tuple[int, bytes]] = {}
@@ -156,6 +191,9 @@ class FilesModel:
     def advance(self, index: int, clock_us: int) -> None:
         """Advance the time, and let files expire. Time never goes back."""
         self.clock_us = max(self.clock_us, clock_us)
+        if any(upload.deadline_us <= self.clock_us for upload in self.uploads.values()):
+            self.uploads = {key: each for key, each in self.uploads.items() if each.deadline_us > self.clock_us}
+            self._past_uploads.append((index, self.uploads))
         if not self._expiring:
             return
         due = [name for name in self._expiring if self.past[name][-1].deadline_us <= self.clock_us]
@@ -170,7 +208,14 @@ class FilesModel:
         self._date_us = date_us or self._date_us  # A server that is behind may not know of the upgrade.
         if self._date_us and not self.first_date_us:
             self.first_date_us, self.first_date_index = self._date_us, index
-        return [self._execute(index, session, self._with_upload(session, each)) for each in proposals]
+        applied = [self._execute(index, session, self._with_upload(session, each)) for each in proposals]
+        if self.uploads is not self._past_uploads[-1][1]:
+            self._past_uploads.append((index, self.uploads))
+        return applied
+
+    def uploads_since(self, index: int) -> list[tuple[int, Uploads]]:
+        """Return the multipart uploads after an entry and after each later one that changed them, with its index."""
+        return self._past_uploads[bisect_right(self._past_uploads, index, key=lambda past: past[0]) - 1 :]
 
     def _with_upload(self, session: int, proposal: Proposal) -> Proposal:
         """Use up a proposal's upload, and replace it by its content if that is complete."""
@@ -208,7 +253,7 @@ class FilesModel:
         """Run all commands. Undo them if one is refused, or if they add to what exceeds a quota afterwards."""
         if proposal.upload is not None:
             return UPLOAD_LOST
-        version, expiring, self._undo = self.version, {*self._expiring}, {}
+        version, expiring, uploads, self._undo = self.version, {*self._expiring}, self.uploads, {}
         used = {prefix: self._used(prefix) for prefix in self._quotas}
         outcome: int | Error = 0
         position = 0
@@ -223,15 +268,16 @@ class FilesModel:
             if versions := range(version + 1, self.version + 1):
                 self.transactions.append(versions)
             return self.version if proposal.is_transaction else outcome
-        self.version, self._expiring = version, expiring
+        self.version, self._expiring, self.uploads = version, expiring, uploads
         for name, (states, last) in self._undo.items():
             self.past[name][states - 1 :] = [last]
             self.replaced.pop(last.version, None)
         return Aborted(outcome, position) if proposal.is_transaction else outcome
 
     def _used(self, prefix: bytes) -> tuple[int, int]:
-        """Return the bytes and the number of the files with a prefix."""
+        """Return the bytes and the number of the files and multipart uploads with a prefix."""
         sizes = [len(state.content) for name, state in self.present().items() if name.startswith(prefix)]
+        sizes += [upload.size for (name, _), upload in self.uploads.items() if name.startswith(prefix)]
         return sum(sizes), len(sizes)
 
     def _record(self, index: int, what: EventKind, name: bytes, new: FileState, written: bytes) -> int:
@@ -282,7 +328,11 @@ class FilesModel:
     def _run(self, index: int, session: int, command: Command) -> int | Error:
         if isinstance(command, _Change):
             return _refusal(command, self.past[command.name][-1]) or self._change_file(index, command)
+        if isinstance(command, UploadCommand):
+            return self._change_upload(index, command)
         match command:
+            case c.CheckPrefix():
+                return self._check_prefix(command)
             case c.Check():
                 return _refusal(command, self.past[command.name][-1]) or 0
             case c.Copy() | c.Rename():
@@ -353,6 +403,47 @@ class FilesModel:
         self._move(index, moves)
         return len(names)
 
+    def _check_prefix(self, command: c.CheckPrefix) -> int | Error:
+        names = self._names_with(command.name)
+        if command.has_files or not names:
+            return 0 if bool(names) == command.has_files else NOT_FOUND
+        # The error has the version of the first file. Those that the transaction has created come last.
+        created = [name for name, (_, before) in self._undo.items() if name in names and not before.version]
+        return WrongVersion(self.past[[*(name for name in names if name not in created), *created][0]][-1].version)
+
+    def _change_upload(self, index: int, command: UploadCommand) -> int | Error:
+        """Execute a command for a multipart upload. Simulated clients send only valid numbers, and no attributes."""
+        key = command.target if isinstance(command, c.CopyPart) else command.name, command.upload
+        old, others = self.uploads.get(key), {other: each for other, each in self.uploads.items() if other != key}
+        if isinstance(command, c.BeginUpload):
+            self.uploads = {**others, key: UploadState(self._deadline(ABANDONED_SECONDS))}
+            return Invalid(Reason.UPLOAD_EXISTS) if old else 0
+        if old is None:
+            return NO_UPLOAD
+        self.uploads, content = others, bytes_in(command)
+        match command:
+            case c.AbortUpload():
+                return 0
+            case c.CompleteUpload():
+                parts = [old.parts.get(int(number)) for number in content.split()]
+                if not all(part and part[0] <= command.revision for part in parts):
+                    return Invalid(Reason.PART_CHANGED)
+                content = b"".join(part[1] for part in parts if part)
+                new = FileState(0, 0, content, 0, 0, modified_us=self._date_us)
+                if len(content) > command.size_max:
+                    return TOO_LARGE
+                return self._record(index, EventKind.WRITE, command.name, new, content)
+            case c.CopyPart():
+                if error := _refusal(c.Check(command.name, command.if_version), self.past[command.name][-1]):
+                    return error
+                content = self.past[command.name][-1].content[command.start :][: command.length]
+        revision = old.revision + 1
+        upload = UploadState(
+            self._deadline(ABANDONED_SECONDS), revision, {**old.parts, command.number: (revision, content)}
+        )
+        self.uploads = {**others, key: upload}
+        return TOO_LARGE if upload.size > 2 * command.size_max else revision
+
     def _names_with(self, prefix: bytes) -> list[bytes]:
         return sorted(name for name, past in self.past.items() if name.startswith(prefix) and past[-1].version)
 
@@ -400,9 +491,9 @@ def _written_by(command: Command) -> tuple[bytes, ...]:
     """Return the names and prefixes that a command needs permission to write."""
     if isinstance(command, (c.Rename, c.RenameAll)):
         return command.name, command.target
-    if isinstance(command, c.Copy):
+    if isinstance(command, c.Copy | c.CopyPart):
         return (command.target,)
-    return (command.name,) if isinstance(command, _Change | c.DeleteAll) else ()
+    return (command.name,) if isinstance(command, _Change | c.DeleteAll | UploadCommand) else ()
 
 
 def _refusal(command: _Change | c.Check, old: FileState) -> Error | None:

@@ -9,9 +9,15 @@ from typing import TypeAlias
 import attrs
 
 from fileserver.model.commands import (
+    AbortUpload,
+    BeginUpload,
+    CheckPrefix,
     Command,
+    CompleteUpload,
     Copy,
+    CopyPart,
     DeleteAll,
+    PutPart,
     Rename,
     RenameAll,
     RequestId,
@@ -33,6 +39,7 @@ ANY_IDENTITY = RequestId(b"", 0)
 _ESCAPE = re.compile(rb"%([01][0-9A-F]|20|7F|25(?=(?:25)*(?:[01][0-9A-F]|20|7F)))")
 
 FolderCommand: TypeAlias = Copy | Rename | RenameAll | DeleteAll
+UploadCommand: TypeAlias = BeginUpload | PutPart | CopyPart | CompleteUpload | AbortUpload
 Operation: TypeAlias = (
     TransactionCommand | tuple[TransactionCommand, ...] | Read | Stat | Info | ListFiles | Log | ReadEntry
 )
@@ -99,7 +106,10 @@ def attributes_in(command: Command) -> Attributes:
 
 def needs_upgrade(commands: Iterable[Command]) -> bool:
     """Return whether cluster version 1 must refuse these changes."""
-    return any(isinstance(each, FolderCommand) or attributes_in(each) or len(name_in(each)) > 250 for each in commands)
+    return any(
+        isinstance(each, FolderCommand | CheckPrefix) or attributes_in(each) or len(name_in(each)) > 250
+        for each in commands
+    )
 
 
 def in_one_piece(command: Command) -> Command:

@@ -13,6 +13,7 @@ from fileserver.model.commands import (
     KEEP_EXPTIME,
     Append,
     Cas,
+    CheckPrefix,
     Copy,
     Delete,
     DeleteAll,
@@ -71,13 +72,13 @@ class RequestSource:
         """Take another name for numbered changes, as the cluster has forgotten the one of this request."""
         assert request.once is not None, "only numbered changes depend on it"
         place = next(place for place, last in self._identities.items() if last.client == request.once.client)
-        self._identities[place] = request.once = RequestId(request.once.client + b"+", 1)
+        self._identities[place] = request.once = RequestId(_successor(request.once.client), 1)
 
     def abandon(self, request: Request) -> None:
         """Take another name for later changes, as the number of this request may or may not be used up."""
         for place, last in self._identities.items():
             if last == request.once:
-                self._identities[place] = RequestId(last.client + b"+", 0)
+                self._identities[place] = RequestId(_successor(last.client), 0)
 
     def next_requests(self) -> list[Request]:
         """Return one request, or several that are sent in a row."""
@@ -108,7 +109,9 @@ class RequestSource:
         if rng.random() < load.transactions:  # The write makes its content unique.
             kinds = rng.choices((Write, Cas, Append, Delete), (5, 2, 2, 1), k=rng.randint(1, 3))
             first, *others = (self._change(kind, self._any_name()) for kind in (Write, *kinds))
-            return first, *(self._folder_command() if self._uses_folders() else each for each in others)
+            others_or_folders = [self._folder_command() if self._uses_folders() else each for each in others]
+            checks = [CheckPrefix(self._any_prefix(), rng.random() < 0.6)] if self._uses_folders() else []
+            return first, *others_or_folders, *checks
         if self._uses_folders():
             query = rng.choice(
                 (Info(self._any_name()), ListFiles(self._any_prefix(), with_details=True, with_folders=True))
@@ -194,6 +197,12 @@ class RequestSource:
             last = rng.choice((0, version, version + rng.randrange(10)))
             return Log(prefix=rng.choice((b"", b"file-", name)), first=rng.choice((0, version)), last=last)
         return Read(name, version) if kind is Read else ReadEntry(version)
+
+
+def _successor(client: bytes) -> bytes:
+    """Return the next name of a client. It must stay within the limit for names, however often it changes."""
+    first, _, count = client.partition(b"+")
+    return b"%b+%d" % (first, int(count or 0) + 1)
 
 
 def _noise(size_bytes: int) -> bytes:

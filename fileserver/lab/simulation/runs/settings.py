@@ -224,6 +224,7 @@ SETTINGS: Mapping[str, Setting] = {
         Setting("lockers", _Part.LOAD, "lockers", _Whole(0, 1_000)),
         Setting("memcached", _Part.LOAD, "memcached", _Whole(0, 1_000)),
         Setting("careless", _Part.LOAD, "careless", _Whole(0, 1_000)),
+        Setting("uploaders", _Part.LOAD, "uploaders", _Whole(0, 1_000)),
         Setting("verifiers", _Part.LOAD, "verifiers", _Whole(0, 1_000)),
     )
 }
@@ -241,7 +242,7 @@ def draw(seed: int) -> Scenario:
     options = attrs.evolve(options, old_servers=rng.choice((0.0, 0.0, 0.5, 1.0)))
     load = attrs.evolve(load, greedy=rng.choice((0.0, 0.0, 0.03)))
     load = attrs.evolve(load, programs=rng.choice((0, 0, 0, 1)), followers=rng.choice((0, 0, 0, 2)))
-    load = attrs.evolve(load, folders=rng.choice((0.0, 0.1, 0.4)))
+    load = attrs.evolve(load, folders=rng.choice((0.0, 0.1, 0.4)), uploaders=rng.choice((0, 0, 2)))
     for kind, share in MORE_FAULTS.items():
         if Random(f"{kind.value} {seed}").random() < share:
             options = attrs.evolve(options, faults=(*options.faults, kind))

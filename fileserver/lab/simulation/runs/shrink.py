@@ -35,6 +35,7 @@ CALM: Mapping[str, Value] = {
     "memcached": 0,
     "careless": 0,
     "verifiers": 0,
+    "uploaders": 0,
     "old-servers": 0.0,
     "files": 1,
     "snapshot-log-bytes": 64 << 20,
