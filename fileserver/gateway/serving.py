@@ -9,6 +9,7 @@ import os
 import signal
 import socket
 from collections.abc import Callable
+from contextlib import suppress
 from functools import partial
 from pathlib import Path
 from typing import Final
@@ -38,12 +39,13 @@ _LISTENERS_MAX: Final = 64
 
 async def serve(server_id: int, channel: socket.socket) -> None:
     """Tell the server process that this one is ready, get the listening sockets from it, and serve."""
-    channel.sendall(b"\n")
-    received, descriptors, *_ = socket.recv_fds(channel, 1, _LISTENERS_MAX)
-    if not received:
+    try:
+        channel.sendall(b"\n")
+        _, descriptors, *_ = socket.recv_fds(channel, 1, _LISTENERS_MAX)
+        reader, writer = await asyncio.open_unix_connection(sock=channel, limit=_ANSWER_BYTES_MAX)
+        text, directory, certificates, ports = json.loads(await reader.readuntil(b"\n"))
+    except (ConnectionError, asyncio.IncompleteReadError):
         return  # The server process has ended.
-    reader, writer = await asyncio.open_unix_connection(sock=channel, limit=_ANSWER_BYTES_MAX)
-    text, directory, certificates, ports = json.loads(await reader.readline())
     listeners: dict[str, list[socket.socket]] = {"http": [], "s3": []}
     for port, descriptor in zip(ports, descriptors, strict=True):
         listeners[port].append(socket.socket(fileno=descriptor))
@@ -64,7 +66,8 @@ async def serve(server_id: int, channel: socket.socket) -> None:
     server = make_server(metrics.counting(app), limits, make)
 
     async def follow_server() -> None:
-        await probes.receive()
+        with suppress(ConnectionError):  # It was killed before it had read everything.
+            await probes.receive()
         os._exit(0)  # The server process has ended.
 
     async def send_heartbeats() -> None:
