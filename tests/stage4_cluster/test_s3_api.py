@@ -276,6 +276,13 @@ def test_one_of_many_conditional_changes_wins(bucket):
         assert winners(lambda _, **more: bucket.delete_object(Key="k", **more), IfMatch=etag) == 1
 
 
+def test_a_document_with_too_many_elements_is_refused(cluster, bucket):
+    bucket.put("key")
+    document = b"<Delete><Object><Key>key</Key></Object>%b</Delete>" % (b"<a/>" * 300_000)
+    status, _, body = raw(cluster, "POST", f"/{bucket.name}?delete", body=document)
+    assert (status, b"MalformedXML" in body, bucket.keys()) == (400, True, ["key"])
+
+
 def test_deleting_many(bucket):
     etags = {key: bucket.put(key, b"x") for key in ("a", "b", " c&", "d")}
     objects = [{"Key": "a", "ETag": etags["a"]}, {"Key": "b", "ETag": '"other"'}, {"Key": " c&", "VersionId": "null"}]

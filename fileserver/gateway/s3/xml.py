@@ -11,6 +11,8 @@ _NAMESPACE: Final = "http://s3.amazonaws.com/doc/2006-03-01/"
 _DECLARATION: Final = '<?xml version="1.0" encoding="UTF-8"?>\n'
 _SPECIAL: Final = re.compile('[&<>"\x00-\x1f\x7f\x85\u2028\ufffe\uffff]')
 _ENTITIES: Final = {"&": "&amp;", "<": "&lt;", ">": "&gt;", '"': "&quot;"}
+_TAGS_MAX: Final = 200_000
+"""Enough for 10,000 parts. An element takes far more memory and time than its text does."""
 
 
 def field(name: str, value: str | int | None) -> str:
@@ -39,7 +41,10 @@ def document(name: str, *children: str, has_namespace: bool = True) -> bytes:
 
 def parse(body: bytes, root: str) -> Element:
     """Return the root of a document, without namespaces. Raises ValueError, also if it declares entities."""
+    if body.count(b"<") > _TAGS_MAX:
+        raise ValueError(f"it has more than {_TAGS_MAX} tags")
     builder, parser = TreeBuilder(), expat.ParserCreate(namespace_separator=" ")
+    parser.buffer_text = True
     parser.StartDoctypeDeclHandler = _refuse_doctype
     parser.StartElementHandler = lambda name, _: builder.start(name.rpartition(" ")[2], {})
     parser.EndElementHandler = lambda name: builder.end(name.rpartition(" ")[2])
