@@ -451,3 +451,13 @@ def test_permissions_and_quotas():
         assert answer["Deleted"] == [{"Key": "anna/k"}]
         assert [each["Code"] for each in answer["Errors"]] == ["AccessDenied"] * 2
         assert anna.keys() == ["public/k"]
+
+
+def test_a_server_that_does_not_forward_redirects_to_the_leader():
+    with testing.cluster(2, forward=False, election_timeout_ms=[2500, 3000]) as cluster:
+        follower, leader = sorted((1, 2), key=cluster.leader().__eq__)
+        with closing(s3_client(cluster, server_id=follower)) as s3, pytest.raises(ClientError) as refusal:
+            s3.get_object(Bucket="bucket", Key="a b")
+        assert refusal.value.response["Error"]["Code"] == "TemporaryRedirect"
+        headers = refusal.value.response["ResponseMetadata"]["HTTPHeaders"]
+        assert headers["location"] == f"http://{cluster.address(leader, 's3')}/bucket/a%20b"

@@ -10,10 +10,12 @@ from fileserver.client.errors import ClientError, DeniedError
 from fileserver.config import ClusterConfig
 from fileserver.gateway.line_client import Connect
 from fileserver.gateway.s3.authentication import Authenticator
+from fileserver.gateway.s3.buckets import REGION
 from fileserver.gateway.s3.call import Location, S3Call, decoded
 from fileserver.gateway.s3.errors import S3Error, error_response, new_request_id, translated
 from fileserver.gateway.s3.messages import Application, Request, Response
 from fileserver.gateway.s3.routing import handler_for
+from fileserver.gateway.s3.sessions import RedirectedError
 from fileserver.model.errors import Reason
 
 _logger: Final = logging.getLogger(__name__)
@@ -53,6 +55,8 @@ def make_application(config: ClusterConfig, connect: Connect) -> Application:
             response = await execute_with_current_rights(request)
         except S3Error as error:
             return error_response(error, request.raw_path)
+        except RedirectedError as error:
+            return error_response(_redirect(error, request, config), request.raw_path)
         except ClientError as error:
             return error_response(translated(error), request.raw_path)
         except Exception:
@@ -63,6 +67,20 @@ def make_application(config: ClusterConfig, connect: Connect) -> Application:
         return response
 
     return application
+
+
+def _redirect(error: RedirectedError, request: Request, config: ClusterConfig) -> S3Error:
+    """Return the answer that sends a client to the leader's S3 port, if that is known."""
+    endpoint = next((each.s3 for each in config.servers if each.client == error.leader), None)
+    if endpoint is None:
+        return translated(error)
+    target = (request.raw_path + b"?" * bool(request.raw_query) + request.raw_query).decode("latin-1")
+    headers = {
+        "Location": f"{'https' if request.is_encrypted else 'http'}://{endpoint}{target}",
+        "x-amz-bucket-region": REGION,  # Without it, boto3 asks for the region in an endless loop.
+    }
+    why = f'Send requests to the leader at {endpoint}, or configure the servers with "forward": true.'
+    return S3Error("TemporaryRedirect", why, headers, Endpoint=str(endpoint))
 
 
 class _RecordedBody:

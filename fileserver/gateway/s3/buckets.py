@@ -18,7 +18,7 @@ from fileserver.model.commands import Cas, CheckPrefix, Delete
 from fileserver.model.names import name_of
 from fileserver.model.queries import ListFiles
 
-_REGION: Final = "us-east-1"
+REGION: Final = "us-east-1"
 _BUCKETS_MAX: Final = 10_000
 _is_bucket_name: Final = re.compile(r"(?!.*(\.\.|\.-|-\.))(?!(\d+\.){3}\d+$)[a-z0-9][a-z0-9.-]{1,61}[a-z0-9]").fullmatch
 _GRANTEE: Final = '<Grantee xmlns:xsi="http://www.w3.org/2001/XMLSchema-instance" xsi:type="CanonicalUser">'
@@ -69,7 +69,7 @@ async def create_bucket(call: S3Call) -> Response:
     try:
         await call.commit(Cas(target.marker, b"", 0))
     except VersionError:
-        if region is not None and region.text != _REGION:
+        if region is not None and region.text != REGION:
             raise S3Error("BucketAlreadyOwnedByYou", "The bucket exists already.", BucketName=target.bucket) from None
     return Response(200, {"Location": f"/{target.bucket}"})
 
@@ -77,7 +77,7 @@ async def create_bucket(call: S3Call) -> Response:
 async def head_bucket(call: S3Call) -> Response:
     """Answer HeadBucket."""
     await call.require_bucket(call.target)
-    return Response(200, {"x-amz-bucket-region": _REGION})
+    return Response(200, {"x-amz-bucket-region": REGION})
 
 
 async def delete_bucket(call: S3Call) -> Response:

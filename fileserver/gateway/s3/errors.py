@@ -13,6 +13,7 @@ from fileserver.gateway.s3.messages import Response
 from fileserver.model.errors import Reason
 
 _CODES: Final = {
+    307: "TemporaryRedirect",
     400: """AuthorizationHeaderMalformed AuthorizationQueryParametersError BadDigest EntityTooLarge EntityTooSmall
         IncompleteBody InvalidArgument InvalidBucketName InvalidDigest InvalidPart InvalidPartOrder InvalidRequest
         InvalidStorageClass InvalidURI KeyTooLongError MalformedTrailerError MalformedXML MaxMessageLengthExceeded

@@ -10,11 +10,11 @@ from typing import Final, NamedTuple
 from fileserver.client.core.call import Call
 from fileserver.client.core.connection import Connection
 from fileserver.client.core.driver import Channel
-from fileserver.client.core.failures import NoConnectionError
+from fileserver.client.core.failures import AttemptError, NoConnectionError
 from fileserver.client.core.messages import Reply
 from fileserver.client.core.pipelining import PipeliningSession
 from fileserver.client.core.retries import Retries
-from fileserver.client.errors import BadRequestError, OutcomeUnknownError
+from fileserver.client.errors import BadRequestError, NotAppliedError, OutcomeUnknownError
 from fileserver.config import Address
 from fileserver.gateway.asyncio_driver import AsyncioDriver
 from fileserver.gateway.line_client import Connect, Requester
@@ -28,6 +28,14 @@ _IDLE_SECONDS: Final = 10.0
 _SESSIONS_MAX: Final = 64
 _is_counted: Final = ContextVar("is_counted", default=False)
 """Whether the S3 request that this task handles has been counted against its user's limit."""
+
+
+class RedirectedError(NotAppliedError):
+    """This server doesn't lead, and is configured not to forward requests."""
+
+    def __init__(self, leader: Address) -> None:
+        super().__init__(f"this server doesn't forward requests, and the leader has the client address {leader}")
+        self.leader: Final = leader
 
 
 class Identity(NamedTuple):
@@ -80,6 +88,15 @@ class _PrivateSession(PipeliningSession):
         await super().attempt(calls, retries)
         if self.is_retired:
             self._close_idle()
+
+    async def _pause_after(self, failure: AttemptError, retries: Retries) -> None:
+        """Give up at a redirect, since private connections lead only to this server."""
+        if failure.redirect is None:
+            await super()._pause_after(failure, retries)
+        elif retries.maybe_applied:
+            raise OutcomeUnknownError("the change got no reply, and this server no longer leads")
+        else:
+            raise RedirectedError(failure.redirect)
 
 
 class _SenderSession(_PrivateSession):
