@@ -86,8 +86,8 @@ SCENARIOS = {
     ),
 }
 """By the page, and a piece of text that only one of its blocks has."""
-ELSEWHERE = ("memcached.md", "FailoverCache")
-"""``memcached/test_memcached_examples.py`` runs this one in Django."""
+ELSEWHERE = [("memcached.md", "FailoverCache"), ("s3.md", "import boto3")]
+"""``memcached/test_memcached_examples.py`` and ``test_s3_recipes.py`` run these."""
 EXAMPLES = [
     (page.name, textwrap.dedent(match[3]))
     for page in (ROOT / "README.md", *sorted((ROOT / "docs").rglob("*.md")))
@@ -121,7 +121,7 @@ def shared_cluster():
 @pytest.mark.quintet(tls=True)
 @pytest.mark.parametrize(
     ("page", "code"),
-    [each for each in EXAMPLES if not matches(ELSEWHERE, *each)],
+    [each for each in EXAMPLES if not any(matches(key, *each) for key in ELSEWHERE)],
     ids=lambda value: value if value.endswith(".md") else "",
 )
 def test_example(page, code, request, tmp_path):
@@ -148,7 +148,7 @@ def test_example(page, code, request, tmp_path):
         assert {name: client.read(name).content.decode() for name in scenario.after} == scenario.after
 
 
-@pytest.mark.parametrize("key", [*SCENARIOS, ELSEWHERE], ids=" ".join)
+@pytest.mark.parametrize("key", [*SCENARIOS, *ELSEWHERE], ids=" ".join)
 def test_each_scenario_has_one_example(key):
     assert sum(matches(key, *each) for each in EXAMPLES) == 1
 
