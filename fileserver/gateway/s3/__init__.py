@@ -1,1 +1,9 @@
-"""Amazon's S3 API over the cluster's files: the key ``k`` in the bucket ``b`` is the file ``b/k``."""
+"""Amazon's S3 API over the cluster's files: the key ``k`` in the bucket ``b`` is the file ``b/k``.
+
+Start reading at :mod:`~fileserver.gateway.s3.app`.
+
+* ``port``, ``connection``, ``guard``, ``messages``: serve HTTP
+* ``authentication``, ``signatures``, ``sessions``: find out who sends a request, and act as that user
+* ``payload``, ``aws_chunked``, ``integrity``, ``checksums``: receive and verify bodies
+* ``api``: the operations, with ``errors`` and ``xml`` for their responses
+"""

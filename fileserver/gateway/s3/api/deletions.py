@@ -12,8 +12,8 @@ import attrs
 
 from fileserver.client.errors import ClientError, DeniedError, NoSuchFileError, VersionError
 from fileserver.gateway.s3 import xml
-from fileserver.gateway.s3.call import Location, S3Call, check_version_id, number, xml_response
-from fileserver.gateway.s3.conditions import Conditions, attempts, failed, required_date
+from fileserver.gateway.s3.api.call import Location, S3Call, check_version_id, number, xml_response
+from fileserver.gateway.s3.api.conditions import Conditions, attempts, failed, required_date
 from fileserver.gateway.s3.errors import S3Error, translated
 from fileserver.gateway.s3.messages import Response
 from fileserver.model.commands import ANY_VERSION, Check, Delete, Proposal

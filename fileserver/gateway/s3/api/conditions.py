@@ -11,9 +11,9 @@ from typing import Final, TypeAlias, TypeVar
 import attrs
 
 from fileserver.client.errors import NoSuchFileError, VersionError
-from fileserver.gateway.s3.call import Location, S3Call, check_version_id, decoded, invalid_argument
+from fileserver.gateway.s3.api.call import Location, S3Call, check_version_id, decoded, invalid_argument
+from fileserver.gateway.s3.api.metadata import etag_of
 from fileserver.gateway.s3.errors import S3Error
-from fileserver.gateway.s3.metadata import etag_of
 from fileserver.model.commands import Check, CheckPrefix
 from fileserver.model.files import MICROSECONDS, File
 

@@ -13,9 +13,9 @@ from fileserver.client.core.connection import Connection
 from fileserver.client.core.messages import Reply, expect
 from fileserver.client.errors import GoneError, NoSuchFileError
 from fileserver.gateway import content_types
-from fileserver.gateway.s3 import metadata
-from fileserver.gateway.s3.call import S3Call, number
-from fileserver.gateway.s3.conditions import Conditions, attempts, parse_date
+from fileserver.gateway.s3.api import metadata
+from fileserver.gateway.s3.api.call import S3Call, number
+from fileserver.gateway.s3.api.conditions import Conditions, attempts, parse_date
 from fileserver.gateway.s3.errors import S3Error
 from fileserver.gateway.s3.messages import Response
 from fileserver.model.answers import Excerpt

@@ -15,8 +15,8 @@ from fileserver.gateway.s3 import (
     multipart_listings,
     objects,
 )
-from fileserver.gateway.s3.call import S3Call, check_version_id
-from fileserver.gateway.s3.conditions import COPY_SOURCE
+from fileserver.gateway.s3.api.call import S3Call, check_version_id
+from fileserver.gateway.s3.api.conditions import COPY_SOURCE
 from fileserver.gateway.s3.errors import S3Error
 from fileserver.gateway.s3.messages import Response
 
