@@ -24,7 +24,7 @@ T = TypeVar("T")
 CONFIRM_SECONDS = 1.0
 """How often a mirror asks whether it is up to date."""
 _POLL_PAUSE_FACTOR: Final = 4
-"""Without a history all files are loaded again and again. The pause is at least so many times as long as that takes."""
+"""Without a history all files are loaded again and again. The pause is at least this multiple of the loading time."""
 _RETRY_SECONDS_MAX: Final = 10.0
 _CLOSING_SECONDS: Final = 1.0
 """How long to wait for a thread that is still looking for a server. It ends by itself afterwards."""

@@ -153,7 +153,7 @@ class User:
     requests_per_second: int = 0
     """How many this user may send through each server; 0 for any number."""
     key_credential: int = 0
-    """That of the key; 0 if there is none."""
+    """The key's credential; 0 without a key."""
     key: bytes = attrs.field(default=b"", repr=False)
     """The secret key for S3."""
 

@@ -1,4 +1,4 @@
-"""A request on its way through the core, with its outcome."""
+"""A request in flight, with its outcome."""
 
 from __future__ import annotations
 

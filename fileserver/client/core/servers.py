@@ -28,7 +28,7 @@ class Servers:
 
     def __init__(self, driver: Driver, addresses: Sequence[Address], auth: Auth | None = None) -> None:
         self.addresses = tuple(addresses)
-        """Those that were given, and then those that were learned."""
+        """The given addresses, followed by the learned ones."""
         self._driver: Final = driver
         self._auth: Final = auth
         self._given: Final = self.addresses

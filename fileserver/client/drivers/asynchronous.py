@@ -27,7 +27,7 @@ from fileserver.config import Address
 
 T = TypeVar("T")
 _OPERATIONS_PER_TURN: Final = 16
-"""After so many operations on a socket that didn't have to wait, other tasks get a turn."""
+"""After this number of operations on a socket that didn't have to wait, other tasks get a turn."""
 _BLOCKED_SECONDS = 1.0
 """How long a cancellation waits for a call in a thread, which uses the caller's file. A pipe may block forever."""
 _POLL_SECONDS: Final = 0.002

@@ -93,7 +93,7 @@ class Authenticator:
 
     async def _verify_afresh(self, request: Request) -> Sender:
         name = _claimed_user(request)
-        await self._look_up(name or ANYONE)  # Who has no key, but the answer tells whether there are users.
+        await self._look_up(name or ANYONE)  # It has no key, but the answer tells whether there are users.
         try:
             return self._verify(request)
         except S3Error:

@@ -46,9 +46,9 @@ class Shared:
     limits: ConnectionLimits
     counts: RequestCounts
     connections: set[Connection] = attrs.field(factory=set)
-    """Those that are open, or whose last request is still being executed."""
+    """The connections that are open, or whose last request is still being executed."""
     waiting: dict[Connection, None] = attrs.field(factory=dict)
-    """Those that wait for a request, the longest first."""
+    """The connections that wait for a request, oldest first."""
 
 
 @attrs.define(eq=False, weakref_slot=False)
@@ -86,7 +86,7 @@ class Connection(asyncio.Protocol):
         self._fields: list[tuple[bytes, bytes]] = []
         self._body = _Body(is_complete=True)  # That of the newest request.
         self._requests: Final[deque[tuple[Request, _Body, str]]] = deque()
-        """Those that haven't been answered, each with the ``Connection`` header of its response."""
+        """The unanswered requests, each with the ``Connection`` header of its response."""
         self._failure: S3Error | None = None  # Why nothing more is parsed.
 
         self._has_eof = False
