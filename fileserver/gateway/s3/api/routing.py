@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 from typing import Final, NamedTuple, TypeAlias
 
-from fileserver.gateway.s3 import (
+from fileserver.gateway.s3.api import (
     buckets,
     conditions,
     deletions,
