@@ -40,6 +40,7 @@ QUICK = (
 COVERED = (
     "tests/stage1_fileserver/service/test_dumps.py",
     "tests/stage1_fileserver/service/test_folders.py",
+    "tests/stage1_fileserver/service/test_multipart.py",
     "tests/stage1_fileserver/service/test_past_changes.py",
     "tests/stage1_fileserver/service/test_permissions.py",
     "tests/stage1_fileserver/frontends/test_transactions.py",
