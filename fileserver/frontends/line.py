@@ -55,6 +55,7 @@ from fileserver.protocol.requests import (
     Quit,
     ReportSignature,
     Request,
+    Trailer,
     Unwatch,
 )
 from fileserver.service.scheduler import QUERY_COST
@@ -178,7 +179,7 @@ class LineConversation(Conversation[Request]):
             case Begin():
                 self._transaction = Transaction(self._service.upload_memory, self._max_file_bytes)
                 self._reply_at_once(OK)
-            case Commit() | Abort() | Proposal():  # The proposal is a check.
+            case Commit() | Abort() | Trailer() | Proposal():  # The proposal is a check.
                 self._reply_at_once(_NO_TRANSACTION)
             case Unwatch():
                 self._reply_at_once(_NOT_WATCHING if self._watch is None else OK)
@@ -223,29 +224,35 @@ class LineConversation(Conversation[Request]):
         service, requests = self._service, self._requests
         is_restricted = service.is_restricted or self._follows_timeout
         group: list[Proposal] = []
+        owed: list[bytes] = []
         start = 0
-        while start < len(requests) and (proposal := self._transaction_at(start)) is not None:
+        while start < len(requests) and (found := self._transaction_at(start)) is not None:
+            proposal, queued = found
             budget -= cost_of(proposal)
             if (group and budget < 0) or (is_restricted and self._refusal(proposal)):
                 break
             group.append(proposal)
-            start += len(proposal.commands) + 2
+            owed.append(OK + QUEUED * queued)
+            start += queued + 2
         if group:
             del requests[:start]
-            self._owed = [OK + QUEUED * len(each.commands) for each in group]
+            self._owed = owed
             self._in_flight = len(group)
             service.propose(self, group)
         return bool(group)
 
-    def _transaction_at(self, start: int) -> Proposal | None:
-        """Return the transaction that begins at this waiting request; None if there is no complete and valid one."""
+    def _transaction_at(self, start: int) -> tuple[Proposal, int] | None:
+        """Return the transaction that begins at this waiting request, and how many requests it queues.
+
+        Return None if there is no complete and valid one.
+        """
         if type(self._requests[start]) is not Begin:
             return None
         with closing(Transaction(self._service.upload_memory, self._max_file_bytes)) as transaction:
-            for request in islice(self._requests, start + 1, None):
+            for queued, request in enumerate(islice(self._requests, start + 1, None)):
                 if type(request) is Commit:
                     proposal = transaction.commit(request.once)
-                    return proposal if isinstance(proposal, Proposal) else None
+                    return (proposal, queued) if isinstance(proposal, Proposal) else None
                 if transaction.add(request) is not None:
                     break
         return None

@@ -4,17 +4,30 @@ from __future__ import annotations
 
 from typing import Final
 
-from fileserver.model.commands import TRANSACTION_COMMANDS_MAX, Command, Proposal, RequestId, TransactionCommand, Write
+from fileserver.model.commands import (
+    TRANSACTION_COMMANDS_MAX,
+    Cas,
+    Command,
+    Proposal,
+    PutPart,
+    RequestId,
+    TransactionCommand,
+    Write,
+)
+from fileserver.model.contents import bytes_of
 from fileserver.model.errors import Busy, Error, Reason, invalid
 from fileserver.model.files import flags_of
 from fileserver.model.queries import AdminQuery
-from fileserver.protocol.requests import BadRequest, Request
+from fileserver.model.values import replace
+from fileserver.protocol.details import attributes_of, parse_attributes
+from fileserver.protocol.requests import BadRequest, Request, Trailer
 from fileserver.service.metadata import metadata_bytes_in
 from fileserver.service.upload_memory import UploadMemory
 
 METADATA_BYTES_MAX: Final = 16 << 20
 """Names and attributes can't be uploaded in pieces. This is enough for the longest ones in every request."""
 _NOT_ALLOWED: Final = "only changes of files and checks can be part of a transaction; end it by commit or abort"
+_TOO_MANY_ATTRIBUTES: Final = "the transaction has too many attributes; split it"
 _MEMORY_FULL: Final = Busy(Reason.UPLOAD_MEMORY_FULL, retry_seconds=5)
 
 
@@ -41,6 +54,8 @@ class Transaction:
         """
         if isinstance(request, BadRequest):
             return self._refuse(request.why)
+        if isinstance(request, Trailer):
+            return self._add_trailer(request)
         if not isinstance(request, Proposal):
             return self._refuse(_NOT_ALLOWED) if isinstance(request, AdminQuery) else invalid(_NOT_ALLOWED)
         (command,), size = request.commands, request.content_bytes
@@ -56,7 +71,7 @@ class Transaction:
             return self._refuse(f"the contents of a transaction have at most {self._max_bytes} bytes")
         metadata_bytes = metadata_bytes_in(command)
         if self._metadata_bytes + metadata_bytes > METADATA_BYTES_MAX:
-            return self._refuse("the transaction has too many attributes; split it")
+            return self._refuse(_TOO_MANY_ATTRIBUTES)
         size += metadata_bytes
         if size and not self._memory.has_room(self.size_bytes):
             self._error = self._error or _MEMORY_FULL
@@ -66,6 +81,22 @@ class Transaction:
         self._metadata_bytes += metadata_bytes
         self._memory.take(size)
         return None
+
+    def _add_trailer(self, trailer: Trailer) -> Error | None:
+        for position in reversed(range(len(self._commands))):
+            command = self._commands[position]
+            if isinstance(command, Write | Cas | PutPart):
+                try:
+                    attributes = attributes_of(dict(command.attributes + parse_attributes(bytes_of(trailer.content))))
+                except ValueError as error:
+                    return self._refuse(str(error))
+                self._commands[position] = amended = replace(command, attributes=attributes)
+                size = metadata_bytes_in(amended) - metadata_bytes_in(command)
+                self.size_bytes += size
+                self._metadata_bytes += size
+                self._memory.take(size)
+                return self._refuse(_TOO_MANY_ATTRIBUTES) if self._metadata_bytes > METADATA_BYTES_MAX else None
+        return self._refuse("trailer must follow write, cas or upload-part")
 
     def _refuse(self, why: str) -> Error:
         if self._error in (None, _MEMORY_FULL):  # Trying again wouldn't help.

@@ -403,12 +403,12 @@ TransactionCommand: TypeAlias = (
     | RenameAll
     | DeleteAll
     | BeginUpload
+    | PutPart
     | CompleteUpload
 )
 """The commands that clients can combine in a transaction."""
 Command: TypeAlias = (
     TransactionCommand
-    | PutPart
     | CopyPart
     | AbortUpload
     | Extend

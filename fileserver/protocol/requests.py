@@ -31,6 +31,14 @@ class Abort:
 
 
 @value
+class Trailer:
+    """Add attributes to the transaction's last write, cas or part, such as checksums of content that was streamed."""
+
+    content: Content
+    """A JSON object, as :func:`fileserver.protocol.details.encode_attributes` returns it."""
+
+
+@value
 class Introduce:
     """Record the following changes under this name."""
 
@@ -91,5 +99,5 @@ class BadRequest:
     """True if the server can't tell where the request ends, so that the connection has to be closed."""
 
 
-Control: TypeAlias = Begin | Commit | Abort | Introduce | ActAs | ReportSignature | Unwatch | Help | Quit
+Control: TypeAlias = Begin | Commit | Abort | Trailer | Introduce | ActAs | ReportSignature | Unwatch | Help | Quit
 Request: TypeAlias = Proposal | Query | Control | BadRequest

@@ -148,6 +148,7 @@ def grammar(server: Mapping[str, Any]) -> Grammar:
         "attributes {numbytes}\r\n{attributes_content}\r\nwrite a/1 1\r\nx\r\ninfo a/1\r\ndir a/\r\nexport a/1\r\n",
         "attributes {numbytes}\r\n{attributes_content}\r\nonce {client} {number} copy a/1 a/2\r\nfetch a/2 0 1\r\n",
         "attributes {numbytes} {date}\r\n{attributes_content}\r\nimport-file a/dated 1 1\r\nx\r\n",
+        "begin\r\nwrite a/1 1\r\nx\r\ntrailer {numbytes}\r\n{attributes_content}\r\ncommit\r\ninfo a/1\r\n",
         "write {name} 1\r\nx\r\nrename-all a/ {target}\r\ndir\r\n",
         "{many_files}rename-all many/ more/\r\ndelete-all more/\r\ndelete many/0\r\ndelete-all many/\r\n",
         "begin\r\n{many_prefixes}commit\r\n",
@@ -166,6 +167,7 @@ def grammar(server: Mapping[str, Any]) -> Grammar:
         Flood(b"", b"read a/large\r\n", 100_000),
         Flood(b"", b"attributes 90000\r\n%b\r\n" % bytes(90_000)),
         Flood(b"begin\r\n", b"attributes %d\r\n%b\r\ncopy a/1 a/2\r\n" % (len(_ATTRIBUTES[0]), _ATTRIBUTES[0])),
+        Flood(b"begin\r\nwrite a/1 1\r\nx\r\n", b"trailer %d\r\n%b\r\n" % (len(_ATTRIBUTES[0]), _ATTRIBUTES[0])),
         Flood(b"", b"help\r\n", 1 << 20),
     )
     return Grammar("client", [Template(text, fields) for text in texts], floods)

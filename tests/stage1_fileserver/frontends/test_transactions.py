@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import json
+
 import pytest
 
 from fileserver.model.commands import TRANSACTION_COMMANDS_MAX
@@ -96,7 +98,7 @@ def test_a_commit_can_be_sent_again(client: Client) -> None:
     assert asks(client, b"stat x") == [b"STAT 1 1 0"]
 
 
-@pytest.mark.parametrize("request_line", [b"commit", b"abort", b"check x 1"])
+@pytest.mark.parametrize("request_line", [b"commit", b"abort", b"check x 1", b"trailer 2\r\n{}"])
 def test_without_a_transaction(client: Client, request_line: bytes) -> None:
     assert asks(client, request_line)[0].startswith(b"ERR_CMD_ERR there is no transaction")
 
@@ -121,6 +123,41 @@ def test_open_transactions_share_the_memory_for_uploads(client: Client) -> None:
     assert asks(client, b"begin", b"write x 1", b"1", b"commit")[-1] == b"OK 1"
 
 
+def with_json(word: bytes, **attributes: str) -> bytes:
+    encoded = json.dumps(attributes).encode()
+    return b"%b %d\r\n%b" % (word, len(encoded), encoded)
+
+
+@pytest.mark.parametrize("change", [b"write x 1", b"cas x 0 1"])
+def test_a_trailer_adds_attributes_to_the_last_write(client: Client, change: bytes) -> None:
+    first = with_json(b"attributes", a="1", b="2")
+    body = b"write y 0", b"", first, change, b"1", b"check y *", with_json(b"trailer", b="3", c="4")
+    assert asks(client, b"begin", *body, b"commit") == [b"OK", *[b"QUEUED"] * 4, b"OK 2"]
+    assert json.loads(asks(client, b"info x")[1])["attributes"] == {"a": "1", "b": "3", "c": "4"}
+    assert json.loads(asks(client, b"info y")[1])["attributes"] == {}
+
+
+def test_a_trailer_adds_attributes_to_a_part(client: Client) -> None:
+    asks(client, b"upload-begin x id")
+    replies = asks(client, b"begin", b"upload-part x id 1 1", b"1", with_json(b"trailer", etag="e"), b"commit")
+    assert replies == [b"OK", b"QUEUED", b"QUEUED", b"OK 0"]
+    assert asks(client, b"parts x id 9")[2].endswith(b'{"etag": "e"}')
+
+
+@pytest.mark.parametrize(
+    ("body", "why"),
+    [
+        ([b"append x 0", b"", with_json(b"trailer")], b"must follow"),
+        ([b"write x 0", b"", b"trailer 1", b"{"], b"valid JSON"),
+        ([b"write x 0", b"", with_json(b"trailer", a="x" * 5000), with_json(b"trailer", b="x" * 5000)], b"allowed"),
+    ],
+)
+def test_a_bad_trailer_prevents_the_commit(client: Client, body: list[bytes], why: bytes) -> None:
+    *_, refused, commit = asks(client, b"begin", *body, b"commit")
+    assert why in refused
+    assert commit.startswith(b"ERR_CMD_ERR nothing was changed")
+
+
 def pipelined(*bodies: bytes) -> bytes:
     return b"".join(b"begin\r\n%b\r\ncommit\r\n" % body for body in bodies)
 
@@ -141,7 +178,8 @@ def test_the_transactions_of_the_gateway_share_a_round_of_replication(gateway: C
 
 def test_the_gateway_gets_the_same_replies_as_other_clients(gateway: Client, client: Client) -> None:
     large = b"write large %d\r\n%b" % (PART_BYTES + 1, bytes(PART_BYTES + 1))
-    bodies = b"write x 0\r\n", b"read x", b"remove-user anna", large, b"begin", b"abort", b"delete none", b"delete x"
+    trailed = b"write x 0\r\n\r\n" + with_json(b"trailer", a="b")
+    bodies = trailed, b"read x", b"remove-user anna", large, b"begin", b"abort", b"delete none", b"delete x"
     sent = pipelined(*bodies) + b"begin\r\ncommit\r\nread x\r\nbegin\r\nwrite z 0\r\n\r\n"
     for piece in (sent, b"commit\r\n"):
         gateway.sends(piece)

@@ -19,6 +19,7 @@ from fileserver.model.commands import (
     Copy,
     Delete,
     DeleteAll,
+    PutPart,
     Rename,
     RenameAll,
     Touch,
@@ -66,6 +67,9 @@ def _encode_request(what: Operation, once: bytes) -> bytes:  # noqa: C901 - one 
             return b"%bdelete-all %b" % (once, what.name)
         case BeginUpload():
             return b"%bupload-begin %b %b" % (once, what.name, what.upload)
+        case PutPart():
+            fields = once, what.name, what.upload, what.number, len(bytes_in(what)), bytes_in(what)
+            return b"%bupload-part %b %b %d %d\r\n%b" % fields
         case CompleteUpload():
             fields = once, what.name, what.upload, what.revision, len(bytes_in(what)), bytes_in(what)
             return b"%bupload-complete %b %b %d %d\r\n%b" % fields
