@@ -52,6 +52,7 @@ from fileserver.protocol.requests import (
     Commit,
     Help,
     Introduce,
+    More,
     Quit,
     ReportSignature,
     Request,
@@ -179,7 +180,7 @@ class LineConversation(Conversation[Request]):
             case Begin():
                 self._transaction = Transaction(self._service.upload_memory, self._max_file_bytes)
                 self._reply_at_once(OK)
-            case Commit() | Abort() | Trailer() | Proposal():  # The proposal is a check.
+            case Commit() | Abort() | More() | Trailer() | Proposal():  # The proposal is a check.
                 self._reply_at_once(_NO_TRANSACTION)
             case Unwatch():
                 self._reply_at_once(_NOT_WATCHING if self._watch is None else OK)

@@ -6,6 +6,7 @@ from typing import Final
 
 from fileserver.model.commands import (
     TRANSACTION_COMMANDS_MAX,
+    Append,
     Cas,
     Command,
     Proposal,
@@ -14,13 +15,13 @@ from fileserver.model.commands import (
     TransactionCommand,
     Write,
 )
-from fileserver.model.contents import bytes_of
+from fileserver.model.contents import bytes_of, join_contents, size_of
 from fileserver.model.errors import Busy, Error, Reason, invalid
 from fileserver.model.files import flags_of
 from fileserver.model.queries import AdminQuery
 from fileserver.model.values import replace
 from fileserver.protocol.details import attributes_of, parse_attributes
-from fileserver.protocol.requests import BadRequest, Request, Trailer
+from fileserver.protocol.requests import BadRequest, More, Request, Trailer
 from fileserver.service.metadata import metadata_bytes_in
 from fileserver.service.upload_memory import UploadMemory
 
@@ -54,8 +55,8 @@ class Transaction:
         """
         if isinstance(request, BadRequest):
             return self._refuse(request.why)
-        if isinstance(request, Trailer):
-            return self._add_trailer(request)
+        if isinstance(request, More | Trailer):
+            return self._add_content(request) if isinstance(request, More) else self._add_trailer(request)
         if not isinstance(request, Proposal):
             return self._refuse(_NOT_ALLOWED) if isinstance(request, AdminQuery) else invalid(_NOT_ALLOWED)
         (command,), size = request.commands, request.content_bytes
@@ -79,6 +80,20 @@ class Transaction:
         self._commands.append(command)
         self.size_bytes += size
         self._metadata_bytes += metadata_bytes
+        self._memory.take(size)
+        return None
+
+    def _add_content(self, more: More) -> Error | None:
+        command, size = self._commands[-1] if self._commands else None, size_of(more.content)
+        if not isinstance(command, Write | Cas | Append | PutPart):
+            return self._refuse("more must follow write, cas, append or upload-part")
+        if self.size_bytes - self._metadata_bytes + size > self._max_bytes:
+            return self._refuse(f"the contents of a transaction have at most {self._max_bytes} bytes")
+        if not self._memory.has_room(self.size_bytes):
+            self._error = self._error or _MEMORY_FULL
+            return _MEMORY_FULL
+        self._commands[-1] = replace(command, content=join_contents(command.content, more.content))
+        self.size_bytes += size
         self._memory.take(size)
         return None
 

@@ -229,6 +229,7 @@ RULES: Final = {rule.word: rule for rule in (
          name=NAME, if_version=VERSION_OR_ANY),
     Rule("check-some <prefix>", commands.CheckPrefix, name=NAME, fixed={"has_files": True}),
     Rule("check-none <prefix>", commands.CheckPrefix, name=NAME, fixed={"has_files": False}),
+    Rule("more <numbytes>", requests.More, content=NUMBYTES),
     Rule("trailer <numbytes>", requests.Trailer, content=NUMBYTES, content_bytes_max=JSON_BYTES_MAX),
     Rule("commit", requests.Commit, "make them now, all or none", once=True),
     Rule("abort", requests.Abort, "forget them"),

@@ -31,6 +31,13 @@ class Abort:
 
 
 @value
+class More:
+    """Add to the content of the transaction's last change, for senders who don't know its size in advance."""
+
+    content: Content
+
+
+@value
 class Trailer:
     """Add attributes to the transaction's last write, cas or part, such as checksums of content that was streamed."""
 
@@ -99,5 +106,7 @@ class BadRequest:
     """True if the server can't tell where the request ends, so that the connection has to be closed."""
 
 
-Control: TypeAlias = Begin | Commit | Abort | Trailer | Introduce | ActAs | ReportSignature | Unwatch | Help | Quit
+Control: TypeAlias = (
+    Begin | Commit | Abort | More | Trailer | Introduce | ActAs | ReportSignature | Unwatch | Help | Quit
+)
 Request: TypeAlias = Proposal | Query | Control | BadRequest

@@ -98,7 +98,7 @@ def test_a_commit_can_be_sent_again(client: Client) -> None:
     assert asks(client, b"stat x") == [b"STAT 1 1 0"]
 
 
-@pytest.mark.parametrize("request_line", [b"commit", b"abort", b"check x 1", b"trailer 2\r\n{}"])
+@pytest.mark.parametrize("request_line", [b"commit", b"abort", b"check x 1", b"more 0\r\n", b"trailer 2\r\n{}"])
 def test_without_a_transaction(client: Client, request_line: bytes) -> None:
     assert asks(client, request_line)[0].startswith(b"ERR_CMD_ERR there is no transaction")
 
@@ -121,6 +121,22 @@ def test_open_transactions_share_the_memory_for_uploads(client: Client) -> None:
     assert commit == refused
     client.service.upload_memory.release(1)
     assert asks(client, b"begin", b"write x 1", b"1", b"commit")[-1] == b"OK 1"
+
+
+@pytest.mark.parametrize("change", [b"write x", b"cas x 0", b"append x"])
+@pytest.mark.parametrize("sizes", [(1, 0, 2), (0, PART_BYTES + 1, 5, 2 * PART_BYTES, 1), (PART_BYTES + 1, 1)])
+def test_more_content_belongs_to_the_same_change(client: Client, change: bytes, sizes: tuple[int, ...]) -> None:
+    first, *others = blocks = [bytes([65 + at]) * size for at, size in enumerate(sizes)]
+    body = [b"%b %d\r\n%b" % (change, len(first), first), *(b"more %d\r\n%b" % (len(each), each) for each in others)]
+    assert asks(client, b"begin", *body, b"commit") == [b"OK", *[b"QUEUED"] * len(sizes), b"OK 1"]
+    assert asks(client, b"read x") == [b"CONTENTS 1 %d 0" % sum(sizes), b"".join(blocks)]
+
+
+@pytest.mark.parametrize("before", [[], [b"write x 0", b"", b"check y 0"]])
+def test_more_content_needs_a_change_before_it(client: Client, before: list[bytes]) -> None:
+    *_, refused, commit = asks(client, b"begin", *before, b"more 1", b"x", b"commit")
+    assert b"must follow" in refused
+    assert commit.startswith(b"ERR_CMD_ERR nothing was changed")
 
 
 def with_json(word: bytes, **attributes: str) -> bytes:

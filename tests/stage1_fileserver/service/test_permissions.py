@@ -138,7 +138,7 @@ def test_not_even_admins_can_do_what_the_gateway_does(root: Client, command: byt
 
 
 def test_the_requests_below_are_all_there_are() -> None:
-    others = b"check", b"trailer", b"stop", b"members", b"quotas"
+    others = b"check", b"more", b"trailer", b"stop", b"members", b"quotas"
     assert {*REQUESTS, *SINCE_VERSION_2, *WITH_UPLOAD, *OPEN_TO_ALL, *FOR_THE_GATEWAY, *others} == {*RULES}
 
 
