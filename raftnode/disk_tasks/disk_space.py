@@ -75,6 +75,11 @@ class DiskSpace:
         if self._storage.needs_next:
             self._wanted.set()
 
+    def set_attachments_lack_room(self, lack_room: bool) -> None:
+        """Note whether the application finds the disk full. It keeps trying by itself."""
+        self._storage.attachments_lack_room = lack_room
+        self._wanted.set()
+
     def hear(self, sender: int, flags: int) -> None:
         """Note the flags of a message from another server."""
         if flags != self._flags_of.get(sender):
@@ -122,6 +127,11 @@ class DiskSpace:
     def is_full(self) -> bool:
         """Whether this server's disk has room only for changes already under way."""
         return self._storage.disk_full
+
+    @property
+    def is_stuck(self) -> bool:
+        """Whether this server's disk has no room even for those."""
+        return self._storage.is_stuck
 
     @property
     def is_left_behind(self) -> bool:

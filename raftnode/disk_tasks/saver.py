@@ -8,6 +8,9 @@ slow disk costs latency, but stops neither heartbeats nor other connections.
 Ready values are reported as saved in their order. If the disk is full, the same save is repeated until there is room.
 Any other failure ends the server (DiskFailed), since nobody can know what a failed flush left on disk.
 
+While the application is behind with saving its attachments, saves wait for it. That delays the acknowledgements, so the
+leader sends entries no faster than the disk takes both.
+
 A received snapshot that finds no room isn't waited for, because votes and entries would have to wait behind it. What
 was received is removed, and the leader sends it again later.
 """
@@ -20,6 +23,7 @@ from typing import Final
 
 import attrs
 
+from raftnode.attachments import Attachments
 from raftnode.histogram import Histogram
 from raftnode.runtime import Runtime
 from raftnode.storage.storage import DiskFull, SnapshotReceiver, Storage
@@ -89,6 +93,7 @@ class Saver:
             in_place_bytes_max: bigger saves are always made in a thread.
             runtime: clock and threads.
         """
+        self.attachments: Attachments | None = None
         self._storage = storage
         self._saved = saved
         self._wake = wake
@@ -159,6 +164,8 @@ class Saver:
             if self._receiver is not None and self._receiving_index <= self._overtaken_index:
                 await self._runtime.run_blocking(self._abort_receiving)
             while self._queue or self._is_upgrade_due:
+                if self.attachments is not None:
+                    await self.attachments.throttle()
                 group, self._queue = self._queue, []
                 self._busy, self._begun_us = True, self._now_us()
                 try:
@@ -178,6 +185,8 @@ class Saver:
 
     def _may_save_in_place(self, ready: Ready) -> bool:
         if self._speed.is_slow() or ready.log_reset is not None or ready.chunks_received:
+            return False
+        if self.attachments is not None and self.attachments.is_behind:
             return False
         return sum(_size_bytes(run) for run in ready.runs) < self._in_place_bytes_max
 

@@ -15,6 +15,9 @@ and again. It does have to if the log becomes larger than `FOLLOWERS_LOG` allows
 **Damage.** A follower that asks for a snapshot again after receiving all of it couldn't use it. Then the file is
 checked, and replaced by a new snapshot if it is damaged.
 
+**Attachments** (:mod:`raftnode.attachments`) are on disk before a snapshot gets its name. A follower fetches those that
+it lacks before it reports the snapshot as installed, so it never counts for data that it doesn't have.
+
 **Without delays.** The state is read, and a received one is loaded, for a few milliseconds at a time. A worker thread
 writes the file. A received state is built next to the current one, and replaces it in one step. While that happens
 (:attr:`SnapshotKeeper.installing`), nothing may be applied.
@@ -24,9 +27,10 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Iterator
 
+from raftnode.attachments import Attachments
 from raftnode.disk_tasks.saver import Saver
 from raftnode.runtime import Runtime, Say
-from raftnode.sessions.replica import Replica
+from raftnode.sessions.replica import Replica, ReplicaRestore
 from raftnode.storage.storage import (
     DiskFull,
     SnapshotCorrupt,
@@ -53,6 +57,7 @@ MEMORY_FRACTION = 4
 MEMORY_DROPPED_FRACTION = 4
 """If there is more, a quarter of that is dropped."""
 NO_ROOM_PAUSE_US = 5_000_000
+FETCH_PAUSE_US = 500_000
 SLICE_US = 2_000
 """How long the state is read or loaded before other tasks get a turn."""
 WRITE_BYTES = 1 << 20
@@ -88,6 +93,7 @@ class SnapshotKeeper:
             runtime: clock and threads.
         """
         self.installing = False
+        self.attachments: Attachments | None = None
         self._raft = raft
         self._replica = replica
         self._storage = storage
@@ -103,8 +109,8 @@ class SnapshotKeeper:
         """The size of all entries applied since the start, up to the counted index."""
         self._covered_bytes = 0
         """How many of these bytes the last snapshot covers."""
-        self._is_damaged = False
-        """Whether the newest snapshot is known to be damaged."""
+        self._is_requested = False
+        """Whether to make a snapshot although none is due; for example because the newest one is damaged."""
         self._sent_whole: set[tuple[int, int, int]] = set()
         """(follower, index, term) of each snapshot that was sent completely."""
         self._wanted = runtime.signal()
@@ -137,6 +143,11 @@ class SnapshotKeeper:
         applied_index = self._replica.applied_index
         self._applied_bytes += sum(map(len, self._raft.log.entries(self._counted_index + 1, applied_index)))
         self._counted_index = applied_index
+
+    def request(self) -> None:
+        """Make a snapshot soon, whether or not one is due."""
+        self._is_requested = True
+        self._wanted.set()
 
     def received(self) -> None:
         """Install a snapshot whose last chunk was received and written."""
@@ -171,11 +182,11 @@ class SnapshotKeeper:
             self._wanted = self._runtime.signal()
             while self._replica.is_halfway:
                 await self._runtime.sleep(SLICE_US)
-            if self.installing or not (self._is_damaged or self._is_due):
+            if self.installing or not (self._is_requested or self._is_due):
                 continue
             try:
                 await self._make()
-                self._is_damaged = False
+                self._is_requested = False
             except DiskFull as error:
                 self._say("no room for a snapshot", why=str(error))
                 await self._runtime.run_blocking(self._storage.remove_spares)
@@ -194,8 +205,7 @@ class SnapshotKeeper:
                 continue
             except SnapshotCorrupt as error:
                 self._say("a snapshot is damaged: another is made", why=str(error))
-                self._is_damaged = True
-                self._wanted.set()
+                self.request()
 
     async def _make(self) -> None:
         """Make a snapshot, and then shorten the log. Raises DiskFull, DiskFailed."""
@@ -253,6 +263,8 @@ class SnapshotKeeper:
         try:
             while group := await self._next_chunks(chunks):
                 await self._runtime.run_blocking(_append_all, writer.append, group)
+            if self.attachments is not None:
+                await self.attachments.flush()
             meta: SnapshotMeta = await self._runtime.run_blocking(writer.commit)
             return meta
         except BaseException:
@@ -295,9 +307,10 @@ class SnapshotKeeper:
 
     async def _install(self, receiver: SnapshotReceiver, index: int) -> None:
         self.installing = True
-        meta = await self._load(receiver)
+        meta = await self._load(receiver, index)
         self.installing = False
         if meta is None:
+            receiver.abort()
             self._say("a received snapshot could not be used", index=index)
             self._step(SnapshotRefused(index))
             return
@@ -308,24 +321,46 @@ class SnapshotKeeper:
         self._restored()
         self._say("snapshot installed", index=meta.index, bytes=meta.size_bytes)
 
-    async def _load(self, receiver: SnapshotReceiver) -> SnapshotMeta | None:
+    async def _load(self, receiver: SnapshotReceiver, index: int) -> SnapshotMeta | None:
         """Check a received snapshot, make it durable, and replace the replica's state.
 
-        Return None, without changing the replica, if the snapshot is damaged or there is no room. Raises DiskFailed.
+        Return None, without changing the replica, if the snapshot is damaged, there is no room, or its attachments
+        can't be had. Raises DiskFailed.
         """
         try:
-            meta: SnapshotMeta = await self._runtime.run_blocking(receiver.finish)
             restore = self._replica.begin_restore()
             until_us = self._runtime.now_us() + SLICE_US
-            for chunk in self._storage.snapshots.read(meta):
+            for chunk in receiver.read():
                 restore.feed(chunk)
                 if self._runtime.now_us() >= until_us:
                     await self._runtime.sleep(0)
                     until_us = self._runtime.now_us() + SLICE_US
+            if not await self._fetch_attachments(restore) or index <= self._replica.applied_index:
+                return None
+            meta: SnapshotMeta = await self._runtime.run_blocking(receiver.finish)
             restore.finish()
         except (DiskFull, SnapshotCorrupt, ValueError):
             return None
         return meta
+
+    async def _fetch_attachments(self, restore: ReplicaRestore) -> bool:
+        """Get the attachments of a received snapshot onto the disk, and return whether that has worked.
+
+        This can take hours, in which a new leader may send entries instead. So they are applied meanwhile.
+        """
+        attachments = self.attachments
+        if attachments is None:
+            return True
+        self.installing = False
+        try:
+            has_all = await attachments.fetch(restore.machine_restore)
+            await attachments.flush()
+        except DiskFull:
+            has_all = False
+        if not has_all:
+            await self._runtime.sleep(NO_ROOM_PAUSE_US if self._storage.disk_full else FETCH_PAUSE_US)
+        self.installing = True
+        return has_all
 
 
 def load_at_start(replica: Replica, snapshots: SnapshotStore, meta: SnapshotMeta) -> None:

@@ -30,6 +30,7 @@ from typing import Any, Final, TypeAlias
 
 import attrs
 
+from raftnode.attachments import ApplicationMessage
 from raftnode.buffers import Chunk
 from raftnode.network.proposals import Proposals, Propose
 from statemachine.interface import messages
@@ -48,7 +49,7 @@ from statemachine.interface.messages import (
 )
 from statemachine.interface.values import value
 
-PeerMessage: TypeAlias = messages.Message | Proposals
+PeerMessage: TypeAlias = messages.Message | Proposals | ApplicationMessage
 """All that servers say to each other."""
 
 PROPOSALS_COUNT_MAX = 4096
@@ -119,6 +120,7 @@ _LAYOUTS: Final = (
     _layout(9, ReadIndexResult),
     _layout(10, Removed),
     _layout(11, Committed),
+    _layout(17, ApplicationMessage),
 )
 _PROPOSALS: Final = 16
 _NUMBERS_PER_PROPOSAL: Final = 3
@@ -205,7 +207,7 @@ def _decode_strings(data: Chunk, offset: int) -> tuple[bytes, ...]:
     return tuple(strings)
 
 
-def _build(layout: _Layout, numbers: list[int], strings: tuple[bytes, ...]) -> messages.Message:
+def _build(layout: _Layout, numbers: list[int], strings: tuple[bytes, ...]) -> PeerMessage:
     if len(numbers) < layout.required_count:
         raise BadMessage(f"{layout.message_class.__name__} with {len(numbers)} numbers")
     fields: list[Any] = numbers[: layout.number_count]
@@ -221,7 +223,7 @@ def _build(layout: _Layout, numbers: list[int], strings: tuple[bytes, ...]) -> m
             fields.insert(layout.strings_at, strings[0])
         else:
             raise BadMessage(f"{layout.message_class.__name__} without its {layout.strings_name}")
-    message: messages.Message = layout.message_class(*fields)
+    message: PeerMessage = layout.message_class(*fields)
     return message
 
 

@@ -21,6 +21,7 @@ from collections.abc import Awaitable, Callable, Mapping
 from functools import partial
 from typing import Final, Protocol
 
+from raftnode.attachments import ApplicationMessage, Attachments
 from raftnode.cluster_clock import MISSED_US_MIN, ClusterClock
 from raftnode.cluster_id import new_nonce
 from raftnode.disk_tasks.disk_space import DiskSpace
@@ -171,6 +172,7 @@ class Node:
             self._snapshot_installed,
             runtime,
         )
+        self._attachments: Attachments | None = None
         self._entry_reader = EntryReader(storage, self._step, runtime)
         self.disk_space: Final = DiskSpace(self.raft, storage, self._step, log, self._snapshots.free_disk, runtime)
         self._followed: tuple[int | None, int] = (None, 0)
@@ -185,6 +187,18 @@ class Node:
         """Set when this server isn't a member of the cluster any more, so that it should stop."""
 
     # For the application
+
+    def attach(self, attachments: Attachments) -> None:
+        """Let snapshots refer to data outside of them. Call this before the first turn."""
+        self._attachments = self._saver.attachments = self._snapshots.attachments = attachments
+
+    def send(self, to: int, message: ApplicationMessage) -> bool:
+        """Send a message to the attachments of another server; return False if it was dropped."""
+        return self._transport.send(to, codec.encode(message, self.clock.now_us(), self.disk_space.own_flags()))
+
+    def request_snapshot(self) -> None:
+        """Make a snapshot soon, whether or not one is due."""
+        self._snapshots.request()
 
     def submit(self, submission: Submission) -> None:
         """Have every server apply a batch exactly once, however long that takes."""
@@ -337,6 +351,9 @@ class Node:
         elif isinstance(message, ReadIndexResult):
             self._barrier_answered_us = max(self._barrier_answered_us, envelope.clock_us)
             self.raft.step(Receive(sender, message), now_us)
+        elif isinstance(message, ApplicationMessage):
+            if self._attachments is not None:
+                self._attachments.receive(sender, message)
         else:
             self.clock.hear_voter(self.raft, message, envelope.clock_us, now_us)
             self.raft.step(Receive(sender, message), now_us)

@@ -349,7 +349,7 @@ class ReplicaRestore:
     def __init__(self, replica: Replica) -> None:
         """See :meth:`Replica.begin_restore`."""
         self._replica = replica
-        self._machine_restore = replica.machine.begin_restore()
+        self.machine_restore = replica.machine.begin_restore()
         self._head: _Head | None = None
 
     def feed(self, chunk: bytes) -> None:
@@ -360,7 +360,7 @@ class ReplicaRestore:
             ReleaseTooOld: the snapshot has a higher cluster version than the supported one.
         """
         if self._head is not None:
-            self._machine_restore.feed(chunk)
+            self.machine_restore.feed(chunk)
             return
         try:
             self._head = self._read_head(chunk)
@@ -393,7 +393,7 @@ class ReplicaRestore:
         head, replica = self._head, self._replica
         if head is None:
             raise ValueError("the snapshot is empty")
-        self._machine_restore.finish()
+        self.machine_restore.finish()
         replica.applied_index = head.applied_index
         replica.clock_us = head.clock_us
         replica.is_halfway = False

@@ -214,10 +214,17 @@ class SnapshotStore:
 
     def verify(self, file: _TemporaryFile, index: int, term: int) -> int:
         """Check a received file, and return its length. Called by receivers. Raises SnapshotCorrupt, DiskFailed."""
+        for _ in self.read_received(file, index, term):
+            pass
         try:
-            for _ in _read_chunks(self._filesystem, file.handle, file.path, self._cluster_hash, (index, term)):
-                pass
             return self._filesystem.size(file.handle)
+        except OSError as error:
+            raise self._health.failed("reading", file.path, error) from error
+
+    def read_received(self, file: _TemporaryFile, index: int, term: int) -> Iterator[bytes]:
+        """Yield the chunks of a received file. Called by receivers. Raises SnapshotCorrupt, DiskFailed."""
+        try:
+            yield from _read_chunks(self._filesystem, file.handle, file.path, self._cluster_hash, (index, term))
         except OSError as error:
             raise self._health.failed("reading", file.path, error) from error
 
@@ -370,6 +377,10 @@ class SnapshotReceiver:
             raise ValueError(f"a piece at offset {offset} can't follow the first {self._size_bytes} bytes")
         self._file.write_only(data, offset)
         self._size_bytes = max(self._size_bytes, offset + len(data))
+
+    def read(self) -> Iterator[bytes]:
+        """Yield the chunks, each after checking it. Raises SnapshotCorrupt, DiskFailed."""
+        return self._store.read_received(self._file, self._index, self._term)
 
     def finish(self) -> SnapshotMeta:
         """Check the whole snapshot and make it durable. Takes as long as reading it.

@@ -29,6 +29,7 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Collection, Sequence
 from pathlib import Path
+from typing import Final
 
 from raftnode.storage.checksums import UPGRADED_FORMAT
 from raftnode.storage.clock_file import ClockFile
@@ -87,8 +88,12 @@ class Storage:
         log: SegmentedLog,
         snapshots: SnapshotStore,
     ) -> None:
-        self._filesystem = filesystem
-        self._health = health
+        self.filesystem: Final = filesystem
+        self.directory: Final = directory
+        self.health: Final = health
+        """An application that keeps files in the directory uses these three."""
+        self.attachments_lack_room = False
+        """Whether that application finds the disk full."""
         self._lock_handle = lock_handle
         self._log = log
         self._snapshots = snapshots
@@ -154,7 +159,7 @@ class Storage:
     @property
     def failure(self) -> str | None:
         """A description of the first failed write or flush, or None."""
-        return self._health.failure
+        return self.health.failure
 
     @property
     def needs_next(self) -> bool:
@@ -163,11 +168,11 @@ class Storage:
 
     @property
     def disk_full(self) -> bool:
-        """Whether the disk was full at the last attempt to save, or to prepare a segment.
+        """Whether the disk was full at the last attempt to save, to prepare a segment or to write an attachment.
 
         What is left of the current segment is reserved for changes already under way: accept no new ones.
         """
-        return self._log.disk_full
+        return self._log.disk_full or self.attachments_lack_room
 
     @property
     def is_stuck(self) -> bool:
@@ -264,4 +269,4 @@ class Storage:
         finally:
             self._clock.close()
             with contextlib.suppress(OSError):
-                self._filesystem.close(self._lock_handle)
+                self.filesystem.close(self._lock_handle)

@@ -1,0 +1,195 @@
+"""A server's blobs: connects their cache, writer, reader and scrubber to the store and the node, and repairs damage.
+
+Invariants
+    Every blob of the store is in the log after the newest snapshot, or in a flushed file, unless it is `damaged` or a
+    committed change has freed it. A snapshot is published or installed only when that holds for it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from functools import partial
+from typing import Final
+
+from fileserver.blobs.cache import BlobCache
+from fileserver.blobs.condition import Condition
+from fileserver.blobs.directory import BlobDirectory
+from fileserver.blobs.exchange import BlobExchange
+from fileserver.blobs.fetcher import FETCHERS, BlobFetcher
+from fileserver.blobs.messages import BlobMessage, Kind
+from fileserver.blobs.options import BlobOptions
+from fileserver.blobs.reader import READERS, BlobReader, ReadCallback
+from fileserver.blobs.scrubber import Scrubber
+from fileserver.blobs.writer import BlobWriter
+from fileserver.model.blobs import Blob, BlobId, Extent
+from fileserver.store.formats.snapshot import StoreRestore
+from fileserver.store.store import Store
+from raftnode.attachments import ApplicationMessage
+from raftnode.node.node import Node
+from raftnode.runtime import Runtime, Say
+
+
+class BlobStore:
+    """The node's `Attachments`. Whoever runs it runs its `tasks`, and calls `turn` after each turn of the node."""
+
+    def __init__(
+        self, directory: BlobDirectory, store: Store, node: Node, options: BlobOptions, runtime: Runtime, say: Say
+    ) -> None:
+        """Attach to a node that has loaded its snapshot and applied nothing yet. Raises DiskFailed."""
+        self.damaged: Final[dict[BlobId, None]] = {}
+        """The blobs that this server should have, and has yet to get from another one."""
+        self.damage_count = 0
+        """How many damaged or missing files have been found since the start."""
+        self.repair_count = 0
+        self.cache_bytes_max = options.memory_bytes
+        """A further limit for the cache, which is lowered while the machine is short of memory."""
+        self._gone: Final[set[BlobId]] = set()
+        """Blobs that this server lacks, and that others have freed already."""
+        self._directory: Final = directory
+        self._store: Final = store
+        self._table: Final = store.sealer.table
+        self._node: Final = node
+        self._options: Final = options
+        self._runtime: Final = runtime
+        self._say: Final = say
+        self._has_damage: Final = Condition(runtime)
+        self.cache: Final = BlobCache(self._table, self._cache_limit_bytes)
+        self.writer: Final = BlobWriter(directory, store, self.cache, node, options, runtime, self._note_damage)
+        self.reader: Final = BlobReader(directory, self.cache, self.writer, runtime, self._note_damage)
+        self.exchange: Final = BlobExchange(store, node, self.reader, self._gone, runtime)
+        self.scrubber: Final = Scrubber(store, node, self.cache, self.writer, self.reader, options, runtime)
+        self._fetcher: Final = BlobFetcher(self._table, self.exchange, self.writer, runtime, self._fetched)
+        self._table.on_sealed, self._table.on_freed = self._sealed, self._freed
+        node.attach(self)
+
+    def tasks(self) -> tuple[Callable[[], Awaitable[None]], ...]:
+        """Return the tasks to run until cancelled. They raise DiskFailed."""
+        workers = [self.reader.run] * READERS + [self._fetcher.run] * FETCHERS
+        return self.writer.run, self.scrubber.run, self._retry_repairs, *workers
+
+    def turn(self) -> None:
+        """Notice the blobs that have been freed."""
+        if self._table.freed:
+            self._table.forget_freed()
+
+    def _cache_limit_bytes(self) -> int:
+        table = self._store.table
+        uncached_bytes = table.content_bytes - table.large_bytes + self.writer.unsaved_bytes
+        return min(self._options.memory_bytes - uncached_bytes, self.cache_bytes_max)
+
+    def _sealed(self, blob: Blob) -> None:
+        self.writer.add(blob)
+        self.writer.look_again()
+        if self._store.is_migrating:
+            self._node.request_snapshot()  # The last one has all this content.
+
+    def _freed(self, blob_id: BlobId) -> None:
+        self.damaged.pop(blob_id, None)
+        self._gone.discard(blob_id)
+        self.writer.release(blob_id)
+
+    # Reading
+
+    def load(self, extent: Extent, done: ReadCallback) -> None:
+        """Get the bytes of an extent from memory, from disk or from another server, and call back later."""
+        self.reader.read(extent, partial(self._fetch_unless_read, extent, done))
+
+    def _fetch_unless_read(self, extent: Extent, done: ReadCallback, pieces: list[bytes] | None) -> None:
+        if pieces is None:
+            self._fetcher.add(extent.blob.id, partial(self._read_if_fetched, extent, done))
+        else:
+            done(pieces)
+
+    def _read_if_fetched(self, extent: Extent, done: ReadCallback, outcome: Kind) -> None:
+        if outcome is Kind.BLOCKS:
+            self.load(extent, done)
+        else:
+            done(None)
+
+    async def load_and_check(self, extent: Extent) -> list[bytes] | None:
+        """Return what `load` would get, and check the file even if its bytes are in memory."""
+        blocks = await self.reader.read_file(extent.blob, extent.block_numbers)
+        if pieces := extent.from_memory() or (blocks and extent.from_blocks(blocks)):
+            return pieces
+        outcomes: list[list[bytes] | None] = []
+        is_loaded = self._runtime.signal()
+
+        def done(pieces: list[bytes] | None) -> None:
+            outcomes.append(pieces)
+            is_loaded.set()
+
+        self.load(extent, done)
+        await is_loaded.wait()
+        return outcomes[0]
+
+    # Damage
+
+    def _note_damage(self, blob: Blob, why: str) -> None:
+        if blob.id in self.damaged or blob.id in self._gone:
+            return
+        self.damage_count += 1
+        self.damaged[blob.id] = None
+        self._say("content is damaged: fetching it again", path=str(self._directory.path_of(blob.id)), why=why)
+        self.writer.distrust(blob.id)
+        if blob.is_in_memory:
+            self.writer.add(blob)
+        self._fetcher.add(blob.id)
+        self._has_damage.notify_all()
+
+    def _fetched(self, blob_id: BlobId, outcome: Kind) -> None:
+        blob = self._table.get(blob_id)
+        if blob is None:
+            return
+        if outcome is Kind.GONE:
+            self.damaged.pop(blob_id, None)
+            self._gone.add(blob_id)
+        elif outcome is Kind.DAMAGED:
+            self._note_damage(blob, "it is missing, and the leader can't read its own copy")
+        elif outcome is Kind.BLOCKS:
+            self._gone.discard(blob_id)
+            if blob_id in self.damaged:
+                del self.damaged[blob_id]
+                self.repair_count += 1
+                self._say("content repaired", path=str(self._directory.path_of(blob_id)))
+
+    async def _retry_repairs(self) -> None:
+        while True:
+            await self._has_damage.wait_for(lambda: self.damaged)
+            await self._runtime.sleep(self._options.repair_pause_us)
+            for blob_id in self.damaged:
+                self._fetcher.add(blob_id)
+
+    # For the node; see `Attachments`
+
+    @property
+    def is_behind(self) -> bool:
+        """Whether more blobs wait to be written than should."""
+        return self.writer.is_behind
+
+    async def throttle(self) -> None:
+        """Wait until some of them are written."""
+        await self.writer.throttle()
+
+    async def flush(self) -> None:
+        """Wait until the blobs that exist now are durable. Raises DiskFull, DiskFailed."""
+        await self.writer.flush()
+
+    async def fetch(self, restore: StoreRestore) -> bool:
+        """Get the blobs that a received snapshot names and this server lacks. Return False if that has failed.
+
+        A blob that even the leader can't read counts as damage. Waiting for it would keep this server from helping
+        with all other files, and from voting to delete that one.
+        """
+        missing = [blob.id for blob in restore.blobs if not self.writer.has(blob.id)]
+        if missing:
+            self._say("fetching content", files=len(missing), bytes=sum(blob_id.size for blob_id in missing))
+        return await self._fetcher.fetch_all(missing)
+
+    def receive(self, sender: int, message: ApplicationMessage) -> None:
+        """Handle a message from another server's blob store."""
+        try:
+            decoded = BlobMessage.decode(message)
+        except ValueError as error:
+            self._say("unreadable message ignored", sender=sender, why=str(error))
+        else:
+            self.exchange.receive(sender, decoded)

@@ -1,0 +1,50 @@
+"""Decides which saved blobs stay in memory, with the CLOCK algorithm."""
+
+from __future__ import annotations
+
+from collections import OrderedDict
+from collections.abc import Callable, Mapping
+from typing import Final
+
+from fileserver.model.blobs import Blob, BlobId
+from fileserver.store.blob_table import BlobTable
+
+
+class BlobCache:
+    """Counts the blocks in memory that can be read from disk again, and drops some if there are too many."""
+
+    def __init__(self, table: BlobTable, limit_bytes: Callable[[], int]) -> None:
+        self.size_bytes = 0
+        self._table: Final = table
+        self._limit_bytes: Final = limit_bytes
+        self._sizes: Final[OrderedDict[BlobId, int]] = OrderedDict()
+
+    def has_room(self, size_bytes: int) -> bool:
+        """Return whether so much more would fit without dropping anything."""
+        return self.size_bytes + size_bytes <= self._limit_bytes()
+
+    def add(self, blob: Blob, blocks: Mapping[int, bytes] = {}) -> None:
+        """Count a blob that is on disk, after adding blocks to it."""
+        blob.blocks.update(blocks)
+        self.forget(blob.id)
+        self._sizes[blob.id] = size_bytes = sum(map(len, blob.blocks.values()))
+        self.size_bytes += size_bytes
+        self.trim()
+
+    def forget(self, blob_id: BlobId) -> None:
+        """Stop counting a blob, and leave its blocks alone."""
+        self.size_bytes -= self._sizes.pop(blob_id, 0)
+
+    def trim(self) -> None:
+        """Drop blobs until the rest fits. Those that have been read get a second chance."""
+        limit_bytes = max(self._limit_bytes(), 0)
+        while self.size_bytes > limit_bytes:
+            blob_id = next(iter(self._sizes))
+            blob = self._table.get(blob_id)
+            if blob is not None and blob.was_read:
+                blob.was_read = False
+                self._sizes.move_to_end(blob_id)
+                continue
+            self.forget(blob_id)
+            if blob is not None:
+                blob.blocks = {}

@@ -1,0 +1,56 @@
+"""What servers say to each other about blobs. Pure.
+
+The first string of an `ApplicationMessage` has a blob's number, size and checksum and the number of a block, in
+little-endian. In an answer of the kind `BLOCKS`, that block and the next ones follow.
+"""
+
+from __future__ import annotations
+
+import enum
+import struct
+from typing import Final, NamedTuple
+
+from fileserver.model.blobs import BLOB_BYTES_MAX, BlobId
+from raftnode.attachments import ApplicationMessage
+
+_HEAD: Final = struct.Struct("<QIII")
+
+
+class Kind(enum.IntEnum):
+    """A request, or one of the answers to it."""
+
+    REQUEST = 1
+    BLOCKS = 2
+    GONE = 3
+    """A committed change has freed the blob, so nobody needs it."""
+    DAMAGED = 4
+    """The sender should have the blob, and can't read it."""
+    UNKNOWN = 5
+    """The sender's log hasn't created the blob yet."""
+
+
+class BlobMessage(NamedTuple):
+    """A request for blocks of a blob, or the answer."""
+
+    kind: Kind
+    blob_id: BlobId
+    first: int
+    """The number of the first block."""
+    blocks: tuple[bytes, ...] = ()
+
+    def encode(self) -> ApplicationMessage:
+        """Return the message for the node."""
+        return ApplicationMessage(self.kind, (_HEAD.pack(*self.blob_id, self.first), *self.blocks))
+
+    @classmethod
+    def decode(cls, message: ApplicationMessage) -> BlobMessage:
+        """Return what `encode` was given. Raises ValueError."""
+        if not message.strings or len(message.strings[0]) != _HEAD.size:
+            raise ValueError("a message about a blob has no valid head")
+        number, size, checksum, first = _HEAD.unpack(message.strings[0])
+        decoded = cls(Kind(message.kind), BlobId(number, size, checksum), first, message.strings[1:])
+        if size > BLOB_BYTES_MAX or first not in decoded.blob_id.block_numbers:
+            raise ValueError(f"a blob of {size} bytes has no block {first}")
+        if bool(decoded.blocks) != (decoded.kind is Kind.BLOCKS):
+            raise ValueError(f"a message of the kind {decoded.kind.name} has {len(decoded.blocks)} blocks")
+        return decoded

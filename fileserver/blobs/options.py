@@ -1,0 +1,22 @@
+"""The limits for a server's blobs."""
+
+from __future__ import annotations
+
+import attrs
+
+
+@attrs.frozen(slots=True, kw_only=True)
+class BlobOptions:
+    """Only the first is configurable. The simulator makes all of them tiny."""
+
+    memory_bytes: int
+    """How much memory the content of all files may take. What small files leave of it is the cache."""
+    unsaved_bytes_max: int = 64 << 20
+    """With more than this waiting to be written, the log and fetching slow down."""
+    written_at_once_bytes: int = 16 << 20
+    """More than a follower gets between two saves of its log, so that slowing down is enough."""
+    scrubbed_bytes_per_second: int = 16 << 20
+    scrub_pause_us: int = 3600_000_000
+    """The time between the end of one pass over all files and the next."""
+    repair_pause_us: int = 10_000_000
+    """How often to ask again for a blob that no other server could send."""

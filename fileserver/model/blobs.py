@@ -1,0 +1,107 @@
+"""Blobs: the units in which large content is saved, cached and fetched from other servers.
+
+A blob never changes, and has the same id on every server. Its bytes may or may not be in this server's memory, so
+applying the log must never look at them. Content refers to a blob through an `Extent`, and a blob exists as long as
+anything refers to it: a file, the history, a view or a reply that is being sent.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from typing import Final, NamedTuple
+
+import attrs
+
+BLOCK_BYTES: Final = 128 * 1024
+"""A blob is checked and cached in blocks of this size. The last one may be shorter."""
+BLOB_BYTES_MAX: Final = 32 * BLOCK_BYTES
+
+
+class BlobId(NamedTuple):
+    """Identifies a blob in a cluster."""
+
+    number: int
+    """Blobs are numbered from 1 in the order in which the log creates them."""
+    size: int
+    checksum: int
+    """The CRC-32C of its bytes. It keeps a file that another cluster has left behind from being taken for this blob."""
+
+    @property
+    def block_numbers(self) -> range:
+        """The numbers of all its blocks."""
+        return range(-(-self.size // BLOCK_BYTES))
+
+    def block_bytes(self, number: int) -> int:
+        """Return the length of one of them."""
+        return min(self.size - number * BLOCK_BYTES, BLOCK_BYTES)
+
+
+@attrs.define(eq=False)
+class Blob:
+    """A blob, with as much of it as this server has in memory."""
+
+    id: BlobId
+    blocks: dict[int, bytes] = attrs.field(factory=dict, repr=False)
+    """By number."""
+    was_read: bool = attrs.field(default=False, repr=False)
+    """Whether it has been read from memory since the cache last looked."""
+
+    @property
+    def is_in_memory(self) -> bool:
+        """Whether all blocks are."""
+        return len(self.blocks) == len(self.id.block_numbers)
+
+    def whole(self) -> Extent:
+        """Return the extent with all its bytes."""
+        return Extent(self, 0, self.id.size)
+
+
+@attrs.frozen(weakref_slot=False)
+class Extent:
+    """A range of bytes in a blob. It can be measured and sliced like ``bytes``."""
+
+    blob: Blob
+    start: int
+    end: int
+
+    def __len__(self) -> int:
+        """Return the number of bytes."""
+        return self.end - self.start
+
+    def __getitem__(self, part: slice) -> Extent:
+        """Return a part of the extent."""
+        start, end, _ = part.indices(len(self))
+        return self if end - start == len(self) else Extent(self.blob, self.start + start, self.start + max(start, end))
+
+    @property
+    def block_numbers(self) -> range:
+        """The numbers of the blocks that have its bytes."""
+        return range(self.start // BLOCK_BYTES, -(-self.end // BLOCK_BYTES))
+
+    def from_memory(self) -> list[bytes] | None:
+        """Return its bytes in pieces; None unless all of them are in memory."""
+        try:
+            pieces = self.from_blocks(self.blob.blocks)
+        except KeyError:
+            return None
+        self.blob.was_read = True
+        return pieces
+
+    def from_blocks(self, blocks: Mapping[int, bytes]) -> list[bytes]:
+        """Return its bytes in pieces, given blocks of the blob by number. Raises KeyError."""
+        return [
+            blocks[number][max(self.start - number * BLOCK_BYTES, 0) : self.end - number * BLOCK_BYTES]
+            for number in self.block_numbers
+        ]
+
+
+def as_blocks(pieces: Iterable[bytes]) -> list[bytes]:
+    """Cut bytes into blocks. Pieces that are blocks already aren't copied."""
+    blocks: list[bytes] = []
+    rest = b""
+    for piece in pieces:
+        rest += piece
+        while len(rest) >= BLOCK_BYTES:
+            blocks.append(rest[:BLOCK_BYTES])
+            rest = rest[BLOCK_BYTES:]
+    return [*blocks, rest] if rest else blocks

@@ -1,0 +1,96 @@
+"""The blobs that exist on a server, and turning large content into blobs, which is called *sealing*.
+
+The table holds no blob alive. Python's reference counts decide when one is no longer needed, so no user of content
+can forget to pin it.
+"""
+
+from __future__ import annotations
+
+import weakref
+from collections import deque
+from collections.abc import Callable, Iterator, Sequence
+from itertools import groupby
+from typing import Final
+
+import attrs
+from crc32c import crc32c
+
+from fileserver.model.blobs import BLOB_BYTES_MAX, Blob, BlobId, Extent, as_blocks
+from fileserver.model.contents import PART_BYTES, Content, Piece, group_up_to, loaded_pieces, size_of
+
+
+class _Reference(weakref.ref[Blob]):
+    __slots__ = ("id",)
+    id: BlobId
+
+
+class BlobTable:
+    """Finds blobs by id. It isn't replicated, and outlasts restoring a snapshot, so that cached blocks do too."""
+
+    def __init__(self) -> None:
+        self.on_sealed: Callable[[Blob], None] = lambda _blob: None
+        """Called with each blob that the log creates."""
+        self.on_freed: Callable[[BlobId], None] = lambda _id: None
+        """Called by `forget_freed`."""
+        self.freed: Final[deque[_Reference]] = deque()
+        """Not empty if it is time to call `forget_freed`. Any thread may drop the last reference to a blob."""
+        self._note_freed: Final = self.freed.append
+        self._references: Final[dict[BlobId, _Reference]] = {}
+
+    def get(self, blob_id: BlobId) -> Blob | None:
+        """Return a blob; None if nothing refers to it."""
+        reference = self._references.get(blob_id)
+        return None if reference is None else reference()
+
+    def ids(self) -> list[BlobId]:
+        """Return the ids of all blobs, and possibly of some that have just been freed."""
+        return [*self._references]
+
+    def open(self, blob_id: BlobId) -> Blob:
+        """Return a blob, and add it without any blocks if it doesn't exist."""
+        blob = self.get(blob_id)
+        if blob is None:
+            self.forget_freed()
+            blob = Blob(blob_id)
+            reference = self._references[blob_id] = _Reference(blob, self._note_freed)
+            reference.id = blob_id
+        return blob
+
+    def forget_freed(self) -> None:
+        """Report the blobs that nothing refers to any more."""
+        while self.freed:
+            reference = self.freed.popleft()
+            if self._references.get(reference.id) is reference:
+                del self._references[reference.id]
+                self.on_freed(reference.id)
+
+
+@attrs.define(eq=False)
+class Sealer:
+    """Creates blobs. Every server does so at the same points of the log, and gives them the same numbers."""
+
+    table: BlobTable = attrs.field(factory=BlobTable)
+    next_number: int = 0
+    """0 until the cluster version has blobs."""
+
+    def seal(self, content: Content) -> Content:
+        """Return equal content in which no more than `PART_BYTES` in a row are loose."""
+        if isinstance(content, bytes) or not self.next_number or [*map(type, content)].count(bytes) < 2:
+            return content
+        pieces: list[Piece] = []
+        for kind, group in groupby(content, type):
+            run = tuple(group)
+            pieces += self.seal_all(loaded_pieces(run)) if kind is bytes and size_of(run) > PART_BYTES else run
+        return content if tuple(pieces) == content else tuple(pieces)
+
+    def seal_all(self, pieces: Sequence[bytes]) -> Iterator[Extent]:
+        """Create blobs of some bytes, and yield them. They don't depend on how the bytes are cut into pieces."""
+        for blocks in group_up_to(BLOB_BYTES_MAX, as_blocks(pieces)):
+            checksum = 0
+            for block in blocks:
+                checksum = crc32c(block, checksum)
+            blob = self.table.open(BlobId(self.next_number, sum(map(len, blocks)), checksum))
+            self.next_number += 1
+            blob.blocks = dict(enumerate(blocks))
+            self.table.on_sealed(blob)
+            yield blob.whole()

@@ -1,0 +1,42 @@
+"""Attachments: data that belongs to the application's state, and that its snapshots only refer to.
+
+The application saves it, and gets it from other servers with messages of its own. The node makes sure that no snapshot
+counts before its attachments are on disk.
+"""
+
+from __future__ import annotations
+
+from typing import Any, Protocol
+
+from statemachine.interface.values import value
+
+
+@value
+class ApplicationMessage:
+    """A message from one server's application to another's. It may be lost or repeated."""
+
+    kind: int
+    strings: tuple[bytes, ...]
+
+
+class Attachments(Protocol):
+    """What a node needs from an application that has attachments."""
+
+    @property
+    def is_behind(self) -> bool:
+        """Whether applied entries create attachments faster than they are saved."""
+
+    async def throttle(self) -> None:
+        """Wait until some are saved. While it `is_behind`, the node does this before each save of its log."""
+
+    async def flush(self) -> None:
+        """Wait until all that exist now are durable. Raises DiskFull, DiskFailed."""
+
+    async def fetch(self, restore: Any) -> bool:
+        """Get what a received snapshot refers to. Return False to have the leader send its snapshot again.
+
+        ``restore`` is the machine's, and has been fed all chunks.
+        """
+
+    def receive(self, sender: int, message: ApplicationMessage) -> None:
+        """Handle a message."""
