@@ -9,6 +9,7 @@ from fileserver.backup.progress import Progress
 from fileserver.client.bulk import BulkClient, Dump, Interrupted
 from fileserver.client.core.messages import expect
 from fileserver.model.answers import DumpHead, FilePage
+from fileserver.model.contents import loaded_pieces
 from fileserver.protocol.replies import END, encode_dump_head, encode_dumped_files
 from fileserver.protocol.reply_parser import End, Item, Streamed
 
@@ -48,7 +49,7 @@ def _write(dump: Dump, output: BinaryIO, progress: Progress) -> None:
         write(piece)
     while not isinstance(item, End):
         page = _page_in(item)
-        *pieces, last_piece = encode_dumped_files(page, with_details=has_details)
+        *pieces, last_piece = loaded_pieces(tuple(encode_dumped_files(page, with_details=has_details)))
         for piece in pieces:
             write(piece)
         left_bytes = item.size_bytes if isinstance(item, Streamed) else 0

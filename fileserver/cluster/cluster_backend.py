@@ -18,6 +18,7 @@ from typing import Final, assert_never
 
 import attrs
 
+from fileserver.blobs.blob_store import BlobStore
 from fileserver.cluster.clock_waiters import ClockWaiters
 from fileserver.cluster.comparison import Comparison
 from fileserver.cluster.disk_usage import DiskUsage
@@ -79,15 +80,23 @@ class ClusterBackend:
     """
 
     def __init__(
-        self, config: ClusterConfig, node: Node, store: Store, runtime: Runtime, date_us: Callable[[], int]
+        self,
+        config: ClusterConfig,
+        node: Node,
+        store: Store,
+        blobs: BlobStore,
+        runtime: Runtime,
+        date_us: Callable[[], int],
     ) -> None:
         """``store`` is what the node's machine changes. ``date_us`` reads the wall clock, for the dates of files."""
         self._date_us: Final = date_us
         self.store: Final = store
+        self.blobs: Final = blobs
+        self.load: Final = blobs.load
         self.answer_times: Final = AnswerTimes()
         self.memory: Final = MemoryWatch()
         self.disk: Final = DiskUsage()
-        self.comparison: Final = Comparison(store, node, runtime)
+        self.comparison: Final = Comparison(store, blobs, node, runtime)
         self._status_times: Final = Histogram(())
         """The part of the answer times of reads that is due to monitoring."""
         self._config = config
@@ -130,6 +139,7 @@ class ClusterBackend:
         if self._was_suspended():
             self._give_up_late_requests()
         self._node.turn(self)
+        self.blobs.turn()
         self.comparison.notice_checkpoint()
         if self._undated_queries or not self.store.first_date_us:
             self._date_older_files()

@@ -11,6 +11,7 @@ from collections.abc import Sequence
 from hashlib import blake2b
 from typing import Final
 
+from fileserver.blobs.blob_store import BlobStore
 from fileserver.cluster.unavailability import upgrade_needed
 from fileserver.model.commands import DECLARATIONS, Proposal, ReportDigest
 from fileserver.model.contents import pieces_of
@@ -25,6 +26,7 @@ from raftnode.sessions.submissions import Submission
 
 SLICE_FILES: Final = 500
 SLICE_BYTES: Final = 4 << 20
+UNREADABLE_PAUSE_US: Final = 1_000_000
 DIGEST_BYTES: Final = 16
 DIGESTS_SINCE: Final = DECLARATIONS[ReportDigest].since
 
@@ -32,7 +34,7 @@ DIGESTS_SINCE: Final = DECLARATIONS[ReportDigest].since
 class Comparison:
     """Knows this server's digest at the last checkpoint."""
 
-    def __init__(self, store: Store, node: Node, runtime: Runtime) -> None:
+    def __init__(self, store: Store, blobs: BlobStore, node: Node, runtime: Runtime) -> None:
         """Begin without a checkpoint."""
         self.checkpoint = b""
         """The name of the last checkpoint."""
@@ -45,6 +47,7 @@ class Comparison:
         self._noticed: CheckpointState | None = None
         self._has_checkpoint = runtime.signal()
         self._store = store
+        self._blobs = blobs
         self._node = node
         self._runtime = runtime
 
@@ -87,10 +90,35 @@ class Comparison:
         self.checkpoint, self.digest, self.files = checkpoint.name, None, 0
         digest = blake2b(checkpoint.summary, digest_size=DIGEST_BYTES)
         while files := checkpoint.view.next_slice(SLICE_FILES, SLICE_BYTES):
-            await self._runtime.run_blocking(_add, digest, files, checkpoint.covers_details)
+            if not await self._add(digest, files, checkpoint):
+                return
             self.files += len(files)
         if self._store.checkpoint is checkpoint:  # Otherwise a later one has ended the view.
             self._report(checkpoint, digest.hexdigest())
+
+    async def _add(self, digest: blake2b, files: Sequence[tuple[bytes, File]], checkpoint: CheckpointState) -> bool:
+        """Hash files. Return False if a later checkpoint has ended that.
+
+        Damage on disk is no reason to differ from the others, so this waits until it is repaired.
+        """
+        pieces: list[bytes] = []
+        for name, file in files:
+            pieces.append(b"%d %b %d %d " % (len(name), name, file.version, file.size))
+            if checkpoint.covers_details:
+                # Not `repr`, which depends on the Unicode version of this Python.
+                pieces.append(b"%d %d %a " % (file.deadline_us, file.modified_us, file.attributes))
+            for piece in pieces_of(file.content):
+                if isinstance(piece, bytes):
+                    pieces.append(piece)
+                    continue
+                while (loaded := await self._blobs.load_and_check(piece)) is None:
+                    await self._runtime.sleep(UNREADABLE_PAUSE_US)
+                    if self._store.checkpoint is not checkpoint:
+                        return False
+                await self._runtime.run_blocking(_update, digest, pieces + loaded)
+                pieces = []
+        await self._runtime.run_blocking(_update, digest, pieces)
+        return True
 
     def _report(self, checkpoint: CheckpointState, digest: str) -> None:
         def reported(_results: object = None) -> None:
@@ -104,11 +132,6 @@ class Comparison:
             self._node.submit(Submission(encode_batch([proposal], self._store.cluster_version), reported))
 
 
-def _add(digest: blake2b, files: Sequence[tuple[bytes, File]], covers_details: bool) -> None:
-    for name, file in files:
-        digest.update(b"%d %b %d %d " % (len(name), name, file.version, file.size))
-        if covers_details:
-            # Not `repr`, which depends on the Unicode version of this Python.
-            digest.update(b"%d %d %a " % (file.deadline_us, file.modified_us, file.attributes))
-        for piece in pieces_of(file.content):
-            digest.update(piece)
+def _update(digest: blake2b, pieces: Sequence[bytes]) -> None:
+    for piece in pieces:
+        digest.update(piece)

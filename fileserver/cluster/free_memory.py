@@ -15,6 +15,7 @@ mm/overcommit-accounting.rst.
 from __future__ import annotations
 
 import errno
+import os
 import resource
 from collections.abc import Iterator
 from contextlib import suppress
@@ -59,6 +60,10 @@ class FreeMemory:
         Raises:
             OSError: the numbers can't be read.
         """
+        return min(self.limits(), key=lambda memory: memory.free_bytes)
+
+    def limits(self) -> list[Memory]:
+        """Return what each limit leaves. Raises OSError."""
         machine = self._of_machine()
         limits = [machine, *self._of_process()]
         for group, mount_files, usage in _control_groups(self._root):
@@ -68,7 +73,7 @@ class FreeMemory:
                     limit_bytes = int((group / name).read_text(encoding="ascii"))
                     if limit_bytes < machine.total_bytes:
                         limits.append(_left(limit_bytes, _used_bytes(group, usage)))
-        return min(limits, key=lambda memory: memory.free_bytes)
+        return limits
 
     def _of_machine(self) -> Memory:
         kibibytes = _numbers(self._root / "proc/meminfo")
@@ -86,6 +91,14 @@ class FreeMemory:
             if limit_bytes != resource.RLIM_INFINITY:
                 pages = (self._root / "proc/self/statm").read_text(encoding="ascii").split()
                 yield _left(limit_bytes, int(pages[position]) * resource.getpagesize())
+
+
+def usable_bytes() -> int:
+    """Return how much memory this process may use in all."""
+    try:
+        return min(memory.total_bytes for memory in FreeMemory().limits())
+    except OSError:
+        return os.sysconf("SC_PHYS_PAGES") * resource.getpagesize()
 
 
 def _left(limit_bytes: int, used_bytes: int) -> Memory:

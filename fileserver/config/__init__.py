@@ -8,7 +8,7 @@ The first character that isn't part of a comment tells the two formats apart. On
 
     {"cluster": "demo",
      "servers": [{"id": 1, "client": "127.0.0.1:8080", "http": "127.0.0.1:8180", "peer": "127.0.0.1:9080"}],
-     "election_timeout_ms": [300, 600], "heartbeat_ms": 60, "max_file_bytes": 67108864,
+     "election_timeout_ms": [300, 600], "heartbeat_ms": 60, "max_file_bytes": 1073741824,
      "request_timeout": 15, "snapshot_log_bytes": 67108864, "forward": true}
 
 The other has a line ``<id> <host> <client port>`` for each server. The HTTP port is then the client port + 100, and the

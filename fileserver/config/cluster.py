@@ -37,7 +37,9 @@ class ClusterConfig:
     election_timeout_min_us: int = 300_000
     election_timeout_max_us: int = 600_000
     heartbeat_us: int = 60_000
-    max_file_bytes: int = 64 * 1024 * 1024
+    max_file_bytes: int = 1 << 30
+    content_memory_bytes: int | None = None
+    """How much memory content may take before large files are read from disk; None for half of the server's."""
     request_timeout_us: int = 15_000_000
     """A request without an outcome after this time is answered with an error."""
     snapshot_log_bytes: int = 64 * 1024 * 1024
@@ -129,6 +131,7 @@ class ClusterConfig:
             "idle_timeout": self.idle_timeout_us / 1_000_000,
             "request_progress_timeout": self.request_progress_timeout_us / 1_000_000,
             **({} if self.new_cluster else {"new_cluster": False}),  # Release 0.2.0 refuses the key.
+            **({} if self.content_memory_bytes is None else {"content_memory_bytes": self.content_memory_bytes}),
             **({"tls": self.tls} if self.tls else {}),
         }
         return json.dumps({key: _without_fraction(value) for key, value in document.items()}, indent=1) + "\n"

@@ -14,7 +14,7 @@ from fileserver.config.servers import parse_servers
 from fileserver.config.tls import check_tls
 
 LONGEST_CLUSTER_NAME = 200
-LARGEST_CONTENT_BYTES = 1 << 30
+LARGEST_CONTENT_BYTES = 16 << 30
 """The upper limit of `max_file_bytes`."""
 _DAY_SECONDS = 86_400
 COMMENT = re.compile(r"#.*|//.*|/\*[\s\S]*?\*/")
@@ -115,6 +115,10 @@ def _snapshot_log_bytes(key: str, value: Any) -> tuple[int]:
     return (integer(key, value, least=1, most=1 << 40),)
 
 
+def _content_memory_bytes(key: str, value: Any) -> tuple[int]:
+    return (integer(key, value, least=0, most=1 << 50),)
+
+
 def _history_bytes(key: str, value: Any) -> tuple[int]:
     return (integer(key, value, least=0, most=1 << 40),)
 
@@ -143,6 +147,7 @@ _SETTINGS: dict[str, tuple[Callable[[str, Any], tuple[Any, ...]], tuple[str, ...
     "election_timeout_ms": (_milliseconds_range, ("election_timeout_min_us", "election_timeout_max_us")),
     "heartbeat_ms": (_milliseconds, ("heartbeat_us",)),
     "max_file_bytes": (_max_file_bytes, ("max_file_bytes",)),
+    "content_memory_bytes": (_content_memory_bytes, ("content_memory_bytes",)),
     "request_timeout": (_seconds, ("request_timeout_us",)),
     "snapshot_log_bytes": (_snapshot_log_bytes, ("snapshot_log_bytes",)),
     "history_bytes": (_history_bytes, ("history_bytes",)),

@@ -165,7 +165,7 @@ class ClientLoop:
                 self._drop(connection)
                 continue
             conversation = connection.conversation
-            if not data and (conversation.ended or (conversation.closing and not conversation.output)):
+            if not data and (conversation.ended or (conversation.closing and not conversation.unsent_bytes)):
                 self._drop(connection)
                 continue
             connection.received_at = now
@@ -214,7 +214,7 @@ class ClientLoop:
                 conversation.sent(size)
                 if size or not connection.mask & WRITABLE:
                     connection.sent_at = self._now
-            if conversation.closing and not output:
+            if conversation.closing and not conversation.unsent_bytes:
                 if not conversation.lost:
                     self._end(connection)
                 continue

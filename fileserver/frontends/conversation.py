@@ -19,7 +19,10 @@ from collections.abc import Callable, Collection, Generator, Sequence
 from itertools import islice
 from typing import Any, Final, Generic, Protocol, TypeAlias, TypeVar
 
+from fileserver.frontends.backlog import LOADED_AT_ONCE_BYTES, Backlog
+from fileserver.model.blobs import Extent
 from fileserver.model.commands import Proposal, Result
+from fileserver.model.contents import Piece
 from fileserver.model.errors import Denied, Error, Failure, NotApplied, OutcomeUnknown, Reason, invalid
 from fileserver.model.users import Author
 from fileserver.service.scheduler import LIGHT_COST_MAX, QUERY_COST, SENT_BYTES_PER_COST, Account
@@ -33,10 +36,11 @@ SEND_BYTES: Final = 256 * 1024
 _SEND_BUFFERS: Final = 512  # Linux takes at most 1024.
 
 SIGN_IN_FIRST: Final = Denied(Reason.SIGN_IN_FIRST)
+_UNREADABLE: Final = NotApplied(Reason.CONTENT_DAMAGED)
 _EARLIER_TIMEOUT: Final = NotApplied(Reason.EARLIER_TIMEOUT)
 
 Buffer: TypeAlias = bytes | memoryview
-Reply: TypeAlias = bytes | Sequence[bytes]
+Reply: TypeAlias = bytes | Sequence[Piece]
 """A long reply comes in pieces, so that large content is never copied."""
 LongReply: TypeAlias = Generator[Reply | None, None, None]
 """Produces a reply no faster than the client reads it. It yields None if it has to wait for ``resume``."""
@@ -79,6 +83,7 @@ class Conversation(Generic[RequestT]):
 
     __slots__ = (
         "_awaits_room",
+        "_backlog",
         "_follows_timeout",
         "_in_flight",
         "_is_upload_paused",
@@ -116,6 +121,7 @@ class Conversation(Generic[RequestT]):
         self._last_reply: bytes | None = None  # Follows when everything else is answered.
         self._follows_timeout = False  # The requests received so far are refused, since one before them timed out.
         self._awaits_room = False
+        self._backlog: Backlog | None = None  # Output that follows `output`.
         self._is_uploading = False
         self._is_upload_paused = False
         self.account: Final = Account()
@@ -125,6 +131,7 @@ class Conversation(Generic[RequestT]):
         """Whether something has been received that the parser hasn't looked at."""
         self.output: Final[deque[Buffer]] = deque()
         self.unsent_bytes = 0
+        """The size of the output, and of what follows it and may still have to be loaded."""
         self.ended = False
         """Whether the client sends nothing more."""
         self.closing = False
@@ -277,7 +284,7 @@ class Conversation(Generic[RequestT]):
                 queries.appendleft(query)
                 self._in_flight = len(queries)
                 return
-            self._send(reply)
+            self._send(reply, is_whole=True)
 
     def _continue_reply(self, long_reply: LongReply) -> bool:
         """Send the next part of a long reply; return False if that has to wait."""
@@ -332,6 +339,7 @@ class Conversation(Generic[RequestT]):
 
     def lose(self) -> None:
         """Drop everything: the client has disconnected."""
+        self._drop_backlog()
         self.output.clear()
         self.unsent_bytes = 0
         self.lost = True
@@ -365,20 +373,30 @@ class Conversation(Generic[RequestT]):
 
     # Output
 
-    def _send(self, reply: Reply) -> None:
+    def _send(self, reply: Reply, *, is_whole: bool = False) -> None:
         if not reply or self.lost or self.closing:
             return
         output = self.output
         if not output:
             self._notify()
-        if isinstance(reply, bytes):
+        if isinstance(reply, bytes) and self._backlog is None:
             output.append(reply)
             size = len(reply)
+            self.unsent_bytes += size
         else:
-            output.extend(reply)
-            size = sum(map(len, reply))
-        self.unsent_bytes += size
+            size = self._send_pieces((reply,) if isinstance(reply, bytes) else reply, is_whole=is_whole)
         self.account.cost += size // SENT_BYTES_PER_COST
+
+    def _send_pieces(self, pieces: Sequence[Piece], *, is_whole: bool) -> int:
+        size = sum(map(len, pieces))
+        self.unsent_bytes += size
+        if self._backlog is None and Extent not in map(type, pieces):
+            self.output.extend(pieces)  # type: ignore[arg-type]  # all are bytes
+        else:
+            self._backlog = self._backlog or Backlog(self._service.load, self._refill, self._end_unreadable)
+            self._backlog.add(pieces, is_whole_reply=is_whole)
+            self._refill()
+        return size
 
     def next_output(self) -> Collection[Buffer]:
         """Return the buffers to send next: about `SEND_BYTES`, and at least one if there is any."""
@@ -403,12 +421,37 @@ class Conversation(Generic[RequestT]):
         if not self.unsent_bytes:
             output.clear()
             return
-        while size:
+        while size > 0:
             buffer = output.popleft()
             if len(buffer) > size:
                 output.appendleft(memoryview(buffer)[size:])
-                return
             size -= len(buffer)
+        if self._backlog is not None:
+            self._refill()
+
+    def _refill(self) -> None:
+        """Move output from the backlog, if the client is about to need it."""
+        backlog = self._backlog
+        assert backlog is not None, "the callers have checked this"
+        pieces = backlog.take(LOADED_AT_ONCE_BYTES - (self.unsent_bytes - backlog.size_bytes))
+        if pieces and not self.output:
+            self._notify()
+        self.output.extend(pieces)
+        if not backlog.size_bytes:
+            self._backlog = None
+
+    def _end_unreadable(self, is_between_replies: bool) -> None:
+        """End the conversation because content can't be had. In the middle of a reply, nothing can explain that."""
+        self._drop_backlog()
+        self._service.failures[NotApplied] += 1
+        self.closing = False  # A last reply has been dropped with the backlog.
+        self._close_after(self._encode_error(_UNREADABLE) if is_between_replies else b"")
+
+    def _drop_backlog(self) -> None:
+        if self._backlog is not None:
+            self.unsent_bytes -= self._backlog.size_bytes
+            self._backlog.clear()
+            self._backlog = None
 
     # What the owner needs to know
 
@@ -429,7 +472,7 @@ class Conversation(Generic[RequestT]):
     @property
     def is_idle(self) -> bool:
         """Whether neither side owes the other anything."""
-        return not (self._is_busy or self._parser.in_request or self.output)
+        return not (self._is_busy or self._parser.in_request or self.unsent_bytes)
 
     @property
     def unread_list_bytes(self) -> int:

@@ -383,6 +383,17 @@ class StagePiece:
     content: Content
 
 
+@command(33, "upload", since=2)
+class SealUpload:
+    """Turn the last ``size`` bytes of an upload into a blob, so that they don't have to stay in memory.
+
+    They must all belong to one file's large content. Nothing happens unless the upload ends with so many loose bytes.
+    """
+
+    upload: int
+    size: int
+
+
 @command(21, "upload")
 class DropUpload:
     """Discard an upload, if it exists."""
@@ -426,6 +437,7 @@ Command: TypeAlias = (
     | Checkpoint
     | ReportDigest
     | StagePiece
+    | SealUpload
     | DropUpload
 )
 

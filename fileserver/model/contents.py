@@ -1,52 +1,78 @@
-"""Contents of files, kept in pieces if they are long.
+"""The content of files, kept in pieces if it is long.
 
 Theory of operation
-    A content of up to :data:`PART_BYTES` is a ``bytes`` object. A longer one is a *rope*: a tuple of pieces. Large
-    files are received, extended, sent and saved piece by piece, so that no step copies 64 MiB or blocks the event loop
-    for long. An append shares the pieces that were there before.
+    Content of up to :data:`PART_BYTES` is a ``bytes`` object. Longer content is a *rope*: a tuple of pieces. Large
+    files are received, extended and sent piece by piece, so that no step copies much or blocks the event loop for long.
+    An append shares the pieces that were there before.
+
+    In a store, a piece can also be an extent of a blob (:mod:`fileserver.model.blobs`), whose bytes may be on disk.
+    Even a short part of such content is a rope. All other pieces are *loose*.
 
 Invariants
-    No piece is longer than `PART_BYTES`. A rope has at least two pieces, and any two neighbours are longer than
-    `PART_BYTES` together, so a rope of n bytes has at most 2 n / `PART_BYTES` + 1 pieces.
+    No piece of a rope is empty, no loose piece is longer than `PART_BYTES`, and any two loose neighbours are longer
+    than `PART_BYTES` together. A rope has an extent or at least two pieces.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
-from itertools import chain
+from collections.abc import Iterable, Iterator, Sequence
+from itertools import chain, groupby
 from typing import Final, TypeAlias
 
-PART_BYTES: Final = 128 * 1024
-"""The maximum length of a piece."""
+from fileserver.model.blobs import BLOCK_BYTES, Extent
 
-Rope: TypeAlias = tuple[bytes, ...]
+PART_BYTES: Final = BLOCK_BYTES
+"""The maximum length of a loose piece. Longer content is *large*."""
+
+Piece: TypeAlias = bytes | Extent
+Rope: TypeAlias = tuple[Piece, ...]
 Content: TypeAlias = bytes | Rope
-"""The content of a file: ``bytes``, or a rope if it is longer than `PART_BYTES`."""
 
 
 def pieces_of(content: Content) -> Rope:
-    """Return a content as a tuple of pieces, without copying them."""
+    """Return content as a tuple of pieces, without copying them."""
     return content if type(content) is tuple else (content,)  # type: ignore[return-value]
 
 
-def content_of(pieces: Sequence[bytes]) -> Content:
+def content_of(pieces: Sequence[Piece]) -> Content:
     """Return the content that consists of these pieces, which must follow the module's invariants."""
-    if len(pieces) > 1:
-        return tuple(pieces)
-    return pieces[0] if pieces else b""
+    if len(pieces) == 1 and isinstance(pieces[0], bytes):
+        return pieces[0]
+    return tuple(pieces) if pieces else b""
+
+
+def is_loose(content: Content) -> bool:
+    """Return whether content has no extents."""
+    return isinstance(content, bytes) or Extent not in map(type, content)
+
+
+def extents_of(content: Content) -> Iterator[Extent]:
+    """Yield the pieces that are extents."""
+    return (piece for piece in pieces_of(content) if isinstance(piece, Extent))
+
+
+def loaded_pieces(content: Content) -> Sequence[bytes]:
+    """Return the bytes of content in pieces. Raises KeyError if it has an extent that isn't in memory."""
+    if isinstance(content, bytes):
+        return (content,)
+    return [
+        *chain.from_iterable(
+            (piece,) if isinstance(piece, bytes) else piece.from_blocks(piece.blob.blocks) for piece in content
+        )
+    ]
 
 
 def bytes_of(content: Content) -> bytes:
-    """Return content in one piece, which copies a rope."""
-    return content if isinstance(content, bytes) else b"".join(content)
+    """Return `loaded_pieces` in one piece, which copies a rope."""
+    return content if isinstance(content, bytes) else b"".join(loaded_pieces(content))
 
 
 def size_of(content: Content) -> int:
-    """Return the length of a content in bytes."""
+    """Return the length of content in bytes."""
     return len(content) if isinstance(content, bytes) else sum(map(len, content))
 
 
-def cut(content: bytes) -> Rope:
+def cut(content: bytes) -> tuple[bytes, ...]:
     """Cut ``bytes`` of any length into pieces; at least one, which may be empty."""
     return tuple(content[start : start + PART_BYTES] for start in range(0, len(content), PART_BYTES)) or (b"",)
 
@@ -58,43 +84,52 @@ def as_content(data: bytes) -> Content:
 
 def part_of(content: Content, start: int, end: int) -> Content:
     """Return the bytes from ``start`` to ``end``, copying at most two pieces."""
-    parts = []
+    pieces: list[Piece] = []
     for piece in pieces_of(content):
-        part = piece[max(start, 0) : max(end, 0)]
-        if part:
-            parts.append(part)
-        start -= len(piece)
-        end -= len(piece)
-    pieces: list[bytes] = []
-    for part in parts:
-        add_piece(pieces, part)
+        if end <= 0:
+            break
+        size = len(piece)
+        if start < size:
+            add_piece(pieces, piece[max(start, 0) : end])
+        start -= size
+        end -= size
     return content_of(pieces)
 
 
-def add_piece(pieces: list[bytes], piece: bytes) -> None:
-    """Append a piece to a list of pieces, or extend the last one if both fit into one."""
-    if pieces and len(pieces[-1]) + len(piece) <= PART_BYTES:
-        pieces[-1] += piece
+def add_piece(pieces: list[Piece], piece: Piece) -> None:
+    """Append a piece to a list of pieces, or extend the last one if both are loose and fit into one."""
+    last = pieces[-1] if pieces else None
+    if isinstance(last, bytes) and isinstance(piece, bytes) and len(last) + len(piece) <= PART_BYTES:
+        pieces[-1] = last + piece
     elif piece:
         pieces.append(piece)
 
 
 def join_all(contents: Iterable[Content]) -> Content:
     """Return one content after the other, copying only short pieces, and each at most once."""
-    groups: list[list[bytes]] = [[]]
-    room = PART_BYTES
-    for piece in filter(None, chain.from_iterable(map(pieces_of, contents))):
+    joined: list[Piece] = []
+    for kind, group in groupby([piece for content in contents for piece in pieces_of(content) if piece], type):
+        run = tuple(group)
+        joined += run if kind is Extent else map(b"".join, group_up_to(PART_BYTES, loaded_pieces(run)))
+    return content_of(joined)
+
+
+def group_up_to(bytes_max: int, pieces: Iterable[bytes]) -> Iterator[list[bytes]]:
+    """Yield as many consecutive pieces at a time as fit into ``bytes_max``, which none may exceed by itself."""
+    group: list[bytes] = []
+    room = bytes_max
+    for piece in pieces:
         if len(piece) > room:
-            groups.append([])
-            room = PART_BYTES
-        groups[-1].append(piece)
+            yield group
+            group, room = [], bytes_max
+        group.append(piece)
         room -= len(piece)
-    return content_of([*map(b"".join, groups)])
+    yield group
 
 
 def join_contents(left: Content, right: Content) -> Content:
     """Return ``left`` followed by ``right``, copying at most one piece."""
-    pieces = list(pieces_of(left))
+    pieces = list(pieces_of(left)) if left else []
     first, *rest = pieces_of(right)
     add_piece(pieces, first)
     pieces.extend(rest)

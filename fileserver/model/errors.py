@@ -35,6 +35,7 @@ class Reason(Enum):
     NUMBER_PASSED = "this client has made its change number {} already; numbers must increase"
     CLIENT_UNKNOWN = "the cluster doesn't remember this client; go on under a new name, from number 1"
     UPLOAD_LOST = "part of the content was lost; send it again"
+    CONTENT_DAMAGED = "the content is damaged on this server's disk, and no other server has sent it; see its log"
     CONTENT_GONE = "this server fell behind, and the file has changed since"
     IMPORTING = "a backup is being restored; if that was interrupted, restore it again"
     BAD_KEY = "a key has 16 to 128 printable ASCII characters, and the user anyone can't have one"

@@ -24,7 +24,7 @@ SHORT_NAME_BYTES_MAX: Final = 250
 QUOTA_PREFIX_BYTES_MAX: Final = 255
 ATTRIBUTES_BYTES_MAX: Final = 8 * 1024
 """The most that a command can set, counting keys and values in UTF-8, without memcached's flags."""
-MAX_FILE_BYTES_DEFAULT: Final = 64 * 1024 * 1024
+MAX_FILE_BYTES_DEFAULT: Final = 1 << 30
 MAX_EXPTIME_SECONDS: Final = 10**12
 """The highest exptime. Deadlines in microseconds fit into 63 bits with it."""
 VERSION_MAX: Final = 2**63 - 1

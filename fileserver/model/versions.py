@@ -10,7 +10,7 @@ version  what is new
 2        batches of typed proposals; the command `ReportDigest`; clients without any permission can't commit empty
          transactions; an import accepts files with any version below the store's; the history records
          where transactions end, for `subscribe`, and keeps replaced content; dates, attributes and long names;
-         `Copy`, `Rename`, `RenameAll`, `DeleteAll`, `CheckPrefix` and `SetKey`; multipart uploads
+         `Copy`, `Rename`, `RenameAll`, `DeleteAll`, `CheckPrefix` and `SetKey`; multipart uploads; blobs
 =======  ==========================================================================================================
 """
 
@@ -27,5 +27,7 @@ EMPTY_TRANSACTIONS_CHECKED_SINCE: Final = 2
 SUBSCRIPTIONS_SINCE: Final = 2
 REAL_FILES_SINCE: Final = 2
 """Files have dates, attributes and long names, and the history keeps replaced content."""
+BLOBS_SINCE: Final = 2
+"""Large content is in blobs, which snapshots only refer to."""
 RECENT_IMPORTS_SINCE: Final = 2
 """An import accepts files with any version below the store's, as a backup of a recently restored cluster has them."""

@@ -10,7 +10,7 @@ import re
 from typing import Any, Final
 
 from fileserver.model.commands import Command, ImportFile, Proposal, RequestId, Write
-from fileserver.model.contents import pieces_of
+from fileserver.model.contents import loaded_pieces
 from fileserver.model.files import VERSION_MAX, flags_of
 from fileserver.model.queries import ListFiles, Read
 from fileserver.model.values import replace
@@ -91,7 +91,7 @@ def _encode(request: Any, once: RequestId | None) -> list[bytes]:
     rule = _rule_for(request)
     if not rule.content_attribute:
         return [_line(rule, request, once, 0)]
-    pieces = pieces_of(getattr(request, rule.content_attribute))
+    pieces = loaded_pieces(getattr(request, rule.content_attribute))
     size_bytes = sum(map(len, pieces))
     pieces = (_line(rule, request, once, size_bytes), *pieces, b"\r\n")
     return [b"".join(pieces)] if size_bytes <= _JOINED_BYTES_MAX else [*pieces]

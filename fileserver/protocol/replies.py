@@ -33,7 +33,7 @@ from fileserver.model.answers import (
     Watching,
 )
 from fileserver.model.commands import Aborted, DeleteAll, Proposal, RenameAll, Result
-from fileserver.model.contents import Content, pieces_of, size_of
+from fileserver.model.contents import Content, Piece, pieces_of, size_of
 from fileserver.model.errors import (
     OVER_QUOTA,
     Busy,
@@ -124,7 +124,7 @@ def _encode_result(result: Result, proposal: Proposal) -> bytes:
     return b"%b %b\r\n" % (reply[:-2], name) if name else reply
 
 
-def encode_answer(answer: Answer) -> bytes | Sequence[bytes]:
+def encode_answer(answer: Answer) -> bytes | Sequence[Piece]:
     """Return the reply to a query, in pieces if it may be long."""
     if type(answer) is not Contents:  # A class pattern would slow down the most frequent answer.
         return _encode_other_answer(answer)  # type: ignore[arg-type]
@@ -150,7 +150,7 @@ def _encode_other_answer(  # noqa: C901 - one case for each answer
     | Status
     | Watching
     | Progress,
-) -> bytes | Sequence[bytes]:
+) -> bytes | Sequence[Piece]:
     match answer:
         case Metadata(file, clock_us):
             return b"STAT %d %d %d\r\n" % (file.version, file.size, file.exptime(clock_us))
@@ -193,9 +193,9 @@ def _encode_other_answer(  # noqa: C901 - one case for each answer
             assert_never(answer)
 
 
-def encode_events(page: EventPage, *, with_content: bool) -> Sequence[bytes]:
+def encode_events(page: EventPage, *, with_content: bool) -> Sequence[Piece]:
     """Return what a watching client is sent for these events."""
-    pieces: list[bytes] = []
+    pieces: list[Piece] = []
     commits = [*reversed(page.commits)]
     for event in page.events:
         if commits and commits[-1] < event.version:
@@ -213,7 +213,7 @@ def encode_events(page: EventPage, *, with_content: bool) -> Sequence[bytes]:
 
 def encode_stream(
     query: StreamQuery, parts: Iterator[Part | Error | None]
-) -> Generator[Sequence[bytes] | None, None, None]:
+) -> Generator[Sequence[Piece] | None, None, None]:
     """Yield the bytes to send for each item of ``parts``, or None for None, and then the end of the reply.
 
     A list or log begins with its size, so all of it comes at the end. An error ends the reply in place of that.
@@ -275,9 +275,9 @@ def _details(file: File) -> bytes:
     return b" @%d %b" % (file.modified_us, encode_attributes(file.attributes))
 
 
-def encode_dumped_files(page: FilePage, *, with_details: bool = False) -> list[bytes]:
+def encode_dumped_files(page: FilePage, *, with_details: bool = False) -> list[Piece]:
     """Return the part of a dump that has these files."""
-    pieces: list[bytes] = []
+    pieces: list[Piece] = []
     joined: list[bytes] = []
     for name, file in page.files:
         version, deadline_us, size, content, attributes, _ = file
@@ -313,7 +313,7 @@ def _user_lines(user: User) -> bytes:
     return b"".join(b"%b %b\n" % (user.name, TOKEN if line.startswith(TOKEN) else line.rstrip()) for line in lines)
 
 
-def _with_content(line: bytes, content: Content | None) -> Sequence[bytes]:
+def _with_content(line: bytes, content: Content | None) -> Sequence[Piece]:
     assert content is not None, "events whose content is gone are only listed"
     return (line, *pieces_of(content), b"\r\n")
 

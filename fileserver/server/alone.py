@@ -18,6 +18,7 @@ from fileserver.cluster.memory_watch import MemoryWatch
 from fileserver.cluster.status import versions_of
 from fileserver.frontends.client_loop import ClientLoop
 from fileserver.frontends.limits import Limits, raise_open_files_limit
+from fileserver.model.blobs import Extent
 from fileserver.model.errors import Error, Invalid, Reason
 from fileserver.model.files import MICROSECONDS
 from fileserver.model.queries import ChangeMembers, Compare, MoveLeader
@@ -83,6 +84,10 @@ class AloneBackend:
     def synchronize(self, batch: QueryBatch) -> None:
         """Answer the queries at once."""
         batch.ready()
+
+    def load(self, extent: Extent, done: Callable[[list[bytes] | None], None]) -> None:
+        """Refuse: without a disk, all blobs stay in memory."""
+        raise AssertionError(f"{extent} isn't in memory")
 
     def is_busy(self) -> bool:
         """Return whether any changes wait for the next turn."""

@@ -16,8 +16,12 @@ from typing import Final
 import attrs
 import trio
 
+from fileserver.blobs.blob_store import BlobStore
+from fileserver.blobs.directory import BlobDirectory
+from fileserver.blobs.options import BlobOptions
 from fileserver.build import build_id
 from fileserver.cluster.cluster_backend import ClusterBackend
+from fileserver.cluster.free_memory import usable_bytes
 from fileserver.cluster.machine import SUPPORTED
 from fileserver.cluster.members import addresses_of
 from fileserver.cluster.unavailability import redirect_to_successor
@@ -132,7 +136,9 @@ async def _serve(
         with closing(storage), audit_log(directory) if config.audit_log else nullcontext() as record:
             await trio.to_thread.run_sync(opened)
             access = AccessControl(store, await trio.to_thread.run_sync(write_operator_token, directory), record)
-            backend = ClusterBackend(config, node, store, runtime, lambda: time.time_ns() // 1000)
+            blob_directory = BlobDirectory(storage.filesystem, directory, storage.health)
+            blobs = BlobStore(blob_directory, store, node, _blob_options(config), runtime, _log_event)
+            backend = ClusterBackend(config, node, store, blobs, runtime, lambda: time.time_ns() // 1000)
             service = Service(backend, runtime.now_us, loop.wake, access, may_stop=config.allow_stop)
             listeners = await _listen(listening.client)
             web_listeners = {"http": await _listen(listening.http), "s3": await _listen(listening.s3)}
@@ -173,7 +179,7 @@ async def _serve(
                 nursery.start_soon(stop_if_superseded, directory, transport, node, store)
                 nursery.start_soon(backend.memory.watch, store)
                 nursery.start_soon(backend.disk.watch, directory)
-                for task in (backend.watch, web.run, encryption.follow_files):
+                for task in (*blobs.tasks(), backend.watch, web.run, encryption.follow_files):
                     nursery.start_soon(task)
                 await nursery.start(clients.run)  # Last: a server that replies accepts connections on all ports.
                 _log.info(
@@ -250,6 +256,11 @@ def _node_options(config: ClusterConfig, server_id: int, members: Configuration)
         ),
         snapshot_log_bytes=config.snapshot_log_bytes,
     )
+
+
+def _blob_options(config: ClusterConfig) -> BlobOptions:
+    wanted_bytes = config.content_memory_bytes
+    return BlobOptions(memory_bytes=usable_bytes() // 2 if wanted_bytes is None else wanted_bytes)
 
 
 def _transport(

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from typing import Protocol, TypeAlias
 
+from fileserver.model.blobs import Extent
 from fileserver.model.errors import Error
 from fileserver.model.queries import ChangeMembers, Compare, MoveLeader
 from fileserver.service.answer_times import AnswerTimes
@@ -12,6 +13,8 @@ from fileserver.service.batches import ChangeBatch, QueryBatch
 from fileserver.store.store import Store
 
 ClockCallback: TypeAlias = Callable[[Error | None], None]
+Load: TypeAlias = Callable[[Extent, Callable[[list[bytes] | None], None]], None]
+"""Gets the bytes of an extent that isn't in memory, and calls back later: with its pieces, or None if it can't."""
 
 
 class Backend(Protocol):
@@ -40,6 +43,9 @@ class Backend(Protocol):
 
     def synchronize(self, batch: QueryBatch) -> None:
         """Complete the batch when its barrier has passed."""
+
+    def load(self, extent: Extent, done: Callable[[list[bytes] | None], None]) -> None:
+        """See `Load`."""
 
     def is_busy(self) -> bool:
         """Return whether any request is in flight, through this server or, as far as it can tell, through another."""

@@ -7,6 +7,7 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Final
 
+from fileserver.model.blobs import Extent
 from fileserver.model.commands import BY_PREFIX_FILES_MAX, DECLARATIONS, DeleteAll, Proposal, RenameAll, Result, Write
 from fileserver.model.contents import PART_BYTES
 from fileserver.model.errors import Error, NotApplied, Reason
@@ -175,6 +176,10 @@ class Service:
         batch.callers.append(caller)
         batch.queries += count
         caller.account.cost += count * QUERY_COST
+
+    def load(self, extent: Extent, done: Callable[[list[bytes] | None], None]) -> None:
+        """Get content that isn't in memory (:data:`fileserver.service.backend.Load`)."""
+        self._backend.load(extent, done)
 
     def charge_search(self, caller: Caller, query: object) -> int:
         """Charge a caller if its query has to search the history, and return the cost."""

@@ -15,7 +15,7 @@ from typing import Final
 import attrs
 
 from fileserver.model.commands import DropUpload, Proposal, Result, StagePiece, Upload, content_in
-from fileserver.model.contents import add_piece, pieces_of, size_of
+from fileserver.model.contents import Piece, add_piece, loaded_pieces, pieces_of, size_of
 from fileserver.model.errors import UPLOAD_LOST, Busy, Error, NotApplied, OutcomeUnknown
 from fileserver.model.values import replace
 from fileserver.service.backend import Backend
@@ -42,13 +42,13 @@ class Uploads:
     def add(self, caller: Caller, proposal: Proposal) -> None:
         """Begin to replicate a proposal with large content."""
         contents = [*map(content_in, proposal.commands)]
-        pieces: list[bytes] = []
+        pieces: list[Piece] = []
         for content in contents:
             for piece in pieces_of(content):
                 add_piece(pieces, piece)
         upload = Upload(next(self._numbers), tuple(map(size_of, contents)))
         self.memory.take(sum(upload.sizes))
-        transfer = _Transfer(self, caller, proposal, upload, pieces, self.scheduler.now_us())
+        transfer = _Transfer(self, caller, proposal, upload, [*loaded_pieces(tuple(pieces))], self.scheduler.now_us())
         self.scheduler.schedule(caller.account, transfer.take_turn)
 
 

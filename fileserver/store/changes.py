@@ -111,7 +111,7 @@ class Changes:
 
     def put(self, name: Name, content: Content, deadline_us: int, attributes: Attributes) -> File:
         """Create or replace a file, and return it."""
-        old = self.open(name)
+        old, content = self.open(name), self._state.sealer.seal(content)
         new = File(self._version + 1, deadline_us, size_of(content), content, attributes, self._state.date_us)
         self._add(EventKind.WRITE, name, old, new)
         return new
@@ -125,8 +125,9 @@ class Changes:
     def append(self, name: Name, content: Content, deadline_us: int, attributes: Attributes) -> File:
         """Add content to the end of a file, or create it, and return it."""
         old = self.open(name)
-        whole = join_contents(old.content if old else b"", content)
-        new = File(self._version + 1, deadline_us, size_of(whole), whole, after_edit(attributes), self._state.date_us)
+        whole = self._state.sealer.seal(join_contents(old.content if old else b"", content))
+        size = (old.size if old else 0) + size_of(content)
+        new = File(self._version + 1, deadline_us, size, whole, after_edit(attributes), self._state.date_us)
         self._add(EventKind.APPEND, name, old, new)
         return new
 
@@ -217,6 +218,7 @@ class Changes:
         self, upload: MultipartUpload, number: int, content: Content, attributes: Attributes
     ) -> MultipartUpload:
         """Add or replace a part of an open upload, and return the new upload."""
+        content = self._state.sealer.seal(content)
         part = UploadedPart(upload.revision + 1, size_of(content), self._state.date_us, attributes, content)
         new = upload.with_part(number, part)._replace(deadline_us=self.deadline_us(ABANDONED_SECONDS))
         self._upload_change = upload, new
@@ -251,6 +253,10 @@ class Changes:
     def uploads(self) -> Uploads:
         """The unfinished uploads. They need no permission until a command uses them."""
         return self._state.uploads
+
+    def seal_upload(self, upload: int, size: int) -> None:
+        """Turn the end of one of the session's uploads into a blob."""
+        self._state.uploads.seal(self.session, upload, size, self._state.sealer)
 
     @property
     def checkpoint(self) -> CheckpointState | None:

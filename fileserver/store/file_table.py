@@ -11,7 +11,7 @@ Invariants
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from functools import lru_cache
 from itertools import repeat
 from typing import Final
@@ -20,7 +20,7 @@ from zlib import crc32
 import attrs
 from sortedcontainers import SortedList
 
-from fileserver.model.contents import Content
+from fileserver.model.contents import PART_BYTES, Content
 from fileserver.model.files import FLAGS_ATTRIBUTE, FLAGS_MAX, NAME_BYTES_MAX, Attributes, File, Name
 from fileserver.model.quotas import Quota
 from fileserver.store.path_index import PathIndex
@@ -47,6 +47,10 @@ def attributes_fingerprint(name: Name, attributes: Attributes) -> int:
         for key, text in attributes
     )
     return (crc32(name) + 1) * total << 160
+
+
+def _if_large(size: int) -> int:
+    return size if size > PART_BYTES else 0
 
 
 @lru_cache(maxsize=256)
@@ -77,6 +81,8 @@ class FileTable:
     quotas: dict[Name, Quota] = attrs.field(factory=dict, init=False)
     """By prefix."""
     content_bytes: int = attrs.field(default=0, init=False)
+    large_bytes: int = attrs.field(default=0, init=False)
+    """The part of ``content_bytes`` that is in large files."""
     digest: int = attrs.field(default=0, init=False)
 
     def __attrs_post_init__(self) -> None:
@@ -134,6 +140,8 @@ class FileTable:
             for quota in self.quotas.values():
                 quota.add(name, size - old_size, bool(version) - bool(old_version))
         self.content_bytes += size - old_size
+        if size > PART_BYTES or old_size > PART_BYTES:
+            self.large_bytes += _if_large(size) - _if_large(old_size)
         self.digest += version - old_version
         if attributes == old_attributes:
             attributes = old_attributes
@@ -165,6 +173,8 @@ class FileTable:
                 files[name] = (version, 0, size, content, (), modified_us)
                 if size != old_size:
                     self.content_bytes += size - old_size
+                    if old_size > PART_BYTES:
+                        self.large_bytes -= old_size
                     if self.quotas:
                         for quota in self.quotas.values():
                             quota.add(name, size - old_size, 0)
@@ -173,6 +183,11 @@ class FileTable:
                 self.digest -= version - old_version  # All versions are added below.
         self.digest += (place + 1) * (2 * version - place) // 2 - sum(old_versions)
         return old_versions, old_contents
+
+    def seal(self, name: Name, seal: Callable[[Content], Content]) -> None:
+        """Replace a file's content by equal content."""
+        version, deadline_us, size, content, attributes, modified_us = self.files[name]
+        self.files[name] = version, deadline_us, size, seal(content), attributes, modified_us
 
     def remove(self, name: Name) -> None:
         """Remove a file, which must exist."""
@@ -253,6 +268,7 @@ class FileTable:
     ) -> None:
         """Add files from a snapshot, without their attributes. Call `finish_loading` after the last of them."""
         self.content_bytes += sum(sizes)
+        self.large_bytes += _if_large(max(sizes, default=0))  # A chunk has at most one large file.
         self.digest += fingerprint(sum(versions), sum(deadlines))
         if any(deadlines):
             expiring = zip(deadlines, versions, names, strict=True)

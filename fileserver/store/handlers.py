@@ -38,6 +38,7 @@ from fileserver.model.commands import (
     Rename,
     RenameAll,
     ReportDigest,
+    SealUpload,
     SetKey,
     SetQuota,
     SetUser,
@@ -45,8 +46,8 @@ from fileserver.model.commands import (
     Touch,
     Write,
 )
-from fileserver.model.contents import Content, bytes_of, join_all, join_contents, part_of, size_of
-from fileserver.model.errors import IMPORTING, NOT_FOUND, TOO_LARGE, Invalid, Reason, WrongVersion
+from fileserver.model.contents import Content, bytes_of, is_loose, join_all, join_contents, part_of, size_of
+from fileserver.model.errors import IMPORTING, NOT_FOUND, TOO_LARGE, UPLOAD_LOST, Invalid, Reason, WrongVersion
 from fileserver.model.files import (
     FLAGS_MAX,
     PATH_BYTES_MAX,
@@ -118,6 +119,8 @@ def handle(command: Command, changes: Changes) -> int | File:  # noqa: C901, PLR
             changes.end_upload(changes.open_upload(command.name, command.upload))
         case StagePiece():
             changes.uploads.add(changes.session, command.upload, command.content)
+        case SealUpload():
+            changes.seal_upload(command.upload, command.size)
         case DropUpload():
             changes.uploads.take(changes.session, command.upload)
         case Extend():
@@ -131,12 +134,12 @@ def handle(command: Command, changes: Changes) -> int | File:  # noqa: C901, PLR
         case Flush():
             return _flush(command, changes)
         case SetUser():
-            settings = bytes_of(command.content)
+            settings = _parameters(command.content)
             changes.users.set(changes.rights, command.name, settings, exists=command.exists)
         case RemoveUser():
             changes.users.remove(changes.rights, command.name)
         case SetKey():
-            changes.users.set_key(changes.rights, command.name, bytes_of(command.content))
+            changes.users.set_key(changes.rights, command.name, _parameters(command.content))
         case SetQuota():
             changes.administer().set_quota(command.name, max(command.bytes_max, 0), max(command.files_max, 0))
         case BeginImport():
@@ -170,6 +173,13 @@ def _require_version_or_absence(file: File | None, version: int) -> None:
     """Check a file's version, where 0 means that it must not exist."""
     if file is not None or version != 0:
         _require_version(file, version)
+
+
+def _parameters(content: Content) -> bytes:
+    """Return content that a command has to read. A server that has sealed it has a bug, and not all may have it."""
+    if not is_loose(content):
+        raise Refused(UPLOAD_LOST)
+    return bytes_of(content)
 
 
 def _require_room(file: File | None, added: Content, size_max: int) -> None:
@@ -251,7 +261,7 @@ def _copy_part(command: CopyPart, changes: Changes) -> int:
 def _complete_upload(command: CompleteUpload, changes: Changes) -> int:
     upload = changes.open_upload(command.name, command.upload)
     changes.end_upload(upload)
-    listed = bytes_of(command.content)
+    listed = _parameters(command.content)
     numbers = [*map(int, listed.split())] if _is_part_list(listed) else []
     if not numbers or any(left >= right for left, right in pairwise(numbers)):
         raise Refused(Invalid(Reason.BAD_PART_LIST))
@@ -345,7 +355,7 @@ def _import_file(command: ImportFile, state: State) -> int:
     if file is None:
         deadline_us = deadline_after(command.exptime, state.unfinished_import.since_us)
         if not 0 < deadline_us <= state.clock_us:
-            content, modified_us = command.content, command.modified_us or state.date_us
+            content, modified_us = state.sealer.seal(command.content), command.modified_us or state.date_us
             file = File(command.version, deadline_us, size_of(content), content, command.attributes, modified_us)
             state.table.put(command.name, file)
     else:
@@ -361,7 +371,7 @@ def _end_import(command: EndImport, state: State) -> None:
     if state.unfinished_import.backup != command.name:
         raise Refused(IMPORTING)
     try:
-        settings = ClusterSettings.parse(bytes_of(command.content))
+        settings = ClusterSettings.parse(_parameters(command.content))
     except ValueError as error:
         raise Refused(Invalid(Reason.BAD_USER)) from error
     if settings.users:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import attrs
 
 from fileserver.model.files import Name
+from fileserver.store.blob_table import Sealer
 from fileserver.store.checkpoint import CheckpointState
 from fileserver.store.clients import ClientTable
 from fileserver.store.file_table import FileTable
@@ -20,6 +21,7 @@ class State:
     """The data of a :class:`~fileserver.store.store.Store`."""
 
     history: History = attrs.field(factory=History, repr=False)
+    sealer: Sealer = attrs.field(factory=Sealer, repr=False)
     version: int = attrs.field(default=0, init=False)
     """The last version used; 0 for a new store."""
     clock_us: int = attrs.field(default=0, init=False)

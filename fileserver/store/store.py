@@ -17,6 +17,7 @@ Theory of operation
     :class:`~fileserver.store.clients.ClientTable`. Recent changes are in a :class:`~fileserver.store.history.History`.
     A :class:`~fileserver.store.users.UserTable` says who may do what, and a
     :class:`~fileserver.store.multipart_table.MultipartTable` has the parts of files that clients are still uploading.
+    Large content is in blobs (:mod:`fileserver.store.blob_table`).
 
 Invariants
     Each write, cas, append, delete and expiry takes the next version, without gaps; nothing else takes one. No file has
@@ -25,27 +26,31 @@ Invariants
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterable, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from hashlib import blake2b
 from typing import Final
 
 import attrs
 
 from fileserver.model.commands import Result
+from fileserver.model.contents import PART_BYTES
 from fileserver.model.events import EventKind
 from fileserver.model.files import File, Name
 from fileserver.model.quotas import Quota
-from fileserver.model.versions import REAL_FILES_SINCE, SUBSCRIPTIONS_SINCE
+from fileserver.model.versions import BLOBS_SINCE, REAL_FILES_SINCE, SUBSCRIPTIONS_SINCE
+from fileserver.store.blob_table import Sealer
 from fileserver.store.executor import execute_batch
 from fileserver.store.formats.batches import Payload, decode_batch
 from fileserver.store.formats.snapshot import StoreRestore, StoreSnapshot
 from fileserver.store.history import History
 from fileserver.store.imports import last_skipped_version
 from fileserver.store.state import State
+from fileserver.store.stored_file import size_in
 from fileserver.store.views import StoreView
 
 EXPIRED_AT_ONCE: Final = 250
 """Files that expire in one step, which takes about 2 ms."""
+_SEARCHED_AT_ONCE: Final = 5000
 
 
 @attrs.define(eq=False)
@@ -54,6 +59,8 @@ class Store(State):
 
     _totals_before_expiry: str | None = attrs.field(default=None, init=False, repr=False)
     """Set while many files expire in steps."""
+    _migration: Iterator[None] | None = attrs.field(default=None, init=False, repr=False)
+    """The remaining steps while the large files from before an upgrade are sealed. Nothing else changes meanwhile."""
 
     # Changes
 
@@ -78,6 +85,8 @@ class Store(State):
 
     def advance(self, clock_us: int) -> None:
         """Advance the clock; files that are due by ``clock_us`` expire."""
+        if self._migration is not None:
+            self._finish_migration()
         if clock_us > self.clock_us:
             self.clock_us = clock_us
             if self.table.may_expire and (due := self.table.count_due(clock_us)):
@@ -92,8 +101,13 @@ class Store(State):
         """Prepare for `advance` if many files are due by ``clock_us``: expire some of them, and return False.
 
         Call this until it returns True, and then `advance`, before any other change. A million files can expire at the
-        same time. That takes seconds, in which the server has to send heartbeats as well.
+        same time. That takes seconds, in which the server has to send heartbeats as well. So does sealing all large
+        files after an upgrade.
         """
+        if self._migration is not None:
+            for _ in self._migration:
+                return False
+            self._migration = None
         if self.table.count_due(clock_us) <= EXPIRED_AT_ONCE:
             return True
         self._totals_before_expiry = self._totals_before_expiry or self._totals()
@@ -114,6 +128,27 @@ class Store(State):
             self.history.record_transactions()
         if cluster_version >= REAL_FILES_SINCE:
             self.history.keep_replaced()
+        if cluster_version >= BLOBS_SINCE and not self.sealer.next_number:
+            self.sealer.next_number = 1
+            self._migration = self._seal_large_files() if self.table.large_bytes else None
+
+    @property
+    def is_migrating(self) -> bool:
+        """Whether the large files from before an upgrade are being sealed."""
+        return self._migration is not None
+
+    def _seal_large_files(self) -> Iterator[None]:
+        for count, name in enumerate(self.table.names, 1):
+            is_large = size_in(self.table.files[name]) > PART_BYTES
+            if is_large:
+                self.table.seal(name, self.sealer.seal)
+            if is_large or count % _SEARCHED_AT_ONCE == 0:
+                yield
+
+    def _finish_migration(self) -> None:
+        for _ in self._migration or ():
+            pass
+        self._migration = None
 
     def end_session(self, session: int) -> None:
         """Drop the unfinished uploads of a session that has ended."""
@@ -220,19 +255,21 @@ class Store(State):
 
         The store can change while the chunks are read. Read all of them or call the snapshot's ``close``.
         """
+        self._finish_migration()
         return StoreSnapshot(self)
 
     def begin_restore(self) -> StoreRestore:
         """Start to replace this store by a snapshot. The store doesn't change until the restore is finished."""
-        return StoreRestore(State(History(self.history.limit_bytes, self.history.changes_min)), self._replace)
+        history = History(self.history.limit_bytes, self.history.changes_min)
+        return StoreRestore(State(history, Sealer(self.sealer.table)), self._replace)
 
     def _replace(self, state: State) -> None:
         """Switch to the state of a snapshot. Open views keep the old table, which doesn't change any more."""
         state.cluster_version, state.checkpoint = self.cluster_version, self.checkpoint
         for field in attrs.fields(State):
             setattr(self, field.name, getattr(state, field.name))
+        self._totals_before_expiry = self._migration = None
         self.upgrade(self.cluster_version)
-        self._totals_before_expiry = None
 
     # This is the last method, because it hides the built-in `bytes` in the rest of the class.
     @property

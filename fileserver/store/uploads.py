@@ -3,14 +3,16 @@
 Theory of operation
     A server sends large content ahead in `StagePiece` commands, followed by the proposal that uses it. Until then the
     pieces are part of the replicated state (in snapshots and in the state hash), so every server can complete the
-    proposal. Each upload belongs to a session and is dropped when the session ends.
+    proposal. `SealUpload` commands in between move them into blobs. Each upload belongs to a session and is dropped
+    when the session ends.
 """
 
 from __future__ import annotations
 
 import attrs
 
-from fileserver.model.contents import Content, Rope, add_piece, content_of, pieces_of
+from fileserver.model.contents import Content, Piece, Rope, add_piece, content_of, pieces_of
+from fileserver.store.blob_table import Sealer
 
 
 @attrs.frozen
@@ -31,7 +33,7 @@ class StagedUpload:
 class Uploads:
     """The unfinished uploads of all sessions."""
 
-    _pieces: dict[tuple[int, int], list[bytes]] = attrs.field(factory=dict, init=False)
+    _pieces: dict[tuple[int, int], list[Piece]] = attrs.field(factory=dict, init=False)
     """By session and upload number."""
 
     def add(self, session: int, upload: int, content: Content) -> None:
@@ -39,6 +41,21 @@ class Uploads:
         pieces = self._pieces.setdefault((session, upload), [])
         for piece in pieces_of(content):
             add_piece(pieces, piece)
+
+    def seal(self, session: int, upload: int, size: int, sealer: Sealer) -> None:
+        """Turn the last ``size`` bytes of an upload into blobs, if it has so many and all of them are loose."""
+        pieces = self._pieces.get((session, upload), [])
+        start, extra_bytes = len(pieces), -size
+        ending: list[bytes] = []
+        while extra_bytes < 0 and start and isinstance(piece := pieces[start - 1], bytes):
+            ending.append(piece)
+            start -= 1
+            extra_bytes += len(piece)
+        if ending and extra_bytes >= 0:
+            first = ending.pop()
+            del pieces[start:]
+            add_piece(pieces, first[:extra_bytes])
+            pieces += sealer.seal_all([first[extra_bytes:], *reversed(ending)])
 
     def take(self, session: int, upload: int) -> Content | None:
         """Remove an upload and return its content; None if there is no such upload."""

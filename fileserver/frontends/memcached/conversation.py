@@ -18,6 +18,7 @@ from fileserver.frontends.memcached.replies import Reply, client_error, encode_e
 from fileserver.frontends.memcached.sign_in import Verdict, classify, credentials_in, may_be_sign_in
 from fileserver.model.answers import Files
 from fileserver.model.commands import Flush, Proposal, Result
+from fileserver.model.contents import Piece
 from fileserver.model.errors import Error
 from fileserver.model.queries import ReadMany
 from fileserver.model.values import replace
@@ -232,7 +233,7 @@ def _is_silent(call: Call) -> bool:
     return isinstance(call, Change) and call.is_silent
 
 
-def _next_part(pieces: Iterator[bytes]) -> list[bytes]:
+def _next_part(pieces: Iterator[Piece]) -> list[Piece]:
     """Take pieces until they add up to `SEND_BYTES`, or none are left."""
     part = []
     size = 0
@@ -244,6 +245,6 @@ def _next_part(pieces: Iterator[bytes]) -> list[bytes]:
     return part
 
 
-def _parts_of(pieces: Iterator[bytes]) -> LongReply:
+def _parts_of(pieces: Iterator[Piece]) -> LongReply:
     while part := _next_part(pieces):
         yield part

@@ -6,7 +6,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from itertools import chain
 from typing import Final, TypeAlias, assert_never
 
-from fileserver.model.contents import pieces_of
+from fileserver.model.contents import Piece, pieces_of
 from fileserver.model.errors import (
     Busy,
     Denied,
@@ -36,7 +36,7 @@ _KNOWN_TO_CLIENTS: Final = {
 _JOINED_BYTES_MAX: Final = 1024
 """Values up to this size are copied into the reply."""
 
-Reply: TypeAlias = bytes | Iterable[bytes]
+Reply: TypeAlias = bytes | Iterable[Piece]
 """A long reply comes in pieces, which are produced only as the client reads them."""
 
 
@@ -78,7 +78,7 @@ def joined(replies: Sequence[Reply]) -> Reply:
     return b"".join(short) if len(short) == len(replies) else pieces_of_all(replies)
 
 
-def pieces_of_all(replies: Iterable[Reply]) -> Iterator[bytes]:
+def pieces_of_all(replies: Iterable[Reply]) -> Iterator[Piece]:
     """Yield the pieces of replies, one after the other."""
     for reply in replies:
         if isinstance(reply, bytes):

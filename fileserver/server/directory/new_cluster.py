@@ -15,8 +15,10 @@ from typing import Final
 
 import attrs
 
+from fileserver.blobs.directory import BlobDirectory
 from fileserver.cluster.members import configuration_of
 from fileserver.config import ServerConfig
+from fileserver.model.contents import loaded_pieces
 from fileserver.server.directory import identity, members_file
 from fileserver.server.directory.members_file import Members
 from fileserver.server.directory.replay import replay
@@ -63,6 +65,7 @@ def make_new_cluster(filesystem: FileSystem, directory: Path, server: ServerConf
         writer = storage.snapshots.create(index, term)
         for chunk in replica.snapshot():
             writer.append(chunk)
+        _save_blobs(storage, store)
         writer.commit()
         storage.reset_to(index, term)
         last_term = recovered.runs[-1].term if recovered.runs else snapshot_term
@@ -70,6 +73,15 @@ def make_new_cluster(filesystem: FileSystem, directory: Path, server: ServerConf
     finally:
         storage.close()
     return NewCluster(store.files, store.version, replica.cluster_id, Members(members, index))
+
+
+def _save_blobs(storage: Storage, store: Store) -> None:
+    """Write the blobs that replaying the log has created. The others have their files already."""
+    directory, table = BlobDirectory(storage.filesystem, storage.directory, storage.health), store.sealer.table
+    for blob in map(table.get, table.ids()):
+        if blob is not None and blob.is_in_memory:
+            directory.write(blob.id, loaded_pieces((blob.whole(),)))
+    directory.flush()
 
 
 def record(directory: Path, cluster: NewCluster) -> None:

@@ -44,7 +44,7 @@ import attrs
 import cbor2
 
 from fileserver.model.commands import DECLARATIONS, Cas, Command, Proposal, RequestId, Upload
-from fileserver.model.contents import PART_BYTES, as_content, pieces_of, size_of
+from fileserver.model.contents import PART_BYTES, as_content, loaded_pieces, size_of
 from fileserver.model.files import DATE_US_MAX, MAX_EXPTIME_SECONDS
 from fileserver.model.users import ANONYMOUS, Author
 from fileserver.model.versions import TYPED_BATCHES_SINCE
@@ -166,7 +166,7 @@ def _encode_rows(proposals: Iterable[Proposal], parts: list[bytes], cluster_vers
         for command in proposal.commands:
             fields = [getattr(command, name) for name in command.__match_args__]
             for place in _CONTENT_PLACES[type(command)]:
-                pieces += pieces_of(fields[place])
+                pieces += loaded_pieces(fields[place])
                 fields[place] = size_of(fields[place])
             commands.append([DECLARATIONS[type(command)].tag, *fields])
         once, author, upload = proposal.once, proposal.author, proposal.upload

@@ -29,7 +29,7 @@ from typing import Any, Final, cast
 
 import cbor2
 
-from fileserver.model.contents import PART_BYTES, Content, pieces_of, size_of
+from fileserver.model.contents import PART_BYTES, Content, Rope, pieces_of, size_of
 from fileserver.model.events import EventKind
 from fileserver.store.formats.shared_content import PieceReader, PieceWriter
 from fileserver.store.formats.snapshot_chunks import (
@@ -141,7 +141,7 @@ def _rows_chunk(rows: Sequence[Sequence[Any]]) -> bytes:
     return cbor2.dumps((WRITES if WRITES_FIELDS in map(len, rows) else CHANGES, *rows))
 
 
-def _encode_row(version: int, row: Row, current_versions: Container[int]) -> tuple[Sequence[Any], int, Sequence[bytes]]:
+def _encode_row(version: int, row: Row, current_versions: Container[int]) -> tuple[Sequence[Any], int, Rope]:
     """Return a row as it goes into a chunk, its size, and the pieces that have to come before it."""
     if len(row) == WRITES_FIELDS:
         names, contents, sizes, clock_us, deadlines, clients = row
@@ -154,7 +154,7 @@ def _encode_row(version: int, row: Row, current_versions: Container[int]) -> tup
         optional = (deadlines, clients) if deadlines or clients else ()
         return (names, contents, sizes, clock_us, *optional), size_bytes, ()
     what, name, content, *others = row
-    pieces: Sequence[bytes] = ()
+    pieces: Rope = ()
     field: Any = content
     if not isinstance(content, int | None):
         if version in current_versions:

@@ -36,7 +36,7 @@ from typing import Any, Final, NamedTuple, TypeAlias
 
 from fileserver.model import commands as c
 from fileserver.model.commands import ANY_VERSION, Command, Proposal, RequestId, Upload, content_in
-from fileserver.model.contents import PART_BYTES, as_content, bytes_of, pieces_of, size_of
+from fileserver.model.contents import PART_BYTES, as_content, bytes_of, loaded_pieces, size_of
 from fileserver.model.files import FLAGS_MAX, MAX_EXPTIME_SECONDS, flags_of, with_flags
 from fileserver.model.users import Author
 from fileserver.model.values import replace
@@ -128,7 +128,7 @@ def _rows_of(proposal: Proposal) -> Iterator[_Row]:
         # A repeated request would set the flags again, on whatever the file is by then.
         raise ValueError("cluster version 1 can't set flags in a transaction or with a request id")
     if proposal.is_transaction:
-        whole = b"".join([piece for command in commands for piece in pieces_of(content_in(command))])
+        whole = b"".join([piece for command in commands for piece in loaded_pieces(content_in(command))])
         yield _TOGETHER, b"", len(commands), 0, whole if upload is None else upload.number
         sizes = [size_of(content_in(command)) for command in commands] if upload is None else upload.sizes
         for command, size in zip(commands, sizes, strict=True):

@@ -14,13 +14,14 @@ Theory of operation
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Collection, Iterator
 from itertools import islice
 from typing import Any, ClassVar, Final, NamedTuple
 
 import attrs
 import cbor2
 
+from fileserver.model.blobs import Blob
 from fileserver.model.contents import PART_BYTES, Content, content_of, size_of
 from fileserver.model.files import Attributes, File, with_flags
 from fileserver.model.multipart import MultipartUpload, UploadedPart
@@ -40,6 +41,7 @@ from fileserver.store.formats.history_chunks import (
 from fileserver.store.formats.shared_content import PieceReader, PieceWriter
 from fileserver.store.formats.snapshot_chunks import (
     ATTRIBUTES,
+    BLOBS,
     CHANGES,
     CLIENTS,
     DATE,
@@ -56,6 +58,7 @@ from fileserver.store.formats.snapshot_chunks import (
     PIECES,
     QUOTAS,
     REPLACED,
+    ROPE,
     RUN,
     SPANS,
     UPLOAD,
@@ -115,6 +118,7 @@ class StoreSnapshot:
         self._view = state.table.view((b"",), b"")
         self._history = state.history.copy()
         self._dates = state.first_date_us, state.date_us
+        self._next_blob = state.sealer.next_number
         self._writer = PieceWriter(shares=state.cluster_version >= REAL_FILES_SINCE)
         self._chunks = self._all_chunks()
 
@@ -135,6 +139,8 @@ class StoreSnapshot:
         yield cbor2.dumps(self._header)
         if any(self._dates):
             yield cbor2.dumps((DATE, *self._dates))
+        if self._next_blob:
+            yield cbor2.dumps((BLOBS, self._next_blob))
         for staged in self._uploads:
             yield from piece_chunks(staged.pieces, self._writer)
             yield cbor2.dumps((UPLOAD, staged.session, staged.upload, staged.size))
@@ -197,15 +203,22 @@ class StoreRestore:
     _runs_left: int = attrs.field(default=0, init=False)
     _transactions_left: int = attrs.field(default=0, init=False)
     _replaced_bytes: int = attrs.field(default=0, init=False)
-    _pieces: list[bytes] = attrs.field(factory=list, init=False, repr=False)
-    """Pieces of the next file or upload."""
-    _reader: PieceReader = attrs.field(factory=PieceReader, init=False, repr=False)
+    _reader: PieceReader = attrs.field(init=False, repr=False)
     _multipart: MultipartUpload | None = attrs.field(default=None, init=False, repr=False)
     """The upload whose parts are being read."""
     _parts: dict[int, UploadedPart] = attrs.field(factory=dict, init=False, repr=False)
     _parts_left: int = attrs.field(default=0, init=False)
     _last_name: bytes | None = attrs.field(default=None, init=False)
     _ended: bool = attrs.field(default=False, init=False)
+
+    def __attrs_post_init__(self) -> None:
+        """Create the reader of pieces."""
+        self._reader = PieceReader(self._state.sealer)
+
+    @property
+    def blobs(self) -> Collection[Blob]:
+        """The blobs that the chunks so far refer to. The snapshot doesn't have their bytes."""
+        return self._reader.blobs.values()
 
     def feed(self, chunk: bytes) -> None:
         """Read the next chunk.
@@ -235,7 +248,7 @@ class StoreRestore:
         state = self._state
         if not self._ended:
             raise BadSnapshot("the snapshot is incomplete")
-        if _Totals.of(state) != self._totals or self._runs_left or self._transactions_left or self._pieces:
+        if _Totals.of(state) != self._totals or self._runs_left or self._transactions_left or self._reader.has_rope:
             raise BadSnapshot("the totals in the header don't match the files")
         if state.history.replaced is not None and state.history.replaced.size_bytes != self._replaced_bytes:
             raise BadSnapshot("the replaced content is incomplete")
@@ -262,18 +275,22 @@ class StoreRestore:
         require_numbers(*fields)
         self._state.first_date_us, self._state.date_us = fields
 
+    def _read_blobs(self, fields: list[Any]) -> None:
+        require_numbers(*fields)
+        (self._state.sealer.next_number,) = fields
+
     def _read_pieces(self, fields: list[Any]) -> None:
-        fields = self._reader.decode(fields)
-        for piece in fields:
-            if type(piece) is not bytes or not 0 < len(piece) <= PART_BYTES:
-                raise BadSnapshot(f"a piece is not a byte string of 1 to {PART_BYTES} bytes")
-        self._pieces += fields
+        self._reader.extend_rope(fields)
+
+    def _read_rope(self, fields: list[Any]) -> None:
+        require_numbers(*fields)
+        self._reader.repeat_rope(*fields)
 
     def _read_upload(self, fields: list[Any]) -> None:
-        session, upload, size = fields
-        if set(map(type, fields)) != {int} or sum(map(len, self._pieces)) != size or self._state.table.files:
+        (session, upload, size), pieces = fields, self._reader.take_rope()
+        if set(map(type, fields)) != {int} or size_of(pieces) != size or self._state.table.files:
             raise BadSnapshot("an upload is incomplete or out of order")
-        self._state.uploads.restore(StagedUpload(session, upload, tuple(self._take_pieces())))
+        self._state.uploads.restore(StagedUpload(session, upload, pieces))
 
     def _read_multipart(self, fields: list[Any]) -> None:
         name, upload_id, began_us, deadline_us, self._parts_left, *pairs = fields
@@ -320,14 +337,11 @@ class StoreRestore:
         self._last_name = names[-1]
         sizes = [0, *map(len, contents[1:])]
         if contents[0] == IN_PIECES:
-            pieces = self._take_pieces()
-            if len(pieces) < 2:
+            contents[0] = self._take_content()
+            if isinstance(contents[0], bytes):
                 raise BadSnapshot("the pieces of a file are missing")
-            contents[0] = content_of(pieces)
-            sizes[0] = sum(map(len, pieces))
-        else:
-            sizes[0] = len(contents[0])
-        if self._pieces:
+        sizes[0] = size_of(contents[0])
+        if self._reader.has_rope:
             raise BadSnapshot("there are pieces that belong to no file")
         self._state.table.load(names, versions, deadlines, sizes, contents, dates)
 
@@ -384,16 +398,12 @@ class StoreRestore:
         return file.content
 
     def _take_content(self) -> Content:
-        return content_of(self._take_pieces())
+        return content_of(self._reader.take_rope())
 
     def _begun_history(self) -> History:
         if not self._has_history:
             raise BadSnapshot("the head of the history is missing")
         return self._state.history
-
-    def _take_pieces(self) -> list[bytes]:
-        pieces, self._pieces = self._pieces, []
-        return pieces
 
     def _read_end(self, fields: list[Any]) -> None:
         if fields:
@@ -405,6 +415,8 @@ class StoreRestore:
     _readers: ClassVar[dict[int, Callable[[StoreRestore, list[Any]], None]]] = {
         HEADER: _read_header,
         PIECES: _read_pieces,
+        ROPE: _read_rope,
+        BLOBS: _read_blobs,
         UPLOAD: _read_upload,
         MULTIPART: _read_multipart,
         PART: _read_part,

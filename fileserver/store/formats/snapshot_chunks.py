@@ -7,6 +7,8 @@ Theory of operation
     ``HEADER``      format, version, clock, number of files, sum of their sizes, digest (hexadecimal), number of
                     uploads, number of clients; during an import also the backup's name and the time it began
     ``PIECES``      pieces of long content; they belong to the next file or upload
+    ``ROPE``        the number of earlier long content, instead of its pieces
+    ``BLOBS``       the number of the next blob; since cluster version 2
     ``UPLOAD``      session, upload number, size; the content is in the pieces before it
     ``MULTIPART``   name, id, date, deadline and number of parts of a multipart upload, and its ``[key, value]`` pairs
     ``PART``        number, revision, size and date of its next part, and ``[key, value]`` pairs; the content is in the
@@ -38,7 +40,7 @@ from typing import Any, Final, TypeAlias
 
 import cbor2
 
-from fileserver.model.contents import PART_BYTES, pieces_of
+from fileserver.model.contents import PART_BYTES, Rope, pieces_of
 from fileserver.model.files import SHORT_NAME_BYTES_MAX, File, attributes_bytes, flags_of
 from fileserver.model.multipart import MultipartUpload
 from fileserver.store.clients import LastChange
@@ -67,6 +69,8 @@ DATE: Final = 16
 REPLACED: Final = 17
 MULTIPART: Final = 18
 PART: Final = 19
+BLOBS: Final = 20
+ROPE: Final = 21
 IN_PIECES: Final = -1
 """Replaces the first content of a chunk if that is in the pieces before it."""
 
@@ -77,6 +81,7 @@ FILE_OVERHEAD_BYTES: Final = 5 + 8 + 8 + 8 + 5
 """The most that a file takes in a chunk besides its name and content."""
 _ATTRIBUTES_PER_CHUNK: Final = 256
 _ATTRIBUTE_BYTES_PER_CHUNK: Final = PART_BYTES // 2
+_PIECES_PER_CHUNK: Final = 128
 _USER_OVERHEAD_BYTES: Final = 100
 _QUOTAS_PER_CHUNK: Final = 256
 
@@ -173,10 +178,17 @@ def decode_clients(fields: Sequence[Any]) -> tuple[list[bytes], list[LastChange]
     return names, list(zip(*columns, strict=True))
 
 
-def piece_chunks(pieces: Sequence[bytes], writer: PieceWriter) -> Iterator[bytes]:
-    """Encode the pieces of a content, two to a chunk."""
-    for start in range(0, len(pieces), 2):
-        yield cbor2.dumps((PIECES, *writer.encode(pieces[start : start + 2])))
+def piece_chunks(pieces: Rope, writer: PieceWriter) -> Iterator[bytes]:
+    """Encode the pieces of some content, with at most two loose ones in a chunk."""
+    if (number := writer.earlier_rope(pieces)) is not None:
+        yield cbor2.dumps((ROPE, number))
+        return
+    start = loose = 0
+    for end, piece in enumerate(pieces, 1):
+        loose += isinstance(piece, bytes)
+        if loose == 2 or end in (start + _PIECES_PER_CHUNK, len(pieces)):
+            yield cbor2.dumps((PIECES, *writer.encode_rope(pieces[start:end])))
+            start, loose = end, 0
 
 
 def multipart_chunks(upload: MultipartUpload, writer: PieceWriter) -> Iterator[bytes]:

@@ -41,7 +41,7 @@ from fileserver.lab.simulation.checks.requests import (
     unescaped,
 )
 from fileserver.model.commands import Append, Cas, Command, Delete, RequestId, Result, Touch, Write, name_in
-from fileserver.model.contents import pieces_of
+from fileserver.model.contents import loaded_pieces
 from fileserver.model.errors import DENIED, TOO_LARGE, UPLOAD_LOST, Error
 from fileserver.model.files import Attributes, File, with_flags
 from fileserver.model.queries import Info
@@ -156,7 +156,10 @@ class ConsistencyChecker:
             (upload.name, upload.id): UploadState(
                 upload.deadline_us,
                 upload.revision,
-                {number: (part.revision, b"".join(pieces_of(part.content))) for number, part in upload.parts.items()},
+                {
+                    number: (part.revision, b"".join(loaded_pieces(part.content)))
+                    for number, part in upload.parts.items()
+                },
             )
             for upload in store.multipart.copy()
         }
@@ -418,6 +421,6 @@ class ConsistencyChecker:
                 raise Violation(f"server {server_id} has other flags or attributes for {name!r}: {record.attributes}")
             if store.dated(record).modified_us != (state.modified_us or self.model.first_date_us):
                 raise Violation(f"server {server_id} has another date for {name!r}: {record.modified_us}")
-            if b"".join(pieces_of(record.content)) != state.content:
+            if b"".join(loaded_pieces(record.content)) != state.content:
                 raise Violation(f"server {server_id} has another content of {name!r}")
         self.past.check_contents(server_id, store.history)

@@ -18,7 +18,7 @@ import attrs
 from fileserver.lab.replies import Reply
 from fileserver.lab.simulation.checks.model import FilesModel
 from fileserver.lab.simulation.checks.requests import Request, Violation
-from fileserver.model.contents import pieces_of
+from fileserver.model.contents import loaded_pieces
 from fileserver.model.events import EventKind
 from fileserver.model.queries import Log, Read, ReadEntry
 from fileserver.store.history import CHANGE_BYTES, CHANGES_MIN, GRACE_US, HISTORY_BYTES_DEFAULT, History
@@ -122,7 +122,7 @@ class HistoryChecker:
             what, name, written, client, left = expected
             if change[1:-1] != (what, name, len(written), left.deadline_us, left.clock_us, client):
                 raise Violation(f"server {server_id} remembers {change}, and it was {expected}")
-            if change.content is not None and b"".join(pieces_of(change.content)) != written:
+            if change.content is not None and b"".join(loaded_pieces(change.content)) != written:
                 raise Violation(f"server {server_id} remembers another content of version {change.version}")
 
     # Called as clients get replies

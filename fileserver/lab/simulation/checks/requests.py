@@ -25,7 +25,7 @@ from fileserver.model.commands import (
     content_in,
     name_in,
 )
-from fileserver.model.contents import pieces_of
+from fileserver.model.contents import loaded_pieces
 from fileserver.model.files import FLAGS_ATTRIBUTE, Attributes
 from fileserver.model.queries import Info, ListFiles, Log, Read, ReadEntry, Stat
 from fileserver.model.values import replace
@@ -91,7 +91,7 @@ class Request:
 
 def bytes_in(*commands: Command) -> bytes:
     """Return the content of commands in one piece."""
-    return b"".join([piece for command in commands for piece in pieces_of(content_in(command))])
+    return b"".join([piece for command in commands for piece in loaded_pieces(content_in(command))])
 
 
 def unescaped(name: bytes) -> bytes:

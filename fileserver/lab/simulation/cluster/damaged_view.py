@@ -7,7 +7,7 @@ from random import Random
 
 import attrs
 
-from fileserver.model.contents import content_of, pieces_of
+from fileserver.model.contents import content_of, loaded_pieces
 from fileserver.model.files import File
 from fileserver.store.views import StoreView
 
@@ -27,7 +27,7 @@ class DamagedView:
         name = max(files, key=lambda name: files[name].size, default=None)
         if name is not None and files[name].size and not self.is_damaged:
             self.is_damaged = True
-            pieces = [bytearray(piece) for piece in pieces_of(files[name].content) if piece]
+            pieces = [bytearray(piece) for piece in loaded_pieces(files[name].content) if piece]
             piece = self.rng.choice(pieces)
             piece[self.rng.randrange(len(piece))] ^= 1
             files[name] = files[name]._replace(content=content_of([*map(bytes, pieces)]))

@@ -16,6 +16,9 @@ from typing import Any, TypeAlias, cast
 
 import attrs
 
+from fileserver.blobs.blob_store import BlobStore
+from fileserver.blobs.directory import BlobDirectory
+from fileserver.blobs.options import BlobOptions
 from fileserver.cluster.cluster_backend import ClusterBackend
 from fileserver.cluster.machine import SUPPORTED, StoreMachine
 from fileserver.cluster.members import configuration_of
@@ -39,6 +42,7 @@ from fileserver.service.service import Service
 from fileserver.store.formats.batches import Payload
 from fileserver.store.history import History
 from fileserver.store.store import Store
+from raftnode.attachments import ApplicationMessage
 from raftnode.network import codec
 from raftnode.network.inbox import Inbox
 from raftnode.network.proposals import Proposals
@@ -91,7 +95,12 @@ class WatchedBackend(ClusterBackend):
     def __init__(self, server: SimulatedServer) -> None:
         """Use the parts of a server that is starting."""
         super().__init__(
-            config_of(server.options), server.node, server.store, server.runtime, server.wall_clock.read_us
+            config_of(server.options),
+            server.node,
+            server.store,
+            server.blobs,
+            server.runtime,
+            server.wall_clock.read_us,
         )
         self._wall_clock = server.wall_clock
 
@@ -214,6 +223,7 @@ class SimulatedServer:
     node: WatchedNode
     store: Store
     machine: Machine
+    blobs: BlobStore
     backend: ClusterBackend
     service: Service
     runtime: SimulatedRuntime
@@ -472,7 +482,7 @@ class SimulatedServer:
             comparing = (
                 (self.backend.comparison.run, self._stop_if_different) if self.environment.load.verifiers else ()
             )
-            for task in (*self.node.tasks(), self.backend.watch, *others, *comparing):
+            for task in (*self.node.tasks(), *self.blobs.tasks(), self.backend.watch, *others, *comparing):
                 self.runtime.start(task)
             self._report_start()
 
@@ -547,6 +557,10 @@ class SimulatedServer:
                 if error.path in distrusted:
                     raise
                 distrusted.append(error.path)
+        directory = BlobDirectory(self.disk, self.directory, self.storage.health)
+        self.blobs = BlobStore(
+            directory, self.store, self.node, BlobOptions(memory_bytes=1 << 30), self.runtime, self._log
+        )
         self.backend = WatchedBackend(self)
         self._updated.clear()
         self._clients.clear()
@@ -646,7 +660,7 @@ class SimulatedServer:
         """See Sender."""
         environment = self.environment
         decoded = codec.decode(message).message
-        if not isinstance(decoded, Proposals):
+        if not isinstance(decoded, Proposals | ApplicationMessage):
             self.cluster.raft_checker.sent(self.server_id, to, decoded)
             self.cluster.durability.sent(self.server_id, to, decoded)
         environment.note("sends", self.server_id, message)
@@ -779,7 +793,7 @@ class SimulatedServer:
         connection.sent(len(data))
         if data:
             self.reply(client, data)
-        if connection.closing:
+        if connection.closing and not connection.unsent_bytes:
             self.disconnect(connection)
             self.reply(client, b"")
 
