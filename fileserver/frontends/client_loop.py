@@ -254,9 +254,10 @@ class ClientLoop:
         """Serve a client that is connected to another process of this server, which knows its address and user."""
         if self._refuses(client):
             return
-        conversation = self._add(client, _NO_PORT, user, address).conversation
+        connection = self._add(client, _NO_PORT, user, address)
+        conversation = connection.conversation
         assert isinstance(conversation, LineConversation), "no listener has accepted it"
-        conversation.is_relayed = True
+        connection.is_relayed = conversation.is_relayed = True
         if self._is_stopping:
             conversation.end_with(STOPPING)
 

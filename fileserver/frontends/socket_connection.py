@@ -25,6 +25,7 @@ class SocketConnection:
         "conversation",
         "counted_address",
         "fd",
+        "is_relayed",
         "linger_until",
         "mask",
         "queued_bytes",
@@ -54,6 +55,8 @@ class SocketConnection:
         """How much of the output was in the system's buffers at the last check."""
         self.counted_address = ""
         """Where the client comes from, if connections from there are counted."""
+        self.is_relayed = False
+        """Whether the gateway is the client. It times out its own clients, whose progress its buffers hide from us."""
         self.linger_until: float | None = None
         """When to close the socket, after the last reply."""
 
@@ -70,7 +73,7 @@ class SocketConnection:
         if self.linger_until is not None:
             return now >= self.linger_until
         if conversation.output:
-            return now - self.sent_at > limits.request_progress_timeout_seconds
+            return not self.is_relayed and now - self.sent_at > limits.request_progress_timeout_seconds
         idle_seconds = now - max(self.received_at, self.sent_at)
         if must_sign_in and idle_seconds > limits.sign_in_seconds:
             return conversation.is_idle or conversation.awaits_input

@@ -308,6 +308,21 @@ async def test_a_client_that_never_reads_is_closed(nursery: trio.Nursery) -> Non
     await server.until(lambda: server.loop.connections == 0)
 
 
+async def test_the_gateway_may_read_as_slowly_as_its_clients_do(nursery: trio.Nursery) -> None:
+    server = await start_alone(nursery, QUICK)
+    ours, theirs = trio.socket.socketpair()
+    server.loop.serve(socket.socket(fileno=theirs.detach()), "10.0.0.7", b"")
+    async with trio.SocketStream(ours) as stream:
+        gateway, content = ProtocolClient(stream), b"y" * 2_000_000
+        assert await gateway.ask(b"write x 2000000\r\n" + content + b"\r\n") == b"OK 1\r\n"
+        await gateway.send(b"read x\r\n")
+        for _ in range(2):  # Their timeouts show that the gateway's would have passed.
+            stalled = await server.connect()
+            await stalled.send(b"rea")
+            assert (await stalled.reply()).startswith(b"ERR_CMD_ERR the request is incomplete")
+        assert await gateway.reply() == b"CONTENTS 1 2000000 0\r\n" + content + b"\r\n"
+
+
 async def test_half_a_request_is_given_up_when_it_makes_no_progress(nursery: trio.Nursery) -> None:
     server = await start_alone(nursery, QUICK)
     idle = await server.connect()
