@@ -9,7 +9,7 @@ import tracemalloc
 import pytest
 
 import fileserver.testing
-from fileserver.client import BadRequestError, Client, NoSuchFileError, VersionError, operations
+from fileserver.client import BadRequestError, Client, NoSuchFileError, NotAppliedError, VersionError, operations
 
 MIB = 1 << 20
 LARGE = random.Random(1).randbytes(24 * MIB + 7)
@@ -110,6 +110,29 @@ def test_an_upload_begins_again_on_another_server(make_client, cluster):
         finally:
             cluster.restart(1)
         assert client.read("again").content == LARGE[: 5 * MIB]
+
+
+def test_a_pipe_is_sent_once_and_as_one_change(cluster):
+    class Source(Pipe):
+        pieces = 0
+
+        def read(self, size):
+            self.pieces += 1
+            if self.pieces == 60:
+                cluster.kill(1)
+            return super().read(size)
+
+    with Client(cluster.servers) as client:
+        version = client.write("piped", b"")
+        with pytest.raises(VersionError, match=f"the file is {version}"):
+            client.cas("piped", version + 1, Pipe(LARGE[: 2 * MIB]))
+        try:
+            with Client(cluster.servers[:1]) as first, pytest.raises(NotAppliedError, match="send the content again"):
+                first.write("piped", Source(LARGE))
+        finally:
+            cluster.restart(1)
+        assert client.cas("piped", version, Pipe(LARGE[: 3 * MIB])) == version + 1
+        assert client.read("piped").content == LARGE[: 3 * MIB]
 
 
 def test_problems_with_files_change_nothing(client):

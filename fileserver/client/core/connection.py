@@ -213,7 +213,8 @@ class Connection:
 
     async def _fail_sending(self, sent: Sequence[tuple[Call, int]], error: NoReplyError) -> None:
         """Give a single request the server's reason for closing the connection, if there is one."""
-        broken = NoReplyError(str(error))
+        # A server may read nothing while it is busy with other uploads. The next attempt is more patient then.
+        broken = (LateReplyError if isinstance(error, LateReplyError) else NoReplyError)(str(error))
         broken.__cause__ = error.__cause__
         if len(sent) > 1:  # Some may have arrived.
             return _fail([call for call, _ in sent], broken)

@@ -49,9 +49,9 @@ class ReplyReader:
             raise ProtocolError(why) from error
         return None
 
-    def pull(self, read: Callable[[], bytes]) -> Item:
+    def pull(self, read: Callable[[], bytes], whole: bool = True) -> Item:
         """Return the next item, feeding as much from ``read`` as that takes. Raises ProtocolError."""
-        while (item := self.next_item()) is None:
+        while (item := self.next_item(whole)) is None:
             self.feed(read())
         return item
 

@@ -46,6 +46,7 @@ class Session:
         self.driver: Final = driver
         self.servers: Final = Servers(driver, addresses, auth)
         self.timeout_seconds: Final = timeout_seconds
+        self.name: Final = name
         self._author: Final = Author(name) if name else None
         self._patience: Final = Patience()
         self._idle: Final[list[Connection]] = []
@@ -98,6 +99,8 @@ class Session:
                     call.error = connection.lack_of_space(call)
                 sent = [call for call in calls if call.error is None]
             silence_seconds = retries.silence_seconds
+            is_transfer = retries.is_long or calls[0].sink is not None
+            connection.stream.stall_seconds_max = retries.left_seconds / 2 if is_transfer else 0.0
             await connection.exchange(
                 sent, silence_seconds, retries.left_seconds if retries.is_long else silence_seconds
             )
@@ -134,6 +137,7 @@ class Session:
                     await self._check(connection, retries)
                     if lack_of_space := connection.lack_of_space(Call(example)):
                         raise lack_of_space
+                connection.stream.flow_seconds = 0.0
                 return await begin(connection)
             except BaseException as error:
                 if connection is not None:
@@ -142,6 +146,7 @@ class Session:
                     raise
                 if connection is not None and error.redirect is None:
                     self.servers.avoid(connection)
+                    retries.extend(connection.stream.flow_seconds)
                 connection = None
                 await self._pause_after(error, retries)
 

@@ -24,6 +24,11 @@ class Stream:
         self.reader: Final = ReplyReader()
         self.flow_seconds = 0.0
         """How long content has flowed in either direction."""
+        self.stall_seconds_max = 0.0
+        """The server may be silent for as long as content has flowed, up to this.
+
+        Servers pass large content on at the pace of their disks, and giving up on one throws that work away.
+        """
         self._now: Final = driver.now
         self._server: Final = server
         self._heard_at = 0.0
@@ -75,7 +80,7 @@ class Stream:
         if before is not None and self._in_flight < before:
             self.flow_seconds += now - self._heard_at
             self._heard_at = now
-        left_seconds = self._heard_at + silence_seconds - now
+        left_seconds = self._heard_at + max(silence_seconds, min(self.flow_seconds, self.stall_seconds_max)) - now
         if left_seconds <= 0:
             raise LateReplyError(why) from error
         return min(left_seconds, _LOOK_SECONDS) if self._in_flight else left_seconds

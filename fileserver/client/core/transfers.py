@@ -5,13 +5,14 @@ from __future__ import annotations
 import errno
 import io
 from functools import partial
-from typing import Final, Protocol, runtime_checkable
+from typing import Any, Final, Protocol, runtime_checkable
 
 from fileserver.client.core.call import Call
 from fileserver.client.core.driver import Driver
 from fileserver.client.core.messages import LONG_BYTES, Reply, expect
 from fileserver.client.core.session import Session
-from fileserver.client.errors import ProtocolError
+from fileserver.client.core.uploads import uploading
+from fileserver.client.errors import ProtocolError, VersionError
 from fileserver.model.answers import Contents, Excerpt
 from fileserver.model.commands import Append, Cas, Proposal, Write
 from fileserver.model.contents import bytes_of
@@ -41,61 +42,41 @@ class Writable(Protocol):
 
 async def upload(session: Session, command: Write | Cas | Append, file: Readable) -> Reply:
     """Send a command with the content of a file, from its position to its end."""
-    source = _FileSource(session.driver)
-    try:
-        if (content := await source.open(file)) is not None:
-            return await session.call(Proposal((replace(command, content=content),)))
+    run_blocking = session.driver.run_blocking
+    piece = await run_blocking(partial(_read, file, LONG_BYTES))
+    if len(piece) < LONG_BYTES:
+        return await session.call(Proposal((replace(command, content=piece),)))
+    if getattr(file, "seekable", bool)():
         call = Call(Proposal((command,)))
-        call.source, call.is_long = source, True
+        call.source = await run_blocking(partial(_FileSource, session.driver, file, len(piece)))
+        call.is_long = True
         return await session.perform(call)
-    finally:
-        source.close()
+    async with uploading(session, (command,), None, looks_first=True) as only_attempt:
+        while piece:
+            await only_attempt.send(piece)
+            piece = await run_blocking(partial(_read, file, PIECE_BYTES))
+        try:
+            return await only_attempt.commit()
+        except VersionError as error:  # Only transactions name the file.
+            raise VersionError(error.version) from None
 
 
 class _FileSource:
-    """Content in a file. A pipe is copied to a temporary file: the size is sent first, and a retry needs it again."""
+    """Content in a file that can be read again for each attempt."""
 
-    _file: io.BufferedIOBase
-
-    def __init__(self, driver: Driver) -> None:
-        self.size_bytes = 0
+    def __init__(self, driver: Driver, file: Any, read_bytes: int) -> None:
+        """Find the size, which can block. The first ``read_bytes`` of the content have been read."""
         self._driver: Final = driver
-        self._start = 0
-        self._is_temporary = False
-
-    async def open(self, file: Readable) -> bytes | None:
-        """Return the content if it is small. Otherwise prepare to read it."""
-        run_blocking = self._driver.run_blocking
-        piece = await run_blocking(partial(_read, file, LONG_BYTES))
-        if len(piece) < LONG_BYTES:
-            return piece
-        if getattr(file, "seekable", bool)():
-            self._file = file  # type: ignore[assignment]
-            self._start = await run_blocking(self._file.tell) - len(piece)
-        else:
-            from tempfile import TemporaryFile  # noqa: PLC0415 - it takes time, and few need it
-
-            self._file, self._is_temporary = TemporaryFile(), True  # noqa: SIM115 - `close` closes it
-            while piece:  # A piece at a time, so that a cancellation ends this.
-                await run_blocking(partial(self._file.write, piece))
-                piece = await run_blocking(partial(_read, file, PIECE_BYTES))
-        self.size_bytes = await run_blocking(self._find_end) - self._start
-        if self.size_bytes < LONG_BYTES:  # A device such as /dev/zero, or a file that was truncated.
+        self._file: Final[io.BufferedIOBase] = file
+        self._start: Final = self._file.tell() - read_bytes
+        self._file.seek(0, io.SEEK_END)
+        self.size_bytes = self._file.tell() - self._start
+        if self.size_bytes < read_bytes or self._start < 0:  # A device such as /dev/zero, or a truncated file.
             raise OSError(errno.EINVAL, "the size of the file can't be determined, so it wasn't sent")
-        return None
 
     async def read(self, offset: int) -> bytes:
         """Return the next piece. Raises OSError."""
         return await self._driver.run_blocking(partial(self._read_at, offset))
-
-    def close(self) -> None:
-        """Remove the temporary file, if there is one."""
-        if self._is_temporary:
-            self._file.close()
-
-    def _find_end(self) -> int:
-        self._file.seek(0, io.SEEK_END)
-        return self._file.tell()
 
     def _read_at(self, offset: int) -> bytes:
         if self._file.tell() != self._start + offset:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import io
 import socket
 import threading
 import time
@@ -107,6 +108,23 @@ def test_a_server_that_stops_receiving_is_left() -> None:
     with Server(freeze) as frozen, Server(receive_slowly) as address, client_of(frozen, address) as client:
         assert client.write("a", LARGE) == 8
         is_over.set()
+
+
+def test_a_server_may_pause_in_a_long_transfer() -> None:
+    """Its disk may be slow. Beginning again would take longer than waiting."""
+
+    def pause_late(connection: socket.socket) -> None:
+        connection.recv(100)
+        connection.sendall(b"CONTENTS 8 %d 0\r\n" % len(LARGE))
+        for start in range(0, len(LARGE), 1 << 17):
+            time.sleep(0.05 if start + (1 << 17) < len(LARGE) else 0.4)
+            connection.sendall(LARGE[start : start + (1 << 17)])
+        connection.sendall(b"\r\n")
+        connection.recv(1)
+
+    with Server(pause_late) as server, Client([server.address]) as client:
+        client.read_into("a", target := io.BytesIO())
+    assert target.getvalue() == LARGE
 
 
 def test_a_server_that_freezes_before_it_replies_is_left() -> None:
