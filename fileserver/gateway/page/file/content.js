@@ -1,6 +1,7 @@
 /** Shows a file's content: text, an image, or bytes. */
 
 import { fileAddress } from "../addresses.js";
+import { SHOWN_BYTES_MAX } from "../files/requests.js";
 import { attempt } from "../parts/dialogs.js";
 import { element, fill } from "../parts/elements.js";
 import { ago, size } from "../parts/format.js";
@@ -49,7 +50,7 @@ export class Content {
 
   #moreNote(shown, total) {
     const load = () => attempt(async () => this.show(await this.#page.files.read(this.#path)));
-    const button = element("button", { onclick: load }, "Load everything");
+    const button = total <= SHOWN_BYTES_MAX && element("button", { onclick: load }, "Load everything");
     return element("p", { class: "note" }, `These are the first ${size(shown)} of ${size(total)}. `, button);
   }
 

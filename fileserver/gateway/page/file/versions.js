@@ -1,6 +1,7 @@
 /** The kept versions of a file: what each changed, and a way back. */
 
 import { shownPath } from "../files/paths.js";
+import { SHOWN_BYTES_MAX } from "../files/requests.js";
 import { attempt, notify } from "../parts/dialogs.js";
 import { element, fill } from "../parts/elements.js";
 import { ago, exactTime, size } from "../parts/format.js";
@@ -142,18 +143,21 @@ export class Versions {
   /** Return the file as a change left it; null if the change removed it or isn't known. */
   async #read(change) {
     if (change === undefined || change.what === "delete" || change.what === "expire") return null;
-    return this.#page.files.read(this.#path, { version: change.version, signal: this.#closed.signal });
+    const options = { version: change.version, bytesMax: SHOWN_BYTES_MAX, signal: this.#closed.signal };
+    return this.#page.files.read(this.#path, options);
   }
 
   #difference(before, after, previous, change) {
     if (after?.gone) return element("p", { class: "hint" }, "The content of this version is no longer kept.");
     if (after === null)
       return element("p", { class: "hint" }, "The file was removed. Choose an earlier version to restore it.");
+    if (after.bytes.length < after.size)
+      return element("p", { class: "hint" }, `Too large to show: ${size(after.size)}`);
     const image = imageType(this.#path, after.bytes);
     const text = textOf(after.bytes);
     if (image !== null) return element("figure", {}, this.#image(image, after.bytes));
     if (text === null) return element("p", { class: "hint" }, `Binary data, ${size(after.bytes.length)}`);
-    const old = before === null || before.gone ? null : textOf(before.bytes);
+    const old = before === null || before.gone || before.bytes.length < before.size ? null : textOf(before.bytes);
     return comparison(
       old ?? "",
       text,
@@ -175,7 +179,10 @@ export class Versions {
   async #restore(change, content) {
     await attempt(async () => {
       const expiresAtMs = (await this.#page.files.info(this.#path))?.expiresAtMs ?? null;
-      await this.#page.files.write(this.#path, content.bytes, this.#file?.version ?? null, expiresAtMs);
+      const isWhole = content.bytes.length === content.size;
+      const whole = isWhole ? content.bytes : await this.#page.files.readBlob(this.#path, change.version);
+      if (whole === null) throw new Error("The content of this version is no longer kept.");
+      await this.#page.files.write(this.#path, whole, this.#file?.version ?? null, expiresAtMs);
       notify(`${shownPath(this.#path)} is as it was in version ${change.version}`);
     });
   }

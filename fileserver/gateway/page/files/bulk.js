@@ -79,9 +79,9 @@ async function restore({ files }, deleted) {
   const lost = [];
   const { done, left } = await forEach(deleted, "Restored", async (file) => {
     const version = file.version ?? (await files.replacedVersion(file.path));
-    const before = version === null ? null : await files.read(file.path, { version });
-    if (before === null || before.gone) lost.push(file);
-    else await files.write(file.path, before.bytes, null, before.expiresAtMs);
+    const before = version === null ? null : await files.readBlob(file.path, version);
+    if (before === null) lost.push(file);
+    else await files.write(file.path, before, null);
   });
   complain("Not restored, because there are new files with these names", left);
   complain("Not restored, because the history no longer has their content", lost);

@@ -1,5 +1,9 @@
 /** Requests about files. Every change has a condition, so nobody's work is overwritten and repetitions do no harm. */
 
+/** The most that is loaded to be shown. Downloads and uploads have no such limit. */
+export const SHOWN_BYTES_MAX = 64 << 20;
+const COMPARED_BYTES = 8 << 20;
+
 /**
  * @typedef {object} Entry a file or a folder; a folder has only the first two properties
  * @property {string} path
@@ -64,14 +68,14 @@ export class Files {
   }
 
   /**
-   * Read a file, or its first bytes.
+   * Read a file, or up to `bytesMax` bytes from `start` on.
    *
-   * @param {{version?: number, bytesMax?: number, signal?: AbortSignal}} options
+   * @param {{version?: number, start?: number, bytesMax?: number, signal?: AbortSignal}} options
    * @returns `{version, size, modifiedMs, expiresAtMs, bytes}`; null if there is no such file; `{gone: true}` if that
    *   version is no longer kept
    */
-  async read(path, { version = null, bytesMax = null, signal = null } = {}) {
-    const headers = bytesMax === null ? {} : { Range: `bytes=0-${bytesMax - 1}` };
+  async read(path, { version = null, start = 0, bytesMax = null, signal = null } = {}) {
+    const headers = bytesMax === null ? {} : { Range: `bytes=${start}-${start + bytesMax - 1}` };
     const accept = [404, 410, 416];
     const target = fileTarget(path, { version });
     const answer = await this.#servers.request(target, { headers, as: "arrayBuffer", accept, signal });
@@ -106,15 +110,32 @@ export class Files {
     });
     if (answer.ok) return versionOf(answer);
     // A first try may have succeeded although its answer got lost.
-    const present = await this.read(path);
-    if (present !== null && (await isEqual(present.bytes, content))) return present.version;
+    const present = await this.read(path, { bytesMax: 1 });
+    if (await this.#isEqual(path, present, content)) return present.version;
     throw new Conflict(present?.version ?? null);
   }
 
   /** Return whether a file has exactly this content. */
   async has(path, content) {
-    const present = await this.read(path);
-    return present !== null && isEqual(present.bytes, content);
+    return this.#isEqual(path, await this.read(path, { bytesMax: 1 }), content);
+  }
+
+  /** Compare a version of a file with some content, a slice at a time. */
+  async #isEqual(path, file, content) {
+    const other = new Blob([content]);
+    if (file === null || file.size !== other.size) return false;
+    for (let start = 0; start < other.size; start += COMPARED_BYTES) {
+      const { bytes } = (await this.read(path, { version: file.version, start, bytesMax: COMPARED_BYTES })) ?? {};
+      const wanted = new Uint8Array(await other.slice(start, start + COMPARED_BYTES).arrayBuffer());
+      if (bytes?.length !== wanted.length || bytes.some((byte, at) => byte !== wanted[at])) return false;
+    }
+    return true;
+  }
+
+  /** Return a version of a file as a Blob, which the browser keeps on disk if it is large; null if it isn't kept. */
+  async readBlob(path, version) {
+    const answer = await this.#servers.request(fileTarget(path, { version }), { as: "blob", accept: [404, 410] });
+    return answer.ok ? answer.body : null;
   }
 
   /** Delete a file if it still has this version. @throws {Conflict} */
@@ -206,9 +227,4 @@ function expiry(expiresAtMs) {
 function versionOf(answer) {
   const digits = /\d+/.exec(answer.headers.get("ETag") ?? "");
   return digits === null ? null : Number(digits[0]);
-}
-
-async function isEqual(bytes, content) {
-  const other = new Uint8Array(await new Response(content).arrayBuffer());
-  return bytes.length === other.length && bytes.every((byte, at) => byte === other[at]);
 }
