@@ -9,18 +9,19 @@ from __future__ import annotations
 import asyncio
 import math
 import time
-from collections.abc import AsyncIterator, Awaitable, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import asynccontextmanager
 from typing import Final, TypeAlias, TypeVar
 
 import attrs
 
+from fileserver.client.core import uploads
 from fileserver.client.core.call import Call
 from fileserver.client.core.connection import Connection
-from fileserver.client.core.failures import LateReplyError, NoReplyError
+from fileserver.client.core.failures import AttemptError, LateReplyError, NoReplyError
 from fileserver.client.core.messages import ERRORS, Reply, encode, error_in
 from fileserver.client.drivers.asynchronous import AnyioDriver
-from fileserver.client.errors import ProtocolError
+from fileserver.client.errors import ClientError, ProtocolError
 from fileserver.config import Address, ClusterConfig
 from fileserver.gateway.asyncio_channel import AsyncioChannel
 from fileserver.model.answers import Done, DumpHead, FilePage, Watching
@@ -30,7 +31,7 @@ from fileserver.model.files import File, Name
 from fileserver.model.queries import Dump, SignIn, StreamQuery
 from fileserver.protocol.replies import encode_error
 from fileserver.protocol.reply_parser import End, Item, Queued, Streamed
-from fileserver.protocol.requests import Commit, Introduce, Request
+from fileserver.protocol.requests import Begin, Commit, Introduce, Request
 
 T = TypeVar("T")
 CHUNK_BYTES: Final = 64 * 1024
@@ -61,7 +62,8 @@ class Refused(Exception):
 class Upload:
     """Content that is being received."""
 
-    size: int
+    size: int | None
+    """None if it is large, and comes in chunks without a size."""
     chunks: AsyncIterator[bytes] | None
     """None if it is small, and has arrived."""
     content: bytes = b""
@@ -121,8 +123,40 @@ class LineConnection:
 
     async def change(self, command: Command, upload: Upload | None = None) -> int:
         """Send a command, which has ``upload.content``, and return the version in the reply or 0. Raises like `ask`."""
+        if upload is not None and upload.size is None:
+            return await self.commit((command,), upload)
         result = await self._exchange(Proposal((command,)), upload)
         return 0 if isinstance(result, Done | Queued) else _checked(result, int, maybe_applied=True)
+
+    async def commit(self, commands: Sequence[Command], upload: Upload | None) -> int:
+        """Send a transaction, whose last command has ``upload.content``, and return its result. Raises like `ask`."""
+        try:
+            if upload is not None and upload.size is None:
+                return await self._commit_chunks(commands, upload)
+            await self.ask(Begin(), Done)
+            for command in commands:
+                await self.change(command, upload if command is commands[-1] else None)
+            return await self.ask(Commit(), int)
+        except BaseException:
+            self.close()  # That ends the transaction.
+            raise
+
+    async def _commit_chunks(self, commands: Sequence[Command], upload: Upload) -> int:
+        assert upload.chunks is not None, "small content has a size"
+        author, self._author = self._author, b""
+        transaction = uploads.Upload(_DRIVER, self._connection, None, self._reply_seconds)
+        is_committing = False
+        try:
+            await transaction.begin(commands, author)
+            async for chunk in upload.chunks:
+                await transaction.send(chunk)
+            is_committing = True
+            return _checked(await transaction.commit(), int, maybe_applied=True)
+        except (AttemptError, ClientError) as error:
+            if transaction.refusal is not None:
+                raise Refused(transaction.refusal) from None
+            maybe_applied = error.maybe_applied if isinstance(error, AttemptError) else is_committing
+            raise NoReplyError(_why(error, self._reply_seconds), maybe_applied=maybe_applied) from error
 
     async def pages(self, query: StreamQuery, expected: type[T]) -> AsyncIterator[T]:
         """Send a query, wait until its answer begins, and return an iterator over the pages. Raises like `ask`."""
@@ -178,7 +212,7 @@ class LineConnection:
         else:
             if introduction:  # Its reply would look like a refusal of the content.
                 await self._perform(introduction, self._reply_seconds)
-            await self._upload(call, _Source(upload.size, upload.chunks))
+            await self._upload(call, _Source(upload.size or 0, upload.chunks))
         reply = call.reply
         if type(reply) is Streamed:
             self._streamed_bytes = reply.size_bytes

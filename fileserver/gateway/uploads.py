@@ -4,18 +4,13 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
 from http import HTTPStatus
-from tempfile import SpooledTemporaryFile
-from typing import IO, Final
 
 import attrs
 from starlette.requests import Request
 
 from fileserver.gateway.line_client import CHUNK_BYTES, Upload
 from fileserver.gateway.problems import Problem
-
-_IN_MEMORY_BYTES: Final = 1 << 20
 
 
 @attrs.frozen(slots=True)
@@ -27,12 +22,8 @@ class Limits:
     """How long a client may stop in the middle of a content."""
 
 
-@asynccontextmanager
-async def received(request: Request, limits: Limits, present_bytes: int = 0) -> AsyncIterator[Upload]:
-    """Receive the content of a request. A large one is passed on while it arrives.
-
-    The line protocol needs the size first. Content that is sent in chunks without a size is collected in a temporary
-    file, as proxies do.
+async def receive(request: Request, limits: Limits, present_bytes: int = 0) -> Upload:
+    """Receive the content of a request. Large content is passed on while it arrives.
 
     Raises:
         Problem: the file, which has ``present_bytes`` now, would become too large. If possible, this comes before the
@@ -50,22 +41,27 @@ async def received(request: Request, limits: Limits, present_bytes: int = 0) -> 
         if present_bytes + size > size_max:
             raise too_large
         if size > CHUNK_BYTES:
-            yield Upload(size, content)
-        else:
-            yield Upload(size, None, b"".join([chunk async for chunk in content]))
-        return
-    with SpooledTemporaryFile(_IN_MEMORY_BYTES) as file:
+            return Upload(size, content)
+        return Upload(size, None, b"".join([chunk async for chunk in content]))
+    beginning = bytearray()
+
+    async def limited() -> AsyncIterator[bytes]:
+        size = present_bytes
         async for chunk in content:
-            if present_bytes + file.tell() + len(chunk) > size_max:
+            if (size := size + len(chunk)) > size_max:
                 raise too_large
-            try:
-                file.write(chunk)
-            except OSError as error:
-                why = f"no room for a temporary file ({error.strerror}): set TMPDIR, or send Content-Length"
-                raise Problem(HTTPStatus.INSUFFICIENT_STORAGE, why) from error
-        size = file.tell()
-        file.seek(0)
-        yield Upload(size, _chunks(file))
+            yield chunk
+
+    async def all_chunks() -> AsyncIterator[bytes]:
+        yield bytes(beginning)
+        async for chunk in chunks:
+            yield chunk
+
+    async for chunk in (chunks := limited()):
+        beginning += chunk
+        if len(beginning) > CHUNK_BYTES:
+            return Upload(None, all_chunks())
+    return Upload(len(beginning), None, bytes(beginning))
 
 
 async def arriving(request: Request, silence_seconds: float) -> AsyncIterator[bytes]:
@@ -80,9 +76,4 @@ async def arriving(request: Request, silence_seconds: float) -> AsyncIterator[by
             raise Problem(HTTPStatus.REQUEST_TIMEOUT, why, {"Connection": "close"}) from None
         if chunk is None:
             return
-        yield chunk
-
-
-async def _chunks(file: IO[bytes]) -> AsyncIterator[bytes]:
-    while chunk := file.read(CHUNK_BYTES):
         yield chunk

@@ -17,14 +17,13 @@ from fileserver.gateway.line_client import LineConnection, Refused, Upload
 from fileserver.gateway.preconditions import Preconditions, has_conditions, requested_range
 from fileserver.gateway.problems import Problem
 from fileserver.gateway.server_status import ClusterVersion
-from fileserver.model.answers import Details, Done, Excerpt, Metadata
+from fileserver.model.answers import Details, Excerpt, Metadata
 from fileserver.model.commands import ANY_VERSION, KEEP_EXPTIME, Append, Cas, Check, Delete, Touch, Write
 from fileserver.model.contents import bytes_of
 from fileserver.model.errors import Gone, NotFound, WrongVersion
 from fileserver.model.files import VERSION_MAX, Attributes
 from fileserver.model.queries import Info, ReadRange, Stat
 from fileserver.model.versions import REAL_FILES_SINCE
-from fileserver.protocol.requests import Begin, Commit
 
 
 async def read(request: Request, server: LineConnection) -> Response:
@@ -113,15 +112,15 @@ async def write(request: Request, server: LineConnection, limits: uploads.Limits
     attributes = content_types.attributes_for(request.headers.get("content-type"))
     if attributes and not await cluster.has_reached(REAL_FILES_SINCE, server):
         attributes = ()  # During a rolling upgrade, the file is stored as the last release would store it.
-    async with uploads.received(request, limits) as upload:
-        existed = before.version is not None
-        if before.required is not None:
-            with _existing_file():
-                version = await server.change(Cas(name, upload.content, before.required, seconds, attributes), upload)
-        elif upload.chunks is None:
-            return await _create_or_replace(server, name, upload.content, seconds, attributes, exists=existed)
-        else:
-            version = await server.change(Write(name, b"", seconds, attributes), upload)
+    upload = await uploads.receive(request, limits)
+    existed = before.version is not None
+    if before.required is not None:
+        with _existing_file():
+            version = await server.change(Cas(name, upload.content, before.required, seconds, attributes), upload)
+    elif upload.chunks is None:
+        return await _create_or_replace(server, name, upload.content, seconds, attributes, exists=existed)
+    else:
+        version = await server.change(Write(name, b"", seconds, attributes), upload)
     return _changed(version, existed=existed)
 
 
@@ -151,9 +150,9 @@ async def append(request: Request, server: LineConnection, limits: uploads.Limit
     seconds = expires_in(request, given)
     server.introduce(author(request))
     before = await look(request, server, name)
-    async with uploads.received(request, limits, before.size) as upload:
-        command = Append(name, upload.content, limits.file_bytes, KEEP_EXPTIME if seconds is None else seconds)
-        version = await _conditionally(server, before.required, command, upload)
+    upload = await uploads.receive(request, limits, before.size)
+    command = Append(name, upload.content, limits.file_bytes, KEEP_EXPTIME if seconds is None else seconds)
+    version = await _conditionally(server, before.required, command, upload)
     return _changed(version, existed=before.version is not None)
 
 
@@ -176,15 +175,8 @@ async def _conditionally(
     """Make a change if the file has the required version, and return the result."""
     if required is None:
         return await server.change(command, upload)
-    try:
-        with _existing_file():
-            await server.ask(Begin(), Done)
-            await server.change(Check(command.name, required))
-            await server.change(command, upload)
-            return await server.ask(Commit(), int)
-    except BaseException:
-        server.close()  # That ends the transaction.
-        raise
+    with _existing_file():
+        return await server.commit((Check(command.name, required), command), upload)
 
 
 @contextmanager

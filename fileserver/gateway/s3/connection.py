@@ -27,7 +27,7 @@ from fileserver.gateway.s3.messages import Application, Request, Response
 from fileserver.server.http.limits import REQUEST_SECONDS, UNAUTHENTICATED_BYTES_MAX, ConnectionLimits
 from fileserver.server.monitoring.probes import NEEDS_HTTPS, is_other_protocol
 
-_BUFFER_BYTES: Final = 256 * 1024
+_BUFFER_BYTES: Final = 512 * 1024
 """Stop reading while the application hasn't taken this much of a body."""
 _SLICE_BYTES: Final = 16 * 1024
 """How much to parse at once, unless it is known to be content. This bounds the pipelined requests in memory."""
@@ -59,7 +59,9 @@ class _Body:
     """How much has yet to arrive, if that is known."""
     awaits_continue: bool = False
     is_complete: bool = False
-    data: bytes | bytearray = b""
+    pieces: list[bytes] = attrs.field(factory=list)
+    size_bytes: int = 0
+    """Of the pieces together."""
 
 
 class Connection(asyncio.Protocol):
@@ -190,7 +192,7 @@ class Connection(asyncio.Protocol):
             if self._framing_bytes >= HEAD_BYTES_MAX:
                 why = f"the request's line and headers are longer than {HEAD_BYTES_MAX} bytes"
                 self.refuse(S3Error("RequestHeaderSectionTooLarge", why, MaxSizeAllowed=HEAD_BYTES_MAX))
-        self._set_reading(not self._unparsed and len(self._body.data) < _BUFFER_BYTES)
+        self._set_reading(not self._unparsed and self._body.size_bytes < _BUFFER_BYTES)
 
     def _set_reading(self, is_wanted: bool) -> None:
         if is_wanted != self._is_reading and not self._transport.is_closing():
@@ -261,12 +263,11 @@ class Connection(asyncio.Protocol):
         self._framing_bytes = 0
         if body.missing_bytes:
             body.missing_bytes -= len(piece)
-        if not body.data:
-            body.data = piece
+        body.size_bytes += len(piece)
+        if body.pieces and len(body.pieces[-1]) + len(piece) <= _SLICE_BYTES:
+            body.pieces[-1] += piece  # Tiny chunks would take many times their size. Large ones aren't copied.
         else:
-            if isinstance(body.data, bytes):
-                body.data = bytearray(body.data)
-            body.data += piece
+            body.pieces.append(piece)
         if self._reader:
             self._wake()
 
@@ -339,7 +340,7 @@ class Connection(asyncio.Protocol):
         if body.awaits_continue:
             body.awaits_continue = False
             self._write(b"HTTP/1.1 100 Continue\r\n\r\n")
-        while not body.data:
+        while not body.size_bytes:
             if body.is_complete:
                 return b""
             if self._failure:
@@ -352,10 +353,11 @@ class Connection(asyncio.Protocol):
                 await self._reader
             finally:
                 self._reader, self._deadline = None, math.inf
-        data, body.data = body.data, b""
+        data = body.pieces.pop(0)
+        body.size_bytes -= len(data)
         if not self._is_reading:
             self._parse()
-        return bytes(data)
+        return data
 
     async def _answer(self, request: Request, body: _Body, persistence: str) -> None:
         began_ns = monotonic_ns()

@@ -32,7 +32,8 @@ class BodyVerifier:
         self._choose_encoding(self._stated_sha256, headers, chunks)
         self.size = 0
         """How much content there has been so far."""
-        self.stated_size: Final = _stated_size(headers, is_chunked=self._decoder is not None)
+        self.is_chunked: Final = self._decoder is not None
+        self.stated_size: Final = _stated_size(headers, is_chunked=self.is_chunked)
         self._size_max: Final = size_max
         self._check_size(self.stated_size or 0)
         self._md5: Final = hashlib.md5(usedforsecurity=False)
@@ -41,22 +42,38 @@ class BodyVerifier:
             raise S3Error("InvalidDigest", f"Content-MD5 must be {_MD5_BYTES} bytes in Base64.")
         self._trailer: Final = headers.get("x-amz-trailer", "").strip().lower()
         self._algorithm, self._stated_digest = self._stated_checksum(headers) if with_checksum else ("", b"")
-        self._checksum: Final = checksums.ALGORITHMS[self._algorithm]() if self._algorithm else None
+        self._checksum = checksums.ALGORITHMS[self._algorithm]() if self._algorithm else None
+        self._is_stated: Final = bool(self._algorithm)
+
+    def ensure_checksum(self, algorithm: str) -> str:
+        """Compute this checksum unless the client sends one, and return the algorithm in use. Call it before `feed`."""
+        if self._checksum is None:
+            self._algorithm, self._checksum = algorithm, checksums.ALGORITHMS[algorithm]()
+        return self._algorithm
 
     def feed(self, data: bytes) -> bytes:
-        """Return the content in the next piece of the body."""
+        """Decode and hash the next piece of the body, and return its content."""
+        content = self.decode(data)
+        self.hash(content)
+        return content
+
+    def decode(self, data: bytes) -> bytes:
+        """Return the content in the next piece of the body. It has to be hashed before `finish`."""
         content = data if self._decoder is None else self._decoder.feed(data)
         self.size += len(content)
         self._check_size(self.size)
         if self.stated_size is not None and self.size > self.stated_size:
             raise self._wrong_size()
+        return content
+
+    def hash(self, content: bytes) -> None:
+        """Hash the next piece of content. This may run in a thread while later pieces are decoded."""
         for each in (self._md5, self._sha256, self._checksum):
             if each is not None:
                 each.update(content)
-        return content
 
     def finish(self) -> tuple[bytes, tuple[str, str] | None]:
-        """Check the whole body. Return its MD5, and the algorithm and value of its checksum if the client sent one."""
+        """Check the whole body. Return its MD5, and the algorithm and value of its checksum if it has one."""
         trailers = {} if self._decoder is None else self._decoder.finish()
         if self.stated_size not in (None, self.size):
             raise self._wrong_size()
@@ -76,7 +93,9 @@ class BodyVerifier:
         if self._checksum is None:
             return md5, None
         digest = self._checksum.digest()
-        if digest != (self._stated_digest or checksums.decode(self._algorithm, trailers[self._trailer])):
+        if self._is_stated and digest != (
+            self._stated_digest or checksums.decode(self._algorithm, trailers[self._trailer])
+        ):
             raise S3Error("BadDigest", f"The content doesn't match its {self._algorithm.upper()} checksum.")
         return md5, (self._algorithm, checksums.encode(digest))
 

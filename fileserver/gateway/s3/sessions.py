@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from contextvars import ContextVar
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, TypeVar
 
 from fileserver.client.core.call import Call
 from fileserver.client.core.connection import Connection
@@ -21,8 +21,9 @@ from fileserver.gateway.line_client import Connect, Requester
 from fileserver.gateway.s3.errors import S3Error
 from fileserver.model.errors import Busy, Reason
 from fileserver.model.users import NOT_SIGNED_IN
-from fileserver.protocol.requests import ActAs
+from fileserver.protocol.requests import ActAs, Request
 
+T = TypeVar("T")
 _SERVER: Final = Address("server", 0)
 _IDLE_SECONDS: Final = 10.0
 _SESSIONS_MAX: Final = 64
@@ -122,6 +123,16 @@ class _SenderSession(_PrivateSession):
                     f"the change got no reply, and its repetition was refused: {error}"
                 ) from error
             raise
+
+    async def open(
+        self,
+        example: Request,
+        begin: Callable[[Connection], Awaitable[T]],
+        timeout_seconds: float | None = None,
+        connection: Connection | None = None,
+    ) -> T:
+        """Begin a transfer. It is never the first request for an S3 request, so it doesn't count."""
+        return await self._uncounted.open(example, begin, timeout_seconds, connection)
 
     def submit(self, call: Call) -> Awaitable[None]:
         self.was_used = True

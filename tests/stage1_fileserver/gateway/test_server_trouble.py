@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import socket
 import socketserver
-import tempfile
 import threading
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
@@ -129,11 +128,22 @@ def test_a_refusal_does_not_wait_for_more_content() -> None:
         assert client.recv(1000).startswith(b"HTTP/1.1 503 ")
 
 
-def test_no_room_for_a_temporary_file(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(tempfile, "tempdir", "/nonexistent")
-    with scripted(replying(b"OK\r\n" + NOT_FOUND)) as web:
-        answer = web("PUT", "/files/x", iter([bytes(2_000_000)]))
-    assert (answer.status, "TMPDIR" in answer.json["detail"]) == (507, True)
+@pytest.mark.parametrize(("fails_at", "status"), [(b"more", 503), (b"commit", 504)])
+def test_chunks_have_an_unknown_outcome_only_after_the_commit(fails_at: bytes, status: int) -> None:
+    def converse(connection: socket.socket) -> None:
+        connection.recv(1000)
+        connection.sendall(b"OK\r\n" + NOT_FOUND)
+        with connection.makefile("rb") as lines:
+            for line in lines:
+                if line.startswith(fails_at):
+                    break
+                if line.startswith((b"begin", b"client", b"write", b"more")):
+                    connection.sendall(b"OK\r\n")
+        connection.shutdown(socket.SHUT_WR)
+        ignore(connection)
+
+    with scripted(converse) as web:
+        assert web("PUT", "/files/x", iter([bytes(200_000)])).status == status
 
 
 @pytest.mark.parametrize("size", [10, 1_000_000])

@@ -163,7 +163,7 @@ class S3Call:
             return  # The user may read only a part of the bucket, and that is empty.
 
     def content(self) -> Payload:
-        """Return the content of an object or a part, for ``async with``."""
+        """Return the content of an object or a part, for a ``with`` block."""
         headers = self.request.headers
         if "content-length" not in headers and "transfer-encoding" not in headers:
             raise S3Error("MissingContentLength", "Send Content-Length, even if the content is empty.")
@@ -171,8 +171,8 @@ class S3Call:
 
     async def document(self, root: str, *, with_checksum: bool = True) -> Element | None:
         """Receive the body as XML; None if it is empty. ``with_checksum`` is as for `received`."""
-        async with received(self.request, self.sender, _DOCUMENT_BYTES_MAX, with_checksum=with_checksum) as payload:
-            body = payload.read_all()
+        with received(self.request, self.sender, _DOCUMENT_BYTES_MAX, with_checksum=with_checksum) as payload:
+            body = await payload.read_all()
         try:
             return xml.parse(body, root) if body else None
         except ValueError as error:

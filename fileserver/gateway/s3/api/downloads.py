@@ -10,8 +10,9 @@ from typing import Final
 
 from fileserver.client.core.call import Call
 from fileserver.client.core.connection import Connection
+from fileserver.client.core.failures import NoReplyError
 from fileserver.client.core.messages import Reply, expect
-from fileserver.client.errors import GoneError, NoSuchFileError
+from fileserver.client.errors import GoneError, NoSuchFileError, NotAppliedError
 from fileserver.gateway import content_types
 from fileserver.gateway.s3.api import metadata
 from fileserver.gateway.s3.api.call import S3Call, number
@@ -171,6 +172,9 @@ async def _pieces(call: S3Call, query: ReadRange, beginning: bytes) -> AsyncGene
             yield beginning
         left_bytes = reply.size_bytes
         while left_bytes:
-            piece = expect(bytes, await connection.stream.receive(math.inf, whole=False))
+            try:
+                piece = expect(bytes, await connection.stream.receive(math.inf, whole=False))
+            except NoReplyError as error:  # That is how the server says that it can't read the content.
+                raise NotAppliedError(str(error)) from error
             left_bytes -= len(piece)
             yield piece

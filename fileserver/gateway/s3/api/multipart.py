@@ -191,15 +191,13 @@ async def upload_part(call: S3Call) -> Response:
     """Answer UploadPart."""
     part_number = number("partNumber", call.query["partNumber"], 1, PARTS_MAX)
     upload, size_max = await find_upload(call), call.config.max_file_bytes
-    async with call.content() as payload:
-        checksum, scheme = payload.checksum, scheme_of(upload)
-        if scheme is not None:
-            checksum = checksum or (scheme.algorithm, await payload.compute(scheme.algorithm))
-            if checksum[0] != scheme.algorithm:
-                raise _wrong_algorithm(scheme, checksum[0])
-        part = PutPart(upload.name, upload.id, part_number, b"", size_max, _part_attributes(payload.md5, checksum))
-        with _requiring_upload(call):
-            await payload.send(call.sender.session, part)
+    with call.content() as payload, _requiring_upload(call):
+        scheme = scheme_of(upload)
+        if scheme is not None and (algorithm := payload.verifier.ensure_checksum(scheme.algorithm)) != scheme.algorithm:
+            raise _wrong_algorithm(scheme, algorithm)
+        part = PutPart(upload.name, upload.id, part_number, b"", size_max)
+        await payload.send(part, lambda: _part_attributes(payload.md5, payload.checksum))
+    checksum = payload.checksum
     headers = {checksums.HEADER_PREFIX + checksum[0]: checksum[1]} if checksum else {}
     return Response(200, {"ETag": f'"{payload.md5.hex()}"', **headers})
 

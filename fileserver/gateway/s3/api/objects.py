@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import time
 from contextlib import aclosing, suppress
+from functools import partial
 from itertools import islice
 from typing import Final
 
@@ -18,7 +19,15 @@ from fileserver.gateway.s3.api.downloads import stream
 from fileserver.gateway.s3.errors import S3Error
 from fileserver.gateway.s3.messages import Response
 from fileserver.model.commands import Check, Copy, Write
-from fileserver.model.files import ATTRIBUTES_BYTES_MAX, CHECKSUM_PREFIX, File, Name, attributes_bytes, with_flags
+from fileserver.model.files import (
+    ATTRIBUTES_BYTES_MAX,
+    CHECKSUM_PREFIX,
+    Attributes,
+    File,
+    Name,
+    attributes_bytes,
+    with_flags,
+)
 from fileserver.model.queries import ReadRange
 
 _DIRECTIVE: Final = "x-amz-metadata-directive"
@@ -29,15 +38,19 @@ _LISTED_PARTS_MAX: Final = 1000
 async def put_object(call: S3Call) -> Response:
     """Answer PutObject."""
     attributes = metadata.attributes_from(call.request.headers)
-    async with call.content() as payload:
+    headers: dict[str, str] = {}
+
+    def describe() -> Attributes:
         etag = attributes[metadata.ETAG_ATTRIBUTE] = payload.md5.hex()
-        headers = {"ETag": f'"{etag}"'}
+        headers["ETag"] = f'"{etag}"'
         if payload.checksum is not None:
             algorithm, value = payload.checksum
             attributes[CHECKSUM_PREFIX + algorithm] = value
-            headers |= metadata.checksum_headers({algorithm: value})
-        write = Write(call.target.name, b"", 0, tuple(sorted(attributes.items())))
-        await write_conditionally(call, lambda checks: payload.send(call.sender.session, write, checks))
+            headers.update(metadata.checksum_headers({algorithm: value}))
+        return tuple(sorted(attributes.items()))
+
+    with call.content() as payload:
+        await write_conditionally(call, partial(payload.send, Write(call.target.name, b""), describe))
     return Response(200, headers)
 
 

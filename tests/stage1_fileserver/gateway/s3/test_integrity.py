@@ -38,6 +38,14 @@ def outcome(headers, body, chunks=None, piece_bytes=4, size_max=100_000):
         return error.code
 
 
+@pytest.mark.parametrize(("headers", "used"), [({}, "crc32c"), ({"x-amz-checksum-crc32": "y/Q5Jg=="}, "crc32")])
+def test_a_checksum_is_computed_unless_the_client_sends_one(headers, used):
+    verifier = BodyVerifier(headers, None, 100)
+    assert verifier.ensure_checksum("crc32c") == used
+    verifier.feed(DIGITS)
+    assert verifier.finish() == (MD5, (used, b64encode(bytes.fromhex(CHECK_VALUES[used])).decode()))
+
+
 @pytest.mark.parametrize("algorithm", CHECK_VALUES)
 @pytest.mark.parametrize("piece_bytes", [1, 4, 1000])
 def test_checksums_in_headers_and_trailers(algorithm, piece_bytes):

@@ -6,28 +6,33 @@ from itertools import chain, repeat
 
 import pytest
 
-from fileserver.client.errors import ClientError
+from fileserver.client.errors import ClientError, NotAppliedError
+from fileserver.config import Address, ClusterConfig, ServerConfig
 from fileserver.gateway.asyncio_channel import AsyncioChannel
+from fileserver.gateway.s3.app import make_application
 from fileserver.gateway.s3.errors import translated
+from fileserver.gateway.s3.messages import Request
 from fileserver.gateway.s3.sessions import Identity, Sessions
 from fileserver.model.commands import Delete, Proposal
 
+OK = b"OK\r\n"
 UNKNOWN = b"ERR_INTERNAL outcome unknown: no majority\r\n"
 NOT_APPLIED = b"ERR_INTERNAL not applied: no leader\r\n"
 BUSY = b"ERR_BUSY 60 too many changes\r\n"
 DENIED = b"ERR_DENIED sign in first\r\n"
 
 
-async def code_after(replies):
-    """Return the error code of a change whose attempts get these replies, and the last one from then on."""
-    script, servers = chain(replies, repeat(replies[-1])), []
+def connecting_to(reply_to, servers):
+    """Return a function that connects to a script. A reply that doesn't end its line is the last on its connection."""
 
     async def serve(sock):
         reader, writer = await asyncio.open_connection(sock=sock)
         try:
             async for line in reader:
-                is_status = line.startswith(b"status")
-                writer.write(b"STATUS 2\r\n{}\r\n" if is_status else next(script) if b"delete" in line else b"OK\r\n")
+                reply = b"STATUS 2\r\n{}\r\n" if line.startswith(b"status") else reply_to(line)
+                writer.write(reply or b"")
+                if reply is not None and not reply.endswith(b"\n"):
+                    break
         finally:
             writer.close()
 
@@ -36,6 +41,13 @@ async def code_after(replies):
         servers.append(asyncio.create_task(serve(theirs)))
         return (await asyncio.get_running_loop().create_connection(AsyncioChannel, sock=ours))[1]
 
+    return connect
+
+
+async def code_after(replies):
+    """Return the error code of a change whose attempts get these replies, and the last one from then on."""
+    script, servers = chain(replies, repeat(replies[-1])), []
+    connect = connecting_to(lambda line: next(script) if b"delete" in line else b"OK\r\n", servers)
     session = Sessions(connect, 30).for_request(Identity())
     with pytest.raises(ClientError) as caught:
         await session.call(Proposal((Delete(b"bucket/key"),)))
@@ -55,3 +67,43 @@ async def code_after(replies):
 )
 def test_a_change_that_may_have_been_made_is_never_reported_as_refused(replies, code):
     assert asyncio.run(code_after(replies)) == code
+
+
+async def respond(method, body, replies):
+    """Return the application's response. The server replies to the first words in ``replies``, and not to content."""
+    replies = {b"act-as": OK, b"continue-as": OK, b"begin": OK, b"once": OK} | replies
+    connect = connecting_to(lambda line: replies.get(line.split()[0] if line.strip() else b""), [])
+    address, pieces = Address("127.0.0.1", 1), iter([body, b""])
+    application = make_application(
+        ClusterConfig(cluster="alone", servers=(ServerConfig(1, address, address, address),)), connect
+    )
+
+    async def receive():
+        return next(pieces)
+
+    return await application(Request(method, b"/bucket/key", b"", {"content-length": str(len(body))}, receive))
+
+
+@pytest.mark.parametrize(
+    ("word", "reply", "status"),
+    [
+        (b"commit", OK, 200),
+        (b"trailer", b"", 503),
+        (b"trailer", UNKNOWN, 503),
+        (b"commit", NOT_APPLIED, 503),
+        (b"commit", b"", 500),
+        (b"commit", UNKNOWN, 500),
+    ],
+)
+def test_a_streamed_put_has_an_unknown_outcome_only_after_its_commit(word, reply, status):
+    replies = dict.fromkeys([b"check-some", b"cas", b"end", b"trailer"], b"QUEUED\r\n") | {word: reply}
+    assert asyncio.run(respond("PUT", (b"x" * 999 + b"\n") * 2000 + b"end", replies)).status == status
+
+
+def test_a_download_fails_if_the_server_cannot_read_on():
+    async def download():
+        replies = {b"fetch": b"CONTENTS 1 1 0 900000 @0 {}\r\nx\r\n", b"range": b"CONTENTS 1 899999 0 900000\r\nxx"}
+        return [piece async for piece in (await respond("GET", b"", replies)).body]
+
+    with pytest.raises(NotAppliedError, match="closed the connection"):
+        asyncio.run(download())
