@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
-from typing import Final
+from collections.abc import Callable, Iterable
+from typing import Final, TypeAlias
 
 from fileserver.backup.progress import Progress
 from fileserver.client.bulk import BulkClient
@@ -14,30 +14,49 @@ from fileserver.model.files import attributes_bytes
 BATCH_FILES: Final = 2000
 BATCH_BYTES: Final = 1024 * 1024
 
-
-def send_all(client: BulkClient, changes: Iterable[Write | ImportFile], progress: Progress) -> int | None:
-    """Send changes of any number and return that number; None as soon as one finds another version than it requires."""
-    count = 0
-    for batch in _batches(changes):
-        if not client.change(batch):
-            return None
-        count += len(batch)
-        for size_bytes in [size_of(each.content) for each in batch]:
-            progress.add(size_bytes)
-    return count
+Change: TypeAlias = tuple[Write | ImportFile, int]
+"""A command and the size of its content, which it may lack if that is very large."""
 
 
-def _batches(changes: Iterable[Write | ImportFile]) -> Iterator[list[Write | ImportFile]]:
-    """Put changes together. The same list is used again, so that a large content is dropped before the next is read."""
-    batch: list[Write | ImportFile] = []
-    batch_bytes = 0
-    for change in changes:
-        batch.append(change)
-        batch_bytes += len(change.name) + size_of(change.content) + attributes_bytes(change.attributes)
-        del change
-        if len(batch) == BATCH_FILES or batch_bytes >= BATCH_BYTES:
-            yield batch
-            batch.clear()
-            batch_bytes = 0
-    if batch:
-        yield batch
+class Sender:
+    """Sends the files of a dump to a cluster."""
+
+    def __init__(self, client: BulkClient, progress: Progress) -> None:
+        self.count = 0
+        """How many files have arrived."""
+        self._client: Final = client
+        self._progress: Final = progress
+
+    def send_all(self, changes: Iterable[Change], pieces: Callable[[], Iterable[bytes]]) -> bool:
+        """Send changes of any number. Return False as soon as one finds another version than it requires.
+
+        ``pieces`` yields the content that the latest change lacks. Raises Interrupted if a server fails during that.
+        """
+        batch: list[Write | ImportFile] = []
+        batch_bytes = 0
+        for command, size_bytes in changes:
+            if size_of(command.content) < size_bytes:
+                if not (self._flush(batch) and self._client.stream(command, size_bytes, pieces())):
+                    return False
+                self._add(size_bytes)
+                continue
+            batch.append(command)
+            batch_bytes += len(command.name) + size_bytes + attributes_bytes(command.attributes)
+            del command  # Large content is dropped before the next is read.
+            if len(batch) == BATCH_FILES or batch_bytes >= BATCH_BYTES:
+                if not self._flush(batch):
+                    return False
+                batch_bytes = 0
+        return self._flush(batch)
+
+    def _flush(self, batch: list[Write | ImportFile]) -> bool:
+        if batch and not self._client.change(batch):
+            return False
+        for command in batch:
+            self._add(size_of(command.content))
+        batch.clear()
+        return True
+
+    def _add(self, size_bytes: int) -> None:
+        self.count += 1
+        self._progress.add(size_bytes)

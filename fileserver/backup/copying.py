@@ -9,7 +9,7 @@ from functools import cache
 
 import attrs
 
-from fileserver.backup.batches import send_all
+from fileserver.backup.batches import Change, Sender
 from fileserver.backup.progress import Progress
 from fileserver.client.bulk import BulkClient
 from fileserver.model.commands import Write
@@ -52,15 +52,17 @@ def copy(source: BulkClient, target: BulkClient, prefix: bytes, progress: Progre
         copied.without_attributes += flags != file.attributes
         return flags
 
-    def writes() -> Iterator[Write]:
+    def writes() -> Iterator[Change]:
         for name, file in dump:
             left_seconds = math.ceil(file.exptime(0) - (time.monotonic() - started_at)) if file.deadline_us else 0
             if left_seconds > 0 or not file.deadline_us:
-                yield Write(name, file.content, left_seconds, attributes_for(file))
+                yield Write(name, file.content, left_seconds, attributes_for(file)), file.size
             del file  # Large content is dropped before the next is received.
 
     progress.start(dump.head.files)
-    copied.files = send_all(target, writes(), progress) or 0
+    sender = Sender(target, progress)
+    sender.send_all(writes(), dump.pieces)
+    copied.files = sender.count
     return copied
 
 

@@ -11,18 +11,19 @@ from __future__ import annotations
 import shutil
 import tempfile
 import time
+from collections import Counter
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from functools import cache, partial
-from itertools import starmap
+from itertools import islice, starmap
 from typing import BinaryIO, Final
 
 import attrs
 
 from fileserver.backup.archive import ArchiveReader, BadBackup
-from fileserver.backup.batches import send_all
+from fileserver.backup.batches import Change, Sender
 from fileserver.backup.progress import Progress
-from fileserver.client.bulk import BulkClient, Dump
+from fileserver.client.bulk import BulkClient, Dump, Interrupted
 from fileserver.client.core.replies import ReplyReader
 from fileserver.client.errors import DeniedError, ProtocolError
 from fileserver.model.commands import BeginImport, EndImport, ImportFile, Proposal
@@ -33,6 +34,8 @@ from fileserver.model.versions import REAL_FILES_SINCE, RECENT_IMPORTS_SINCE
 from fileserver.store.imports import SKIPPED_VERSIONS, last_skipped_version
 
 _BUFFER_BYTES: Final = 1024 * 1024
+_ATTEMPTS: Final = 3
+"""How often to send a file that is too large to be held in memory."""
 
 
 class NotEmpty(Exception):
@@ -92,7 +95,8 @@ def restore(client: BulkClient, file: BinaryIO, progress: Progress) -> Backup:
     cluster_version = cache(client.cluster_version)
     if backup.has_details and cluster_version() < REAL_FILES_SINCE:
         # A new cluster keeps version 1 while a server is missing. After a disaster, dates aren't worth waiting for.
-        if any(Proposal((each,)).needed_version > cluster_version() for each in _imports(file, with_dates=False)):
+        imports = _imports(_dump_in(ArchiveReader(file)), with_dates=False)
+        if any(Proposal((each,)).needed_version > cluster_version() for each, _ in imports):
             raise ClusterTooOld
         file.seek(start)
         backup = attrs.evolve(backup, has_lost_dates=True)
@@ -103,7 +107,7 @@ def restore(client: BulkClient, file: BinaryIO, progress: Progress) -> Backup:
     if not client.change([BeginImport(name, base)]):
         raise NotEmpty
     progress.start(backup.files)
-    if send_all(client, _imports(file, with_dates=not backup.has_lost_dates), progress) is None:
+    if not _send_files(Sender(client, progress), file, with_dates=not backup.has_lost_dates):
         raise NotEmpty
     settings = backup.settings.encode()  # In today's form, whichever release has made the backup.
     try:
@@ -114,6 +118,20 @@ def restore(client: BulkClient, file: BinaryIO, progress: Progress) -> Backup:
         if not backup.settings.users:
             raise
     return backup
+
+
+def _send_files(sender: Sender, file: BinaryIO, *, with_dates: bool) -> bool:
+    """Send all files, and return whether the cluster took them. Read a large one again if its server fails."""
+    start, failures = file.tell(), Counter[int]()
+    while True:
+        dump = _dump_in(ArchiveReader(file))
+        try:
+            return sender.send_all(islice(_imports(dump, with_dates=with_dates), sender.count, None), dump.pieces)
+        except Interrupted:
+            failures[sender.count] += 1
+            if failures[sender.count] == _ATTEMPTS:
+                raise
+            file.seek(start)
 
 
 @contextmanager
@@ -137,12 +155,12 @@ def _dump_in(archive: ArchiveReader) -> Dump:
             raise ProtocolError("not a dump: it ends too early")
         return data
 
-    return Dump(partial(ReplyReader().pull, read))
+    return Dump(partial(ReplyReader().pull, read, whole=False))
 
 
-def _imports(backup: BinaryIO, *, with_dates: bool) -> Iterator[ImportFile]:
-    def command(name: Name, file: File) -> ImportFile:
+def _imports(dump: Dump, *, with_dates: bool) -> Iterator[Change]:
+    def command(name: Name, file: File) -> Change:
         modified_us = file.modified_us if with_dates else 0
-        return ImportFile(name, file.content, file.version, file.exptime(0), file.attributes, modified_us)
+        return ImportFile(name, file.content, file.version, file.exptime(0), file.attributes, modified_us), file.size
 
-    return starmap(command, _dump_in(ArchiveReader(backup)))
+    return starmap(command, dump)

@@ -8,7 +8,6 @@ from __future__ import annotations
 import json
 import math
 import os
-import re
 import signal
 import sys
 from collections.abc import Callable, Iterator
@@ -37,7 +36,7 @@ from fileserver.cli.fs_commands.connection import connected, tls_for
 from fileserver.cli.fs_commands.content import takes_content
 from fileserver.cli.fs_commands.errors import EXIT_STATUS, EXIT_UNWRITABLE
 from fileserver.cli.fs_commands.file_command import FileCommand
-from fileserver.cli.fs_commands.history import log, read_version, revert
+from fileserver.cli.fs_commands.history import explaining_absence, log, revert
 from fileserver.cli.fs_commands.leader import leader
 from fileserver.cli.fs_commands.listing import info, list_files, ls, stat
 from fileserver.cli.fs_commands.lock import lock
@@ -45,9 +44,11 @@ from fileserver.cli.fs_commands.members import members
 from fileserver.cli.fs_commands.organizing import cp, mv, rm
 from fileserver.cli.fs_commands.stop import stop
 from fileserver.cli.fs_commands.sync import get, put
+from fileserver.cli.fs_commands.text_output import NotText, TextOutput
 from fileserver.cli.fs_commands.users import quota, users
 from fileserver.cli.fs_commands.verify import verify
 from fileserver.cli.terminal import is_terminal
+from fileserver.client.core.transfers import Readable
 from fileserver.config import Address
 from fileserver.local_cluster.registry import default_servers
 from raftnode.network.tls.files import TlsFiles
@@ -190,8 +191,6 @@ EXPIRES = click.option(
     metavar="SECONDS",
     help="Time to live; 0 means forever (the default).",
 )
-CONTROL_CHARACTER = re.compile(r"[\x00-\x08\x0e-\x1f\x7f-\x9f]")
-"""Any except white space."""
 
 
 @main.command()
@@ -204,20 +203,15 @@ def read(context: click.Context, name: str, version: int | None, force: bool) ->
 
     On a terminal it is printed only if it is text, because control characters can disturb the terminal.
     """
-    with connected(context) as client:
-        content = read_version(client, os.fsencode(name), version).content
-    if is_terminal(sys.stdout) and not force and not is_text(content):
-        fail(f"{name} isn't text: redirect the output with > FILE, or print it with --force", FileClient.exit_os_error)
-    sys.stdout.buffer.write(content)
-    sys.stdout.buffer.flush()
-
-
-def is_text(content: bytes) -> bool:
-    """Whether it is UTF-8 without control characters."""
+    encoded, text = os.fsencode(name), TextOutput(sys.stdout.buffer) if is_terminal(sys.stdout) and not force else None
     try:
-        return not CONTROL_CHARACTER.search(content.decode())
-    except UnicodeDecodeError:
-        return False
+        with connected(context) as client, explaining_absence(client, encoded, version):
+            client.read_into(encoded, text or sys.stdout.buffer, version=version)
+        if text is not None:
+            text.finish()
+    except NotText:
+        fail(f"{name} isn't text: redirect the output with > FILE, or print it with --force", FileClient.exit_os_error)
+    sys.stdout.buffer.flush()
 
 
 @main.command()
@@ -225,7 +219,7 @@ def is_text(content: bytes) -> bool:
 @takes_content
 @EXPIRES
 @click.pass_context
-def write(context: click.Context, name: str, content: bytes, expires: int) -> None:
+def write(context: click.Context, name: str, content: bytes | Readable, expires: int) -> None:
     """Write a file and print its version. Without CONTENT, read it from standard input."""
     with connected(context) as client:
         print(client.write(os.fsencode(name), content, expires_in_seconds=expires))
@@ -237,7 +231,7 @@ def write(context: click.Context, name: str, content: bytes, expires: int) -> No
 @takes_content
 @EXPIRES
 @click.pass_context
-def cas(context: click.Context, name: str, version: int, content: bytes, expires: int) -> None:
+def cas(context: click.Context, name: str, version: int, content: bytes | Readable, expires: int) -> None:
     """Write a file only if it has VERSION.
 
     Print the new version. With VERSION 0 the file is written only if it doesn't exist.
@@ -256,7 +250,7 @@ def cas(context: click.Context, name: str, version: int, content: bytes, expires
     help="Time to live; 0 means forever. Default: unchanged.",
 )
 @click.pass_context
-def append(context: click.Context, name: str, content: bytes, expires: int | None) -> None:
+def append(context: click.Context, name: str, content: bytes | Readable, expires: int | None) -> None:
     """Append to a file, creating it if needed, and print its version."""
     with connected(context) as client:
         print(client.append(os.fsencode(name), content, expires_in_seconds=expires))

@@ -80,9 +80,9 @@ class AsyncClient(Operations):
         """Collect changes in ``async with``, as `Client.transaction` does. Collecting them needs no ``await``."""
         return AsyncTransaction(self._session)
 
-    def watch(self, prefix: bytes | str = b"", *, after: int | None = None) -> AsyncWatch:
+    def watch(self, prefix: bytes | str = b"", *, after: int | None = None, with_content: bool = True) -> AsyncWatch:
         """Watch files as `Client.watch` does. Begin with ``async with``, and iterate with ``async for``."""
-        return AsyncWatch(Watcher(self._session, prefix, after))
+        return AsyncWatch(Watcher(self._session, prefix, after, with_content=with_content))
 
     def mirror(self, prefix: bytes | str = b"") -> AsyncMirror:
         """Mirror files as `Client.mirror` does. ``async with`` loads them, and reading needs no ``await``."""

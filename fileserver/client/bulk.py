@@ -1,16 +1,16 @@
 """A client for whole clusters: reads dumps as they arrive, and sends many changes at once.
 
-Its memory doesn't depend on how many files there are. `bin/fs` uses it to back up, restore and copy clusters.
+Its memory doesn't depend on how many files there are or how large they are. `bin/fs` uses it to back up, restore
+and copy clusters.
 """
 
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 from itertools import chain, islice
-from operator import attrgetter
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from fileserver.client.arguments import ServerList, check_timeout, encode_prefix, parse_servers
@@ -22,12 +22,14 @@ from fileserver.client.core.session import Session
 from fileserver.client.drivers.blocking import BlockingDriver, run
 from fileserver.client.errors import BadRequestError, NoSuchFileError, NotAppliedError, VersionError
 from fileserver.model import queries
-from fileserver.model.answers import Done, DumpHead, FilePage, Status
-from fileserver.model.commands import BeginImport, Command, EndImport, Proposal, name_in
+from fileserver.model.answers import Contents, Done, DumpHead, FilePage, Status
+from fileserver.model.commands import BeginImport, Command, EndImport, ImportFile, Proposal, name_in
+from fileserver.model.contents import bytes_of
 from fileserver.model.files import File, Name
 from fileserver.model.values import replace
 from fileserver.model.versions import REAL_FILES_SINCE
-from fileserver.protocol.reply_parser import End, Item
+from fileserver.protocol.encoder import encode_end, encode_line
+from fileserver.protocol.reply_parser import End, Item, Streamed
 from fileserver.protocol.requests import Request
 
 if TYPE_CHECKING:
@@ -35,6 +37,8 @@ if TYPE_CHECKING:
 
 _REPLICATED_BYTES_PER_SECOND: Final = 2 << 20
 """How fast a slow cluster replicates large content."""
+COLLECTED_BYTES_MAX: Final = 64 << 20
+"""Content up to this size is held in memory, so that it can be sent again if a server fails."""
 _UPGRADE_SECONDS: Final = 10.0
 _POLL_SECONDS: Final = 0.05
 
@@ -48,10 +52,25 @@ class Dump:
         """Read the head. ``receive`` returns the next item from a server or a backup; its errors are passed on."""
         self.head: Final = expect(DumpHead, receive())
         self.receive: Final = receive
+        self._left_bytes = 0
 
     def __iter__(self) -> Iterator[tuple[Name, File]]:
-        """Yield the files in order of name."""
-        return chain.from_iterable(map(attrgetter("files"), _pages(self.receive)))
+        """Yield the files in order of name. Content beyond `COLLECTED_BYTES_MAX` is left out; see `pieces`."""
+        while not isinstance(item := self.receive(), End):
+            if not isinstance(item, Streamed):
+                yield from expect(FilePage, item).files
+                continue
+            ((name, file),), self._left_bytes = expect(FilePage, item.item).files, item.size_bytes
+            yield name, file if file.size > COLLECTED_BYTES_MAX else file._replace(content=tuple(self.pieces()))
+            for _ in self.pieces():  # The caller has skipped it.
+                pass
+
+    def pieces(self) -> Iterator[bytes]:
+        """Yield the content that was left out of the last file."""
+        while self._left_bytes:
+            piece = expect(bytes, self.receive())
+            self._left_bytes -= len(piece)
+            yield piece
 
 
 class Interrupted(AttemptError, NotAppliedError):
@@ -89,10 +108,7 @@ class BulkClient:
         return self._dump(queries.Dump(encode_prefix(prefix)))
 
     def backup(self) -> Dump:
-        """Return all files together with the users and quotas. Only admins of all files may do this.
-
-        Read the dump with its ``receive``: large content comes in pieces, so that memory doesn't depend on its size.
-        """
+        """Return all files together with the users and quotas. Only admins of all files may do this."""
         return self._dump(queries.Dump(with_settings=True))
 
     def listing(self, prefix: bytes = b"", *, with_details: bool = False) -> Iterator[FilePage]:
@@ -109,6 +125,27 @@ class BulkClient:
         If some get no reply, all are sent again. So each must have the same effect if it is executed twice.
         """
         return self._call(Proposal((commands[0],)), lambda conversation: conversation.change(commands))
+
+    def stream(self, command: Command, size_bytes: int, pieces: Iterable[bytes]) -> bool:
+        """Send a command with content that can be read only once, and return whether it found the required version.
+
+        Raises Interrupted if the server fails after the content has begun. The change may have been made then.
+        """
+        conversation = self._call(Proposal((command,)), lambda conversation: conversation.ready_for(command))
+        try:
+            return conversation.stream(command, size_bytes, pieces)
+        except BaseException as error:
+            if isinstance(error, Interrupted) and self._connection is not None:
+                self._session.servers.avoid(self._connection)
+                if error.redirect is not None:
+                    self._session.servers.learn_redirect(error.redirect)
+            self.close()
+            raise
+
+    def read(self, name: Name, version: int) -> Iterator[bytes]:
+        """Yield the content of a version in pieces. Raises NoSuchFileError and GoneError before the first one."""
+        query = queries.Read(name, version)
+        return self._call(query, lambda conversation: conversation.read(query))
 
     def cluster_version(self) -> int:
         """Return the cluster version. That of a new cluster rises shortly after its start, so wait a little."""
@@ -149,10 +186,34 @@ class _Conversation:
         self._send(encode(queries.GetStatus()))
         return expect(Status, self._receive()).values
 
+    def ready_for(self, command: Command) -> _Conversation:
+        """Return this conversation if its server still replies, and doesn't redirect to the leader."""
+        if isinstance(command, ImportFile):  # Nothing can be read during an import.
+            self.status()
+        else:
+            self._send(encode(queries.Stat(name_in(command))))
+            with suppress(NoSuchFileError):
+                self._receive()
+        return self
+
+    def read(self, query: queries.Read) -> Iterator[bytes]:
+        """Ask for a file, and wait until the reply begins."""
+
+        def pieces(left_bytes: int) -> Iterator[bytes]:
+            while left_bytes:
+                piece = expect(bytes, self._receive(whole=False))
+                left_bytes -= len(piece)
+                yield piece
+
+        self._send(encode(query))
+        if isinstance(item := self._receive(whole=False), Streamed):
+            return pieces(item.size_bytes)
+        return iter((bytes_of(expect(Contents, item).file.content),))
+
     def dump(self, query: queries.Dump) -> Dump:
         """Ask for a dump, with dates and attributes if the server knows of them, and wait for its head."""
         self._send(encode(replace(query, with_details=self._has_details)))
-        return Dump(partial(self._receive, whole=not query.with_settings))
+        return Dump(partial(self._receive, whole=False))
 
     def listing(self, query: queries.ListFiles) -> Iterator[FilePage]:
         """Ask for a list, and wait for its first page."""
@@ -163,6 +224,19 @@ class _Conversation:
     def change(self, commands: Sequence[Command]) -> bool:
         """Send commands, and return whether all found the versions that they require."""
         self._send([piece for each in commands for piece in encode(Proposal((each,)))])
+        return self._receive_results(commands)
+
+    def stream(self, command: Command, size_bytes: int, pieces: Iterable[bytes]) -> bool:
+        """Send a command with this content, and return whether it found the version that it requires."""
+        proposal = Proposal((command,))
+        for piece in chain((encode_line(proposal, size_bytes),), pieces, encode_end(proposal)):
+            if not self._send((piece,)):
+                break
+        else:
+            self._reply_seconds += min(size_bytes, COLLECTED_BYTES_MAX) / _REPLICATED_BYTES_PER_SECOND
+        return self._receive_results((command,))
+
+    def _receive_results(self, commands: Sequence[Command]) -> bool:
         all_found = True
         for command in commands:
             try:
@@ -175,8 +249,8 @@ class _Conversation:
                 raise type(error)(f"{subject.decode('utf-8', 'replace')}: {error}") from None
         return all_found
 
-    def _send(self, pieces: Sequence[bytes]) -> None:
-        """Send all pieces. If the server doesn't take them, its reply or the lack of one tells why.
+    def _send(self, pieces: Sequence[bytes]) -> bool:
+        """Send all pieces, and return whether the server took them. If not, its reply or the lack of one tells why.
 
         The cluster may need some time for large content before it replies.
         """
@@ -184,6 +258,8 @@ class _Conversation:
         with suppress(NoReplyError):
             run(self._stream.send(pieces, self._timeout_seconds))
             self._reply_seconds += sum(map(len, pieces)) / _REPLICATED_BYTES_PER_SECOND
+            return True
+        return False
 
     def _receive(self, *, whole: bool = True) -> Item:
         try:
@@ -197,4 +273,3 @@ class _Conversation:
 def _pages(receive: Callable[[], Item]) -> Iterator[FilePage]:
     while not isinstance(item := receive(), End):
         yield expect(FilePage, item)
-        del item  # Large content is dropped before the next is received.

@@ -119,7 +119,7 @@ class Client:
         """
         return Transaction(self._session)
 
-    def watch(self, prefix: bytes | str = b"", *, after: int | None = None) -> Watch:
+    def watch(self, prefix: bytes | str = b"", *, after: int | None = None, with_content: bool = True) -> Watch:
         """Return an iterator over the changes of files whose names start with a prefix: none missing, none repeated.
 
         It waits for the next change, and switches to another server when its own one fails. It begins after version
@@ -127,8 +127,11 @@ class Client:
 
         If the cluster no longer remembers what comes next, there is a change ``reset``, which means: forget what you
         know. The files as they are now follow, each as a ``write``, and then new changes.
+
+        Each change holds its content in memory. To watch large files, turn ``with_content`` off; no files follow a
+        ``reset`` then.
         """
-        return Watch(Watcher(self._session, prefix, after))
+        return Watch(Watcher(self._session, prefix, after, with_content=with_content))
 
     def mirror(self, prefix: bytes | str = b"") -> Mirror:
         """Load the files whose names start with a prefix into a read-only mapping that is kept up to date.

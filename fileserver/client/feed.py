@@ -71,7 +71,7 @@ class Feed:
         self.changes.append(Change(0, "reset", b"", ends_transaction=not ordered))
         for count, (name, file) in enumerate(ordered, 1):
             content, is_last = bytes_of(file.content), count == len(ordered)
-            self.changes.append(Change(file.version, "write", name, content, file.exptime(0), "", is_last))
+            self.changes.append(Change(file.version, "write", name, content, file.exptime(0), "", is_last, file.size))
         self.transactions += 1
         self.held, self.position, self.boundary, self.confirmed_at = None, version, version, confirmed_at
 

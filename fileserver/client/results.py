@@ -91,6 +91,8 @@ class Change(_Named):
     """Who made the change; empty if that isn't known."""
     ends_transaction: bool = attrs.field(default=True, eq=False)
     """False if the watch has more changes that were made at the same instant, or more files after a ``reset``."""
+    size_bytes: int = attrs.field(default=0, eq=False, repr=False)
+    """The size of the content, even if the watch has left that out."""
 
 
 @attrs.frozen(slots=True)
@@ -125,9 +127,10 @@ def described(name: bytes, file: files.File) -> FileInfo:
 
 def watched(event: Event, *, ends_transaction: bool) -> Change:
     """Return the change for an event in the reply to a watch."""
-    version, kind, name, _, deadline_us, _, client, content = event
+    version, kind, name, size_bytes, deadline_us, _, client, content = event
     seconds = deadline_us // MICROSECONDS
-    return Change(version, _WHAT[kind], name, bytes_of(content or b""), seconds, client.decode(), ends_transaction)
+    data = bytes_of(content or b"")
+    return Change(version, _WHAT[kind], name, data, seconds, client.decode(), ends_transaction, size_bytes)
 
 
 def logged(event: Event) -> LoggedChange:

@@ -3,9 +3,12 @@
 from __future__ import annotations
 
 import os
+import stat
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, suppress
 from functools import wraps
+from io import BytesIO
 from pathlib import Path
 from typing import Any, BinaryIO, Final
 
@@ -13,6 +16,8 @@ import click
 
 from fileserver.cli.common import PathOption, fail
 from fileserver.cli.terminal import is_terminal, one_line
+from fileserver.client import bulk
+from fileserver.client.core.transfers import Readable
 from fileserver.config import LARGEST_CONTENT_BYTES
 
 _READ_BYTES: Final = 1024 * 1024
@@ -20,20 +25,21 @@ _STANDARD_INPUT: Final = "-"
 
 
 def takes_content(command: Callable[..., None]) -> Callable[..., None]:
-    """Add the argument CONTENT and its options to a command, which gets ``content`` as bytes."""
+    """Add the argument CONTENT and its options to a command, which gets ``content`` as bytes or as a file."""
 
     @click.argument("content", required=False)
     @click.option("--file", type=PathOption(path_type=Path), help="Take the content from this file.")
     @click.option("--empty", is_flag=True, help="Accept empty input, which is refused otherwise.")
     @wraps(command)
     def with_content(*arguments: Any, content: str | None, file: Path | None, empty: bool, **options: Any) -> None:
-        if file is None:
-            found = _read_input(empty) if content in (None, _STANDARD_INPUT) else _encode(content)
-        elif content is not None:
-            raise click.UsageError("CONTENT and --file can't be combined")
-        else:
-            found = _read_input(empty) if str(file) == _STANDARD_INPUT else _read_file(file)
-        command(*arguments, content=found, **options)
+        with ExitStack() as files:
+            if file is None:
+                found = _read_input(empty) if content in (None, _STANDARD_INPUT) else _encode(content)
+            elif content is not None:
+                raise click.UsageError("CONTENT and --file can't be combined")
+            else:
+                found = _read_input(empty) if str(file) == _STANDARD_INPUT else _read_file(file, files)
+            command(*arguments, content=found, **options)
 
     return with_content
 
@@ -45,15 +51,14 @@ def _encode(content: str) -> bytes:
     return os.fsencode(content)
 
 
-def _read_file(path: Path) -> bytes:
+def _read_file(path: Path, files: ExitStack) -> bytes | Readable:
     try:
-        with path.open("rb") as file:
-            return _read(file, str(path))
+        return _Input(files.enter_context(path.open("rb")), str(path)).content()
     except OSError as error:
         fail(f"{path}: {error.strerror}")
 
 
-def _read_input(may_be_empty: bool) -> bytes:
+def _read_input(may_be_empty: bool) -> bytes | Readable:
     """Read standard input. It is often empty by accident, and an existing file would lose its content."""
     is_typed = is_terminal(sys.stdin)
     if may_be_empty and (is_typed or sys.stdin is None):
@@ -62,25 +67,81 @@ def _read_input(may_be_empty: bool) -> bytes:
         fail("standard input is closed, and no CONTENT is given")
     if is_typed:
         click.echo("Type the content, then press ^D.", err=True)
-    try:
-        content = _read(sys.stdin.buffer, "standard input", is_typed=is_typed)
-    except OSError as error:
-        fail(f"standard input: {error.strerror}")
-    if not content and not may_be_empty:
+    source = _Input(sys.stdin.buffer, "standard input")
+    content = source.typed() if is_typed else source.content()
+    if content == b"" and not may_be_empty:
         fail("standard input is empty, so nothing was changed: use --empty if that is what you want")
     return content
 
 
-def _read(file: BinaryIO, name: str, *, is_typed: bool = False) -> bytes:
-    """Read up to the size that servers accept, because the file may be endless."""
-    chunks = []
-    left_bytes = LARGEST_CONTENT_BYTES
-    # Unlike `read`, `read1` returns what has been typed so far, and doesn't ask for more after the end.
-    while chunk := file.read1(_READ_BYTES):  # type: ignore[attr-defined]  # all buffered files have it
-        chunks.append(chunk)
-        left_bytes -= len(chunk)
-        if left_bytes < 0:
-            fail(f"{name} has more than {LARGEST_CONTENT_BYTES} bytes, the most that a server accepts")
-        if is_typed and not chunk.endswith(b"\n"):  # In the middle of a line, ^D only ends the read.
-            break
-    return b"".join(chunks)
+def from_pieces(pieces: Iterator[bytes]) -> bytes | Readable:
+    """Return content for the client. Unless it is very large, it is collected, so that it can be sent again."""
+    beginning = BytesIO()
+    for piece in pieces:
+        beginning.write(piece)
+        if beginning.tell() > bulk.COLLECTED_BYTES_MAX:
+            beginning.seek(0)
+            return _Pipe(beginning, pieces)
+    return beginning.getvalue()
+
+
+class _Pipe:
+    """Content that can be read only once."""
+
+    def __init__(self, beginning: BytesIO, rest: Iterator[bytes]) -> None:
+        self._current = beginning
+        self._rest: Final = rest
+
+    def read(self, size: int, /) -> bytes:
+        """Return up to ``size`` bytes; none at the end."""
+        if piece := self._current.read(size):
+            return piece
+        self._current = BytesIO(next(self._rest, b""))
+        return self._current.read(size)
+
+
+class _Input:
+    """An open file. If it can't be read, the program ends, and nothing is changed."""
+
+    def __init__(self, file: BinaryIO, name: str) -> None:
+        self._file: Final = file
+        self._name: Final = name
+        self._size_bytes = 0  # That of a large regular file.
+        self.seek, self.tell, self.seekable = file.seek, file.tell, file.seekable
+
+    def content(self) -> bytes | Readable:
+        """Return the content, or something that reads it."""
+        with suppress(OSError):
+            status = os.fstat(self._file.fileno())
+            if stat.S_ISREG(status.st_mode) and status.st_size - self.tell() > _READ_BYTES:
+                self._size_bytes = status.st_size
+                return self
+        return from_pieces(self._pieces())
+
+    def typed(self) -> bytes:
+        """Return what is typed. In the middle of a line, ^D only ends a read."""
+        pieces = []
+        for piece in self._pieces():
+            pieces.append(piece)
+            if not piece.endswith(b"\n"):
+                break
+        return b"".join(pieces)
+
+    def read(self, size: int, /) -> bytes:
+        """Return up to ``size`` bytes; none at the end."""
+        try:  # Unlike `read`, `read1` returns what has been typed so far, and doesn't ask for more after the end.
+            piece: bytes = self._file.read1(size)  # type: ignore[attr-defined]  # all buffered files have it
+        except OSError as error:
+            fail(f"{self._name}: {error.strerror}")
+        if not piece and self._size_bytes and self.tell() < self._size_bytes:
+            fail(f"{self._name} has shrunk while it was being read, so nothing was changed")
+        return piece
+
+    def _pieces(self) -> Iterator[bytes]:
+        """Read up to the size that servers accept, because the file may be endless."""
+        left_bytes = LARGEST_CONTENT_BYTES
+        while piece := self.read(_READ_BYTES):
+            left_bytes -= len(piece)
+            if left_bytes < 0:
+                fail(f"{self._name} has more than {LARGEST_CONTENT_BYTES} bytes, the most that a server accepts")
+            yield piece

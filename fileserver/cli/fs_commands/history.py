@@ -4,16 +4,19 @@ from __future__ import annotations
 
 import os
 import sys
+from collections.abc import Iterator
+from contextlib import contextmanager
 
 import click
 
 from fileserver.cli.common import PlainNumber
 from fileserver.cli.fs_commands.completion import complete_name
-from fileserver.cli.fs_commands.connection import connected
+from fileserver.cli.fs_commands.connection import bulk_client, connected
+from fileserver.cli.fs_commands.content import from_pieces
 from fileserver.cli.fs_commands.json_output import JSON, print_json
 from fileserver.cli.fs_commands.listing import describe
 from fileserver.cli.terminal import is_terminal, visible
-from fileserver.client import Client, File, FileInfo, LoggedChange, NoSuchFileError
+from fileserver.client import Client, FileInfo, LoggedChange, NoSuchFileError
 from fileserver.client.arguments import encode_name
 from fileserver.model.files import after_edit
 
@@ -48,7 +51,7 @@ def log(
     if is_terminal(sys.stdout) and not as_json:
         click.secho(_HEADINGS, bold=True)
     with connected(context) as client:
-        news = client.watch(encoded) if follow else None
+        news = client.watch(encoded, with_content=False) if follow else None
         last_version = (since or 0) - 1
         for change in client.log(encoded, since=since):
             _show(change, author, as_json)
@@ -59,7 +62,7 @@ def log(
                 click.echo("some changes are missing here, because there were too many at once", err=True)
             elif new.version > last_version:
                 last_version = new.version
-                _show(LoggedChange(new.version, new.what, new.name, len(new.content), 0, new.client), author, as_json)
+                _show(LoggedChange(new.version, new.what, new.name, new.size_bytes, 0, new.client), author, as_json)
                 sys.stdout.flush()
 
 
@@ -101,20 +104,22 @@ def revert(context: click.Context, name: str, version: int) -> None:
     except for mtime and checksums.
     """
     encoded = os.fsencode(name)
-    with connected(context) as client:
+    with connected(context) as client, bulk_client(context) as reader:
         try:
             current = describe(client, encoded)
         except NoSuchFileError:
             current = FileInfo(encoded, 0, 0, 0, None, {})
-        content = read_version(client, encoded, version).content
+        with explaining_absence(client, encoded, version):
+            content = from_pieces(reader.read(encode_name(encoded), version))
         seconds, attributes = current.expires_in_seconds, dict(after_edit(tuple(current.attributes.items())))
         print(client.cas(encoded, current.version, content, expires_in_seconds=seconds, attributes=attributes))
 
 
-def read_version(client: Client, name: bytes, version: int | None) -> File:
-    """Return a file as it was at a version, or as it is now. If it didn't exist, the error says why."""
+@contextmanager
+def explaining_absence(client: Client, name: bytes, version: int | None) -> Iterator[None]:
+    """Say why if the ``with`` block finds that a file didn't exist at a version."""
     try:
-        return client.read(name, version=version)
+        yield
     except NoSuchFileError:
         if version is None:
             raise

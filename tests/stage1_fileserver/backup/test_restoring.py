@@ -46,3 +46,15 @@ async def test_a_cluster_without_dates_still_gets_the_files() -> None:
         with BulkClient(servers, 10) as client:
             assert (await in_thread(lambda: restore(client, file, Count()))).has_lost_dates
     assert script.requests[1] == b"import-file a 1 1\r\nx\r\n"
+
+
+async def test_a_very_large_file_is_read_again_if_its_server_fails(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("fileserver.client.bulk.COLLECTED_BYTES_MAX", 0)
+    content, progress = b"y" * 200_000, Count()
+    file = backup(b"DUMP 2 2\r\nFILE 1 1 0 a\r\nx\r\nFILE 2 200000 0 b\r\n%b\r\nEND\r\n" % content)
+    script = Script(b"OK 9\r\n", b"OK 1\r\n", None, b"OK 2\r\n", b"OK\r\n")
+    async with scripted(script) as servers:
+        with BulkClient(servers, 10) as client:
+            await in_thread(lambda: restore(client, file, progress))
+    assert script.requests[2:4] == [b"import-file b 2 200000\r\n%b\r\n" % content] * 2
+    assert (progress.files, len(script.requests)) == (2, 5)

@@ -93,7 +93,7 @@ class HastyServer(Script):
 
 def _is_complete(received: bytes) -> bool:
     """Return whether the request has its content, if it needs any. The tests use names that contain no line end."""
-    has_content = re.match(rb"(once \S+ \d+ )?(write|append|cas)", received)
+    has_content = re.match(rb"(once \S+ \d+ )?(write|append|cas|import-file)", received)
     return received.count(b"\r\n") >= (2 if has_content else 1)
 
 
