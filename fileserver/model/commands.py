@@ -401,6 +401,21 @@ class DropUpload:
     upload: int
 
 
+@command(34, "upload", since=2)
+class CopyUpload:
+    """Begin the upload ``target`` with the content of another, if that exists. So several proposals can use it."""
+
+    upload: int
+    target: int
+
+
+@command(35, "write", since=2)
+class RefuseOverQuota:
+    """Stand for a change whose content was discarded because it exceeds a quota, so that `once` remembers that."""
+
+    name: Name
+
+
 TransactionCommand: TypeAlias = (
     Write
     | Cas
@@ -439,6 +454,8 @@ Command: TypeAlias = (
     | StagePiece
     | SealUpload
     | DropUpload
+    | CopyUpload
+    | RefuseOverQuota
 )
 
 

@@ -23,6 +23,7 @@ from fileserver.model.commands import (
     CompleteUpload,
     Copy,
     CopyPart,
+    CopyUpload,
     Delete,
     DeleteAll,
     DropUpload,
@@ -34,6 +35,7 @@ from fileserver.model.commands import (
     Increment,
     Prepend,
     PutPart,
+    RefuseOverQuota,
     RemoveUser,
     Rename,
     RenameAll,
@@ -47,7 +49,16 @@ from fileserver.model.commands import (
     Write,
 )
 from fileserver.model.contents import Content, bytes_of, is_loose, join_all, join_contents, part_of, size_of
-from fileserver.model.errors import IMPORTING, NOT_FOUND, TOO_LARGE, UPLOAD_LOST, Invalid, Reason, WrongVersion
+from fileserver.model.errors import (
+    IMPORTING,
+    NOT_FOUND,
+    OVER_QUOTA,
+    TOO_LARGE,
+    UPLOAD_LOST,
+    Invalid,
+    Reason,
+    WrongVersion,
+)
 from fileserver.model.files import (
     FLAGS_MAX,
     PATH_BYTES_MAX,
@@ -123,6 +134,11 @@ def handle(command: Command, changes: Changes) -> int | File:  # noqa: C901, PLR
             changes.seal_upload(command.upload, command.size)
         case DropUpload():
             changes.uploads.take(changes.session, command.upload)
+        case CopyUpload():
+            changes.uploads.copy(changes.session, command.upload, command.target)
+        case RefuseOverQuota():
+            changes.open(command.name)
+            raise Refused(OVER_QUOTA)
         case Extend():
             return _extend(command, changes)
         case Prepend():

@@ -62,6 +62,11 @@ class Uploads:
         pieces = self._pieces.pop((session, upload), None)
         return None if pieces is None else content_of(pieces)
 
+    def copy(self, session: int, upload: int, target: int) -> None:
+        """Begin or replace the upload ``target`` with the content of another, if that exists."""
+        if (session, upload) in self._pieces:
+            self._pieces[session, target] = [*self._pieces[session, upload]]
+
     def end_session(self, session: int) -> None:
         """Drop all uploads of a session."""
         for key in [key for key in self._pieces if key[0] == session]:

@@ -19,6 +19,7 @@ from fileserver.model.commands import (
     CompleteUpload,
     Copy,
     CopyPart,
+    CopyUpload,
     DeleteAll,
     Extend,
     Fetch,
@@ -27,9 +28,11 @@ from fileserver.model.commands import (
     Prepend,
     Proposal,
     PutPart,
+    RefuseOverQuota,
     RemoveUser,
     Rename,
     RenameAll,
+    SealUpload,
     SetUser,
     Write,
 )
@@ -99,6 +102,9 @@ BATCHES: Final[tuple[tuple[Proposal, ...], ...]] = (
     ),
     (*map(propose, (BeginUpload(b"m", b"u"), CopyPart(b"a", -1, 1, 2, b"m", b"u", 1, 9, (("k", "v"),)))),),
     (*map(propose, (BeginUpload(b"m", b"u"), CheckPrefix(b"m", False), AbortUpload(b"m", b"u"))),),
+    (part(7, b"x" * 40), propose(SealUpload(7, 30)), part(7, b"y"), write(b"big", 7), append(b"big", b"z")),
+    (part(7, b"x" * 40), *map(propose, (SealUpload(7, 40), SealUpload(7, 1), CopyUpload(7, 8))), write(b"a", 8)),
+    (once(b"job", 1, propose(RefuseOverQuota(b"a"))), propose(CopyUpload(1, 2))),
     (begin_import(b"backup", 9), import_file(b"old", 3, b"x", flags=1), end_import(b"backup", b"quota 1 2 a\n")),
 )
 

@@ -9,6 +9,7 @@ import pytest
 
 from fileserver.model.commands import (
     Aborted,
+    CopyUpload,
     Proposal,
 )
 from fileserver.model.contents import PART_BYTES
@@ -34,6 +35,7 @@ from tests.stage1_fileserver.store.store_commands import (
     new_store,
     once,
     part,
+    propose,
     run,
     together,
     touch,
@@ -190,6 +192,11 @@ def test_touch_of_a_missing_file(store: Store) -> None:
 
 
 class TestUploads:
+    def test_a_copy_of_an_upload_is_independent(self, store: Store) -> None:
+        run(store, part(1, b"a"), propose(CopyUpload(1, 2)), part(1, b"b"), propose(CopyUpload(3, 4)))
+        assert run(store, write(b"x", 2), write(b"y", 1), write(b"z", 4)) == [1, 2, UPLOAD_LOST]
+        assert (content_of_file(store, b"x"), content_of_file(store, b"y")) == (b"a", b"ab")
+
     def test_a_staged_content_is_used_by_its_command(self, store: Store) -> None:
         assert run(store, *parts(9, BIG), write(b"x", 9)) == [0, 0, 0, 0, 0, 1]
         file = store.lookup(b"x")

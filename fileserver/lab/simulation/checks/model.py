@@ -350,7 +350,10 @@ class FilesModel:
                 self._staged[key] = self._staged.get(key, b"") + bytes_in(command)
             case c.DropUpload():
                 self._staged.pop((session, command.upload), None)
-            case _ if not isinstance(command, (c.Checkpoint, c.ReportDigest)):
+            case c.CopyUpload():
+                if (session, command.upload) in self._staged:
+                    self._staged[session, command.target] = self._staged[session, command.upload]
+            case _ if not isinstance(command, (c.Checkpoint, c.ReportDigest, c.SealUpload)):
                 raise Violation(f"the log has a command that no simulated client sends: {command}")
         return 0
 
