@@ -43,6 +43,7 @@ COVERED = (
     "tests/stage1_fileserver/service/test_multipart.py",
     "tests/stage1_fileserver/service/test_past_changes.py",
     "tests/stage1_fileserver/service/test_permissions.py",
+    "tests/stage1_fileserver/service/test_streaming.py",
     "tests/stage1_fileserver/frontends/test_transactions.py",
     "tests/stage1_fileserver/service/test_watches.py",
     "tests/stage1_fileserver/frontends/memcached",

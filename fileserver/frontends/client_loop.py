@@ -36,11 +36,11 @@ from fileserver.protocol.replies import encode_error
 from fileserver.service.service import Service
 from raftnode.eventloop.loop import EventLoop
 from raftnode.eventloop.polling import READABLE, WRITABLE
-from raftnode.network.tls.tls_socket import TlsSocket
+from raftnode.network.tls.tls_socket import RECORD_BYTES_MAX, TlsSocket
 
 RECEIVE_BYTES: Final = 64 * 1024
-SLOW_UPLOAD_SECONDS: Final = 10.0
-"""How long a slow client may hold up others that send large files."""
+PIECES_RECEIVED_AT_ONCE: Final = 4
+"""How often to receive large content from one client in a pass."""
 LINGER_SECONDS: Final = 2.0
 LAST_LINGER_SECONDS: Final = 0.1
 """How long to linger when the server stops: long enough for requests that were on their way."""
@@ -157,6 +157,9 @@ class ClientLoop:
                 self._updated.append(connection)
                 if mask == WRITABLE:
                     continue
+            conversation = connection.conversation
+            if conversation.upload is not None and self._receive_content(connection):
+                continue
             try:
                 data = connection.socket.recv(RECEIVE_BYTES)
             except BlockingIOError:
@@ -164,7 +167,6 @@ class ClientLoop:
             except OSError:
                 self._drop(connection)
                 continue
-            conversation = connection.conversation
             if not data and (conversation.ended or (conversation.closing and not conversation.unsent_bytes)):
                 self._drop(connection)
                 continue
@@ -174,6 +176,24 @@ class ClientLoop:
                 self._updated.append(connection)
         self.service.end_pass()
         self._flush()
+
+    def _receive_content(self, connection: SocketConnection) -> bool:
+        """Receive large content in whole pieces, which needn't be copied. Return False if nothing has come."""
+        conversation = connection.conversation
+        has_come = False
+        for _ in range(PIECES_RECEIVED_AT_ONCE):
+            if conversation.upload is None or (has_come and conversation.is_input_full):
+                break
+            try:  # TLS would yield nothing for less than a record.
+                data = connection.socket.recv(max(conversation.upload.missing_bytes, RECORD_BYTES_MAX))
+            except OSError:  # If the connection is broken, the next call will tell, too.
+                break
+            if not data:
+                break
+            has_come, connection.received_at = True, self._now
+            conversation.receive(data)
+        self._updated.append(connection)
+        return has_come
 
     async def run_loop(self, backend_turn: Callable[[], None], backend_deadline_us: Callable[[], int]) -> None:
         """Run the event loop until cancelled. Each turn of the backend is followed by one of the service."""
@@ -356,10 +376,6 @@ class ClientLoop:
                         self._drop(connection)
                 elif connection.has_stalled(limits, now):
                     conversation.end_stalled(limits.request_progress_timeout_seconds)
-            patience_seconds = min(SLOW_UPLOAD_SECONDS, limits.request_progress_timeout_seconds)
-            slow = service.upload_memory.too_slow(now, patience_seconds)
-            if slow is not None:
-                slow.end_with(Busy(Reason.UPLOAD_TOO_SLOW, retry_seconds=_RETRY_SECONDS))
             self._drop_unread_lists()
             service.tick()
             self._refused.close(now - LINGER_SECONDS)

@@ -8,7 +8,8 @@ A conversation works in turns (:mod:`fileserver.service.scheduler`). It takes on
 whenever it can continue for another reason.
 
 Memory stays bounded: nothing is executed while the client has more than `OUTPUT_BYTES_MAX` of replies to read, and
-nothing more should be received while :attr:`Conversation.is_input_full`.
+nothing more should be received while :attr:`Conversation.is_input_full`. Large content goes into an upload
+(:mod:`fileserver.service.uploads`) as it arrives, once all earlier requests have been answered.
 """
 
 from __future__ import annotations
@@ -27,6 +28,8 @@ from fileserver.model.errors import Denied, Error, Failure, NotApplied, OutcomeU
 from fileserver.model.users import Author
 from fileserver.service.scheduler import LIGHT_COST_MAX, QUERY_COST, SENT_BYTES_PER_COST, Account
 from fileserver.service.service import Service
+from fileserver.service.upload_memory import MEMORY_FULL
+from fileserver.service.uploads import Transfer
 
 OUTPUT_BYTES_MAX: Final = 1024 * 1024
 INPUT_BYTES_MAX: Final = 128 * 1024
@@ -44,9 +47,15 @@ Reply: TypeAlias = bytes | Sequence[Piece]
 """A long reply comes in pieces, so that large content is never copied."""
 LongReply: TypeAlias = Generator[Reply | None, None, None]
 """Produces a reply no faster than the client reads it. It yields None if it has to wait for ``resume``."""
+Sink: TypeAlias = Callable[[bytes], None]
+"""Takes content as it arrives."""
 RequestT = TypeVar("RequestT")
 
 _log: Final = logging.getLogger(__name__)
+
+
+def discard(_data: bytes) -> None:
+    """Ignore content that its request won't use."""
 
 
 class Parser(Protocol):
@@ -66,7 +75,13 @@ class Parser(Protocol):
 
     @property
     def large_content_bytes(self) -> int | None:
-        """How much has arrived of large content; None if none is arriving."""
+        """How much it holds of large content; None if none is arriving, or if it is diverted."""
+
+    def announced(self) -> tuple[Any, int] | None:
+        """Return the request that this content belongs to, and the content's size; None if it can't be diverted."""
+
+    def divert(self, sink: Sink) -> None:
+        """Pass that content on instead of collecting it."""
 
     def feed(self, data: bytes) -> None:
         """Take more bytes."""
@@ -84,10 +99,9 @@ class Conversation(Generic[RequestT]):
     __slots__ = (
         "_awaits_room",
         "_backlog",
+        "_collected_bytes",
         "_follows_timeout",
         "_in_flight",
-        "_is_upload_paused",
-        "_is_uploading",
         "_last_reply",
         "_long_reply",
         "_notify",
@@ -106,6 +120,7 @@ class Conversation(Generic[RequestT]):
         "output",
         "stops_server",
         "unsent_bytes",
+        "upload",
     )
 
     def __init__(self, service: Service, parser: Parser, notify: Callable[[], None], address: str) -> None:
@@ -122,8 +137,9 @@ class Conversation(Generic[RequestT]):
         self._follows_timeout = False  # The requests received so far are refused, since one before them timed out.
         self._awaits_room = False
         self._backlog: Backlog | None = None  # Output that follows `output`.
-        self._is_uploading = False
-        self._is_upload_paused = False
+        self._collected_bytes = 0  # Of large content that can't be streamed.
+        self.upload: Transfer | None = None
+        """Has the large content of the current request or transaction."""
         self.account: Final = Account()
         self.address: Final = address
         self.author: Author | None = None
@@ -145,6 +161,10 @@ class Conversation(Generic[RequestT]):
 
     def _begin_group(self, budget: int) -> None:
         """Remove the next request from `_requests` and begin it, together with those that fit into its group."""
+        raise NotImplementedError
+
+    def _sink_for(self, request: RequestT, size: int) -> Sink | None:
+        """Return where the large content of the next request goes, perhaps by `_open_upload`. None collects it."""
         raise NotImplementedError
 
     def applied(self, proposals: Sequence[Proposal], results: Sequence[Result]) -> None:
@@ -221,21 +241,52 @@ class Conversation(Generic[RequestT]):
         if requests:
             # What follows is looked at after these, since one of them may sign the client in.
             self.has_input = self.ended or parser.in_request
-            if self._is_uploading:
-                self._end_upload()
+            if self._collected_bytes:
+                self._note_collected(0)
             return True
         self.has_input = False
         if self.ended:
             why = f"the last request is incomplete: {parser.why_incomplete}"
             self._last_reply = self._encode_error(invalid(why)) if parser.in_request else b""
         elif (received_bytes := parser.large_content_bytes) is not None:
-            if self._service.access.must_sign_in(self):
-                self.end_with(SIGN_IN_FIRST)
-            else:
-                self._is_uploading = True
-                self._is_upload_paused = not self._service.upload_memory.admit(self, received_bytes)
-                self._notify()
+            self._receive_large_content(received_bytes)
         return False
+
+    def _receive_large_content(self, received_bytes: int) -> None:
+        if self._service.access.must_sign_in(self):
+            self.end_with(SIGN_IN_FIRST)
+        elif (announced := self._parser.announced()) and (sink := self._sink_for(*announced)):
+            self._parser.divert(sink)
+        elif self._service.upload_memory.has_room(self._collected_bytes):
+            self._note_collected(received_bytes)
+        else:
+            self.end_with(MEMORY_FULL)
+
+    def _note_collected(self, size_bytes: int) -> None:
+        self._service.upload_memory.take(size_bytes - self._collected_bytes)
+        self._collected_bytes = size_bytes
+
+    def _open_upload(self, proposal: Proposal, *, is_kept: bool = False) -> Transfer:
+        """Begin the upload for a proposal. It is admitted now, so that overload can't refuse it after gigabytes."""
+        service = self._service
+        self.upload = upload = service.uploads.open(self, is_transaction=proposal.is_transaction, is_kept=is_kept)
+        if error := self._refusal(proposal):
+            upload.give_up(error)
+        return upload
+
+    def _propose_upload(self, upload: Transfer, proposal: Proposal) -> None:
+        """Execute the proposal that the upload was opened for, as a group of its own."""
+        self.upload, self._in_flight = upload if upload.is_kept else None, 1
+        upload.propose(proposal)
+
+    def _close_upload(self) -> None:
+        upload, self.upload = self.upload, None
+        if upload is not None:
+            upload.close()
+
+    def note_back_pressure(self) -> None:
+        """Let the owner look at `is_input_full`."""
+        self._notify()
 
     def _refusal(self, proposal: Proposal | None, *, is_counted: bool = True) -> Error | None:
         """Return why a proposal, or with None a query, isn't executed, if so. Otherwise count it against the limit.
@@ -330,8 +381,8 @@ class Conversation(Generic[RequestT]):
 
     def end_stalled(self, seconds: float) -> None:
         """End the conversation because the client has sent nothing for so long in the middle of a request."""
-        why = f"the request is incomplete, and nothing came for {seconds:g} s: {self._parser.why_incomplete}"
-        self.end_with(invalid(why))
+        why = self._parser.why_incomplete if self._parser.in_request else "end the transaction by commit or abort"
+        self.end_with(invalid(f"the request is incomplete, and nothing came for {seconds:g} s: {why}"))
 
     def end_slow_watch(self) -> bool:
         """End the conversation with a client that watches and doesn't read. Return False if it isn't watching."""
@@ -360,16 +411,8 @@ class Conversation(Generic[RequestT]):
         self._parser.close()
         self._requests = []
         self.has_input = False
-        self._end_upload()
-
-    def _end_upload(self) -> None:
-        self._is_uploading = self._is_upload_paused = False
-        self._service.upload_memory.leave(self)
-
-    def resume_upload(self) -> None:
-        """Receive more of a large file."""
-        self._is_upload_paused = False
-        self.resume()
+        self._note_collected(0)
+        self._close_upload()
 
     # Output
 
@@ -458,7 +501,9 @@ class Conversation(Generic[RequestT]):
     @property
     def is_input_full(self) -> bool:
         """Whether nothing more should be received for now."""
-        return self._is_upload_paused or (self.has_input and self._parser.unparsed_bytes >= INPUT_BYTES_MAX)
+        if self.upload is not None and self.upload.is_full:
+            return True
+        return self.has_input and self._parser.unparsed_bytes >= INPUT_BYTES_MAX
 
     @property
     def _is_busy(self) -> bool:
@@ -466,13 +511,13 @@ class Conversation(Generic[RequestT]):
 
     @property
     def awaits_input(self) -> bool:
-        """Whether the client has sent half a request, and nothing but the client holds it up."""
-        return self._parser.in_request and not (self._is_busy or self._is_upload_paused)
+        """Whether the client has sent half a request or large transaction, and nothing but the client holds it up."""
+        return (self._parser.in_request or self.upload is not None) and not (self._is_busy or self.is_input_full)
 
     @property
     def is_idle(self) -> bool:
         """Whether neither side owes the other anything."""
-        return not (self._is_busy or self._parser.in_request or self.unsent_bytes)
+        return not (self._is_busy or self._parser.in_request or self.unsent_bytes or self.upload)
 
     @property
     def unread_list_bytes(self) -> int:

@@ -43,7 +43,7 @@ class Limits:
     idle_timeout_seconds: float = 0.0
     """How long a connection may be idle between requests; 0 = forever."""
     upload_memory_bytes: int = UPLOAD_MEMORY_BYTES
-    """How much memory large files may take while they arrive and are replicated, those of all clients together."""
+    """How much memory content may take before it is part of a file; see :mod:`fileserver.service.upload_memory`."""
     unread_lists_bytes: int = UNREAD_LISTS_BYTES
     """How much memory lists may take that clients have not read yet, those of all clients together."""
     max_connections: int = attrs.field(factory=max_connections_default)

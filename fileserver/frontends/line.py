@@ -7,7 +7,15 @@ from contextlib import closing
 from itertools import islice
 from typing import Final
 
-from fileserver.frontends.conversation import OUTPUT_BYTES_MAX, SIGN_IN_FIRST, Conversation, LongReply, Reply
+from fileserver.frontends.conversation import (
+    OUTPUT_BYTES_MAX,
+    SIGN_IN_FIRST,
+    Conversation,
+    LongReply,
+    Reply,
+    Sink,
+    discard,
+)
 from fileserver.frontends.transactions import Transaction
 from fileserver.model.answers import Answer, Done, EventPage, Part, Watching
 from fileserver.model.commands import Check, Proposal, Result
@@ -114,12 +122,24 @@ class LineConversation(Conversation[Request]):
             self._continue_transaction(self._transaction, request)
         elif self._watch is not None and not _is_allowed_during(self._watch, request):
             self._reply_at_once(_WATCHING)
+        elif self.upload is not None and type(request) is Proposal:
+            self._propose_upload(self.upload, request)
         elif type(request) is Proposal and type(request.commands[0]) is not Check:
             self._begin_changes(request, budget)
         elif type(request) in _READS:
             self._begin_reads(request, budget)
         else:
             self._begin_other(request)
+
+    def _sink_for(self, request: Request, size: int) -> Sink:
+        if self._transaction is not None:
+            upload = self._transaction.announce(request, size)
+        elif self._watch is None and isinstance(request, Proposal):
+            upload = self._open_upload(request)
+            upload.add_commands(request.commands, size)
+        else:
+            upload = None
+        return discard if upload is None else upload.add
 
     def _begin_changes(self, first: Proposal, budget: int) -> None:
         service, requests = self._service, self._requests
@@ -178,7 +198,7 @@ class LineConversation(Conversation[Request]):
                 self._service.access.record_wrong_signature(self, request.name, request.address)
                 self._reply_at_once(OK)
             case Begin():
-                self._transaction = Transaction(self._service.upload_memory, self._max_file_bytes)
+                self._transaction = self._new_transaction()
                 self._reply_at_once(OK)
             case Commit() | Abort() | More() | Trailer() | Proposal():  # The proposal is a check.
                 self._reply_at_once(_NO_TRANSACTION)
@@ -217,6 +237,9 @@ class LineConversation(Conversation[Request]):
 
     # Transactions
 
+    def _new_transaction(self) -> Transaction:
+        return Transaction(self._service.upload_memory, self._max_file_bytes, self._open_upload)
+
     def _begin_transactions(self, budget: int) -> bool:
         """Begin the next transactions as one group, if they have arrived whole and are valid; return whether so.
 
@@ -245,16 +268,17 @@ class LineConversation(Conversation[Request]):
     def _transaction_at(self, start: int) -> tuple[Proposal, int] | None:
         """Return the transaction that begins at this waiting request, and how many requests it queues.
 
-        Return None if there is no complete and valid one.
+        Return None if there is no complete and valid one, or if it may need an upload.
         """
         if type(self._requests[start]) is not Begin:
             return None
-        with closing(Transaction(self._service.upload_memory, self._max_file_bytes)) as transaction:
+        with closing(self._new_transaction()) as transaction:
             for queued, request in enumerate(islice(self._requests, start + 1, None)):
                 if type(request) is Commit:
                     proposal = transaction.commit(request.once)
                     return (proposal, queued) if isinstance(proposal, Proposal) else None
-                if transaction.add(request) is not None:
+                is_large = type(request) is More or (type(request) is Proposal and request.content_bytes > PART_BYTES)
+                if is_large or transaction.add(request) is not None:
                     break
         return None
 
@@ -263,14 +287,18 @@ class LineConversation(Conversation[Request]):
             self._close_after(OK)
         elif isinstance(request, Abort):
             self._end_transaction()
+            self._close_upload()
             self._reply_at_once(OK)
         elif isinstance(request, Commit):
             self._end_transaction()
             proposal = transaction.commit(request.once)
-            if isinstance(proposal, Proposal):
+            if not isinstance(proposal, Proposal):
+                self._close_upload()
+                self._reply_at_once(encode_error(proposal))
+            elif self.upload is None:
                 self._begin_changes(proposal, 0)
             else:
-                self._reply_at_once(encode_error(proposal))
+                self._propose_upload(self.upload, proposal)
         else:
             error = transaction.add(request)
             reply = QUEUED if error is None else encode_error(error)

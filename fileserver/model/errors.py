@@ -56,7 +56,6 @@ class Reason(Enum):
     MEMORY_FULL_ELSEWHERE = "the memory of another server is nearly full: delete files, or give it more (see status)"
     DISK_FULL = "no room on the disk of the leader, or on a majority's"
     UPLOAD_MEMORY_FULL = "other transactions and large files use all memory for uploads"
-    UPLOAD_TOO_SLOW = "the content arrived too slowly while other clients were waiting"
     TOO_MANY_DUMPS = "{} other clients are reading dumps from this server"
     DUMP_TOO_SLOW = "the files change faster than the client reads them"
     TOO_MANY_CONNECTIONS = "too many connections"

@@ -103,6 +103,7 @@ class Rule:
         self.required: Final = sum(not each.startswith("[") for each in placeholders)
         self.content_attribute: Final = next((name for name, field in fields.items() if field is NUMBYTES), "")
         """Empty if no content follows the line."""
+        self.has_file_content: Final = bool(self.content_attribute) and content_bytes_max is None
         self._numbytes_at = placeholders.index("<numbytes>") + 1 if self.content_attribute else 0
         self._content_bytes_max = content_bytes_max
         self._has_size_max = "size_max" in attributes

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Final
 
 from fileserver.model.contents import PART_BYTES, Content, content_of
@@ -12,15 +13,28 @@ _CRLF: Final = b"\r\n"
 class InputBuffer:
     """Holds no more memory than has arrived, whatever size a request announces."""
 
-    __slots__ = ("_data", "_is_discarding", "_missing_bytes", "_pieces", "_position", "_stopped")
+    __slots__ = (
+        "_content_bytes",
+        "_data",
+        "_is_discarding",
+        "_last_byte",
+        "_missing_bytes",
+        "_pieces",
+        "_position",
+        "_sink",
+        "_stopped",
+    )
 
     def __init__(self) -> None:
         self._data = b""
         self._position = 0  # Everything in _data before it has been parsed.
-        # Parsers set these two when a content begins.
+        # Parsers set these three when content begins.
+        self._content_bytes = 0  # Its size.
         self._missing_bytes = 0  # How much of the content has not been parsed yet.
         self._is_discarding = False  # Whether it belongs to a request that isn't executed.
         self._pieces: list[bytes] = []  # The rest of the content; each piece but the last has PART_BYTES.
+        self._sink: Callable[[bytes], None] | None = None  # Gets the content instead.
+        self._last_byte = b""  # Of the content so far.
         self._stopped = False
 
     @property
@@ -30,21 +44,34 @@ class InputBuffer:
 
     @property
     def large_content_bytes(self) -> int | None:
-        """How much has arrived of the content that is being read; None if it is small, or discarded."""
-        if self._is_discarding or not (self._pieces or self._missing_bytes > PART_BYTES):
+        """How much is held of the content that is being read; None if it is small, discarded or diverted."""
+        if self._is_discarding or self._sink is not None or self._content_bytes <= PART_BYTES:
             return None
         return PART_BYTES * len(self._pieces) + self.unparsed_bytes
 
     def feed(self, data: bytes) -> None:
         """Take more bytes."""
+        if self._sink is not None and self._missing_bytes:
+            content, data = data[: self._missing_bytes], data[self._missing_bytes :]
+            self._missing_bytes -= len(content)
+            self._last_byte = content[-1:] or self._last_byte
+            self._sink(content)
         if not self._stopped:
             self._data += data
+
+    def divert(self, sink: Callable[[bytes], None]) -> None:
+        """Pass the large content that is being read to ``sink``, as it arrives. Its request will have empty content."""
+        pieces, self._pieces, self._sink = self._pieces, [], sink
+        data, self._data, self._position = self._data[self._position :], b"", 0
+        for piece in pieces:
+            sink(piece)
+        self.feed(data)
 
     def close(self) -> None:
         """Drop everything that has been fed, and ignore what follows."""
         self._stopped = True
         self._data, self._position = b"", 0
-        self._pieces = []
+        self._pieces, self._content_bytes, self._sink = [], 0, None
 
     def _line_end_after_content(self) -> bytes | None:
         """Read the content piece by piece, so that no step copies much.
@@ -62,6 +89,7 @@ class InputBuffer:
             self._missing_bytes -= size_bytes
             if not self._is_discarding:
                 self._pieces.append(self._data[start : self._position])
+                self._last_byte = self._pieces[-1][-1:]
         line_end = self._data[self._position : self._position + 2]
         if line_end == _CRLF:
             return line_end
@@ -72,6 +100,6 @@ class InputBuffer:
     def _take_content(self, line_end: bytes) -> Content:
         """Return the content that has been read, and go on after its line end."""
         self._position += len(line_end)
-        self._is_discarding = False
+        self._content_bytes, self._is_discarding, self._sink, self._last_byte = 0, False, None, b""
         pieces, self._pieces = self._pieces, []
         return content_of(pieces)

@@ -1,6 +1,7 @@
 """The parser of the line protocol: bytes in chunks of any size become requests, without I/O.
 
-Feed a :class:`RequestParser` what has arrived, then ask it for the requests that are complete.
+Feed a :class:`RequestParser` what has arrived, then ask it for the requests that are complete. Large content needn't be
+collected: ask what is `announced`, and `divert` it.
 
 A malformed request doesn't end the conversation if the parser can tell where the request ends: content that belongs to
 it is discarded. Otherwise the parser stops, since it could mistake content for requests.
@@ -57,7 +58,6 @@ class RequestParser(InputBuffer):
     """Parses what one client sends."""
 
     __slots__ = (
-        "_content_bytes",
         "_details",
         "_fault",
         "_line",
@@ -78,7 +78,6 @@ class RequestParser(InputBuffer):
         self._values: dict[str, Any] = {}  # What its line says.
         self._fault = ""  # What is wrong with that request.
         self._details: SetDetails | BadRequest | None = None  # For the next request.
-        self._content_bytes = 0  # The size of its content.
 
     @property
     def in_request(self) -> bool:
@@ -93,6 +92,17 @@ class RequestParser(InputBuffer):
         if self._rule is None or self._fault or self._content_bytes > PART_BYTES:
             return "lines and contents must end in CRLF or LF"
         return byte_counts.why_incomplete(self._content_bytes, b"".join(self._pieces) + self._data[self._position :])
+
+    def announced(self) -> tuple[Request, int] | None:
+        """Return the request whose large content is being read, as if that were empty, and the content's size.
+
+        Return None unless the content belongs to a file.
+        """
+        if self._rule is None or not self._rule.has_file_content:
+            return None
+        request = self._rule.build({**self._values})
+        assert not isinstance(request, SetDetails), "attributes are no file"
+        return request if self._details is None else _with_details(request, self._details), self._content_bytes
 
     def next_requests(self, count_max: int) -> list[Request]:
         """Return the next requests that have arrived completely, at most ``count_max``."""
@@ -220,10 +230,10 @@ class RequestParser(InputBuffer):
 
         Clients don't mix the two line ends, so CR LF after a request line with CR LF is one line end.
         """
-        return self._line_has_cr and bool(self._pieces) and self._pieces[-1].endswith(_CR)
+        return self._line_has_cr and self._last_byte == _CR
 
     def _why_no_line_end(self) -> str:
-        if self._fault or len(self._pieces) > 1:
+        if self._fault or self._content_bytes > PART_BYTES:
             return f"no line end follows the {self._content_bytes} bytes of content; check numbytes"
         return byte_counts.why_no_line_end(self._content_bytes, b"".join(self._pieces) + self._data[self._position :])
 

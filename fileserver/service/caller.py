@@ -44,8 +44,8 @@ class Caller(Recipient, Protocol):
     def resume(self) -> None:
         """Continue a stream that had to wait."""
 
-    def resume_upload(self) -> None:
-        """Receive more of a large file."""
+    def note_back_pressure(self) -> None:
+        """Stop or resume receiving content, since the client's upload has become full or has room again."""
 
     def end_with(self, error: Error) -> None:
         """Drop the requests that aren't in flight, and close the connection after this error."""

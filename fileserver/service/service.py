@@ -7,7 +7,7 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Final
 
-from fileserver.model.blobs import Extent
+from fileserver.model.blobs import BLOB_BYTES_MAX, Extent
 from fileserver.model.commands import BY_PREFIX_FILES_MAX, DECLARATIONS, DeleteAll, Proposal, RenameAll, Result, Write
 from fileserver.model.contents import PART_BYTES
 from fileserver.model.errors import Error, NotApplied, Reason
@@ -49,6 +49,7 @@ class Service:
 
     A connection passes a group of changes to `propose`. For a group of queries it calls `synchronize`, and when it is
     told that the store is recent enough, it gets the answers from `answer`, `stream` and `watches`.
+    Content that is still arriving goes to `uploads`.
 
     Whoever receives requests does so between `begin_pass` and `end_pass`. All requests of a pass share one batch of
     changes and one read barrier, so batches grow with the load. It also calls `turn` after each turn of the backend,
@@ -64,8 +65,12 @@ class Service:
         *,
         may_stop: bool = False,
         upload_memory_bytes: int = UPLOAD_MEMORY_BYTES,
+        blob_bytes: int = BLOB_BYTES_MAX,
     ) -> None:
-        """``wake`` asks for a turn. ``may_stop`` says whether clients can stop the server."""
+        """``wake`` asks for a turn. ``may_stop`` says whether clients can stop the server.
+
+        Uploads are sealed in blobs of ``blob_bytes``, rounded up to whole pieces.
+        """
         self.store: Final = backend.store
         """For reading only."""
         self.clock_us: Final = backend.clock_us
@@ -84,7 +89,7 @@ class Service:
         self.answer: Final = self._reader.answer
         self.stream: Final = self._streams.open
         self._new_batch: Final = partial(ChangeBatch, self._observe)
-        self._uploads: Final = Uploads(backend, self.scheduler, self.upload_memory, self._new_batch)
+        self.uploads: Final = Uploads(backend, self.scheduler, self.upload_memory, self._new_batch, blob_bytes)
         self._changes = self._new_batch()
         self._reads = QueryBatch(Barrier.READ, self._observe_barrier)
         self._other_queries: dict[Barrier, QueryBatch] = {}
@@ -132,6 +137,7 @@ class Service:
     def tick(self) -> None:
         """Do the housekeeping."""
         self._streams.limit_memory()
+        self.uploads.tick()
         self.access.answer_failed_sign_ins()
 
     # For connections
@@ -164,7 +170,7 @@ class Service:
                     if isinstance(each, _BY_PREFIX):
                         caller.account.cost += CHANGE_COST * min(self.store.count(each.name), BY_PREFIX_FILES_MAX)
         if size > PART_BYTES and len(proposals) == 1:
-            self._uploads.add(caller, proposals[0])
+            self.uploads.open(caller, is_transaction=proposals[0].is_transaction).propose(proposals[0])
         else:
             size += metadata_bytes
             self._changes.add(caller, proposals, commands, size)

@@ -1,96 +1,48 @@
-"""Limits the memory that large files take while they arrive and are replicated.
+"""Limits the memory that content takes before it is part of a file.
 
-All clients that send large files share ``limit_bytes``. When it is used up, the server stops reading from all of them
-but the one whose file has come furthest, and TCP makes the others wait. So they can't all wait for each other. A client
-that others wait for has to send fast enough; see :meth:`UploadMemory.too_slow`.
-
-Only what has arrived counts, not what a request announces: otherwise clients that announce much and send nothing would
-stop everybody.
+Large content is *streamed*: it takes memory only until it is sealed. Each upload has a share for that, which shrinks as
+their number grows, so uploads never wait for each other. Other content is *held* until its request ends, such as the
+small files of a transaction. Requests that want to hold more are refused while `has_room` says no.
 """
 
 from __future__ import annotations
 
 from typing import Final
 
-from fileserver.service.caller import Caller
+from fileserver.model.errors import Busy, Reason
 
-UPLOAD_MEMORY_BYTES: Final = 1 << 30
-SLOW_BYTES_PER_SECOND: Final = 1 << 20
+UPLOAD_MEMORY_BYTES: Final = 256 << 20
+"""The limit for streamed content, and also that for held content."""
+MEMORY_FULL: Final = Busy(Reason.UPLOAD_MEMORY_FULL, retry_seconds=5)
 
 
 class UploadMemory:
-    """Counts the memory of all uploads, and pauses their senders."""
+    """Counts the memory of all uploads and open transactions."""
 
-    __slots__ = ("_arriving", "_first", "_limit_bytes", "_paused", "_waited_since", "used_bytes")
+    __slots__ = ("_held_bytes", "_limit_bytes", "streamed_bytes")
 
     def __init__(self, limit_bytes: int = UPLOAD_MEMORY_BYTES) -> None:
         self._limit_bytes: Final = limit_bytes
-        self.used_bytes = 0
-        """How much these files take at the moment."""
-        self._arriving: dict[Caller, int] = {}  # How much of each file has arrived.
-        self._paused: dict[Caller, None] = {}  # In the order in which they paused.
-        self._first: Caller | None = None  # The only one to receive from while the memory is used up.
-        self._waited_since: tuple[float, int] | None = (
-            None  # When others were first seen to wait for it, and its bytes.
-        )
+        self._held_bytes = 0
+        self.streamed_bytes = 0
 
-    def admit(self, sender: Caller, received_bytes: int) -> bool:
-        """Note how much of a file has arrived. Return False if the sender has to pause until `resume_upload`."""
-        self.used_bytes += received_bytes - self._arriving.get(sender, 0)
-        self._arriving[sender] = received_bytes
-        if self.used_bytes < self._limit_bytes:
-            return True
-        self._choose_first()
-        if sender is self._first:
-            return True
-        self._paused[sender] = None
-        return False
+    @property
+    def used_bytes(self) -> int:
+        """How much both kinds of content take at the moment."""
+        return self._held_bytes + self.streamed_bytes
 
-    def leave(self, sender: Caller) -> None:
-        """Forget the file that a sender was sending: it is complete, or never will be."""
-        if sender in self._arriving:
-            if sender in self._paused:  # It may go on to its next request.
-                del self._paused[sender]
-                sender.resume_upload()
-            if sender is self._first:
-                self._first = self._waited_since = None
-            self.release(self._arriving.pop(sender))
+    def share_bytes(self, uploads: int) -> int:
+        """Return how much each of so many uploads may leave unsealed. As much again may wait to be staged."""
+        return self._limit_bytes // (2 * uploads)
 
     def has_room(self, own_bytes: int) -> bool:
         """Return whether a client that holds this much may take more. It may always if it is the only one."""
-        return self.used_bytes < self._limit_bytes or self.used_bytes == own_bytes
+        return self._held_bytes < self._limit_bytes or self._held_bytes == own_bytes
 
     def take(self, size_bytes: int) -> None:
-        """Count a complete file that is being replicated."""
-        self.used_bytes += size_bytes
+        """Count content that is held."""
+        self._held_bytes += size_bytes
 
     def release(self, size_bytes: int) -> None:
-        """Stop counting such a file."""
-        self.used_bytes -= size_bytes
-        if self.used_bytes < self._limit_bytes:
-            self._first = self._waited_since = None
-            paused, self._paused = self._paused, {}
-            for sender in paused:
-                sender.resume_upload()
-        else:
-            self._choose_first()
-
-    def too_slow(self, now: float, patience_seconds: float) -> Caller | None:
-        """Return the sender that others wait for if it has held them up for too long. Call this regularly.
-
-        It has ``patience_seconds``, and a second more for each `SLOW_BYTES_PER_SECOND` that it sends meanwhile.
-        """
-        first = self._first
-        if first is None or not self._paused:
-            self._waited_since = None
-            return None
-        since, bytes_then = self._waited_since = self._waited_since or (now, self._arriving[first])
-        earned_seconds = (self._arriving[first] - bytes_then) / SLOW_BYTES_PER_SECOND
-        return first if now - since >= patience_seconds + earned_seconds else None
-
-    def _choose_first(self) -> None:
-        if self._first is None and self._arriving:
-            self._first = first = max(self._arriving, key=self._arriving.__getitem__)
-            if first in self._paused:
-                del self._paused[first]
-                first.resume_upload()
+        """Stop counting such content."""
+        self._held_bytes -= size_bytes

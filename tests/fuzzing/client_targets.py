@@ -14,9 +14,10 @@ from fileserver.frontends.memcached import classic_commands, fields, meta_comman
 from fileserver.frontends.memcached import parser as memcached_parser
 from fileserver.frontends.memcached.conversation import MemcachedConversation
 from fileserver.model.commands import Proposal
-from fileserver.protocol import grammar, parser
+from fileserver.model.values import replace
+from fileserver.protocol import grammar, input_buffer, parser
 from fileserver.protocol.parser import RequestParser
-from fileserver.protocol.requests import BadRequest, Request
+from fileserver.protocol.requests import BadRequest, More, Request
 from fileserver.server.http import fallback
 from fileserver.server.monitoring import probes
 from fileserver.server.monitoring.probes import Response, respond
@@ -46,6 +47,24 @@ def _requests_of(pieces: list[bytes]) -> tuple[list[Request], RequestParser]:
     return requests, line_parser
 
 
+def _with_diverted_content(pieces: list[bytes]) -> list[Request]:
+    """Return the same requests, but take large content from the parser as it arrives, as a server does."""
+    line_parser = RequestParser(MAX_FILE_BYTES)
+    requests: list[Request] = []
+    diverted = bytearray()
+    for piece in pieces:
+        line_parser.feed(piece)
+        for request in line_parser.next_requests(len(piece) + 1):
+            content = tuple(bytes(diverted[at : at + PART_BYTES]) for at in range(0, len(diverted), PART_BYTES))
+            diverted.clear()
+            if content and isinstance(request, Proposal):
+                request.commands = (replace(request.commands[0], content=content),)
+            requests.append(More(content) if content and isinstance(request, More) else request)
+        if line_parser.large_content_bytes is not None and line_parser.announced():
+            line_parser.divert(diverted.extend)
+    return requests
+
+
 def _without_counts(request: Request) -> Request:
     return BadRequest(request.why.partition(",")[0], request.close) if isinstance(request, BadRequest) else request
 
@@ -64,6 +83,8 @@ def run_parser(data: bytes) -> Hashable:
     in_chunks, chunked = _requests_of(chunks(conversation, plan))
     # How many bytes were sent instead of those announced depends on what has arrived.
     assert [_without_counts(each) for each in requests] == [_without_counts(each) for each in in_chunks]
+    diverted = _with_diverted_content(chunks(conversation, plan))
+    assert [_without_counts(each) for each in diverted] == [_without_counts(each) for each in in_chunks]
     assert whole.in_request == chunked.in_request
     return (min(len(requests), 4), *map(_kind, requests[:2]), whole.in_request)
 
@@ -86,6 +107,7 @@ def parser_examples() -> list[bytes]:
         b"info a%20b\r\ndir a/\r\ndir-page 5 a/b a/\r\ninfo-page 5\r\nfetch a 0 9 7\r\nexport a\r\nexport-all\r\n",
         b"copy a b\r\nonce me 1 rename a b\r\nrename-all a/ b/\r\ndelete-all a/\r\n",
         b'attributes 10\r\n{"a": "b"}\r\nwrite a 1\r\nx\r\nattributes 2 7\r\n{}\r\nimport-file a 1 0\r\n\r\n',
+        b"begin\r\nwrite a 1\r\nx\r\nmore 100\r\n" + b"0123456789" * 10 + b"\r\ntrailer 2\r\n{}\r\ncommit\r\n",
         b"\r\nwrong\r\n",
     )
     return [bytes([len(plan)]) + plan + line for line in lines for plan in (b"", b"\x01", b"\x03\x40")]
@@ -93,7 +115,7 @@ def parser_examples() -> list[bytes]:
 
 PARSER = Target(
     "parser",
-    (parser, grammar),
+    (parser, input_buffer, grammar),
     run_parser,
     (),
     parser_examples,
@@ -116,7 +138,7 @@ PARSER = Target(
         *(b"\xff", b"\xff\xfb\x0a", b"\xff\xfa\x1f", b"\xff\xf0", b"n" * 1025, b"x" * 8192, b"%20", b"%25"),
         b"attributes 2\r\n{}\r\n",
     ),
-    environment=with_constants((parser, "PART_BYTES", PART_BYTES)),
+    environment=with_constants((parser, "PART_BYTES", PART_BYTES), (input_buffer, "PART_BYTES", PART_BYTES)),
 )
 
 # ------------------------------------------------------------------------------------------ memcached

@@ -170,13 +170,18 @@ class Server:
 class Client:
     """A client of a server with a manual backend, without any I/O: bytes in, bytes out."""
 
-    def __init__(self, server: Server | None = None, protocol: NewConversation = LineConversation) -> None:
+    def __init__(
+        self,
+        server: Server | None = None,
+        protocol: NewConversation = LineConversation,
+        max_file_bytes: int = MAX_FILE_BYTES,
+    ) -> None:
         self.server: Final = server or Server()
         self.backend: Final = self.server.backend
         self.service: Final = self.server.service
         self.is_notified = False
         """Whether the conversation has asked its owner to look at it."""
-        self.conversation: Final = protocol(self.service, self._notify, "", MAX_FILE_BYTES)
+        self.conversation: Final = protocol(self.service, self._notify, "", max_file_bytes)
 
     def _notify(self) -> None:
         self.is_notified = True
@@ -186,6 +191,16 @@ class Client:
         self.service.begin_pass()
         self.conversation.receive(data)
         self.service.end_pass()
+
+    def streams(self, data: bytes, chunk_bytes: int = 50_000) -> None:
+        """Send bytes in chunks, as a socket does. Execute changes only while the conversation wants no more."""
+        for start in range(0, len(data), chunk_bytes):
+            self.server.settle()
+            if self.conversation.is_input_full:
+                self.server.complete_all()
+            assert not self.conversation.is_input_full
+            self.sends(data[start : start + chunk_bytes])
+        self.server.settle()
 
     def takes(self) -> bytes:
         """Take everything that there is to send."""

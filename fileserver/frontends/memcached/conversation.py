@@ -10,22 +10,26 @@ from itertools import islice
 from typing import Final, assert_never, cast
 
 from fileserver.frontends import conversation
-from fileserver.frontends.conversation import SEND_BYTES, Conversation, LongReply
+from fileserver.frontends.conversation import SEND_BYTES, Conversation, LongReply, Sink, discard
 from fileserver.frontends.memcached.calls import Call, Change, Immediate, Lookup, Outcome, Statistics
 from fileserver.frontends.memcached.classic_commands import END, STORED, VERSION
 from fileserver.frontends.memcached.parser import NO_BINARY_PROTOCOL, MemcachedParser
 from fileserver.frontends.memcached.replies import Reply, client_error, encode_error, joined
 from fileserver.frontends.memcached.sign_in import Verdict, classify, credentials_in, may_be_sign_in
 from fileserver.model.answers import Files
-from fileserver.model.commands import Flush, Proposal, Result
+from fileserver.model.commands import Flush, Proposal, Result, Write, name_in
 from fileserver.model.contents import Piece
 from fileserver.model.errors import Error
 from fileserver.model.queries import ReadMany
 from fileserver.model.values import replace
+from fileserver.service.piece_queue import FileCommand
 from fileserver.service.scheduler import ITEM_COST, QUERY_COST
 from fileserver.service.service import Service, cost_of
+from fileserver.service.uploads import Transfer
 
 _STEPS: Final = (Change, Lookup)
+_END_OF_STEPS: Final = Immediate(b"")
+"""Follows the steps of a request that keeps its upload."""
 _FLUSH_REFUSED: Final = client_error('flush_all is not allowed; the configuration would need "allow_flush": true')
 _TOKEN_REFUSED: Final = client_error(
     'not stored, because the value contains a token; sign in with a set of "<user> <token>"'
@@ -65,13 +69,41 @@ class MemcachedConversation(Conversation[Call]):
         is_counted, self._next_step = call is not self._next_step, None
         if isinstance(call, Immediate):
             self._reply_immediately(call)
+        elif self.upload is not None and isinstance(call, Change):
+            self._begin_with_upload(self.upload, call, is_first=is_counted)
         elif isinstance(call, Change) and not may_be_sign_in(self._service, self, call):
             self._begin_changes(call, budget, is_counted=is_counted)
         else:
             self._begin_queries(call, budget, is_counted=is_counted)
 
+    def _sink_for(self, call: Call, size: int) -> Sink | None:
+        assert isinstance(call, Change), "only storage commands have values"
+        (proposal,) = call.proposals
+        if call.has_steps and not self._service.uploads.has_blobs:
+            return None
+        if not isinstance(proposal.commands[0], FileCommand):  # The value has expired already.
+            if not call.has_steps:
+                return discard
+            proposal = Proposal((Write(name_in(proposal.commands[0]), b""),))  # A later step may store it anyway.
+        upload = self._open_upload(proposal, is_kept=call.has_steps)
+        upload.add_commands(proposal.commands, size)
+        return upload.add
+
+    def _begin_with_upload(self, upload: Transfer, change: Change, *, is_first: bool) -> None:
+        """Begin a step of a request whose value is in an upload."""
+        (proposal,) = change.proposals
+        if is_first and change.has_steps:
+            self._requests.insert(0, _END_OF_STEPS)
+        if isinstance(proposal.commands[0], FileCommand):
+            self._changes = (change,)
+            self._propose_upload(upload, proposal)
+        else:
+            self._begin_changes(change, 0, is_counted=False)
+
     def _reply_immediately(self, call: Immediate) -> None:
-        if call is NO_BINARY_PROTOCOL:  # Such clients can't show the reply to anyone.
+        if call is _END_OF_STEPS:
+            self._close_upload()
+        elif call is NO_BINARY_PROTOCOL:  # Such clients can't show the reply to anyone.
             _log.warning(
                 "a memcached client tried the binary protocol; configure it to use the text protocol",
                 extra={"address": self.address},

@@ -69,6 +69,10 @@ class MemcachedParser(InputBuffer):
         """What is wrong with the request that has begun to arrive if nothing follows."""
         return "the line or the value is shorter than announced, or doesn't end in CRLF"
 
+    def announced(self) -> tuple[Call, int] | None:
+        """Return the call whose large value is being read, as if that were empty, and its size; None for a line."""
+        return None if self._finish is None else (self._finish(b""), self._content_bytes)
+
     def close(self) -> None:
         """Drop everything that has been fed, and ignore what follows."""
         super().close()
@@ -170,15 +174,16 @@ class MemcachedParser(InputBuffer):
         except BadLine as error:
             self.close()
             return Immediate(error.reply, is_last=True)
-        self._missing_bytes = size_bytes
+        self._content_bytes = self._missing_bytes = size_bytes
         if words_max is not None and len(words) > words_max:
             return self._skip_value(Immediate(ERROR))
         if size_bytes > self._max_file_bytes:
             return self._skip_value(silenced(words, TOO_LARGE))
         try:
-            self._finish = partial(_with_value, words[0], parse(words, self._now(), self._max_file_bytes))
+            make_change = parse(words, self._now(), self._max_file_bytes)
         except BadLine as error:
             return self._skip_value(silenced(words, error.reply))
+        self._finish = make_change if size_bytes > PART_BYTES else partial(_with_value, words[0], make_change)
         return self._continue_value(self._finish)
 
     def _skip_value(self, refusal: Immediate) -> Immediate:
@@ -208,9 +213,8 @@ def _words_of(line: bytes) -> Words:
 
 
 def _with_value(command: bytes, make_change: Callable[[Content], Change], content: Content) -> Change:
-    """Make the call for a storage command, with what is needed to tell whether it is a sign-in."""
-    change = make_change(content)
-    return replace(change, value=content, is_set=command == b"set") if isinstance(content, bytes) else change
+    """Make the call for a small value, with what is needed to tell whether it is a sign-in."""
+    return replace(make_change(content), value=content, is_set=command == b"set")
 
 
 def _skip(_: Content) -> Call:

@@ -101,6 +101,7 @@ _FIELDS: Final = {
 }
 _CONTENTS: Final = {
     "attributes": "attributes_content",
+    "trailer": "attributes_content",
     "add-user": "user_content",
     "change-user": "user_content",
     "import-end": "backup_content",

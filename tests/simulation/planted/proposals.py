@@ -98,7 +98,7 @@ class UploadProposedWithoutAPiece(BuggyServer):
 
     def patched(self) -> AbstractContextManager[object]:
         """Go on after a piece has timed out."""
-        transfers = uploads._Transfer  # noqa: SLF001
+        transfers = uploads.Transfer
         failed = transfers.failed
 
         def go_on(transfer: Any, error: Error) -> None:

@@ -21,7 +21,6 @@ from tests.stage1_fileserver.fake_backend import ManualBackend
 from tests.stage1_fileserver.protocol_client import ProtocolClient, connect
 
 STOPPING: Final = b"ERR_INTERNAL not applied: the server is stopping; try another one\r\n"
-UPLOAD_TOO_SLOW: Final = b"ERR_BUSY 5 the content arrived too slowly while other clients were waiting\r\n"
 _NEVER_US: Final = 2**62
 
 

@@ -8,6 +8,7 @@ import socket
 import struct
 from collections.abc import AsyncIterator
 from contextlib import ExitStack
+from random import Random
 from typing import Any
 
 import pytest
@@ -18,14 +19,15 @@ from fileserver.frontends import client_loop
 from fileserver.frontends import listeners as listeners_module
 from fileserver.frontends.limits import Limits, raise_open_files_limit
 from fileserver.model.commands import Write
-from fileserver.model.contents import PART_BYTES
+from fileserver.model.contents import PART_BYTES, bytes_of
 from fileserver.model.errors import OutcomeUnknown, Reason, Redirect
 from fileserver.server.ports import listen
 from fileserver.service import scheduler
+from fileserver.service.uploads import PIECES_IN_FLIGHT_MAX
 from raftnode.eventloop import loop
 from raftnode.eventloop.polling import Poller, SelectorPoller
 from tests.stage1_fileserver.fake_backend import ManualBackend
-from tests.stage1_fileserver.frontends.loop_server import STOPPING, UPLOAD_TOO_SLOW, Server
+from tests.stage1_fileserver.frontends.loop_server import STOPPING, Server
 from tests.stage1_fileserver.protocol_client import ProtocolClient, close_clients, connect
 
 pytestmark = pytest.mark.usefixtures("poller")
@@ -388,27 +390,29 @@ async def test_input_stops_while_the_backend_is_slow(nursery: trio.Nursery, manu
         answered += wanted
 
 
-async def test_large_contents_wait_for_memory(nursery: trio.Nursery) -> None:
-    """There is memory for one at a time. The server stops reading from the others, and serves small requests."""
-    content = b"x" * 2**20
-    server = await start_alone(nursery, Limits(upload_memory_bytes=1, max_connections=100), buffer_bytes=16_384)
-    first, *others = [await server.connect() for _ in range(5)]
-    await first.send(b"write x %d\r\nx" % len(content))
-    await server.receive_all()
-    sent: list[ProtocolClient] = []
+async def test_a_client_that_waits_for_the_cluster_is_held_back_but_has_not_stalled(
+    nursery: trio.Nursery, manual: ManualBackend
+) -> None:
+    server = Server(QUICK, manual)
+    server.limit_buffers(65_536, socket.SO_RCVBUF)
+    client, idle = await (await server.start(nursery)).connect(), await server.connect()
+    client.stream.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 65_536)
+    content = Random(0).randbytes(2**23)
+    nursery.start_soon(client.send, b"write x %d\r\n%b\r\n" % (len(content), content))
+    await server.until(lambda: len(manual.bulk) == PIECES_IN_FLIGHT_MAX)
+    for _ in range(2):  # Whoever has been told of a stall began it later than the client.
+        await idle.send(b"read")
+        assert b"nothing came" in await idle.reply()
+        idle = await server.connect()
+    assert server.loop.service.upload_memory.used_bytes < len(content) // 2
 
-    async def send(client: ProtocolClient) -> None:
-        await client.send(b"write x %d\r\n%b\r\n" % (len(content), content))
-        sent.append(client)
+    def is_written() -> bool:
+        manual.complete_changes()
+        return manual.store.version == 1
 
-    for other in others:
-        other.stream.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 65_536)
-        nursery.start_soon(send, other)
-    await server.receive_all()
-    assert sent == []
-    assert await (await server.connect()).ask(b"write y 1\r\n1\r\n") == b"OK 1\r\n"
-    assert await first.ask(content[1:] + b"\r\n") == b"OK 2\r\n"
-    assert {await other.reply() for other in others} == {b"OK %d\r\n" % version for version in range(3, 7)}
+    await server.until(is_written)
+    assert await client.reply() == b"OK 1\r\n"
+    assert bytes_of(manual.store.lookup(b"x").content) == content
 
 
 async def test_clients_that_announce_large_contents_and_send_nothing_hold_up_nobody(nursery: trio.Nursery) -> None:
@@ -423,20 +427,20 @@ async def test_clients_that_announce_large_contents_and_send_nothing_hold_up_nob
             assert await client.ask(b"write x %d\r\n%b\r\n" % (len(content), content)) == b"OK %d\r\n" % version
 
 
-async def test_a_stalled_upload_makes_way_for_the_next(nursery: trio.Nursery) -> None:
-    content = b"x" * 2**20
-    limits = Limits(request_progress_timeout_seconds=0.2, upload_memory_bytes=1, max_connections=100)
-    server = await start_alone(nursery, limits)
-    stalled, *others = [await server.connect() for _ in range(3)]
-    await stalled.send(b"write x %d\r\nx" % len(content))
-    await server.receive_all()
-    for other in others:
-        nursery.start_soon(other.send, b"write x %d\r\n%b\r\n" % (len(content), content))
-    with trio.fail_after(30):
-        # Both times are over, and either may be looked at first.
-        assert (await stalled.reply()).startswith((b"ERR_CMD_ERR the request is incomplete", UPLOAD_TOO_SLOW))
-        assert await stalled.ends()
-        assert {await other.reply() for other in others} == {b"OK 1\r\n", b"OK 2\r\n"}
+@pytest.mark.parametrize("end", ["stall", "close", "reset"])
+async def test_an_abandoned_upload_leaves_nothing_behind(nursery: trio.Nursery, end: str) -> None:
+    server = await start_alone(nursery, QUICK if end == "stall" else LIMITS)
+    client, uploads = await server.connect(), server.backend.store.uploads
+    await client.send(b"write x %d\r\n%b" % (2**21, bytes(2**20)))
+    if end == "stall":
+        assert (await client.reply()).startswith(b"ERR_CMD_ERR the request is incomplete")
+    else:
+        await server.until(lambda: bool(uploads.staged()))
+        client.stream.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", end == "reset", 0))
+        await client.stream.aclose()
+    await server.until(lambda: not uploads.staged())
+    assert server.loop.service.upload_memory.used_bytes == 0
+    assert server.backend.store.version == 0
 
 
 async def test_too_many_connections(nursery: trio.Nursery) -> None:

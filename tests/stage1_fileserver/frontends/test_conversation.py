@@ -19,7 +19,6 @@ from fileserver.model.contents import PART_BYTES
 from fileserver.model.errors import Busy, NotApplied, OutcomeUnknown, Reason
 from fileserver.protocol.replies import encode_error
 from fileserver.service.scheduler import BUDGET_MAX, BUDGET_MIN, CHANGE_COST, QUERY_COST
-from fileserver.service.upload_memory import UPLOAD_MEMORY_BYTES
 from tests.stage1_fileserver.fake_backend import Client, Server
 
 OVERLOAD = Busy(Reason.OVERLOADED, retry_seconds=2)
@@ -165,79 +164,6 @@ def test_requests_after_a_timeout_are_carried_out(client: Client) -> None:
     client.backend.reads.pop().failed(NotApplied(Reason.OTHER, ("late",), waited_seconds=5))
     client.sends(b"read x\r\n")
     assert client.takes_all() == b"ERR_INTERNAL not applied: late (waited 5 s)\r\n" + NOT_FOUND
-
-
-# Memory for large files
-
-
-def begin_upload(client: Client) -> bytes:
-    """Send the beginning of a write with a large content, and return the rest."""
-    client.sends(b"write x %d\r\nabc" % (2 * PART_BYTES))
-    return b"x" * (2 * PART_BYTES - 3) + b"\r\n"
-
-
-def fill_upload_memory(client: Client) -> Client:
-    """Let another client take all of the memory; its upload has come furthest."""
-    other = Client()
-    assert client.service.upload_memory.admit(other.conversation, UPLOAD_MEMORY_BYTES)
-    return other
-
-
-def test_a_large_content_waits_for_memory(client: Client) -> None:
-    other = fill_upload_memory(client)
-    rest = begin_upload(client)
-    assert client.conversation.is_input_full
-    assert not client.conversation.awaits_input, "the client isn't to blame"
-    client.is_notified = False
-    client.service.upload_memory.leave(other.conversation)
-    assert not client.conversation.is_input_full
-    assert client.conversation.awaits_input
-    client.server.settle()
-    assert client.is_notified
-    client.sends(rest)
-    assert client.takes_all() == b"OK 1\r\n"
-
-
-def test_contents_that_are_small_or_discarded_need_no_memory(client: Client) -> None:
-    fill_upload_memory(client)
-    client.sends(b"write x 3\r\nab")
-    assert not client.conversation.is_input_full
-    client.sends(b"c\r\nwrite x %d never\r\nab" % (2 * PART_BYTES))
-    assert not client.conversation.is_input_full
-
-
-def is_memory_free(client: Client) -> bool:
-    """Return whether no large file takes any memory."""
-    return client.service.upload_memory.used_bytes == 0
-
-
-def test_a_large_content_takes_memory_until_it_is_answered(client: Client) -> None:
-    assert is_memory_free(client)
-    client.sends(begin_upload(client))
-    client.server.settle()
-    assert not is_memory_free(client)
-    client.conversation.lose()
-    assert not is_memory_free(client), "it is still under way"
-    client.backend.bulk[0].failed(OVERLOAD)
-    assert is_memory_free(client)
-
-
-@pytest.mark.parametrize("end", ["lost", "refused", "wrong numbytes", "too slow"])
-def test_memory_is_free_when_an_upload_ends_early(client: Client, end: str) -> None:
-    rest = begin_upload(client)
-    assert not is_memory_free(client)
-    if end == "lost":
-        client.conversation.lose()
-    elif end == "refused":
-        client.backend.refused = OVERLOAD
-        client.sends(rest)
-        assert client.takes() == encode_error(OVERLOAD)
-    elif end == "wrong numbytes":
-        client.sends(b"x" + rest)
-        assert client.takes().startswith(b"ERR_CMD_ERR ")
-    else:
-        client.conversation.end_with(OVERLOAD)
-    assert is_memory_free(client)
 
 
 # The end

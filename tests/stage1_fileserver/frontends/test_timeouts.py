@@ -9,11 +9,10 @@ import pytest
 import trio
 import trio.testing
 
-from fileserver.frontends.client_loop import SLOW_UPLOAD_SECONDS
 from fileserver.frontends.limits import Limits
 from fileserver.model.contents import PART_BYTES
 from fileserver.model.users import hash_token
-from tests.stage1_fileserver.frontends.loop_server import UPLOAD_TOO_SLOW, Server
+from tests.stage1_fileserver.frontends.loop_server import Server
 from tests.stage1_fileserver.protocol_client import ProtocolClient, close_clients, connect
 
 MINUTE = 60.0
@@ -74,70 +73,25 @@ async def trickle(client: ProtocolClient, times: int, pause_seconds: float) -> N
         await client.send(b"x")
 
 
-async def start_without_memory(nursery: trio.Nursery) -> Server:
-    """Start a server that receives large contents one by one: a single byte uses up the memory for them."""
-    return await start(nursery, Limits(upload_memory_bytes=1, max_connections=10))
-
-
-async def test_many_slow_senders_hold_up_a_quick_one_only_for_seconds(
+async def test_a_slow_sender_may_take_any_time_and_holds_up_nobody(
     nursery: trio.Nursery, autojump_clock: trio.testing.MockClock
 ) -> None:
-    server = await start_without_memory(nursery)
-    slow = [await server.connect() for _ in range(8)]
-    for client in slow:
-        await client.send(b"write x %d\r\nx" % len(BIG_CONTENT))
-        await trio.testing.wait_all_tasks_blocked()
-    begun_at = trio.current_time()
-    waiting = await server.connect()
-    nursery.start_soon(waiting.send, b"write x %d\r\n%b\r\n" % (len(BIG_CONTENT), BIG_CONTENT))
-    assert await waiting.reply() == b"OK 1\r\n"
-    assert trio.current_time() - begun_at < SLOW_UPLOAD_SECONDS + 3
+    server = await start(nursery, Limits(upload_memory_bytes=1, max_connections=10))
+    slow, quick = await server.connect(), await server.connect()
+    await slow.send(b"write x %d\r\n%b" % (len(BIG_CONTENT), BIG_CONTENT[:-30]))
+    await trickle(slow, 15, MINUTE / 2)
+    assert await quick.ask(b"write x %d\r\n%b\r\n" % (len(BIG_CONTENT), BIG_CONTENT)) == b"OK 1\r\n"
+    await trickle(slow, 15, MINUTE / 2)
+    assert await slow.ask(b"\r\n") == b"OK 2\r\n"
 
 
-async def test_a_slow_sender_is_disconnected_once_others_wait(
-    nursery: trio.Nursery, autojump_clock: trio.testing.MockClock
+async def test_a_large_transaction_must_not_stall_between_its_requests(
+    client: ProtocolClient, autojump_clock: trio.testing.MockClock
 ) -> None:
-    """As long as nobody waits, it may take any time."""
-    server = await start_without_memory(nursery)
-    slow, waiting = await server.connect(), await server.connect()
-    await slow.send(b"write x %d\r\n" % len(BIG_CONTENT))
-    await trickle(slow, 30, MINUTE / 2)
-    nursery.start_soon(waiting.send, b"write x %d\r\n%b\r\n" % (len(BIG_CONTENT), BIG_CONTENT))
-    await trickle(slow, 9, 1)
-    assert await waiting.reply() == b"OK 1\r\n"
-    assert await slow.reply() == UPLOAD_TOO_SLOW
-    assert await slow.ends()
-
-
-async def test_a_client_that_does_not_read_holds_up_others_only_for_seconds(
-    nursery: trio.Nursery, autojump_clock: trio.testing.MockClock
-) -> None:
-    """Its upload makes no progress, because nothing is parsed until it has read more."""
-    server = await start_without_memory(nursery)
-    slow, waiting = await server.connect(receive_buffer_bytes=4096), await server.connect()
-    assert await waiting.ask(b"write big %d\r\n%b\r\n" % (BIG_BYTES, b"x" * BIG_BYTES)) == b"OK 1\r\n"
-    await slow.send(b"read big\r\n" * 3 + b"write x %d\r\nx" % len(BIG_CONTENT))
-    await trio.sleep(1)
-    begun_at = trio.current_time()
-    nursery.start_soon(waiting.send, b"write x %d\r\n%b\r\n" % (len(BIG_CONTENT), BIG_CONTENT))
-    assert await waiting.reply() == b"OK 2\r\n"
-    assert trio.current_time() - begun_at < SLOW_UPLOAD_SECONDS + 3
-
-
-async def test_each_large_content_has_its_own_time(
-    nursery: trio.Nursery, autojump_clock: trio.testing.MockClock
-) -> None:
-    """Even when one client sends several while others always wait."""
-    server = await start_without_memory(nursery)
-    slow = await server.connect()
-    for version in (1, 3):
-        waiting = await server.connect()
-        await slow.send(b"write x %d\r\nx" % len(BIG_CONTENT))
-        await trio.testing.wait_all_tasks_blocked()
-        nursery.start_soon(waiting.send, b"write x %d\r\n%b\r\n" % (len(BIG_CONTENT), BIG_CONTENT))
-        await trickle(slow, 7, 1)
-        assert await slow.ask(BIG_CONTENT[8:] + b"\r\n") == b"OK %d\r\n" % version
-        assert await waiting.reply() == b"OK %d\r\n" % (version + 1)
+    await client.send(b"begin\r\nwrite x %d\r\n%b\r\n" % (len(BIG_CONTENT), BIG_CONTENT))
+    assert await client.replies(2) == [b"OK\r\n", b"QUEUED\r\n"]
+    assert (await client.reply()).endswith(b"60 s: end the transaction by commit or abort\r\n")
+    assert await client.ends()
 
 
 async def test_an_idle_connection_is_kept(client: ProtocolClient, autojump_clock: trio.testing.MockClock) -> None:

@@ -547,6 +547,42 @@ def test_it_tells_how_much_of_a_large_content_has_arrived() -> None:
     assert parser.large_content_bytes == PART_BYTES + 10
 
 
+@pytest.mark.parametrize("arrived", [0, 10, PART_BYTES + 10, 2 * PART_BYTES, 2 * PART_BYTES + 1])
+def test_large_content_can_be_diverted(arrived: int) -> None:
+    content = bytes(range(256)) * (2 * PART_BYTES // 256)
+    rest = content + b"\r\nwrite y 1\r\ny\r\n"
+    parser, diverted = RequestParser(), bytearray()
+    parser.feed(b'attributes 9\r\n{"a":"b"}\r\nwrite x %d\r\n%b' % (len(content), rest[:arrived]))
+    assert parser.next_requests(1) == []
+    write = change(Write(b"x", b"", 0, (("a", "b"),)))
+    assert parser.announced() == (write, len(content))
+    parser.divert(diverted.extend)
+    assert parser.large_content_bytes is None
+    parser.feed(rest[arrived:])
+    assert parser.next_requests(2) == [write, change(Write(b"y", b"y"))]
+    assert diverted == content
+
+
+def test_a_size_that_counts_the_carriage_return_is_noticed_in_diverted_content() -> None:
+    parser = RequestParser()
+    parser.feed(b"write x %d\r\n" % (PART_BYTES + 2))
+    parser.next_requests(1)
+    parser.divert(lambda _: None)
+    parser.feed(bytes(PART_BYTES + 1) + b"\r\n")
+    assert whys(parser.next_requests(1)) == [("no line end follows the 131074 bytes of content; check numbytes", True)]
+
+
+@pytest.mark.parametrize(
+    ("line", "announced"),
+    [(b"write x", (change(Write(b"x", b"")), 16 << 30)), (b"import-end x", None), (b"read", None)],
+)
+def test_only_the_content_of_files_is_announced(line: bytes, announced: object) -> None:
+    parser = RequestParser(16 << 30)
+    parser.feed(b"%b %d\r\n" % (line, 16 << 30 if announced else 2 * PART_BYTES))
+    parser.next_requests(1)
+    assert parser.announced() == announced
+
+
 @pytest.mark.parametrize(
     ("data", "why"),
     [

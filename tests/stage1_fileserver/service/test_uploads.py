@@ -31,8 +31,8 @@ def client(request: pytest.FixtureRequest) -> Iterator[Client]:
 
 
 def in_flight(client: Client) -> list[type]:
-    """Return the types of the commands that wait in the backend's queue for uploads."""
-    return [type(each.commands[0]) for batch in client.backend.bulk for each in batch.proposals]
+    """Return the type of the first command of each batch in the backend's queue for uploads."""
+    return [type(batch.proposals[0].commands[0]) for batch in client.backend.bulk]
 
 
 def begin(client: Client, request: bytes = WRITE) -> None:
@@ -54,7 +54,6 @@ def test_the_file_appears_at_once_after_all_pieces(client: Client) -> None:
     assert in_flight(client) == [StagePiece] * 5
     stage_all(client)
     assert client.backend.store.lookup(b"x") is None
-    assert client.service.upload_memory.used_bytes == len(CONTENT)
     assert client.takes_all() == b"OK 1\r\n"
     assert client.asks(b"read x\r\n") == b"CONTENTS 1 %d 0\r\n%b\r\n" % (len(CONTENT), CONTENT)
 
@@ -165,7 +164,7 @@ def test_a_large_transaction(client: Client, sizes: tuple[int, ...]) -> None:
     files = {b"%03d" % number: Random(number).randbytes(size) for number, size in enumerate(sizes)}
     writes = b"".join(b"write %b %d\r\n%b\r\n" % (name, len(content), content) for name, content in files.items())
     begin(client, b"begin\r\ncheck none 0\r\n" + writes + b"commit\r\n")
-    assert client.service.upload_memory.used_bytes == sum(sizes)
+    assert 0 < client.service.upload_memory.used_bytes <= sum(sizes)
     assert all(batch.content_bytes <= PART_BYTES for batch in client.backend.bulk)
     assert client.takes_all().endswith(b"QUEUED\r\nOK %d\r\n" % len(files))
     for version, (name, content) in enumerate(files.items(), 1):
@@ -179,5 +178,5 @@ def test_a_large_transaction_that_is_aborted_names_the_file(client: Client) -> N
 
 def test_a_client_that_is_lost_within_a_transaction_releases_its_memory(client: Client) -> None:
     assert client.asks(b"begin\r\n" + WRITE) == b"OK\r\nQUEUED\r\n"
-    assert client.service.upload_memory.used_bytes == len(CONTENT)
+    assert client.backend.store.uploads.staged()
     client.conversation.lose()

@@ -112,13 +112,10 @@ def test_what_has_expired_already_ends_the_file(client: Memcached, command: byte
 
 
 def test_a_large_value_that_has_expired_already_takes_no_memory() -> None:
-    server = Server(upload_memory_bytes=400_000)
-    client = Memcached(server)
+    client = Memcached(Server())
     client.sends(b"set a 0 -1 300000\r\n" + bytes(290_000))
+    assert client.service.upload_memory.used_bytes == 0
     assert client.asks(bytes(10_000) + b"\r\n") == b"STORED\r\n"
-    other = Memcached(server)
-    other.sends(b"set a 0 0 150000\r\n" + bytes(140_000))
-    assert not other.conversation.is_input_full
 
 
 def test_more_than_30_days_are_a_date() -> None:
