@@ -36,14 +36,14 @@ class BlobId(NamedTuple):
         return min(self.size - number * BLOCK_BYTES, BLOCK_BYTES)
 
 
-@attrs.define(eq=False)
+@attrs.define(unsafe_hash=True)
 class Blob:
     """A blob, with as much of it as this server has in memory."""
 
     id: BlobId
-    blocks: dict[int, bytes] = attrs.field(factory=dict, repr=False)
+    blocks: dict[int, bytes] = attrs.field(factory=dict, repr=False, eq=False)
     """By number."""
-    was_read: bool = attrs.field(default=False, repr=False)
+    was_read: bool = attrs.field(default=False, repr=False, eq=False)
     """Whether it has been read from memory since the cache last looked."""
 
     @property

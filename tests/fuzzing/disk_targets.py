@@ -11,9 +11,9 @@ from typing import Final
 from zlib import crc32
 
 from fileserver.cluster.machine import StoreMachine
-from fileserver.model.commands import Write
+from fileserver.model.commands import SealUpload, Write
 from fileserver.model.users import Author
-from fileserver.store.formats import columns, history_chunks, results, snapshot_chunks
+from fileserver.store.formats import columns, history_chunks, results, shared_content, snapshot_chunks
 from fileserver.store.formats import snapshot as store_snapshot
 from fileserver.store.store import Store
 from raftnode.sessions import replica
@@ -62,7 +62,17 @@ from tests.fuzzing.containers import join_files, split_files
 from tests.fuzzing.findings import place_of
 from tests.fuzzing.peer_targets import CBOR_TOKENS
 from tests.fuzzing.target import Target, with_constants
-from tests.stage1_fileserver.store.store_commands import by, cas, encode, new_store, once, part, propose, write
+from tests.stage1_fileserver.store.store_commands import (
+    by,
+    cas,
+    copy,
+    encode,
+    new_store,
+    once,
+    part,
+    propose,
+    write,
+)
 
 IDENTITY: Final = StorageIdentity(cluster="demo", server_id=3)
 DIRECTORY: Final = Path("/data")
@@ -414,7 +424,8 @@ def snapshot_examples() -> list[bytes]:
     big = encode(part(1, b"z" * 100), write(b"big", 1, 5))
     described = propose(Write(b"d", b"", attributes=(("key", "value"),)))
     others = encode(described, write(b"e", flags=5), by(Author(b"anna"), write(b"f")), once(b"job", 1, cas(b"f", 0)))
-    states = ((), (files,), (files, staged), (big, files, staged), (others,))
+    sealed = encode(*[part(1, b"abc"), propose(SealUpload(1, 2))] * 3, write(b"sealed", 1), copy(b"sealed", b"twin"))
+    states = ((), (files,), (files, staged), (big, files, staged), (others,), (sealed,))
     return [_snapshot_file(_INDEX, _TERM, _state_chunks(state)) for state in states]
 
 
@@ -462,7 +473,17 @@ def repair_snapshot(data: bytes, random: Random) -> bytes:
 
 SNAPSHOT = Target(
     "snapshot",
-    (snapshots, snapshot_format, store_snapshot, snapshot_chunks, history_chunks, results, columns, replica),
+    (
+        snapshots,
+        snapshot_format,
+        store_snapshot,
+        snapshot_chunks,
+        history_chunks,
+        shared_content,
+        results,
+        columns,
+        replica,
+    ),
     run_snapshot,
     (SnapshotCorrupt,),
     snapshot_examples,

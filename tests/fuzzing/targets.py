@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
+from tests.fuzzing.blob_targets import BLOB_FILE, BLOB_MESSAGE
 from tests.fuzzing.client_targets import CONFIG, HTTP, MEMCACHED, PARSER
 from tests.fuzzing.command_targets import COMMANDS, CONTENTS, ENTRIES
 from tests.fuzzing.disk_targets import HARD_STATE, LOG, SNAPSHOT
@@ -17,5 +18,6 @@ TARGETS: Final[dict[str, Target]] = {
         *(HELLO, FRAMES, CODEC),
         *(ENTRIES, COMMANDS, CONTENTS),
         *(LOG, HARD_STATE, SNAPSHOT),
+        *(BLOB_FILE, BLOB_MESSAGE),
     )
 }

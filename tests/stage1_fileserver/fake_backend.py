@@ -8,6 +8,7 @@ from typing import Any, Final
 
 from fileserver.frontends.client_loop import NewConversation
 from fileserver.frontends.line import LineConversation
+from fileserver.model.blobs import Extent
 from fileserver.model.commands import Command, Proposal
 from fileserver.model.errors import Error, Invalid, Reason
 from fileserver.model.queries import AdminQuery
@@ -41,6 +42,7 @@ class ManualBackend:
         self.bulk: list[ChangeBatch] = []
         self.reads: list[QueryBatch] = []
         self.waiting: list[tuple[int, ClockCallback]] = []
+        self.loads: list[tuple[Extent, Callable[[list[bytes] | None], None]]] = []
         self.administered: list[AdminQuery] = []
         self.refused: Error | None = None
         self.status_calls = 0
@@ -56,6 +58,9 @@ class ManualBackend:
             batch.ready()
         else:
             self.reads.append(batch)
+
+    def load(self, extent: Extent, done: Callable[[list[bytes] | None], None]) -> None:
+        self.loads.append((extent, done))
 
     def is_busy(self) -> bool:
         return bool(self.batches or self.bulk or self.reads)

@@ -3,7 +3,8 @@
 Theory of operation
     :mod:`fileserver.store.formats.snapshot_chunks` describes the chunks. The header comes first, then the unfinished
     uploads by session and number, the multipart uploads, the clients, the users, the quotas, the files in order of name
-    with their attributes, the history (:mod:`fileserver.store.formats.history_chunks`), and the end.
+    with their attributes, the history (:mod:`fileserver.store.formats.history_chunks`), and the end. Blobs are only
+    named; :mod:`fileserver.blobs` has their bytes.
 
     A chunk has at most :data:`CHUNK_BYTES_MAX` bytes and takes less than 1 ms, so a server can save, send or restore a
     large snapshot while it serves requests. Chunks have no checksums: the storage of snapshots adds them.
@@ -277,6 +278,8 @@ class StoreRestore:
 
     def _read_blobs(self, fields: list[Any]) -> None:
         require_numbers(*fields)
+        if self._state.sealer.next_number:
+            raise BadSnapshot("the number of the next blob is there twice")
         (self._state.sealer.next_number,) = fields
 
     def _read_pieces(self, fields: list[Any]) -> None:

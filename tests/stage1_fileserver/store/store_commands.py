@@ -26,6 +26,7 @@ from fileserver.model.commands import (
     RenameAll,
     RequestId,
     Result,
+    SealUpload,
     SetQuota,
     StagePiece,
     Touch,
@@ -33,21 +34,24 @@ from fileserver.model.commands import (
     Write,
     content_in,
 )
-from fileserver.model.contents import Content, pieces_of, size_of
+from fileserver.model.contents import Content, bytes_of, size_of
 from fileserver.model.files import with_flags
 from fileserver.model.users import Author
 from fileserver.model.values import replace
 from fileserver.model.versions import SUPPORTED_VERSION
+from fileserver.store.blob_table import BlobTable, Sealer
 from fileserver.store.formats.batches import Writes, decode_batch, encode_batch
 from fileserver.store.history import History
 from fileserver.store.store import Store
 
 SECOND_US = 1_000_000
 MAX_FILE_BYTES = 1 << 26
+BLOBS = BlobTable()
+"""Shared by all stores, so that a restored one has the bytes of the original's blobs."""
 
 
 def new_store(history: History | None = None, cluster_version: int = SUPPORTED_VERSION) -> Store:
-    store = Store(history or History())
+    store = Store(history or History(), Sealer(BLOBS))
     store.upgrade(cluster_version)
     return store
 
@@ -103,6 +107,10 @@ def delete_all(prefix: bytes) -> Proposal:
 
 def part(upload: int, piece: bytes) -> Proposal:
     return propose(StagePiece(upload, piece))
+
+
+def seal(upload: int, size: int) -> Proposal:
+    return propose(SealUpload(upload, size))
 
 
 def drop(upload: int) -> Proposal:
@@ -170,7 +178,7 @@ def restored(chunks: Iterable[bytes], cluster_version: int = SUPPORTED_VERSION) 
 
 
 def joined(content: Content) -> bytes:
-    return b"".join(pieces_of(content))
+    return bytes_of(content)
 
 
 def content_of_file(store: Store, name: bytes) -> bytes | None:

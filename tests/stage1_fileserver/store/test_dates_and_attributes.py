@@ -129,7 +129,8 @@ def test_copies_share_their_content_in_a_snapshot_and_after_it(size: int) -> Non
     assert sum(map(len, chunks)) < 2 * size
     again = restored(chunks)
     files = [again.lookup(b"0"), again.lookup(b"19"), again.history.replaced_file(b"original", 1)]
-    assert len({tuple(map(id, pieces_of(file.content))) for file in files}) == 1
+    holders = [[getattr(piece, "blob", piece) for piece in pieces_of(file.content)] for file in files]
+    assert len({tuple(map(id, each)) for each in holders}) == 1
 
 
 def test_a_snapshot_holds_no_content_that_it_has_written() -> None:

@@ -12,7 +12,7 @@ from fileserver.model.commands import (
     CopyUpload,
     Proposal,
 )
-from fileserver.model.contents import PART_BYTES
+from fileserver.model.contents import PART_BYTES, bytes_of, loaded_pieces
 from fileserver.model.errors import (
     NOT_FOUND,
     TOO_LARGE,
@@ -92,7 +92,7 @@ class TestWrite:
         assert file is not None
         assert file.size == len(BIG) + 1
         assert content_of_file(store, b"x") == BIG + b"z"
-        assert [len(piece) for piece in file.content if isinstance(piece, bytes)] == [PART_BYTES] * 5 + [1]
+        assert [*map(len, loaded_pieces(file.content))] == [PART_BYTES] * 5 + [1]
 
     def test_keeps_a_content_of_exactly_one_piece_as_bytes(self, store: Store) -> None:
         run(store, write(b"x", b"z" * PART_BYTES))
@@ -183,7 +183,7 @@ class TestAppend:
         before = store.lookup(b"x")
         run(store, append(b"x", b"tail"))
         assert before is not None
-        assert b"".join(piece for piece in before.content if isinstance(piece, bytes)) == BIG
+        assert bytes_of(before.content) == BIG
 
 
 def test_touch_of_a_missing_file(store: Store) -> None:
@@ -251,7 +251,7 @@ class TestUploads:
         run(store, part(1, BIG), write(b"x", 1))
         file = store.lookup(b"x")
         assert file is not None
-        assert [len(piece) for piece in file.content if isinstance(piece, bytes)] == [PART_BYTES] * 5
+        assert [*map(len, loaded_pieces(file.content))] == [PART_BYTES] * 5
 
 
 class TestTransactions:

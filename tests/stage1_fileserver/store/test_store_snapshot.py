@@ -15,6 +15,7 @@ from fileserver.model.files import FLAGS_MAX, Attributes, with_flags
 from fileserver.model.users import Author
 from fileserver.store.formats.snapshot import CHUNK_BYTES_MAX, FILES_PER_CHUNK
 from fileserver.store.formats.snapshot_chunks import (
+    BLOBS,
     CHANGES,
     END,
     FILES,
@@ -131,7 +132,7 @@ def test_a_deleted_file_to_which_nothing_was_appended() -> None:
 
 def test_an_empty_store() -> None:
     chunks = list(new_store().snapshot())
-    assert [cbor2.loads(chunk)[0] for chunk in chunks] == [HEADER, HISTORY, END]
+    assert [cbor2.loads(chunk)[0] for chunk in chunks] == [HEADER, BLOBS, HISTORY, END]
     assert restored(chunks).state_hash() == new_store().state_hash()
 
 
@@ -215,8 +216,8 @@ class TestBadSnapshots:
     def test_a_client_twice(self) -> None:
         store = new_store()
         run(store, once(b"anna", 1, write(b"x")))
-        header, clients, *others = store.snapshot()
-        self.check_refused([header, clients, clients, *others])
+        header, blobs, clients, *others = store.snapshot()
+        self.check_refused([header, blobs, clients, clients, *others])
 
     @pytest.mark.parametrize("kinds", [(REPLACED,), (CHANGES, WRITES), (CHANGES, WRITES, REPLACED)])
     def test_a_missing_part_of_the_history(self, kinds: tuple) -> None:
@@ -225,7 +226,7 @@ class TestBadSnapshots:
         self.check_refused([chunk for chunk in store.snapshot() if cbor2.loads(chunk)[0] not in kinds])
 
     def test_a_history_that_ends_before_it_begins(self) -> None:
-        header, _, end = new_store().snapshot()
+        header, *_, end = new_store().snapshot()
         self.check_refused([header, cbor2.dumps([HISTORY, 1, 2, 2, 0]), end])
 
     def test_a_run_of_appends_without_its_content(self) -> None:

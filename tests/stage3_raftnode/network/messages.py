@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from raftnode.attachments import ApplicationMessage
 from raftnode.network.codec import PeerMessage
 from raftnode.network.proposals import Proposals, Propose
 from statemachine.interface.messages import (
@@ -38,6 +39,8 @@ MESSAGES: list[PeerMessage] = [
     ReadIndex(7, 31),
     ReadIndexResult(7, 31, 100),
     ReadIndexResult(7, 31, 0),
+    ApplicationMessage(3, ()),
+    ApplicationMessage(3, (b"head", b"", b"block")),
     Proposals(()),
     Proposals((Propose(5, 1, 0, b"one"), Propose(5, 2, 1, b""))),
 ]

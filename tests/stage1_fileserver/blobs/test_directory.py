@@ -1,0 +1,117 @@
+"""The files of blobs: what was written is read back, and no damage goes unnoticed."""
+
+from __future__ import annotations
+
+import errno
+from pathlib import Path
+from random import Random
+
+import pytest
+from crc32c import crc32c
+
+from fileserver.blobs.directory import BlobDirectory
+from fileserver.blobs.file_format import BlobDamaged, footer_bytes
+from fileserver.model.blobs import BLOCK_BYTES, BlobId, as_blocks
+from raftnode.storage.errors import DiskFailed, DiskFull, DiskHealth
+from raftnode.storage.filesystem import OsFileSystem
+from raftnode.storage.simulated_disk import Call, SimulatedCrash, SimulatedDisk
+
+DATA = Random(0).randbytes(2 * BLOCK_BYTES + 9)
+BLOCKS = as_blocks([DATA])
+ID = BlobId(7, len(DATA), crc32c(DATA))
+
+
+@pytest.fixture
+def directory(tmp_path: Path) -> BlobDirectory:
+    directory = BlobDirectory(OsFileSystem(), tmp_path, DiskHealth())
+    directory.write(ID, BLOCKS)
+    return directory
+
+
+def on_simulated_disk() -> tuple[SimulatedDisk, BlobDirectory]:
+    disk = SimulatedDisk()
+    disk.make_directory(Path("/data"))
+    return disk, BlobDirectory(disk, Path("/data"), DiskHealth())
+
+
+def test_any_blocks_can_be_read(directory: BlobDirectory) -> None:
+    assert directory.read(ID, ID.block_numbers) == dict(enumerate(BLOCKS))
+    assert directory.read(ID, [2]) == {2: DATA[-9:]}
+
+
+def test_other_files_are_ignored(directory: BlobDirectory) -> None:
+    for name in "notes.txt", "0000000000000001-9999999-00000000.blob":
+        (directory.path / name).touch()
+    assert directory.ids() == {ID}
+    directory.remove([ID, ID])
+    assert directory.ids() == set()
+
+
+def test_a_change_to_any_byte_of_a_block_or_the_footer_is_noticed(directory: BlobDirectory) -> None:
+    path = directory.path_of(ID)
+    intact = path.read_bytes()
+    for offset in (0, BLOCK_BYTES, *range(len(DATA) - 1, len(DATA) + footer_bytes(ID))):
+        path.write_bytes(intact[:offset] + bytes([intact[offset] ^ 1]) + intact[offset + 1 :])
+        with pytest.raises(BlobDamaged):
+            directory.read(ID, ID.block_numbers)
+
+
+def test_a_truncated_missing_or_misnamed_file_is_damage(directory: BlobDirectory) -> None:
+    other = ID._replace(number=8)
+    directory.path_of(other).write_bytes(directory.path_of(ID).read_bytes())
+    with pytest.raises(BlobDamaged, match="another file"):
+        directory.read(other, [0])
+    directory.path_of(ID).write_bytes(DATA)
+    with pytest.raises(BlobDamaged, match="truncated"):
+        directory.read(ID, [0])
+    directory.path_of(ID).unlink()
+    with pytest.raises(BlobDamaged, match="missing"):
+        directory.read(ID, [0])
+
+
+@pytest.mark.parametrize("blocks", [[*BLOCKS[:2], bytes(9)], [DATA], BLOCKS[:1]])
+def test_wrong_bytes_are_not_written(directory: BlobDirectory, blocks: list[bytes]) -> None:
+    with pytest.raises(BlobDamaged):
+        directory.write(ID, blocks)
+    assert directory.read(ID, [2]) == {2: DATA[-9:]}
+
+
+def test_a_power_cut_leaves_a_whole_file_or_none() -> None:
+    for seed in range(40):
+        disk, directory = on_simulated_disk()
+        disk.crash_at_call = disk.call_count + 1 + seed % 10
+        is_flushed = False
+        try:
+            directory.write(ID, BLOCKS)
+            directory.flush()
+            is_flushed = True
+        except SimulatedCrash:
+            pass
+        disk.power_cut(Random(seed))
+        if not (is_flushed or directory.ids()):
+            directory.write(ID, BLOCKS)
+        assert directory.read(ID, ID.block_numbers) == dict(enumerate(BLOCKS))
+
+
+def test_a_full_disk_leaves_nothing_behind() -> None:
+    disk, directory = on_simulated_disk()
+    disk.space_bytes = BLOCK_BYTES
+    with pytest.raises(DiskFull):
+        directory.write(ID, BLOCKS)
+    assert disk.used_bytes() == 0
+
+
+def test_errors_of_the_process_are_temporary_and_those_of_the_disk_are_not() -> None:
+    disk, directory = on_simulated_disk()
+    directory.write(ID, BLOCKS)
+    disk.fail(Call.OPEN, errno.EMFILE, times=2)
+    for call in lambda: directory.write(ID, BLOCKS), lambda: directory.read(ID, [0]):
+        with pytest.raises(OSError, match="open files"):
+            call()
+    disk.fail(Call.READ, errno.EIO)
+    with pytest.raises(BlobDamaged, match="Input/output"):
+        directory.read(ID, [0])
+    disk.fail(Call.WRITE, errno.EIO)
+    for _ in range(2):
+        with pytest.raises(DiskFailed):
+            directory.write(ID, BLOCKS)

@@ -1,0 +1,35 @@
+"""Messages about blobs, as they travel between servers."""
+
+from __future__ import annotations
+
+import pytest
+
+from fileserver.blobs.messages import BlobMessage, Kind
+from fileserver.model.blobs import BLOB_BYTES_MAX, BLOCK_BYTES, BlobId
+from raftnode.attachments import ApplicationMessage
+from raftnode.network import codec
+
+ID = BlobId(2**63, BLOCK_BYTES + 1, 2**32 - 1)
+
+
+@pytest.mark.parametrize("kind", Kind)
+def test_a_message_arrives_as_it_was_sent(kind: Kind) -> None:
+    message = BlobMessage(kind, ID, 1, (b"x",) if kind is Kind.BLOCKS else ())
+    assert BlobMessage.decode(codec.decode(codec.encode(message.encode(), 0, 0)).message) == message
+
+
+@pytest.mark.parametrize(
+    ("message", "why"),
+    [
+        (ApplicationMessage(1, ()), "head"),
+        (ApplicationMessage(1, (b"short",)), "head"),
+        (BlobMessage(99, ID, 0).encode(), "99"),
+        (BlobMessage(Kind.REQUEST, ID, 2).encode(), "no block 2"),
+        (BlobMessage(Kind.REQUEST, ID._replace(size=BLOB_BYTES_MAX + 1), 0).encode(), "no block 0"),
+        (BlobMessage(Kind.BLOCKS, ID, 0).encode(), "0 blocks"),
+        (BlobMessage(Kind.GONE, ID, 0, (b"x",)).encode(), "1 blocks"),
+    ],
+)
+def test_a_bad_message_is_refused(message: ApplicationMessage, why: str) -> None:
+    with pytest.raises(ValueError, match=why):
+        BlobMessage.decode(message)
