@@ -22,7 +22,7 @@ MIB = 1 << 20
 @pytest.mark.slow
 async def test_small_writes_continue_while_a_large_file_is_written(make_cluster: MakeCluster, figure: Figure) -> None:
     """Large files are sent in pieces, with heartbeats and small changes in between. So there is no election."""
-    cluster = make_cluster(3, **RARE_ELECTIONS)
+    cluster = make_cluster(3, max_file_bytes=64 * MIB, **RARE_ELECTIONS)
     leader = await cluster.start()
     before = await cluster.same_everywhere()
     content = noise(1, 64 * MIB)
