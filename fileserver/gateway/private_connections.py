@@ -13,8 +13,6 @@ from fileserver.gateway.asyncio_channel import AsyncioChannel
 from fileserver.gateway.line_client import Requester
 from fileserver.server.http.introductions import send_introduction
 
-_BUFFER_BYTES: Final = 512 * 1024
-"""These sockets don't grow their buffers as TCP does. With the default, large content takes more wake-ups."""
 _TURNS_MAX: Final = 100
 """How long to wait for the channel. Uvloop sends what was written only at the end of a turn of its loop."""
 
@@ -31,8 +29,6 @@ async def connect_privately(
     ours, theirs = socket.socketpair()
     try:
         with theirs:
-            for each in (ours, theirs):
-                each.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, _BUFFER_BYTES)
             send_introduction(ours, requester.address, requester.certified_user)
             socket.send_fds(channel, [b"\n"], [theirs.fileno()])
         return (await asyncio.get_running_loop().create_unix_connection(AsyncioChannel, sock=ours))[1]
