@@ -87,7 +87,7 @@ _PROBLEMS: Final[Json] = {
     "416": _problem("The file is shorter.", "Content-Range"),
     "503": _problem("Overloaded, or without a leader. Nothing was changed; try again.", "Retry-After"),
     "504": _problem("It isn't known whether the change was made."),
-    "507": _problem("A quota would be exceeded, or there is no room for the temporary file of chunked content."),
+    "507": _problem("A quota would be exceeded."),
 }
 
 
