@@ -307,6 +307,11 @@ def test_content_that_exceeds_a_quota_is_discarded(server: Server, client: Clien
     assert streamed(client, request(line, HUGE)).startswith(b"OK ") == is_replaced
 
 
+def test_quotas_do_not_apply_to_imports(server: Server, client: Client) -> None:
+    server.backend.apply(SetQuota(b"", 1, 0))
+    assert streamed(client, b"import backup 5\r\n" + request(b"import-file x 3", HUGE)).endswith(b"OK 3\r\n")
+
+
 def test_a_quota_is_judged_only_after_earlier_changes_have_reached_this_server(server: Server, client: Client) -> None:
     server.backend.apply(SetQuota(b"", 1, 0))
     client.streams(request(b"write x", HUGE)[: len(CONTENT)])
