@@ -4,6 +4,8 @@ The log has to grow even then, by votes and by changes already under way; withou
 segment is not enough. File systems such as btrfs and ZFS never overwrite data in place, so each save takes new space.
 And a server that was stopped cleanly has no prepared segment when it starts again.
 
+It is spent in two halves. Changes that free space may use the first, so that the second is left for elections.
+
 The content is random, because compressed zeros would take no space. It needs no flush: the space is taken by the write.
 """
 
@@ -19,6 +21,7 @@ from raftnode.storage.filesystem import FileSystem, OpenMode, write_all
 RESERVE_BYTES: Final = 1 << 20
 RESERVE_NAME: Final = "reserve"
 """It is removed when storage is opened, which may need room too, and then made again."""
+_HALVES: Final = 2
 
 
 class Reserve:
@@ -28,26 +31,52 @@ class Reserve:
         """Start without a reserve."""
         self._filesystem = filesystem
         self._path = directory / RESERVE_NAME
-        self.exists = False
+        self._halves = 0
+
+    @property
+    def exists(self) -> bool:
+        """Whether at least the last half is left."""
+        return self._halves > 0
+
+    @property
+    def is_whole(self) -> bool:
+        """Whether both halves are."""
+        return self._halves == _HALVES
 
     def make(self) -> None:
-        """Create the file unless it exists. Raises OSError, and leaves nothing behind."""
-        if self.exists:
+        """Add the missing halves. Raises OSError, and leaves no part of a half behind."""
+        if self.is_whole:
             return
-        handle = self._filesystem.open(self._path, OpenMode.CREATE)
-        self.exists = True
+        handle = self._filesystem.open(self._path, OpenMode.WRITE if self.exists else OpenMode.CREATE)
         try:
-            content = Random(str(self._path)).randbytes(RESERVE_BYTES)
-            write_all(self._filesystem, handle, [content], 0, flush=False)
+            while not self.is_whole:
+                content = Random(f"{self._path} {self._halves}").randbytes(RESERVE_BYTES // _HALVES)
+                write_all(self._filesystem, handle, [content], self._halves * len(content), flush=False)
+                self._halves += 1
         except OSError:
-            self.free()
+            self._shrink_to(self._halves)
             raise
         finally:
             self._filesystem.close(handle)
 
+    def free_first_half(self) -> None:
+        """Free the first half if it is left."""
+        if self.is_whole:
+            self._shrink_to(1)
+
     def free(self) -> None:
         """Remove the file if it exists."""
         if self.exists:
-            with contextlib.suppress(OSError):
+            self._shrink_to(0)
+
+    def _shrink_to(self, halves: int) -> None:
+        with contextlib.suppress(OSError):
+            if halves:
+                handle = self._filesystem.open(self._path, OpenMode.WRITE)
+                try:
+                    self._filesystem.truncate(handle, halves * (RESERVE_BYTES // _HALVES))
+                finally:
+                    self._filesystem.close(handle)
+            else:
                 self._filesystem.unlink(self._path)
-                self.exists = False
+            self._halves = halves

@@ -9,7 +9,7 @@ If a frame doesn't fit into the segment, the log continues in the blank file tha
 made. The segment's header and first frame are written and flushed, then the file gets its name, and the directory is
 flushed. Without a blank file, the log continues past the end of the current segment, which is only slower.
 
-If the disk is full, the save is repeated once with the space of the reserve (:mod:`raftnode.storage.reserve`).
+If the disk is full, the save is repeated with the space of the reserve (:mod:`raftnode.storage.reserve`).
 
 Threads: ``save``, ``reset`` and ``close`` must be called from one thread. ``prepare_next``, ``compact`` and ``read``
 may run in others at the same time. A lock protects the list of segments and the index. The blank file is handed over by
@@ -96,14 +96,15 @@ class SegmentedLog:
         self._next_index = found.next_index
         self._blank: Blank | None = None
         self._spares = SpareSegments(filesystem, directory)
-        self._reserve = Reserve(filesystem, directory)
+        self.reserve = Reserve(filesystem, directory)
+        """For reading only."""
         self._segments_lock = threading.Lock()
         """Protects the list of segments and the index."""
         self._prepare_lock = threading.Lock()
         self._average_save_bytes = 0.0
         with contextlib.suppress(OSError):
-            self._reserve.make()
-        self._no_room_to_prepare = not self._reserve.exists
+            self.reserve.make()
+        self._no_room_to_prepare = not self.reserve.is_whole
         self._no_room_to_save = False
         self._closed = False
 
@@ -237,9 +238,8 @@ class SegmentedLog:
             self._write(body)
         except DiskFull:
             with self._prepare_lock:  # Preparing a segment has taken space too, if it is under way.
-                self._reserve.free()
                 self._no_room_to_prepare = True
-            self._write(body)
+                self._write_with_reserve(body)
         self._no_room_to_save = False
         self._average_save_bytes += (body.frame_bytes - self._average_save_bytes) / _AVERAGED_SAVES
         if hard_state is not None:
@@ -312,6 +312,16 @@ class SegmentedLog:
             self._start_segment(blank, body)
         else:
             self._append(body)
+
+    def _write_with_reserve(self, body: FrameBody) -> None:
+        self.reserve.free_first_half()
+        try:
+            self._write(body)
+        except DiskFull:
+            if not self.reserve.exists:
+                raise
+            self.reserve.free()
+            self._write(body)
 
     def _append(self, body: FrameBody) -> None:
         """Write a frame after the last one."""
@@ -393,7 +403,7 @@ class SegmentedLog:
             self._health.require()
             if self._closed or self._no_room_to_save:  # A save that waits for room comes first.
                 return
-            self._reserve.make()
+            self.reserve.make()
             if self._blank is None:
                 size_bytes = self._segment_bytes or next_size_bytes(self._position.capacity_bytes)
                 write_zeros = self._average_save_bytes < BIG_SAVE_BYTES

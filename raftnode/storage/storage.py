@@ -175,6 +175,16 @@ class Storage:
         return self._log.disk_full or self.attachments_lack_room
 
     @property
+    def is_using_reserve(self) -> bool:
+        """Whether the log needs what is left of the disk, so that nothing else should be written."""
+        return not self._log.reserve.is_whole
+
+    @property
+    def has_room_for_deletes(self) -> bool:
+        """Whether the log can take a few more entries, and still has room for elections then."""
+        return self._log.reserve.exists and not self._log.is_stuck
+
+    @property
     def is_stuck(self) -> bool:
         """Whether the last save failed because even that reserve is used up."""
         return self._log.is_stuck

@@ -9,6 +9,7 @@ from random import Random
 
 import pytest
 
+from raftnode.storage import reserve
 from raftnode.storage.errors import DiskHealth
 from raftnode.storage.filesystem import OsFileSystem
 from raftnode.storage.simulated_disk import Call, SimulatedDisk, Survival
@@ -61,6 +62,27 @@ class TestDiskFull:
             assert flags(storage) == (False, False)
         assert recover(disk).last_index == index
 
+    def test_half_of_the_reserve_outlasts_deletes_and_restarts(self, monkeypatch: pytest.MonkeyPatch) -> None:
+        small_segments(monkeypatch, 1024)
+        monkeypatch.setattr(reserve, "RESERVE_BYTES", 8192)
+        disk = SimulatedDisk()
+        with opened(disk) as (storage, _):
+            index = fill_segment(storage)
+            no_room(disk)
+            storage.save(None, [run(index, 1, bytes(1000))])
+            storage.prepare_next()
+            assert (storage.is_using_reserve, storage.has_room_for_deletes) == (True, True)
+        with opened(disk) as (storage, _):
+            assert (storage.is_using_reserve, storage.has_room_for_deletes) == (True, True)
+            while storage.has_room_for_deletes:
+                index += 1
+                storage.save(None, [run(index, 1, bytes(100))])
+            for term in range(2, 30):
+                storage.save(HardState(term, 1), [])
+            disk.space_bytes = None
+            storage.prepare_next()
+            assert (storage.is_using_reserve, storage.has_room_for_deletes) == (False, True)
+
     @pytest.mark.parametrize("left_bytes", [0, 1, 40, 100, 500])
     @pytest.mark.parametrize("prepared", [False, True])
     @pytest.mark.parametrize("crash", [False, True])
@@ -104,7 +126,7 @@ class TestDiskFull:
                 disk = SimulatedDisk()
                 storage, _ = open_storage(disk)
                 index = fill_segment(storage)
-                disk.fail(Call.FLUSH, errno.ENOSPC, times=2)
+                disk.fail(Call.FLUSH, errno.ENOSPC, times=3)
                 with pytest.raises(DiskFull):
                     storage.save(HardState(9, 9), [run(index, 9, bytes(200))])
                 if prepared:
@@ -144,7 +166,7 @@ class TestDiskFull:
         with opened(disk) as (storage, _):
             index = fill_segment(storage)
             storage.prepare_next()
-            disk.fail(Call.RENAME, errno.ENOSPC, times=2)
+            disk.fail(Call.RENAME, errno.ENOSPC, times=3)
             with pytest.raises(DiskFull):
                 storage.save(None, [run(index, 1, bytes(800))])
             storage.save(None, [run(index, 2, bytes(900))])
