@@ -151,7 +151,9 @@ class BlobWriter:
         batch, outcomes = self._next_batch(), list[str]()
         disk_full = None
         try:
-            if batch:
+            if batch and self._node.disk_space.is_using_reserve:
+                disk_full = DiskFull("the rest of the disk is reserved for the log")
+            elif batch:
                 await self._runtime.run_blocking(self._write, batch, outcomes)
         except DiskFull as error:
             disk_full = DiskFull(str(error))  # Its traceback would keep the batch in memory.

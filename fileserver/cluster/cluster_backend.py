@@ -46,6 +46,8 @@ from raftnode.sessions.submissions import Lane, Submission
 PENDING_BYTES_MAX: Final = 256 << 20
 PENDING_BATCHES_MAX: Final = 50_000
 """With more changes than this in flight, further ones are refused as overload."""
+FULL_DISK_PENDING_BYTES_MAX: Final = 64 << 10
+"""The same for deletes while disks are full. More could use up the space that is reserved for elections."""
 CHECK_US: Final = 250_000
 """How often to look for requests that have waited too long."""
 STATUS_TIMEOUT_US: Final = 250_000
@@ -295,11 +297,20 @@ class ClusterBackend:
         if self._was_suspended():
             return NotApplied(Reason.SUSPENDED)
         if node.refuses_changes:
-            return NotApplied(Reason.DISK_FULL)
+            return self._refusal_on_full_disks()
         if node.submissions.pending_bytes > PENDING_BYTES_MAX or len(node.submissions) > PENDING_BATCHES_MAX:
             return Busy(Reason.OVERLOADED)
         memory_full = NotApplied(Reason.MEMORY_FULL_ELSEWHERE) if node.disk_space.refuses_growth else None
         return self._redirect() or self._unavailable or self.memory.refusal or memory_full
+
+    def _refusal_on_full_disks(self) -> Error:
+        """Return `DISK_FULL` only if deletes can be executed, since the service lets those pass."""
+        node = self._node
+        if not node.disk_space.takes_deletes:
+            return NotApplied(Reason.DISK_EXHAUSTED)
+        if node.submissions.pending_bytes + (self.waiting_bytes or 0) > FULL_DISK_PENDING_BYTES_MAX:
+            return Busy(Reason.DISK_FULL)
+        return self._redirect() or self._unavailable or NotApplied(Reason.DISK_FULL)
 
     def _redirect(self) -> Error | None:
         """Send clients to the leader if the configuration says so and another server leads."""

@@ -46,19 +46,23 @@ class Declaration(NamedTuple):
     """The cluster version that it needs."""
     needs_memory: bool
     """Whether it is refused while memory is short."""
+    needs_disk: bool
+    """Whether it is refused while disks are full."""
 
 
 DECLARATIONS: Final[dict[type, Declaration]] = {}
 
 
 @dataclass_transform(frozen_default=True)
-def command(tag: int, title: str, *, since: int = 1, needs_memory: bool = True) -> Callable[[type[T]], type[T]]:
+def command(
+    tag: int, title: str, *, since: int = 1, needs_memory: bool = True, needs_disk: bool = True
+) -> Callable[[type[T]], type[T]]:
     """Declare a command; the arguments are the fields of its `Declaration`."""
 
     def declare(cls: type[T]) -> type[T]:
         assert all(each.tag != tag for each in DECLARATIONS.values()), f"the tag {tag} is taken"
         declared = value(cls)
-        DECLARATIONS[declared] = Declaration(tag, title, since, needs_memory)
+        DECLARATIONS[declared] = Declaration(tag, title, since, needs_memory, needs_disk)
         return declared
 
     return declare
@@ -88,7 +92,7 @@ class Cas:
     attributes: Attributes = ()
 
 
-@command(3, "delete", needs_memory=False)
+@command(3, "delete", needs_memory=False, needs_disk=False)
 class Delete:
     """Delete a file if it has the required version. No file has version 0, so that only tells whether it exists."""
 
@@ -114,7 +118,7 @@ class Touch:
     exptime: Exptime
 
 
-@command(6, "check", needs_memory=False)
+@command(6, "check", needs_memory=False, needs_disk=False)
 class Check:
     """Abort the transaction unless a file has the required version."""
 
@@ -122,7 +126,7 @@ class Check:
     if_version: int
 
 
-@command(26, "check", since=2, needs_memory=False)
+@command(26, "check", since=2, needs_memory=False, needs_disk=False)
 class CheckPrefix:
     """Abort the transaction unless some file has a prefix (`NotFound`), or unless none has (`WrongVersion`).
 
@@ -162,7 +166,7 @@ class RenameAll:
     """Whether files may have the prefix `target` already. If not, the first of them causes `WrongVersion`."""
 
 
-@command(25, "delete-all", since=2, needs_memory=False)
+@command(25, "delete-all", since=2, needs_memory=False, needs_disk=False)
 class DeleteAll:
     """Delete all files with a prefix. The result is their number."""
 
@@ -225,7 +229,7 @@ class CompleteUpload:
     """If empty, the file gets those of the upload."""
 
 
-@command(31, "upload-abort", since=2, needs_memory=False)
+@command(31, "upload-abort", since=2, needs_memory=False, needs_disk=False)
 class AbortUpload:
     """Discard an upload with its parts."""
 
@@ -280,7 +284,7 @@ class Fetch:
     add_flags: int = 0
 
 
-@command(11, "flush_all", needs_memory=False)
+@command(11, "flush_all", needs_memory=False, needs_disk=False)
 class Flush:
     """Delete some of the files up to a version. The result is the version to continue with; 0 if none are left."""
 
@@ -375,6 +379,13 @@ class ReportDigest:
     digest: bytes
 
 
+@command(40, "forget content", since=2)
+class ForgetContent:
+    """Drop the content of the changes up to a version from the history, and what they have replaced or deleted."""
+
+    last_version: int
+
+
 @command(20, "upload")
 class StagePiece:
     """Add the next piece to an upload. Upload numbers belong to the proposing server's session."""
@@ -451,6 +462,7 @@ Command: TypeAlias = (
     | EndImport
     | Checkpoint
     | ReportDigest
+    | ForgetContent
     | StagePiece
     | SealUpload
     | DropUpload

@@ -55,6 +55,7 @@ class Reason(Enum):
     MEMORY_FULL = "this server's memory is nearly full: delete files, or give it more"
     MEMORY_FULL_ELSEWHERE = "the memory of another server is nearly full: delete files, or give it more (see status)"
     DISK_FULL = "no room on the disk of the leader, or on a majority's"
+    DISK_EXHAUSTED = "no room on the disk of the leader, or on a majority's, not even for deletes: make room there"
     UPLOAD_MEMORY_FULL = "other transactions and large files use all memory for uploads"
     TOO_MANY_DUMPS = "{} other clients are reading dumps from this server"
     DUMP_TOO_SLOW = "the files change faster than the client reads them"

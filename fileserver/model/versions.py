@@ -10,7 +10,8 @@ version  what is new
 2        batches of typed proposals; the command `ReportDigest`; clients without any permission can't commit empty
          transactions; an import accepts files with any version below the store's; the history records
          where transactions end, for `subscribe`, and keeps replaced content; dates, attributes and long names;
-         `Copy`, `Rename`, `RenameAll`, `DeleteAll`, `CheckPrefix` and `SetKey`; multipart uploads; blobs
+         `Copy`, `Rename`, `RenameAll`, `DeleteAll`, `CheckPrefix` and `SetKey`; multipart uploads; blobs;
+         `ForgetContent`
 =======  ==========================================================================================================
 """
 

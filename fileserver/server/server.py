@@ -24,6 +24,7 @@ from fileserver.cluster.cluster_backend import ClusterBackend
 from fileserver.cluster.free_memory import usable_bytes
 from fileserver.cluster.machine import SUPPORTED
 from fileserver.cluster.members import addresses_of
+from fileserver.cluster.reclaimer import Reclaimer
 from fileserver.cluster.unavailability import redirect_to_successor
 from fileserver.config import Address, ClusterConfig, ServerConfig
 from fileserver.frontends.client_loop import STOPPING, ClientLoop
@@ -179,7 +180,13 @@ async def _serve(
                 nursery.start_soon(stop_if_superseded, directory, transport, node, store)
                 nursery.start_soon(backend.memory.watch, store)
                 nursery.start_soon(backend.disk.watch, directory)
-                for task in (*blobs.tasks(), backend.watch, web.run, encryption.follow_files):
+                for task in (
+                    *blobs.tasks(),
+                    backend.watch,
+                    Reclaimer(store, node, runtime, _log_event).run,
+                    web.run,
+                    encryption.follow_files,
+                ):
                     nursery.start_soon(task)
                 await nursery.start(clients.run)  # Last: a server that replies accepts connections on all ports.
                 _log.info(

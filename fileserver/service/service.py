@@ -10,7 +10,7 @@ from typing import Final
 from fileserver.model.blobs import BLOB_BYTES_MAX, Extent
 from fileserver.model.commands import BY_PREFIX_FILES_MAX, DECLARATIONS, DeleteAll, Proposal, RenameAll, Result, Write
 from fileserver.model.contents import PART_BYTES
-from fileserver.model.errors import Error, NotApplied, Reason
+from fileserver.model.errors import Busy, Error, NotApplied, Reason
 from fileserver.model.files import SHORT_NAME_BYTES_MAX
 from fileserver.model.queries import AdminQuery, Compare, GetStatus, Query, SignIn, Stop
 from fileserver.model.users import OPERATOR
@@ -151,6 +151,10 @@ class Service:
         refusal = self._refusal
         if isinstance(refusal, NotApplied) and refusal.reason in _MEMORY_REASONS:
             return refusal if not declarations or any(each.needs_memory for each in declarations) else None
+        if isinstance(refusal, NotApplied | Busy) and refusal.reason is Reason.DISK_FULL:
+            if not declarations or any(each.needs_disk for each in declarations):
+                return NotApplied(Reason.DISK_FULL)
+            return refusal if isinstance(refusal, Busy) else None
         return refusal
 
     def count_request(self, caller: Caller) -> Error | None:

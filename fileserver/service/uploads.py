@@ -32,7 +32,7 @@ from fileserver.model.commands import (
     Upload,
 )
 from fileserver.model.contents import PART_BYTES
-from fileserver.model.errors import UPLOAD_LOST, Busy, Error, NotApplied, OutcomeUnknown
+from fileserver.model.errors import UPLOAD_LOST, Busy, Error, NotApplied, OutcomeUnknown, Reason
 from fileserver.model.versions import BLOBS_SINCE
 from fileserver.service.backend import Backend
 from fileserver.service.batches import ChangeBatch
@@ -214,7 +214,9 @@ class Transfer:
             return
         scheduler, account, pieces = self._uploads.scheduler, self._caller.account, self._queue.pieces
         refusal = self._uploads.backend.refusal()
-        if refusal is not None and not isinstance(refusal, Busy):  # If this server was suspended, the file may be old.
+        if isinstance(refusal, Busy):  # Uploads are throttled anyway.
+            refusal = NotApplied(refusal.reason) if refusal.reason is Reason.DISK_FULL else None
+        if refusal is not None:  # If this server was suspended, the file may be old.
             self.give_up(refusal)
         elif self._proposal is not None and self._can_propose:
             self._is_proposed = True

@@ -244,6 +244,11 @@ class Changes:
             raise Refused(UPLOAD_LOST)
         return self._state
 
+    def forget_content(self, last_version: int) -> None:
+        """Drop content from the history at once. Only servers propose this, so it needs no permission."""
+        state = self._state
+        state.history.trim(state.clock_us, min(last_version, state.version))
+
     @property
     def users(self) -> UserTable:
         """The users. Their table decides which of them may be changed with `rights`."""

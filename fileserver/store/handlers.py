@@ -31,6 +31,7 @@ from fileserver.model.commands import (
     Extend,
     Fetch,
     Flush,
+    ForgetContent,
     ImportFile,
     Increment,
     Prepend,
@@ -168,6 +169,8 @@ def handle(command: Command, changes: Changes) -> int | File:  # noqa: C901, PLR
             _checkpoint(command, changes.administer())
         case ReportDigest():
             _report_digest(command, changes.checkpoint)
+        case ForgetContent():
+            changes.forget_content(command.last_version)
         case _:
             assert_never(command)
     return 0

@@ -215,16 +215,20 @@ class History:
         row = self.rows[self._gone]
         return (row[3] if len(row) == WRITES_FIELDS else row[6]) + GRACE_US
 
-    def trim(self, clock_us: int) -> None:
-        """Drop what exceeds the limits, given the current time. To be called after every batch."""
+    def trim(self, clock_us: int, last_version: int = 0) -> None:
+        """Drop what exceeds the limits at this time, and all content up to a version. Call this after every batch."""
         if not self.limit_bytes:
             self.restart(self.next_version)  # A snapshot may have brought changes from before, or from another server.
             return
         rows, replaced = self.rows, self.replaced
-        while self.kept_bytes > self.limit_bytes or (
-            replaced is not None
-            and replaced.size_bytes > self.limit_bytes  # This saves a call for most batches.
-            and (self.next_trim_us() or clock_us + 1) <= clock_us
+        while (
+            self.kept_bytes > self.limit_bytes
+            or self.first_with_content <= last_version
+            or (
+                replaced is not None
+                and replaced.size_bytes > self.limit_bytes  # This saves a call for most batches.
+                and (self.next_trim_us() or clock_us + 1) <= clock_us
+            )
         ):
             row = rows[self._gone]
             if len(row) == WRITES_FIELDS:

@@ -5,6 +5,8 @@ is reserved for changes already under way. Every message to the other servers th
 leader refuses new changes as long as its own disk or those of a majority are full. A leader with a full disk hands over
 to a server with room. The server keeps looking for room, so it recovers by itself.
 
+Deletes are how clients make room. They are accepted as long as the leader and a majority have a reserve for elections.
+
 The same messages say whose memory is nearly full. Every server applies all changes, so a single one is enough to refuse
 those that need more memory.
 """
@@ -36,9 +38,13 @@ class Flag(enum.IntFlag):
     """The sender's memory is nearly full."""
     REFUSES_GROWTH = 8
     """The sender leads, and its memory or that of any other server is nearly full."""
+    ROOM_FOR_DELETES = 16
+    """The sender's disk is full, but its log has room for deletes. Release 0.2.0 never says so."""
+    TAKES_DELETES = 32
+    """The sender leads and refuses changes, except for deletes."""
 
 
-KNOWN_FLAGS = Flag.DISK_FULL | Flag.REFUSES_CHANGES | Flag.MEMORY_FULL | Flag.REFUSES_GROWTH
+KNOWN_FLAGS = ~Flag(0)
 """Later versions may send further flags, which are ignored."""
 
 
@@ -83,7 +89,7 @@ class DiskSpace:
     def hear(self, sender: int, flags: int) -> None:
         """Note the flags of a message from another server."""
         if flags != self._flags_of.get(sender):
-            self._flags_of[sender] = Flag(flags & KNOWN_FLAGS)
+            self._flags_of[sender] = Flag(flags & KNOWN_FLAGS.value)
             self._has_flags = any(self._flags_of.values())
 
     def disconnected(self, server: int) -> None:
@@ -96,9 +102,12 @@ class DiskSpace:
         if not (is_full or self.is_memory_full or self._has_flags):
             return 0
         leads = self._raft.is_leader
+        refuses_changes = leads and self.is_short()
         return (
             (is_full and Flag.DISK_FULL.value)
-            | (leads and self.is_short() and Flag.REFUSES_CHANGES.value)
+            | (is_full and self._storage.has_room_for_deletes and Flag.ROOM_FOR_DELETES.value)
+            | (refuses_changes and Flag.REFUSES_CHANGES.value)
+            | (refuses_changes and self.takes_deletes and Flag.TAKES_DELETES.value)
             | (self.is_memory_full and Flag.MEMORY_FULL.value)
             | (leads and self.refuses_growth and Flag.REFUSES_GROWTH.value)
         )
@@ -112,6 +121,19 @@ class DiskSpace:
         if leader == self._raft.server_id:
             return self.is_short()
         return leader is not None and Flag.REFUSES_CHANGES in self._flags_of.get(leader, Flag(0))
+
+    @property
+    def takes_deletes(self) -> bool:
+        """Whether changes that free space are exempt from `refuses_changes`."""
+        leader, configuration = self._raft.leader_id, self._raft.configuration
+        if leader != self._raft.server_id:
+            return leader is not None and Flag.TAKES_DELETES in self._flags_of.get(leader, Flag(0))
+        exhausted = {
+            server
+            for server, flags in self._flags_of.items()
+            if Flag.DISK_FULL in flags and Flag.ROOM_FOR_DELETES not in flags
+        }
+        return self._storage.has_room_for_deletes and configuration.is_quorum(configuration.electors - exhausted)
 
     @property
     def refuses_growth(self) -> bool:
@@ -129,8 +151,13 @@ class DiskSpace:
         return self._storage.disk_full
 
     @property
+    def is_using_reserve(self) -> bool:
+        """Whether the space that is left belongs to the log, so that no attachments may be written."""
+        return self._storage.is_using_reserve
+
+    @property
     def is_stuck(self) -> bool:
-        """Whether this server's disk has no room even for those."""
+        """Whether this server's disk has no room even for changes already under way."""
         return self._storage.is_stuck
 
     @property

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import subprocess
 from collections.abc import AsyncIterator, Callable, Iterator
 from pathlib import Path
@@ -12,6 +13,7 @@ import pytest
 from tests.stage4_cluster.harness import ROOT, Cluster
 
 MakeCluster = Callable[..., Cluster]
+Mount = Callable[[Path, int], None]
 Figure = Callable[[str], None]
 _FIGURE = "figure"
 PREVIOUS = "1932826"
@@ -89,3 +91,27 @@ def previous(tmp_path_factory: pytest.TempPathFactory) -> Path:
     folder = tmp_path_factory.mktemp("previous")
     subprocess.run(["tar", "-x", "-C", folder], input=archive.stdout, check=True, timeout=60)
     return folder
+
+
+@pytest.fixture
+def mount() -> Iterator[Mount]:
+    """Mount a small file system in memory, or resize one that was mounted this way.
+
+    Request this before make_cluster, so that the servers end before their file systems are unmounted.
+    """
+    mounted: list[Path] = []
+
+    def run(place: Path, size_bytes: int) -> None:
+        options = f"size={size_bytes}" + (",remount" if place in mounted else "")
+        command = ["mount", "-t", "tmpfs", "-o", options, "quintet-test", str(place)]
+        done = subprocess.run(command, capture_output=True, text=True, check=False)
+        if done.returncode != 0:
+            pytest.skip(f"needs to mount file systems: {done.stderr.strip()}")
+        if place not in mounted:
+            mounted.append(place)
+
+    if os.geteuid() != 0:
+        pytest.skip("needs to mount file systems, which takes root")
+    yield run
+    for place in mounted:
+        subprocess.run(["umount", "--lazy", str(place)], check=True)

@@ -4,11 +4,8 @@ from __future__ import annotations
 
 import hashlib
 import json
-import os
 import shutil
-import subprocess
 import sysconfig
-from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import pytest
@@ -16,7 +13,7 @@ import trio
 
 from fileserver.lab.torture.preload import Controls, build_library
 from tests.stage4_cluster import ports
-from tests.stage4_cluster.conftest import Figure, MakeCluster
+from tests.stage4_cluster.conftest import Figure, MakeCluster, Mount
 from tests.stage4_cluster.harness import (
     QUICK_ELECTIONS,
     RARE_ELECTIONS,
@@ -276,32 +273,6 @@ async def test_a_server_with_a_damaged_snapshot_starts_from_the_previous_one(mak
 
 
 # ----------------------------------------------------------------------------------------- full disk
-
-Mount = Callable[[Path, int], None]
-
-
-@pytest.fixture
-def mount() -> Iterator[Mount]:
-    """Mount a small file system in memory, or resize one that was mounted this way.
-
-    Request this before make_cluster, so that the servers end before their file systems are unmounted.
-    """
-    mounted: list[Path] = []
-
-    def run(place: Path, size_bytes: int) -> None:
-        options = f"size={size_bytes}" + (",remount" if place in mounted else "")
-        command = ["mount", "-t", "tmpfs", "-o", options, "quintet-test", str(place)]
-        done = subprocess.run(command, capture_output=True, text=True, check=False)
-        if done.returncode != 0:
-            pytest.skip(f"needs to mount file systems: {done.stderr.strip()}")
-        if place not in mounted:
-            mounted.append(place)
-
-    if os.geteuid() != 0:
-        pytest.skip("needs to mount file systems, which takes root")
-    yield run
-    for place in mounted:
-        subprocess.run(["umount", "--lazy", str(place)], check=True)
 
 
 @pytest.mark.parametrize("full", ["a majority", "all"])

@@ -19,7 +19,16 @@ from fileserver.client.core.failures import (
     OutOfSpaceError,
 )
 from fileserver.client.core.identities import Identities
-from fileserver.client.core.messages import ERRORS, Reply, encode, error_in, exception_for, expect, needs_memory
+from fileserver.client.core.messages import (
+    ERRORS,
+    Reply,
+    encode,
+    error_in,
+    exception_for,
+    expect,
+    needs_disk,
+    needs_memory,
+)
 from fileserver.client.core.stream import Stream
 from fileserver.client.errors import (
     BadRequestError,
@@ -122,7 +131,7 @@ class Connection:
 
     def lack_of_space(self, call: Call) -> OutOfSpaceError | None:
         """Return why the server would refuse a change, as far as the last `check` has shown."""
-        if call.is_change and self.status.get("read_only"):
+        if self.status.get("read_only") and needs_disk(call.request):
             return OutOfSpaceError(f"{self.server}: not applied: disks are full; make room, and try again")
         if self.status.get("memory_full") and needs_memory(call.request):
             return OutOfSpaceError(f"{self.server}: not applied: memory is nearly full: delete files, or add memory")

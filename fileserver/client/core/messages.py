@@ -45,6 +45,12 @@ def needs_memory(request: Request) -> bool:
     return any(DECLARATIONS[type(each)].needs_memory for each in commands)
 
 
+def needs_disk(request: Request) -> bool:
+    """Return whether a server refuses it when disks are full."""
+    commands = request.commands if type(request) is Proposal and is_change(request) else ()
+    return any(DECLARATIONS[type(each)].needs_disk for each in commands)
+
+
 def is_long(request: Request) -> bool:
     """Return whether it can take the servers seconds, and would be expensive to repeat."""
     if type(request) is not Proposal:

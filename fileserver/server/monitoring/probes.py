@@ -30,7 +30,7 @@ Metrics = Callable[[], str]
 
 PATHS: Final = ("/health", "/livez", "/readyz", "/status", "/metrics")
 RETRY_SECONDS: Final = 2
-READ_ONLY = "read-only: disks are full; changes are refused until there is space"
+READ_ONLY = "read-only: disks are full; changes other than deletes are refused until there is space"
 MEMORY_FULL = "memory is nearly full; files can only be read and deleted until there is more"
 NOT_HTTP = "this port speaks HTTP; the line protocol is on the client port, 100 lower unless configured otherwise"
 METRICS_TYPE: Final = "text/plain; version=0.0.4; charset=utf-8"

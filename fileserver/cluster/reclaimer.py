@@ -1,0 +1,89 @@
+"""Frees the space of deleted files while disks are full.
+
+The history, the log and the snapshots keep deleted content until later changes push it out, and a cluster with full
+disks makes none. So after a delete, the history forgets its content, and the log is shortened.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+import attrs
+
+from fileserver.model.commands import DECLARATIONS, ForgetContent, Proposal
+from fileserver.model.events import EventKind
+from fileserver.store.formats.batches import encode_batch
+from fileserver.store.history import GRACE_US
+from fileserver.store.store import Store
+from raftnode.node.node import Node
+from raftnode.runtime import Runtime, Say
+from raftnode.sessions.submissions import Submission
+
+LOOK_US: Final = 250_000
+FORGOTTEN_AT_ONCE: Final = 10_000
+"""How many changes one command forgets, which takes about 10 ms."""
+SNAPSHOTS: Final = 2
+"""The log reaches back to the snapshot before the newest, so it takes two to shorten it."""
+SNAPSHOT_US_MAX: Final = 10_000_000
+"""How long to wait for a snapshot, for which there may be no room."""
+
+
+@attrs.frozen
+class Reclaimer:
+    """Runs on every server, and acts on those whose disks keep the cluster from accepting changes."""
+
+    _store: Store
+    _node: Node
+    _runtime: Runtime
+    _say: Say
+
+    async def run(self) -> None:
+        """Free space whenever that is necessary, until cancelled."""
+        reclaimed_version = 0
+        while True:
+            await self._runtime.sleep(LOOK_US)
+            version = self._store.version
+            if version != reclaimed_version and self._is_needed and self._may_have_deleted(version):
+                await self._runtime.sleep(GRACE_US)  # Watchers get the changes meanwhile.
+                if self._is_needed:
+                    await self._reclaim(version)
+                    reclaimed_version = version
+
+    @property
+    def _is_needed(self) -> bool:
+        is_supported = self._store.cluster_version >= DECLARATIONS[ForgetContent].since
+        return is_supported and self._node.disk_space.is_full and self._node.refuses_changes
+
+    def _may_have_deleted(self, version: int) -> bool:
+        """Return whether a change has removed a file, or isn't in the history."""
+        history = self._store.history
+        changes = history.changes(version, version + 1) if version >= history.first_version else ()
+        return all(change.kind in (EventKind.DELETE, EventKind.EXPIRE) for change in changes)
+
+    async def _reclaim(self, version: int) -> None:
+        self._say("dropping deleted content from the history", why="the disk is full", version=version)
+        history = self._store.history
+        for step in range(history.first_with_content + FORGOTTEN_AT_ONCE, version, FORGOTTEN_AT_ONCE):
+            await self._forget(step)
+        for _ in range(SNAPSHOTS):
+            await self._forget(version)  # The second time, this only gives the next snapshot an index of its own.
+            if not await self._make_snapshot(version):
+                return
+
+    async def _forget(self, last_version: int) -> None:
+        is_applied = self._runtime.signal()
+        batch = encode_batch([Proposal((ForgetContent(last_version),))], self._store.cluster_version)
+        self._node.submit(Submission(batch, lambda _results: is_applied.set()))
+        await is_applied.wait()
+
+    async def _make_snapshot(self, version: int) -> bool:
+        """Return whether a snapshot was made in time. Stop waiting if there are changes after ``version``."""
+        raft, index = self._node.raft, self._node.replica.applied_index
+        self._node.request_snapshot()
+        for _ in range(SNAPSHOT_US_MAX // LOOK_US):
+            await self._runtime.sleep(LOOK_US)
+            if raft.snapshot is not None and raft.snapshot.last_included_index >= index:
+                return True
+            if self._store.version != version:
+                break
+        return False
