@@ -28,6 +28,7 @@ from fileserver.cluster.status import status_of, usage_of
 from fileserver.cluster.suspension import Suspension
 from fileserver.cluster.unavailability import redirect_to_leader, timeout_cause, unavailability, upgrade_needed
 from fileserver.config import ClusterConfig, ConfigError
+from fileserver.model.blobs import Extent
 from fileserver.model.commands import Result, name_in
 from fileserver.model.errors import Busy, Error, Invalid, NotApplied, OutcomeUnknown, Reason, WrongVersion, invalid
 from fileserver.model.queries import ChangeMembers, Compare, MoveLeader
@@ -94,7 +95,7 @@ class ClusterBackend:
         self._date_us: Final = date_us
         self.store: Final = store
         self.blobs: Final = blobs
-        self.load: Final = blobs.load
+        self._load: Final = blobs.load
         self.answer_times: Final = AnswerTimes()
         self.memory: Final = MemoryWatch()
         self.disk: Final = DiskUsage()
@@ -226,6 +227,15 @@ class ClusterBackend:
     def submit_bulk(self, batch: ChangeBatch) -> None:
         """Submit a step of an upload in the session's bulk lane."""
         self._node.submit(self._submission(batch, Lane.BULK, self._now_us()))
+
+    def load(self, extent: Extent, done: Callable[[list[bytes] | None], None]) -> None:
+        """Get content from the blobs. It arrives between turns, so ask for one that sends it."""
+
+        def send_soon(pieces: list[bytes] | None) -> None:
+            done(pieces)
+            self._node.wake()
+
+        self._load(extent, send_soon)
 
     def synchronize(self, batch: QueryBatch) -> None:
         """Complete a batch of queries as soon as the store is recent enough."""
