@@ -225,3 +225,26 @@ tests:
           - exp_labels: {severity: warning, job: quintet, instance: a}
             exp_annotations:
               summary: A certificate of a expires in 10d 0h 0m 0s.
+
+  - name: damage is repaired on one server, and lasts on another
+    interval: 15s
+    input_series:
+      - series: quintet_content_damaged_files{job="quintet", instance="a"}
+        values: 0 1 0x60
+      - series: quintet_content_damage_total{job="quintet", instance="a"}
+        values: 0 1x60
+      - series: quintet_content_damaged_files{job="quintet", instance="b"}
+        values: 2x60
+    alert_rule_test:
+      - eval_time: 10m
+        alertname: QuintetContentDamaged
+        exp_alerts:
+          - exp_labels: {severity: critical, job: quintet, instance: b}
+            exp_annotations:
+              summary: b has 2 damaged files that no other server has replaced.
+      - eval_time: 10m
+        alertname: QuintetDiskDamagesContent
+        exp_alerts:
+          - exp_labels: {severity: warning, job: quintet, instance: a}
+            exp_annotations:
+              summary: a has found damaged or missing files within the last hour.

@@ -77,6 +77,20 @@ groups:
         annotations:
           summary: "The disk of {{ $labels.instance }} has only {{ $value | humanize1024 }}B left."
 
+      - alert: QuintetContentDamaged
+        # Damage is normally repaired within seconds.
+        expr: quintet_content_damaged_files > 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} has {{ $value }} damaged files that no other server has replaced."
+
+      - alert: QuintetDiskDamagesContent
+        expr: increase(quintet_content_damage_total[1h]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has found damaged or missing files within the last hour."
+
       - alert: QuintetCertificateExpires
         expr: min by (job, instance) (quintet_certificate_expiry_timestamp_seconds) - time() < 14 * 86400
         labels: {severity: warning}

@@ -18,6 +18,7 @@ from fileserver.blobs.exchange import BlobExchange
 from fileserver.blobs.fetcher import FETCHERS, BlobFetcher
 from fileserver.blobs.messages import BlobMessage, Kind
 from fileserver.blobs.options import BlobOptions
+from fileserver.blobs.progress import FetchProgress
 from fileserver.blobs.reader import READERS, BlobReader, ReadCallback
 from fileserver.blobs.scrubber import Scrubber
 from fileserver.blobs.writer import BlobWriter
@@ -43,6 +44,8 @@ class BlobStore:
         self.repair_count = 0
         self.cache_bytes_max = options.memory_bytes
         """A further limit for the cache, which is lowered while the machine is short of memory."""
+        self.progress: FetchProgress | None = None
+        """Set while the blobs of a received snapshot are fetched."""
         self._gone: Final[set[BlobId]] = set()
         """Blobs that this server lacks, and that others have freed already."""
         self._directory: Final = directory
@@ -137,6 +140,8 @@ class BlobStore:
         self._has_damage.notify_all()
 
     def _fetched(self, blob_id: BlobId, outcome: Kind) -> None:
+        if self.progress is not None and outcome is not Kind.UNKNOWN:
+            self.progress.note_done(blob_id)
         blob = self._table.get(blob_id)
         if blob is None:
             return
@@ -182,8 +187,12 @@ class BlobStore:
         """
         missing = [blob.id for blob in restore.blobs if not self.writer.has(blob.id)]
         if missing:
-            self._say("fetching content", files=len(missing), bytes=sum(blob_id.size for blob_id in missing))
-        return await self._fetcher.fetch_all(missing)
+            total_bytes = sum(blob.id.size for blob in restore.blobs)
+            self.progress = FetchProgress(missing, total_bytes, self._runtime.now_us, self._say)
+        try:
+            return await self._fetcher.fetch_all(missing)
+        finally:
+            self.progress = None
 
     def receive(self, sender: int, message: ApplicationMessage) -> None:
         """Handle a message from another server's blob store."""

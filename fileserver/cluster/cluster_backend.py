@@ -361,7 +361,7 @@ class ClusterBackend:
     def status(self) -> Mapping[str, object]:
         """Return the server's status."""
         usage = usage_of(self.answer_times, self._status_times, self.disk, self.memory)
-        status = status_of(self._config, self._node, self.store, self.clock_us(), self.memory, usage)
+        status = status_of(self._config, self._node, self.store, self.blobs, self.clock_us(), self.memory, usage)
         return {**status, "checkpoint": self.comparison.status()}
 
     # Timeouts

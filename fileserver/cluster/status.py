@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Mapping
 
 from fileserver import __version__
+from fileserver.blobs.blob_store import BlobStore
 from fileserver.build import build_id
 from fileserver.cluster.disk_usage import DiskUsage
 from fileserver.cluster.members import status_of_members
@@ -24,13 +26,14 @@ def status_of(
     config: ClusterConfig,
     node: Node,
     store: Store,
+    blobs: BlobStore,
     clock_us: int,
     memory: MemoryWatch,
     usage: Mapping[str, object],
 ) -> Mapping[str, object]:
     """Return the values, ready for JSON. ``clock_us`` is the cluster clock as this server extrapolates it."""
     raft = node.raft
-    failure = _failure(node, store)
+    failure = _failure(node, store, blobs)
     return {
         "id": raft.server_id,
         "cluster": config.cluster,
@@ -55,6 +58,7 @@ def status_of(
         "users": len(store.users.by_name),
         "save_us": round(node.average_save_us),
         **usage,
+        "content": _content_of(blobs),
         "members_index": raft.configuration_index,
         "servers": status_of_members(node, config),
     }
@@ -88,11 +92,25 @@ def usage_of(
     }
 
 
-def _failure(node: Node, store: Store) -> Explained | None:
+def _content_of(blobs: BlobStore) -> Mapping[str, int]:
+    """Return where this server has its large content, and what it lacks."""
+    return {
+        "disk_bytes": blobs.writer.saved_bytes,
+        "cached_bytes": blobs.cache.size_bytes,
+        "unsaved_bytes": blobs.writer.unsaved_bytes,
+        "missing_bytes": 0 if blobs.progress is None else blobs.progress.missing_bytes,
+        "damaged_files": len(blobs.damaged),
+    }
+
+
+def _failure(node: Node, store: Store, blobs: BlobStore) -> Explained | None:
     """Return what keeps this server from serving, if it knows of anything."""
     if node.disk_space.is_left_behind:
         return NotApplied(Reason.LEFT_BEHIND)
     if node.catching_up.look():
+        if (progress := blobs.progress) is not None:
+            fetched_bytes = progress.total_bytes - progress.missing_bytes
+            return NotApplied(Reason.FETCHING, (fetched_bytes >> 20, math.ceil(progress.total_bytes / (1 << 20))))
         return NotApplied(Reason.CATCHING_UP)
     obstacle = election_obstacle(node) if node.raft.leader_id is None else None
     return obstacle or (None if store.unfinished_import is None else IMPORTING)

@@ -74,6 +74,7 @@ class Reason(Enum):
     NO_MAJORITY = "the leader can't reach a majority in time"
     CATCHING_UP = "this server is still catching up with the log"
     CATCHING_UP_FOR = "this server is still catching up with the log, for about {} s more: ask another one"
+    FETCHING = "this server is still catching up with the log: it has {} of {} MiB of content"
     LEFT_BEHIND = "this server's disk is full, and the others have gone on without it: ask one of them"
     SUSPENDED = "this server was suspended, and the request may be old: send it again"
     EARLIER_TIMEOUT = "an earlier request on this connection was not answered in time"

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import time
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
 from typing import Any, Final, TypeAlias
 
 import click
@@ -15,7 +16,15 @@ from fileserver.cli.fs_commands.connection import administrator, connected, tls_
 from fileserver.cli.fs_commands.delegation import client_with, valid_everywhere
 from fileserver.cli.fs_commands.errors import EXIT_STATUS
 from fileserver.cli.fs_commands.json_output import JSON, print_json
-from fileserver.client import BadRequestError, Client, DeniedError, NotAppliedError, OutcomeUnknownError, VersionError
+from fileserver.client import (
+    BadRequestError,
+    Client,
+    ClientError,
+    DeniedError,
+    NotAppliedError,
+    OutcomeUnknownError,
+    VersionError,
+)
 from fileserver.config import Address, ConfigError, ServerConfig, parse_servers, server_at
 from fileserver.local_cluster.registry import SERVICE_DIRECTORY
 from fileserver.server.programs import as_typed
@@ -209,7 +218,7 @@ def _change(context: click.Context, edit: Edit) -> None:
         # The server that was asked may be leaving. The status of the others needs no token.
         staying = [server.client for server_id, server in voters.items() if server_id in servers]
         with client_with(context, None, *staying) as observer:
-            _wait(observer, {*voters, *learners}, context.obj["timeout"])
+            _wait(context, observer, {*voters, *learners})
 
 
 _NOT_CHANGED: Final = EXIT_STATUS[NotAppliedError]
@@ -220,8 +229,20 @@ def _config_of(server: Mapping[str, Any]) -> ServerConfig:
     return parse_servers("servers", [{key: server[key] for key in keys if server.get(key) is not None}])[0]
 
 
-def _wait(client: Client, members_wanted: set[int], timeout_seconds: float) -> None:
-    """Wait until the change is complete. New servers that don't run yet are left to the user."""
+def _missing_bytes(context: click.Context, server: Mapping[str, Any]) -> int:
+    """Return how much content a server has yet to fetch; 0 if it doesn't say."""
+    address = Address.parse(server["client"])
+    with (
+        suppress(ClientError),
+        Client([address], timeout_seconds=1.0, tls=tls_for(context, context.obj["servers"])) as client,
+    ):
+        return int(client.status().get("content", {}).get("missing_bytes", 0))
+    return 0
+
+
+def _wait(context: click.Context, client: Client, members_wanted: set[int]) -> None:
+    """Wait until the change is complete, or has stopped making progress. Servers that don't run are left to the user."""
+    timeout_seconds, missing_bytes = context.obj["timeout"], 0
     deadline = time.monotonic() + timeout_seconds
     while True:
         servers = servers_of(client.status())
@@ -232,6 +253,14 @@ def _wait(client: Client, members_wanted: set[int], timeout_seconds: float) -> N
         if silent:
             break
         if time.monotonic() > deadline:
+            earlier_bytes, missing_bytes = (
+                missing_bytes,
+                sum(_missing_bytes(context, servers[each]) for each in joining),
+            )
+            if missing_bytes != earlier_bytes:
+                click.echo(f"catching up: {missing_bytes >> 20} MiB of content are left to fetch", err=True)
+                deadline = time.monotonic() + timeout_seconds
+                continue
             fail(
                 f"the change goes on, but isn't complete after {timeout_seconds:g} s: see {as_typed('bin/fs members')}",
                 EXIT_STATUS[OutcomeUnknownError],

@@ -6,8 +6,9 @@ why. Servers are shown by the address that the user has given, if any.
 
 from __future__ import annotations
 
+import math
 import time
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from typing import TYPE_CHECKING, Any
@@ -33,6 +34,7 @@ _KEYS = {"commit": "commit_index", "applied": "applied_index"}
 """The keys in the status that differ from the column's name."""
 _TEXT_COLUMNS = frozenset({"server", "role"})
 _GAP = "  "
+_MIB = 1 << 20
 _LOOKUP_SECONDS = 1.0
 _lookups = Lookups()
 
@@ -146,7 +148,18 @@ def table(rows: Iterable[Row], width: float) -> list[Text]:
     texts = [Text(header, "bold")]
     for row, line in zip(rows, lines, strict=True):
         texts.append(Text(line) if row.answers else Text(f"{line}{_GAP}{visible(str(row.status))}", "red"))
-    return texts
+    return texts + [Text(visible(note), "yellow") for row in rows for note in _notes(row)]
+
+
+def _notes(row: Row) -> Iterator[str]:
+    """Yield what a server lacks of the large content."""
+    if isinstance(row.status, str):
+        return
+    server, content = row.status.get("id"), row.status.get("content", {})
+    if missing_bytes := content.get("missing_bytes"):
+        yield f"server {server} is catching up: it has {math.ceil(missing_bytes / _MIB)} MiB of content left to fetch"
+    if damaged := content.get("damaged_files"):
+        yield f"server {server} has damaged content that no other server has replaced yet (files: {damaged})"
 
 
 def _cells(row: Row) -> dict[str, str]:

@@ -66,6 +66,14 @@ SERVER_HELP: Final = {
     "alive": "1 if the server has answered the leader within an election timeout. Only the leader knows.",
 }
 """The same for the numbers that a status has for each server of the cluster."""
+CONTENT_HELP: Final = {
+    "disk_bytes": "Large content on this server's disk.",
+    "cached_bytes": "The part of the large content on disk that is in memory, too.",
+    "unsaved_bytes": "Large content that waits in memory to be written to a file of its own.",
+    "missing_bytes": "Large content that this server has yet to fetch in order to catch up.",
+    "damaged_files": "Files of large content that are damaged or missing, and haven't been repaired yet.",
+}
+"""The same for the numbers in the status's ``content``."""
 FAILURES_HELP: Final = "Requests that got no result, by what is known about them."
 
 
@@ -97,7 +105,7 @@ class Metrics(Collector):
 
     def collect(self) -> Iterator[Metric]:
         """See `Collector`."""
-        status = self._backend.status()
+        status: Mapping[str, Any] = self._backend.status()
         yield from status_metrics(status)
         yield from server_metrics(status)
         yield from self._raft_metrics()
@@ -105,6 +113,7 @@ class Metrics(Collector):
         yield from self._client_metrics()
         yield from self._certificate_metrics()
         yield from self._space_metrics()
+        yield from self._content_metrics(status["content"])
         yield from self._process.collect()
 
     def _raft_metrics(self) -> Iterator[Metric]:
@@ -163,6 +172,19 @@ class Metrics(Collector):
         ):
             if size_bytes is not None:
                 yield _gauge(name, what, size_bytes)
+
+    def _content_metrics(self, content: Mapping[str, int]) -> Iterator[Metric]:
+        blobs = self._backend.blobs
+        for key, value in content.items():
+            yield _gauge(f"quintet_content_{key}", CONTENT_HELP[key], value)
+        for name, what, count in (
+            ("damage", "Files of large content that were found damaged or missing.", blobs.damage_count),
+            ("repairs", "Damaged or missing files of large content that were replaced.", blobs.repair_count),
+            ("read_bytes", "Large content that was read from disk, also to check it.", blobs.reader.read_bytes),
+            ("fetched_bytes", "Large content that was fetched from other servers.", blobs.exchange.fetched_bytes),
+            ("scrubs", "Completed checks of all large content on disk.", blobs.scrubber.passes),
+        ):
+            yield CounterMetricFamily(f"quintet_content_{name}", what, count)
 
 
 def status_metrics(status: Mapping[str, Any]) -> Iterator[Metric]:
