@@ -7,6 +7,7 @@ Whichever limit leaves the least counts:
 * the process's own limits, which ``ulimit`` and systemd's ``LimitAS=`` and ``LimitDATA=`` set.
 
 All of them can change at any time. Cached files count as free, because the kernel drops them when it needs memory.
+So do the holes in the heap for the process's own limits, which are on address space that stays reserved.
 
 Source: proc(5), getrlimit(2), cgroups(7), Linux's Documentation/admin-guide/cgroup-v2.rst, cgroup-v1/memory.rst and
 mm/overcommit-accounting.rst.
@@ -23,6 +24,8 @@ from pathlib import Path
 from typing import Final
 
 import attrs
+
+from fileserver.cluster import heap
 
 _CACHED: Final = ("active_file", "inactive_file")
 """The names of cached files in memory.stat. Version 1 also has sums for nested groups, prefixed with "total_"."""
@@ -90,7 +93,7 @@ class FreeMemory:
             limit_bytes, _ = resource.getrlimit(kind)
             if limit_bytes != resource.RLIM_INFINITY:
                 pages = (self._root / "proc/self/statm").read_text(encoding="ascii").split()
-                yield _left(limit_bytes, int(pages[position]) * resource.getpagesize())
+                yield _left(limit_bytes, int(pages[position]) * resource.getpagesize() - heap.reusable_bytes())
 
 
 def usable_bytes() -> int:

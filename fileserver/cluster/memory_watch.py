@@ -1,8 +1,11 @@
-"""Refuse changes that need memory before it runs out.
+"""Shrink the cache when memory gets short, and refuse changes that need memory before it runs out.
 
-All files are in memory, and every server has the same ones. A server that the kernel kills would need as much memory to
-start again, and its clients would go on filling the next server. So while any server has little memory left, clients of
-the cluster can only read, delete and touch files.
+The cache of large content takes only what leaves twice the reserve free. Other servers on the machine see the same free
+memory, so it grows by a part of that at a time.
+
+Names and small files are always in memory, and every server has the same ones. A server that the kernel kills would
+need as much memory to start again, and its clients would go on filling the next server. So while any server has little
+memory left, clients of the cluster can only read, delete and touch files.
 
 Memory of deleted files mostly stays with the process, which uses it again. So changes are accepted, however little the
 machine has left, while the files take clearly less than they once did.
@@ -17,7 +20,10 @@ from typing import Final
 import attrs
 import trio
 
+from fileserver.blobs.blob_store import BlobStore
+from fileserver.cluster import heap
 from fileserver.cluster.free_memory import FreeMemory, Memory
+from fileserver.model.contents import PART_BYTES
 from fileserver.model.errors import NotApplied, Reason
 from fileserver.store.store import Store
 
@@ -30,6 +36,13 @@ FILE_BYTES: Final = 500
 """The approximate overhead of a file."""
 REUSABLE_FRACTION: Final = 15 / 16
 """The part of the most memory that files have taken which can surely be used again."""
+RESERVES_LEFT_BY_CACHE: Final = 2
+CACHE_GROWTH_FRACTION: Final = 8
+"""The cache may take an eighth of the spare memory between two checks."""
+CACHE_SHRINK_BYTES_MAX: Final = 256 << 20
+"""How much it gives up at once. The server does nothing else meanwhile."""
+RETURNED_BYTES_MIN: Final = 64 << 20
+"""Unless memory is short, the cache has to shrink by this much before the memory goes back to the system."""
 CHECK_SECONDS_MIN: Final = 0.1
 CHECK_SECONDS_MAX: Final = 1.0
 SECONDS_PER_RESERVE: Final = 0.05
@@ -50,8 +63,10 @@ class MemoryWatch:
     """How much has to stay free."""
     _most_bytes: int = attrs.field(default=0, init=False)
     """The most memory that the files have taken."""
+    _most_cached_bytes: int = attrs.field(default=0, init=False)
+    """The largest size of the cache since memory was last returned to the system."""
 
-    async def watch(self, store: Store) -> None:
+    async def watch(self, store: Store, blobs: BlobStore) -> None:
         """Check the memory regularly until cancelled. Return if this system doesn't provide the numbers."""
         try:
             free = FreeMemory()
@@ -62,23 +77,59 @@ class MemoryWatch:
         while True:
             # Reading fails while too many files are open, for example.
             with suppress(OSError):
-                entries = store.files + store.multipart.entries
-                reserves = self.update(free.read(), store.bytes + store.multipart.content_bytes + entries * FILE_BYTES)
+                memory = free.read()
+                reserves = self.update(memory, resident_bytes(store), blobs.cache.size_bytes)
+                self._resize_cache(blobs, memory)
             await trio.sleep(min(max(SECONDS_PER_RESERVE * reserves, CHECK_SECONDS_MIN), CHECK_SECONDS_MAX))
 
-    def update(self, memory: Memory, files_bytes: int) -> float:
+    def _resize_cache(self, blobs: BlobStore, memory: Memory) -> None:
+        """Adapt the cache to the free memory, and to what small files have left of its budget."""
+        cache = blobs.cache
+        self._most_cached_bytes = max(self._most_cached_bytes, cache.size_bytes)
+        blobs.cache_bytes_max = cache_bytes_max(memory, cache.size_bytes)
+        is_short = blobs.cache_bytes_max < cache.size_bytes
+        cache.trim()
+        if is_short or self._most_cached_bytes - cache.size_bytes >= RETURNED_BYTES_MIN:
+            self._most_cached_bytes = cache.size_bytes
+            heap.return_to_system()
+
+    def update(self, memory: Memory, files_bytes: int, cached_bytes: int = 0) -> float:
         """Decide whether to refuse changes, and return how many times the reserve is free.
 
         Args:
             memory: what the system has.
-            files_bytes: what all files take.
+            files_bytes: what files take that have to stay in memory.
+            cached_bytes: what the cache takes, which it can give up.
         """
-        reserve_bytes = max(memory.total_bytes // RESERVE_FRACTION, RESERVE_BYTES_MIN)
-        reserve_bytes = min(reserve_bytes, RESERVE_BYTES_MAX, memory.total_bytes // 2)
+        reserve_bytes = _reserve_bytes(memory)
         self.free_bytes, self.reserve_bytes = memory.free_bytes, reserve_bytes
         self._most_bytes = max(self._most_bytes, files_bytes)
-        is_full = memory.free_bytes < reserve_bytes and files_bytes > REUSABLE_FRACTION * self._most_bytes
+        is_short = memory.free_bytes + cached_bytes < reserve_bytes
+        is_full = is_short and files_bytes >= REUSABLE_FRACTION * self._most_bytes
         if is_full != (self.refusal is not None):
             _log.warning("memory is short" if is_full else "there is memory again", extra={"free": memory.free_bytes})
             self.refusal = NotApplied(Reason.MEMORY_FULL) if is_full else None
         return memory.free_bytes / reserve_bytes
+
+
+def _reserve_bytes(memory: Memory) -> int:
+    reserve_bytes = max(memory.total_bytes // RESERVE_FRACTION, RESERVE_BYTES_MIN)
+    return min(reserve_bytes, RESERVE_BYTES_MAX, memory.total_bytes // 2)
+
+
+def cache_bytes_max(memory: Memory, cached_bytes: int) -> int:
+    """Return how large a cache of this size may be until the next check."""
+    spare_bytes = memory.free_bytes - RESERVES_LEFT_BY_CACHE * _reserve_bytes(memory)
+    if spare_bytes >= 0:
+        return cached_bytes + spare_bytes // CACHE_GROWTH_FRACTION
+    return max(cached_bytes - min(-spare_bytes, CACHE_SHRINK_BYTES_MAX), 0)
+
+
+def resident_bytes(store: Store) -> int:
+    """Estimate the memory that files and multipart uploads take, apart from their blobs."""
+    multipart = store.multipart
+    overhead_bytes = (store.files + multipart.entries) * FILE_BYTES
+    if not store.sealer.next_number:  # The cluster version has no blobs.
+        return overhead_bytes + store.bytes
+    small_parts_bytes = min(multipart.content_bytes, multipart.entries * PART_BYTES)
+    return overhead_bytes + store.bytes - store.table.large_bytes + small_parts_bytes

@@ -178,7 +178,7 @@ async def _serve(
                 nursery.start_soon(watch_members, directory, config, node, transport, stop_requested)
                 nursery.start_soon(stop_if_different, directory, backend.comparison)
                 nursery.start_soon(stop_if_superseded, directory, transport, node, store)
-                nursery.start_soon(backend.memory.watch, store)
+                nursery.start_soon(backend.memory.watch, store, blobs)
                 nursery.start_soon(backend.disk.watch, directory)
                 for task in (
                     *blobs.tasks(),

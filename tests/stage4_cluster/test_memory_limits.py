@@ -3,14 +3,16 @@
 from __future__ import annotations
 
 import resource
+from pathlib import Path
 
 import pytest
 
 from tests.stage4_cluster.conftest import MakeCluster
-from tests.stage4_cluster.harness import QUICK_ELECTIONS, eventually
+from tests.stage4_cluster.harness import QUICK_ELECTIONS, eventually, noise
 from tests.stage4_cluster.line_client import change, connected
 
-LITTLE_BYTES = 60 << 20
+MIB = 1 << 20
+LITTLE_BYTES = 60 * MIB
 
 
 @pytest.mark.parametrize("limits_leader", [True, False])
@@ -46,3 +48,29 @@ async def test_a_server_with_little_memory_is_not_filled_through_others(
         await eventually("changes are refused again", is_refused)
         cluster.kill(limited)
         await eventually("changes are accepted without the limited server", is_accepted)
+
+
+async def test_the_cache_shrinks_and_grows_with_the_free_memory(make_cluster: MakeCluster) -> None:
+    cluster = make_cluster(1, snapshot_log_bytes=4 * MIB, **QUICK_ELECTIONS)
+    await cluster.start()
+    content = noise(1, 64 * MIB)
+    async with connected(cluster.port(1)) as client:
+
+        async def has_cached(size_bytes: int) -> bool:
+            return (await client.status())["content"]["cached_bytes"] == size_bytes
+
+        await client.write("large", content)
+        await eventually("the file is cached", lambda: has_cached(len(content)))
+        before_bytes = cluster.memory_bytes(1)
+        mapped_bytes = int(Path(f"/proc/{cluster.pid(1)}/statm").read_text().split()[0]) * resource.getpagesize()
+        resource.prlimit(cluster.pid(1), resource.RLIMIT_AS, (mapped_bytes + 700 * MIB, resource.RLIM_INFINITY))
+        await eventually("the cache is empty", lambda: has_cached(0))
+        assert cluster.memory_bytes(1) < before_bytes - len(content) // 2
+        await client.write("accepted", b"x")
+        resource.prlimit(cluster.pid(1), resource.RLIMIT_AS, (resource.RLIM_INFINITY,) * 2)
+
+        async def is_cached_again() -> bool:
+            assert (await client.read("large")).content == content
+            return await has_cached(len(content))
+
+        await eventually("the cache grows again", is_cached_again, poll=0.3)

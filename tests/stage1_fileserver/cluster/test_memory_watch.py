@@ -5,16 +5,22 @@ from __future__ import annotations
 import resource
 from functools import partial
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 import trio
 from trio.testing import MockClock
 
+from fileserver.blobs.cache import BlobCache
 from fileserver.cluster import memory_watch
 from fileserver.cluster.free_memory import FreeMemory, Memory
-from fileserver.cluster.memory_watch import MemoryWatch
+from fileserver.cluster.memory_watch import MemoryWatch, cache_bytes_max, resident_bytes
+from fileserver.model.commands import Proposal, Write
+from fileserver.model.contents import cut
 from fileserver.model.errors import NotApplied, Reason
 from fileserver.server.alone import serve_alone
+from fileserver.store.blob_table import BlobTable
+from fileserver.store.executor import execute
 from fileserver.store.store import Store
 from tests.stage1_fileserver.protocol_client import close_clients, connect
 
@@ -147,6 +153,37 @@ def test_memory_of_deleted_files_can_be_used_again() -> None:
     assert watch.refusal is None
 
 
+def test_the_cache_is_given_up_before_changes_are_refused() -> None:
+    watch = MemoryWatch()
+    watch.update(Memory(GIB // 2, 64 * GIB), 100 * MIB, cached_bytes=GIB)
+    assert watch.refusal is None
+    assert cache_bytes_max(Memory(GIB // 2, 64 * GIB), GIB) == 768 * MIB
+    assert cache_bytes_max(Memory(2 * GIB - MIB, 64 * GIB), GIB) == GIB - MIB
+    assert cache_bytes_max(Memory(GIB, 64 * GIB), MIB) == 0
+
+
+def test_the_caches_of_five_servers_share_a_machine() -> None:
+    cached_bytes = 0
+    for _ in range(20):
+        cached_bytes = cache_bytes_max(Memory(16 * GIB - 5 * cached_bytes, 16 * GIB), cached_bytes)
+        assert 5 * cached_bytes <= 14 * GIB
+    assert 5 * cached_bytes > 13 * GIB
+
+
+@pytest.mark.parametrize(("version", "large_bytes"), [(1, MIB), (2, 0)])
+def test_large_files_count_only_while_there_are_no_blobs(version: int, large_bytes: int) -> None:
+    store = Store()
+    store.upgrade(version)
+    for command in (Write(b"small", bytes(1000)), Write(b"large", cut(bytes(MIB)))):
+        execute(store, 1, Proposal((command,)))
+    assert resident_bytes(store) == 1000 + large_bytes + 2 * memory_watch.FILE_BYTES
+
+
+def empty_blobs() -> SimpleNamespace:
+    """Stand in for a `BlobStore`, which needs a node."""
+    return SimpleNamespace(cache=BlobCache(BlobTable(), lambda: 0))
+
+
 async def test_checks_are_more_frequent_when_there_is_less(
     autojump_clock: MockClock, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -165,14 +202,14 @@ async def test_checks_are_more_frequent_when_there_is_less(
     monkeypatch.setattr(memory_watch, "FreeMemory", Scripted)
     started_at = trio.current_time()
     with trio.move_on_after(2.05):
-        await MemoryWatch().watch(Store())
+        await MemoryWatch().watch(Store(), empty_blobs())
     assert times == [0, 0.4, 0.5, 0.6, 1, 2]
 
 
 async def test_a_system_without_the_numbers_is_not_watched(system: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     (system / "proc/meminfo").write_text("MemTotal: 5 kB\nMemFree: 1 kB\n")
     monkeypatch.setattr(memory_watch, "FreeMemory", partial(FreeMemory, system))
-    await MemoryWatch().watch(Store())
+    await MemoryWatch().watch(Store(), empty_blobs())
 
 
 async def test_clients_can_still_read_touch_and_delete(nursery: trio.Nursery, monkeypatch: pytest.MonkeyPatch) -> None:
