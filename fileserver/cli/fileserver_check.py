@@ -10,6 +10,7 @@ import click
 
 from fileserver.cli.common import explain, fail
 from fileserver.cli.server_directories import DIRECTORY, DIRECTORY_OPTION, directories_of
+from fileserver.cli.terminal import visible
 from fileserver.server.directory.check import Contents
 from fileserver.server.directory.check import check as check_directory
 from fileserver.server.programs import as_typed
@@ -20,6 +21,10 @@ WHAT_TO_DO: Final = (
     "A damaged server can't start from these files. If a majority of the other servers works, move its directory away "
     "and start it: it gets everything from them. Otherwise restore a backup, or see bin/fileserver recover --help."
 )
+CONTENT_ADVICE: Final = (
+    "Just start the server: it fetches these files from the others. If no running server has them, copy the files with "
+    "the same names from another server's content/. Otherwise write these paths again from a backup, or delete them."
+)
 
 
 @click.command()
@@ -29,8 +34,9 @@ WHAT_TO_DO: Final = (
 def check(context: click.Context, argument: Path | None, option: Path | None) -> None:
     """Check the files of a stopped server, and say what is damaged.
 
-    DIR is the server's directory, or one that has those of several servers. Nothing is changed. The last entry of each
-    server shows which one knows most: the one with the highest term, or else with the highest number.
+    DIR is the server's directory, or one that has those of several servers. Nothing is changed. All content is read,
+    which takes a while if there is much. The last entry of each server shows which one knows most: the one with the
+    highest term, or else with the highest number.
 
     Exit status: 0 if no file is damaged, 1 otherwise, and 2 if a server is running or DIR has no files of a server.
     """
@@ -48,7 +54,7 @@ def check(context: click.Context, argument: Path | None, option: Path | None) ->
             continue
         if contents is None:
             fail(f"{directory} has no files of a server")
-        is_damaged |= bool(contents.damaged_snapshots)
+        is_damaged |= bool(contents.damaged_snapshots or contents.damaged_content)
         _describe(directory, contents)
     if is_unusable:
         print(as_typed(WHAT_TO_DO))
@@ -58,7 +64,15 @@ def check(context: click.Context, argument: Path | None, option: Path | None) ->
 def _describe(directory: Path, contents: Contents) -> None:
     """Print what a server can start from."""
     state = "one snapshot is DAMAGED" if contents.damaged_snapshots else "intact"
-    print(f"{directory}: {state}; {contents}")
+    print(f"{directory}: {'content is DAMAGED' if contents.damaged_content else state}; {contents}")
+    for damage in contents.damaged_content:
+        print(f"  {damage.file}: {damage.why}")
+        for path in damage.paths:
+            print(f"    part of {visible(path)}")
+        if damage.is_in_log:
+            print("    The log still has this content: remove the damaged file, and the server writes it again.")
+    if not all(damage.is_in_log for damage in contents.damaged_content):
+        print(f"  {CONTENT_ADVICE}")
     for error in contents.damaged_snapshots:
         print(f"  {error}\n  The server doesn't need it, and replaces it: just start the server.")
     if contents.torn is not None:

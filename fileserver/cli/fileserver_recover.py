@@ -12,6 +12,7 @@ import click
 from fileserver.cli.common import PathOption, explain, fail
 from fileserver.cli.fileserver_check import EXIT_DAMAGED
 from fileserver.cli.server_directories import DIRECTORY, DIRECTORY_OPTION, directories_of, servers_in
+from fileserver.cli.terminal import visible
 from fileserver.client import Client, ClientError
 from fileserver.config import ConfigError, load_config
 from fileserver.local_cluster.registry import tls_of
@@ -20,7 +21,7 @@ from fileserver.server.directory.check import Contents
 from fileserver.server.directory.check import check as check_directory
 from fileserver.server.directory.members_file import Members, first_members
 from fileserver.server.programs import as_typed
-from raftnode.storage.errors import DirectoryInUse, StorageError, WrongDirectory
+from raftnode.storage.errors import DirectoryInUse, DiskFull, StorageError, WrongDirectory
 from raftnode.storage.filesystem import OsFileSystem
 
 ANSWER_SECONDS: Final = 3.0
@@ -70,6 +71,8 @@ def recover(
         fail(f"{error}: stop it first")
     except (ConfigError, WrongDirectory) as error:
         fail(str(error))
+    except DiskFull as error:
+        fail(f"{error}; make room on the disk, and run this again", EXIT_DAMAGED)
     except StorageError as error:
         fail(f"{error}; use another server's directory or a backup", EXIT_DAMAGED)
     except OSError as error:
@@ -111,5 +114,20 @@ def _ask(directory: Path, contents: Contents, members: Members, *, yes: bool) ->
         f"The old files of the other servers ({others or 'none'}) can't be used with the new cluster.",
         err=True,
     )
+    _report_lost_content(contents)
     if not yes:
         click.confirm("Make a new cluster?", abort=True, err=True)
+
+
+def _report_lost_content(contents: Contents) -> None:
+    lost = [damage for damage in contents.damaged_content if not damage.is_in_log]
+    for damage in lost:
+        click.echo(f"{damage.file}: {damage.why}", err=True)
+        for path in damage.paths:
+            click.echo(f"  {visible(path)} has lost content", err=True)
+    if lost:
+        click.echo(
+            "These paths can't be read until you write them again. To save them, copy the files with the same names "
+            "from another server's content/ before you start this one.",
+            err=True,
+        )

@@ -13,10 +13,12 @@ from typing import Final
 
 from fileserver.blobs.blob_store import BlobStore
 from fileserver.cluster.unavailability import upgrade_needed
+from fileserver.model.blobs import Extent
 from fileserver.model.commands import DECLARATIONS, Proposal, ReportDigest
 from fileserver.model.contents import pieces_of
 from fileserver.model.errors import Error, Invalid, Reason
 from fileserver.model.files import File
+from fileserver.model.names import path_of
 from fileserver.store.checkpoint import CheckpointState
 from fileserver.store.formats.batches import encode_batch
 from fileserver.store.store import Store
@@ -27,6 +29,8 @@ from raftnode.sessions.submissions import Submission
 SLICE_FILES: Final = 500
 SLICE_BYTES: Final = 4 << 20
 UNREADABLE_PAUSE_US: Final = 1_000_000
+UNREADABLE_ATTEMPTS: Final = 120
+"""After so many, the comparison ends without a digest. Its view keeps deleted content from being freed."""
 DIGEST_BYTES: Final = 16
 DIGESTS_SINCE: Final = DECLARATIONS[ReportDigest].since
 
@@ -40,6 +44,10 @@ class Comparison:
         """The name of the last checkpoint."""
         self.files = 0
         """How many files have been hashed."""
+        self.large_bytes = 0
+        """How much content of blobs has been hashed, which shows progress within a large file."""
+        self.unreadable: bytes | None = None
+        """The name of a file whose content neither the disk nor another server has supplied."""
         self.digest: str | None = None
         """The digest; None until all files are hashed, and the other servers can know it."""
         self.differs = runtime.signal()
@@ -70,7 +78,13 @@ class Comparison:
         """Return what the status says of the last checkpoint, if there was one since the start."""
         if not self.checkpoint:
             return None
-        return {"name": self.checkpoint.decode("utf-8", "replace"), "files": self.files, "digest": self.digest}
+        return {
+            "name": self.checkpoint.decode("utf-8", "replace"),
+            "files": self.files,
+            "large_bytes": self.large_bytes,
+            "unreadable": None if self.unreadable is None else path_of(self.unreadable).decode("utf-8", "replace"),
+            "digest": self.digest,
+        }
 
     def notice_checkpoint(self) -> None:
         """Wake `run` if the store has a new checkpoint. Call this after entries were applied."""
@@ -88,19 +102,18 @@ class Comparison:
 
     async def _hash(self, checkpoint: CheckpointState) -> None:
         self.checkpoint, self.digest, self.files = checkpoint.name, None, 0
+        self.large_bytes, self.unreadable = 0, None
         digest = blake2b(checkpoint.summary, digest_size=DIGEST_BYTES)
         while files := checkpoint.view.next_slice(SLICE_FILES, SLICE_BYTES):
             if not await self._add(digest, files, checkpoint):
+                checkpoint.view.close()
                 return
             self.files += len(files)
         if self._store.checkpoint is checkpoint:  # Otherwise a later one has ended the view.
             self._report(checkpoint, digest.hexdigest())
 
     async def _add(self, digest: blake2b, files: Sequence[tuple[bytes, File]], checkpoint: CheckpointState) -> bool:
-        """Hash files. Return False if a later checkpoint has ended that.
-
-        Damage on disk is no reason to differ from the others, so this waits until it is repaired.
-        """
+        """Hash files. Return False if one can't be read, or if there is a later checkpoint."""
         pieces: list[bytes] = []
         for name, file in files:
             pieces.append(b"%d %b %d %d " % (len(name), name, file.version, file.size))
@@ -111,14 +124,25 @@ class Comparison:
                 if isinstance(piece, bytes):
                     pieces.append(piece)
                     continue
-                while (loaded := await self._blobs.load_and_check(piece)) is None:
-                    await self._runtime.sleep(UNREADABLE_PAUSE_US)
-                    if self._store.checkpoint is not checkpoint:
-                        return False
+                if (loaded := await self._load(name, piece, checkpoint)) is None:
+                    return False
+                self.large_bytes += len(piece)
                 await self._runtime.run_blocking(_update, digest, pieces + loaded)
                 pieces = []
         await self._runtime.run_blocking(_update, digest, pieces)
         return True
+
+    async def _load(self, name: bytes, extent: Extent, checkpoint: CheckpointState) -> list[bytes] | None:
+        """Read content. Damage on disk is no reason to differ from the others, so wait for a repair."""
+        for _ in range(UNREADABLE_ATTEMPTS):
+            if self._store.checkpoint is not checkpoint:
+                break
+            if (loaded := await self._blobs.load_and_check(extent)) is not None:
+                self.unreadable = None
+                return loaded
+            self.unreadable = name
+            await self._runtime.sleep(UNREADABLE_PAUSE_US)
+        return None
 
     def _report(self, checkpoint: CheckpointState, digest: str) -> None:
         def reported(_results: object = None) -> None:

@@ -18,6 +18,7 @@ from fileserver.cli.fs_commands.delegation import valid_everywhere
 from fileserver.cli.fs_commands.errors import EXIT_STATUS
 from fileserver.cli.fs_commands.json_output import JSON, print_json
 from fileserver.cli.fs_commands.members import Servers, servers_of
+from fileserver.cli.terminal import visible
 from fileserver.client import BadRequestError, Client, ClientError, DeniedError, NotAppliedError
 from fileserver.client.core.servers import Auth
 from fileserver.config import Address
@@ -25,6 +26,10 @@ from fileserver.config import Address
 POLL_SECONDS: Final = 0.1
 ANSWER_SECONDS: Final = 2.0
 EXIT_DIFFERENT: Final = 1
+UNREADABLE_ADVICE: Final = (
+    "content is damaged: start the servers that are down. If all run, write the file again from a backup or delete it, "
+    "and verify again"
+)
 
 
 @click.command()
@@ -35,7 +40,8 @@ def verify(context: click.Context, as_json: bool) -> None:
 
     Clients can go on. A server that differs from the majority stops, because its clients might get wrong contents.
 
-    Exit status: 0 if all servers hold the same files, 1 if one differs, and 4 if one can't be compared now.
+    Exit status: 0 if all servers hold the same files, 1 if one differs or can't read a file, and 4 if one can't be
+    compared now.
     """
     administrator(context)
     name = secrets.token_hex(8)
@@ -45,7 +51,9 @@ def verify(context: click.Context, as_json: bool) -> None:
             server: stack.enter_context(_client_of(context, servers, server, auth_for(context))) for server in servers
         }
         client.checkpoint(name)
-        digests, files = _digests(clients, name, context.obj["timeout"])
+        digests, files, unreadable = _digests(clients, name, context.obj["timeout"])
+        for server, path in sorted(unreadable.items()):
+            click.echo(f"server {server} can't read {visible(path)}, and no other server has sent it", err=True)
         silent = sorted(servers.keys() - digests.keys())
         votes = Counter(digest for server, digest in digests.items() if servers[server]["voter"])
         digest, count = votes.most_common(1)[0] if votes else ("", 0)
@@ -53,6 +61,8 @@ def verify(context: click.Context, as_json: bool) -> None:
             if len(votes) > 1:
                 groups = "; ".join(f"{_list(digests, each)} have {each}" for each in votes)
                 fail(f"the servers differ, and there is no majority: {groups}", EXIT_DIFFERENT)
+            if unreadable:
+                fail(UNREADABLE_ADVICE, EXIT_DIFFERENT)
             fail(f"only {_names(digests)} could be compared; start {_names(silent)}", EXIT_STATUS[NotAppliedError])
         different = [server for server, each in digests.items() if each != digest]
         refusals = _stop(context, client, {server: servers[server] for server in different}, name, digest)
@@ -69,9 +79,9 @@ def verify(context: click.Context, as_json: bool) -> None:
             "everything from the others",
             err=True,
         )
-    if silent:
-        click.echo(f"not compared, because of no answer in time: {_names(silent)}", err=True)
-    sys.exit(EXIT_DIFFERENT if different else EXIT_STATUS[NotAppliedError] if silent else 0)
+    if late := [server for server in silent if server not in unreadable]:
+        click.echo(f"not compared, because of no answer in time: {_names(late)}", err=True)
+    sys.exit(EXIT_DIFFERENT if different or unreadable else EXIT_STATUS[NotAppliedError] if silent else 0)
 
 
 def _stop(context: click.Context, client: Client, servers: Servers, name: str, digest: str) -> dict[int, str]:
@@ -95,26 +105,30 @@ def _client_of(context: click.Context, servers: Servers, server: int, auth: Auth
     return Client([address], timeout_seconds=ANSWER_SECONDS, tls=tls_for(context, [address]), auth=auth)
 
 
-def _digests(clients: Mapping[int, Client], name: str, timeout_seconds: float) -> tuple[dict[int, str], int]:
-    """Wait for the digests of all servers, and return them by server, and the number of files.
+def _digests(
+    clients: Mapping[int, Client], name: str, timeout_seconds: float
+) -> tuple[dict[int, str], int, dict[int, str]]:
+    """Wait for the digests of all servers. Give up on servers that make no progress for that long.
 
-    Give up on servers that make no progress for that long.
+    Return the digests by server, the number of files, and the path that each server is stuck at, if it can't read one.
     """
     digests: dict[int, str] = {}
-    progress = dict.fromkeys(clients, -1)
+    unreadable: dict[int, str | None] = {}
+    progress = dict.fromkeys(clients, (-1, 0))
     deadlines = dict.fromkeys(clients, time.monotonic() + timeout_seconds)
     while waiting := [each for each in clients if each not in digests and time.monotonic() < deadlines[each]]:
         for server in waiting:
             checkpoint = _checkpoint_of(clients[server])
-            if checkpoint is None:
+            if checkpoint is None or checkpoint["name"] != name:
                 continue
-            if checkpoint["name"] == name and checkpoint["digest"] is not None:
+            if checkpoint["digest"] is not None:
                 digests[server] = checkpoint["digest"]
-            if checkpoint["name"] == name and checkpoint["files"] > progress[server]:
-                progress[server] = checkpoint["files"]
+            unreadable[server] = checkpoint.get("unreadable")  # Release 0.2.0 has neither this nor the next key.
+            if (hashed := (checkpoint["files"], checkpoint.get("large_bytes", 0))) > progress[server]:
+                progress[server] = hashed
                 deadlines[server] = time.monotonic() + timeout_seconds
         time.sleep(POLL_SECONDS)
-    return digests, max(progress.values())
+    return digests, max(progress.values())[0], {server: path for server, path in unreadable.items() if path}
 
 
 def _checkpoint_of(client: Client) -> dict[str, Any] | None:

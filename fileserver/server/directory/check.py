@@ -6,6 +6,8 @@ from pathlib import Path
 
 import attrs
 
+from fileserver.blobs.directory import BlobDirectory
+from fileserver.server.directory.content_check import Damage, find_damage
 from fileserver.server.directory.quarantine import require_sound
 from fileserver.server.directory.replay import replay
 from raftnode.storage.errors import DirectoryInUse, DiskHealth, LogCorrupt, SnapshotCorrupt
@@ -30,6 +32,7 @@ class Contents:
     """A save that a crash interrupted."""
     damaged_snapshots: tuple[SnapshotCorrupt, ...]
     """Snapshots that aren't needed, since there are others."""
+    damaged_content: tuple[Damage, ...]
 
     def __str__(self) -> str:
         """Describe what the server knows."""
@@ -74,6 +77,7 @@ def check(directory: Path) -> Contents | None:
         first_index = 1 if snapshot is None else snapshot.index + 1
         runs = () if is_stale else log.runs_from(first_index)
         files, replica = replay(store, snapshot, runs)
+        damaged_content = find_damage(BlobDirectory(filesystem, directory, DiskHealth()), files)
     finally:
         if lock is not None:
             filesystem.close(lock)
@@ -86,6 +90,7 @@ def check(directory: Path) -> Contents | None:
         version=files.version,
         torn=log.torn,
         damaged_snapshots=tuple(damaged),
+        damaged_content=tuple(damaged_content),
     )
 
 

@@ -16,6 +16,7 @@ from typing import Final
 import attrs
 
 from fileserver.blobs.directory import BlobDirectory
+from fileserver.blobs.file_format import BlobDamaged
 from fileserver.cluster.members import configuration_of
 from fileserver.config import ServerConfig
 from fileserver.model.contents import loaded_pieces
@@ -28,7 +29,7 @@ from raftnode.sessions.replica import Replica
 from raftnode.storage.filesystem import FileSystem
 from raftnode.storage.log_format import StorageIdentity
 from raftnode.storage.log_recovery import find_owner
-from raftnode.storage.storage import Recovered, SnapshotCorrupt, Storage
+from raftnode.storage.storage import Recovered, SnapshotCorrupt, Storage, StorageError
 
 _ID_MAX: Final = (1 << 62) - 1
 
@@ -62,10 +63,10 @@ def make_new_cluster(filesystem: FileSystem, directory: Path, server: ServerConf
         members = configuration_of([server])
         replica.begin_new_cluster(index, members, int.from_bytes(filesystem.random_bytes(8), "little") & _ID_MAX | 1)
         store.skip_versions(date_us)
+        _save_blobs(storage, store)
         writer = storage.snapshots.create(index, term)
         for chunk in replica.snapshot():
             writer.append(chunk)
-        _save_blobs(storage, store)
         writer.commit()
         storage.reset_to(index, term)
         last_term = recovered.runs[-1].term if recovered.runs else snapshot_term
@@ -80,7 +81,10 @@ def _save_blobs(storage: Storage, store: Store) -> None:
     directory, table = BlobDirectory(storage.filesystem, storage.directory, storage.health), store.sealer.table
     for blob in map(table.get, table.ids()):
         if blob is not None and blob.is_in_memory:
-            directory.write(blob.id, loaded_pieces((blob.whole(),)))
+            try:
+                directory.write(blob.id, loaded_pieces((blob.whole(),)))
+            except BlobDamaged as error:
+                raise StorageError(f"{directory.path_of(blob.id)} was damaged in this machine's memory") from error
     directory.flush()
 
 

@@ -1,0 +1,66 @@
+"""Check the blobs of a server that doesn't run, one at a time."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from pathlib import Path
+
+import attrs
+
+from fileserver.blobs.directory import BlobDirectory
+from fileserver.blobs.file_format import BlobDamaged
+from fileserver.model.blobs import Blob, BlobId
+from fileserver.model.contents import Content, extents_of
+from fileserver.model.names import path_of
+from fileserver.store.store import Store
+
+_FILES_AT_ONCE = 1000
+
+
+@attrs.define
+class Damage:
+    """A blob's file that is damaged or missing."""
+
+    file: Path
+    why: str
+    is_in_log: bool
+    """Whether the log still has the content, so that nothing is lost."""
+    paths: dict[str, None] = attrs.field(factory=dict)
+    """The files and multipart uploads that have content in it."""
+
+
+def find_damage(directory: BlobDirectory, store: Store) -> list[Damage]:
+    """Read every blob that the files and multipart uploads of a replayed store need. Raises OSError, DiskFailed.
+
+    Those that only the history has are left out: a server with a shorter history has rightly removed them.
+    """
+    existing = directory.ids()
+    found: dict[BlobId, Damage | None] = {}
+    for name, suffix, content in _contents(store):
+        for extent in extents_of(content):
+            blob = extent.blob
+            if blob.id not in found:
+                needs_no_file = blob.is_in_memory and blob.id not in existing
+                found[blob.id] = None if needs_no_file else _check(directory, blob)
+            if (damage := found[blob.id]) is not None:
+                damage.paths[path_of(name).decode(errors="replace") + suffix] = None
+    return [*filter(None, found.values())]
+
+
+def _contents(store: Store) -> Iterator[tuple[bytes, str, Content]]:
+    """Yield each name, what to say after it, and its content."""
+    view = store.view()
+    while files := view.next_slice(_FILES_AT_ONCE):
+        for name, file in files:
+            yield name, "", file.content
+    for upload in store.multipart.copy():
+        for part in upload.parts.values():
+            yield upload.name, " (unfinished upload)", part.content
+
+
+def _check(directory: BlobDirectory, blob: Blob) -> Damage | None:
+    try:
+        directory.read(blob.id, blob.id.block_numbers)
+    except BlobDamaged as error:
+        return Damage(directory.path_of(blob.id), str(error), is_in_log=blob.is_in_memory)
+    return None
