@@ -25,6 +25,7 @@ from fileserver.cluster import heap
 from fileserver.cluster.free_memory import FreeMemory, Memory
 from fileserver.model.contents import PART_BYTES
 from fileserver.model.errors import NotApplied, Reason
+from fileserver.model.versions import BLOBS_SINCE
 from fileserver.store.store import Store
 
 RESERVE_FRACTION: Final = 8
@@ -66,8 +67,11 @@ class MemoryWatch:
     _most_cached_bytes: int = attrs.field(default=0, init=False)
     """The largest size of the cache since memory was last returned to the system."""
 
-    async def watch(self, store: Store, blobs: BlobStore) -> None:
-        """Check the memory regularly until cancelled. Return if this system doesn't provide the numbers."""
+    async def watch(self, store: Store, blobs: BlobStore | None = None) -> None:
+        """Check the memory regularly until cancelled. Return if this system doesn't provide the numbers.
+
+        Without ``blobs``, the server has no disk, and keeps all content in memory.
+        """
         try:
             free = FreeMemory()
         except OSError as error:
@@ -78,8 +82,11 @@ class MemoryWatch:
             # Reading fails while too many files are open, for example.
             with suppress(OSError):
                 memory = free.read()
-                reserves = self.update(memory, resident_bytes(store), blobs.cache.size_bytes)
-                self._resize_cache(blobs, memory)
+                if blobs is None:
+                    reserves = self.update(memory, resident_bytes(store, has_disk=False))
+                else:
+                    reserves = self.update(memory, resident_bytes(store, has_disk=True), blobs.cache.size_bytes)
+                    self._resize_cache(blobs, memory)
             await trio.sleep(min(max(SECONDS_PER_RESERVE * reserves, CHECK_SECONDS_MIN), CHECK_SECONDS_MAX))
 
     def _resize_cache(self, blobs: BlobStore, memory: Memory) -> None:
@@ -125,11 +132,11 @@ def cache_bytes_max(memory: Memory, cached_bytes: int) -> int:
     return max(cached_bytes - min(-spare_bytes, CACHE_SHRINK_BYTES_MAX), 0)
 
 
-def resident_bytes(store: Store) -> int:
-    """Estimate the memory that files and multipart uploads take, apart from their blobs."""
+def resident_bytes(store: Store, *, has_disk: bool) -> int:
+    """Estimate the memory that files and multipart uploads take, apart from blobs on disk."""
     multipart = store.multipart
     overhead_bytes = (store.files + multipart.entries) * FILE_BYTES
-    if not store.sealer.next_number:  # The cluster version has no blobs.
-        return overhead_bytes + store.bytes
+    if not has_disk or store.cluster_version < BLOBS_SINCE:
+        return overhead_bytes + store.bytes + multipart.content_bytes
     small_parts_bytes = min(multipart.content_bytes, multipart.entries * PART_BYTES)
     return overhead_bytes + store.bytes - store.table.large_bytes + small_parts_bytes

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import resource
-from pathlib import Path
 
 import pytest
+import trio
 
 from tests.stage4_cluster.conftest import MakeCluster
 from tests.stage4_cluster.harness import QUICK_ELECTIONS, eventually, noise
@@ -62,7 +62,8 @@ async def test_the_cache_shrinks_and_grows_with_the_free_memory(make_cluster: Ma
         await client.write("large", content)
         await eventually("the file is cached", lambda: has_cached(len(content)))
         before_bytes = cluster.memory_bytes(1)
-        mapped_bytes = int(Path(f"/proc/{cluster.pid(1)}/statm").read_text().split()[0]) * resource.getpagesize()
+        statm = await trio.Path(f"/proc/{cluster.pid(1)}/statm").read_text()
+        mapped_bytes = int(statm.split()[0]) * resource.getpagesize()
         resource.prlimit(cluster.pid(1), resource.RLIMIT_AS, (mapped_bytes + 700 * MIB, resource.RLIM_INFINITY))
         await eventually("the cache is empty", lambda: has_cached(0))
         assert cluster.memory_bytes(1) < before_bytes - len(content) // 2

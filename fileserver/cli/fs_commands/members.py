@@ -241,7 +241,7 @@ def _missing_bytes(context: click.Context, server: Mapping[str, Any]) -> int:
 
 
 def _wait(context: click.Context, client: Client, members_wanted: set[int]) -> None:
-    """Wait until the change is complete, or has stopped making progress. Servers that don't run are left to the user."""
+    """Wait until the change is complete or makes no progress. New servers that don't run are left to the user."""
     timeout_seconds, missing_bytes = context.obj["timeout"], 0
     deadline = time.monotonic() + timeout_seconds
     while True:

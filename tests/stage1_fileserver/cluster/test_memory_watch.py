@@ -5,21 +5,18 @@ from __future__ import annotations
 import resource
 from functools import partial
 from pathlib import Path
-from types import SimpleNamespace
 
 import pytest
 import trio
 from trio.testing import MockClock
 
-from fileserver.blobs.cache import BlobCache
-from fileserver.cluster import memory_watch
+from fileserver.cluster import heap, memory_watch
 from fileserver.cluster.free_memory import FreeMemory, Memory
 from fileserver.cluster.memory_watch import MemoryWatch, cache_bytes_max, resident_bytes
 from fileserver.model.commands import Proposal, Write
 from fileserver.model.contents import cut
 from fileserver.model.errors import NotApplied, Reason
 from fileserver.server.alone import serve_alone
-from fileserver.store.blob_table import BlobTable
 from fileserver.store.executor import execute
 from fileserver.store.store import Store
 from tests.stage1_fileserver.protocol_client import close_clients, connect
@@ -104,8 +101,9 @@ def test_the_limits_of_the_process(system: Path, monkeypatch: pytest.MonkeyPatch
     unlimited = (resource.RLIM_INFINITY, resource.RLIM_INFINITY)
     monkeypatch.setattr(resource, "getrlimit", lambda wanted: limits.get(wanted, unlimited))
     write_tree(system, {"proc/self/statm": "100 50 20 10 0 70 0\n"})
+    monkeypatch.setattr(heap, "reusable_bytes", lambda: 1000)
     free = FreeMemory(system)
-    assert free.read() == Memory(GIB - used_pages * resource.getpagesize(), GIB)
+    assert free.read() == Memory(GIB - used_pages * resource.getpagesize() + 1000, GIB)
     limits.clear()
     assert free.read() == Memory(8 * GIB, 16 * GIB)
 
@@ -176,12 +174,8 @@ def test_large_files_count_only_while_there_are_no_blobs(version: int, large_byt
     store.upgrade(version)
     for command in (Write(b"small", bytes(1000)), Write(b"large", cut(bytes(MIB)))):
         execute(store, 1, Proposal((command,)))
-    assert resident_bytes(store) == 1000 + large_bytes + 2 * memory_watch.FILE_BYTES
-
-
-def empty_blobs() -> SimpleNamespace:
-    """Stand in for a `BlobStore`, which needs a node."""
-    return SimpleNamespace(cache=BlobCache(BlobTable(), lambda: 0))
+    assert resident_bytes(store, has_disk=True) == 1000 + large_bytes + 2 * memory_watch.FILE_BYTES
+    assert resident_bytes(store, has_disk=False) == 1000 + MIB + 2 * memory_watch.FILE_BYTES
 
 
 async def test_checks_are_more_frequent_when_there_is_less(
@@ -202,14 +196,14 @@ async def test_checks_are_more_frequent_when_there_is_less(
     monkeypatch.setattr(memory_watch, "FreeMemory", Scripted)
     started_at = trio.current_time()
     with trio.move_on_after(2.05):
-        await MemoryWatch().watch(Store(), empty_blobs())
+        await MemoryWatch().watch(Store())
     assert times == [0, 0.4, 0.5, 0.6, 1, 2]
 
 
 async def test_a_system_without_the_numbers_is_not_watched(system: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     (system / "proc/meminfo").write_text("MemTotal: 5 kB\nMemFree: 1 kB\n")
     monkeypatch.setattr(memory_watch, "FreeMemory", partial(FreeMemory, system))
-    await MemoryWatch().watch(Store(), empty_blobs())
+    await MemoryWatch().watch(Store())
 
 
 async def test_clients_can_still_read_touch_and_delete(nursery: trio.Nursery, monkeypatch: pytest.MonkeyPatch) -> None:
