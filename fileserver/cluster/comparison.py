@@ -58,6 +58,8 @@ class Comparison:
         self._blobs = blobs
         self._node = node
         self._runtime = runtime
+        self._last_index_at_start = node.raft.log.last_index
+        self._is_replaying = node.replica.applied_index < self._last_index_at_start
 
     def compare(self, name: bytes, digest: bytes) -> Error | None:
         """Stop if most servers have this digest and this one hasn't. Return why that can't be decided, if so."""
@@ -87,9 +89,18 @@ class Comparison:
         }
 
     def notice_checkpoint(self) -> None:
-        """Wake `run` if the store has a new checkpoint. Call this after entries were applied."""
-        if self._store.checkpoint is not self._noticed:
-            self._noticed = self._store.checkpoint
+        """Wake `run` if the store has a new checkpoint. Call this after entries were applied.
+
+        Checkpoints from before the start are skipped. Content that was deleted after them may be gone from the disk.
+        """
+        checkpoint, node = self._store.checkpoint, self._node
+        if self._is_replaying:
+            self._is_replaying = node.replica.applied_index < min(self._last_index_at_start, node.raft.log.last_index)
+            self._noticed = checkpoint
+            if checkpoint is not None:
+                checkpoint.view.close()
+        elif checkpoint is not self._noticed:
+            self._noticed = checkpoint
             self._has_checkpoint.set()
 
     async def run(self) -> None:
