@@ -184,10 +184,11 @@ class SnapshotKeeper:
                 await self._runtime.sleep(SLICE_US)
             if self.installing or not (self._is_requested or self._is_due):
                 continue
+            was_requested, self._is_requested = self._is_requested, False
             try:
                 await self._make()
-                self._is_requested = False
             except DiskFull as error:
+                self._is_requested |= was_requested
                 self._say("no room for a snapshot", why=str(error))
                 await self._runtime.run_blocking(self._storage.remove_spares)
                 await self._runtime.sleep(NO_ROOM_PAUSE_US)
