@@ -46,6 +46,8 @@ class BlobStore:
         """A further limit for the cache, which is lowered while the machine is short of memory."""
         self.progress: FetchProgress | None = None
         """Set while the blobs of a received snapshot are fetched."""
+        self.has_migrated: Final = runtime.signal()
+        """Set when large files from before an upgrade get blobs."""
         self._gone: Final[set[BlobId]] = set()
         """Blobs that this server lacks, and that others have freed already."""
         self._directory: Final = directory
@@ -85,6 +87,7 @@ class BlobStore:
         self.writer.look_again()
         if self._store.is_migrating:
             self._node.request_snapshot()  # The last one has all this content.
+            self.has_migrated.set()
 
     def _freed(self, blob_id: BlobId) -> None:
         self.damaged.pop(blob_id, None)

@@ -1,4 +1,4 @@
-"""Frees the space of deleted files while disks are full.
+"""Frees the space of deleted files while disks are full, and that of old snapshots after an upgrade.
 
 The history, the log and the snapshots keep deleted content until later changes push it out, and a cluster with full
 disks makes none. So after a delete, the history forgets its content, and the log is shortened.
@@ -6,6 +6,7 @@ disks makes none. So after a delete, the history forgets its content, and the lo
 
 from __future__ import annotations
 
+from collections.abc import Awaitable, Callable
 from typing import Final
 
 import attrs
@@ -16,7 +17,7 @@ from fileserver.store.formats.batches import encode_batch
 from fileserver.store.history import GRACE_US
 from fileserver.store.store import Store
 from raftnode.node.node import Node
-from raftnode.runtime import Runtime, Say
+from raftnode.runtime import Runtime, Say, Signal
 from raftnode.sessions.submissions import Submission
 
 LOOK_US: Final = 250_000
@@ -30,15 +31,29 @@ SNAPSHOT_US_MAX: Final = 10_000_000
 
 @attrs.frozen
 class Reclaimer:
-    """Runs on every server, and acts on those whose disks keep the cluster from accepting changes."""
+    """Runs on every server."""
 
     _store: Store
     _node: Node
     _runtime: Runtime
     _say: Say
+    _has_migrated: Signal
 
-    async def run(self) -> None:
-        """Free space whenever that is necessary, until cancelled."""
+    def tasks(self) -> tuple[Callable[[], Awaitable[None]], ...]:
+        """Return the tasks to run until cancelled."""
+        return self._after_migration, self._after_deletes
+
+    async def _after_migration(self) -> None:
+        """Replace the snapshots that contain the content which has been moved into blobs."""
+        await self._has_migrated.wait()
+        for _ in range(SNAPSHOTS):
+            index = await self._forget(0)
+            self._node.request_snapshot()
+            while not self._has_snapshot(index):
+                await self._runtime.sleep(LOOK_US)
+
+    async def _after_deletes(self) -> None:
+        """Free space whenever this server's disk keeps the cluster from accepting changes, until cancelled."""
         reclaimed_version = 0
         while True:
             await self._runtime.sleep(LOOK_US)
@@ -66,24 +81,22 @@ class Reclaimer:
         for step in range(history.first_with_content + FORGOTTEN_AT_ONCE, version, FORGOTTEN_AT_ONCE):
             await self._forget(step)
         for _ in range(SNAPSHOTS):
-            await self._forget(version)  # The second time, this only gives the next snapshot an index of its own.
-            if not await self._make_snapshot(version):
-                return
+            index = await self._forget(version)
+            self._node.request_snapshot()
+            give_up_at_us = self._runtime.now_us() + SNAPSHOT_US_MAX
+            while not self._has_snapshot(index):
+                if self._store.version != version or self._runtime.now_us() >= give_up_at_us:
+                    return  # After further deletes, the next attempt is more likely to find room.
+                await self._runtime.sleep(LOOK_US)
 
-    async def _forget(self, last_version: int) -> None:
+    async def _forget(self, last_version: int) -> int:
+        """Drop content from the history. Even if there is none, return a new index, which a new snapshot needs."""
         is_applied = self._runtime.signal()
         batch = encode_batch([Proposal((ForgetContent(last_version),))], self._store.cluster_version)
         self._node.submit(Submission(batch, lambda _results: is_applied.set()))
         await is_applied.wait()
+        return self._node.replica.applied_index
 
-    async def _make_snapshot(self, version: int) -> bool:
-        """Return whether a snapshot was made in time. Stop waiting if there are changes after ``version``."""
-        raft, index = self._node.raft, self._node.replica.applied_index
-        self._node.request_snapshot()
-        for _ in range(SNAPSHOT_US_MAX // LOOK_US):
-            await self._runtime.sleep(LOOK_US)
-            if raft.snapshot is not None and raft.snapshot.last_included_index >= index:
-                return True
-            if self._store.version != version:
-                break
-        return False
+    def _has_snapshot(self, index: int) -> bool:
+        snapshot = self._node.raft.snapshot
+        return snapshot is not None and snapshot.last_included_index >= index

@@ -183,7 +183,7 @@ async def _serve(
                 for task in (
                     *blobs.tasks(),
                     backend.watch,
-                    Reclaimer(store, node, runtime, _log_event).run,
+                    *Reclaimer(store, node, runtime, _log_event, blobs.has_migrated).tasks(),
                     web.run,
                     encryption.follow_files,
                 ):

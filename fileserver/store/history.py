@@ -192,6 +192,16 @@ class History:
         self._end_run(name)
         self._add((int(kind), name, b"", 0, 0, 0, clock_us, client), _extra_bytes(name))
 
+    def share_content(self, name: Name, version: int, content: Content) -> None:
+        """Share the content of a file with this version again, after it was replaced by equal content."""
+        if (number := self.run_of.get(name)) is not None:
+            self.runs[number] = self.runs[number]._replace(content=content)
+        elif self.first_with_content <= version < self.next_version:
+            place = bisect_right(self._starts, version) - 1
+            row = self.rows[place]
+            if len(row) != WRITES_FIELDS and isinstance(row[2], tuple):
+                self.rows[place] = (*row[:2], content, *row[3:])
+
     def _add(self, row: ChangeRow, size: int) -> None:
         if self.limit_bytes:
             self.rows.append(row)

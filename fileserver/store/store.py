@@ -142,6 +142,8 @@ class Store(State):
             is_large = size_in(self.table.files[name]) > PART_BYTES
             if is_large:
                 self.table.seal(name, self.sealer.seal)
+                version, _, _, content, _, _ = self.table.files[name]
+                self.history.share_content(name, version, content)
             if is_large or count % _SEARCHED_AT_ONCE == 0:
                 yield
 
