@@ -112,7 +112,7 @@ class MemoryWatch:
         self.free_bytes, self.reserve_bytes = memory.free_bytes, reserve_bytes
         self._most_bytes = max(self._most_bytes, files_bytes)
         is_short = memory.free_bytes + cached_bytes < reserve_bytes
-        is_full = is_short and files_bytes >= REUSABLE_FRACTION * self._most_bytes
+        is_full = is_short and files_bytes > REUSABLE_FRACTION * self._most_bytes
         if is_full != (self.refusal is not None):
             _log.warning("memory is short" if is_full else "there is memory again", extra={"free": memory.free_bytes})
             self.refusal = NotApplied(Reason.MEMORY_FULL) if is_full else None
