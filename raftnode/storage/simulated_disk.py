@@ -232,6 +232,19 @@ class SimulatedDisk:
         """Return the visible contents of a file. Changing them damages the file."""
         return self._file(path).visible
 
+    def durable_content(self, path: Path) -> bytearray:
+        """Return what any power cut would leave of a file. Raises FileNotFoundError if its name isn't durable."""
+        file = self._directory(path.parent).durable.get(path.name)
+        if file is None:
+            raise FileNotFoundError(errno.ENOENT, "no such durable file", str(path))
+        return file.durable
+
+    def lose(self, path: Path) -> None:
+        """Remove a file for good, behind the back of the tested code."""
+        directory = self._directory(path.parent)
+        directory.change((path.name, None))
+        directory.flush()
+
     def damage(self, path: Path, offset: int, mask: int = 0xFF) -> None:
         """Flip bits of a byte, also in the durable contents."""
         file = self._file(path)

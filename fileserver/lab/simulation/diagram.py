@@ -17,6 +17,7 @@ from fileserver.lab.simulation.checks.requests import Request
 from fileserver.lab.simulation.trace import describe_message, describe_request
 from fileserver.lab.simulation.watcher import Watcher
 from fileserver.lab.torture.network.shapes import Links
+from raftnode.attachments import ApplicationMessage
 from raftnode.network import codec
 from raftnode.network.codec import BadMessage
 from raftnode.network.proposals import Proposals
@@ -393,7 +394,7 @@ def _kind_and_words(data: bytes) -> tuple[str, str]:
             kind = "entries" if message.entries else "heartbeats"
         case AppendEntriesResult():
             kind = "answers"
-        case InstallSnapshot() | InstallSnapshotResult():
+        case InstallSnapshot() | InstallSnapshotResult() | ApplicationMessage():
             kind = "snapshots"
         case ReadIndex() | ReadIndexResult():
             kind = "reads"

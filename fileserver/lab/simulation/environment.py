@@ -14,6 +14,7 @@ import attrs
 
 from fileserver.config import Address, ClusterConfig, ServerConfig
 from fileserver.lab.replies import Reply
+from fileserver.lab.simulation.checks.blobs import BlobChecker
 from fileserver.lab.simulation.checks.consistency import ConsistencyChecker
 from fileserver.lab.simulation.checks.durability import DurabilityChecker
 from fileserver.lab.simulation.checks.history import HistoryLimits
@@ -22,7 +23,7 @@ from fileserver.lab.simulation.checks.lost_majority import Log
 from fileserver.lab.simulation.checks.requests import Request
 from fileserver.lab.simulation.cluster.network import Deliver, SimulatedNetwork
 from fileserver.lab.simulation.cluster.simulated_time import Clocks, Loop
-from fileserver.lab.simulation.options import Load, RunOptions
+from fileserver.lab.simulation.options import FaultKind, Load, RunOptions
 from fileserver.lab.simulation.watcher import Watcher
 from statemachine.invariants import InvariantChecker
 
@@ -46,6 +47,7 @@ class Cluster:
     """All entries before the cluster began."""
     raft_checker: InvariantChecker = attrs.Factory(InvariantChecker)
     durability: DurabilityChecker = attrs.Factory(DurabilityChecker)
+    blobs: BlobChecker = attrs.Factory(BlobChecker)
 
     def log_until(self, index: int, term: int) -> Log:
         """Return the whole log that ends with this entry."""
@@ -84,6 +86,9 @@ class Environment:
         self.locks = LockChecker(self.consistency)
         self.initial_names: Iterator[bytes] = (b"file-%d" % number for number in range(load.initial_files))
         """Files that a client has yet to write when the run begins."""
+        is_reliable = not (options.link_quality.loss or options.link_quality.long_delays or options.old_servers)
+        self.is_calm = is_reliable and options.faults == (FaultKind.CONTENT_ROT,)
+        """Whether nothing keeps a server from fetching a blob."""
         self.digest = 0
         self.events: Counter[str] = Counter()
         """The number of events by kind."""

@@ -13,7 +13,9 @@ from typing import Final
 
 import attrs
 
+from fileserver.blobs.options import BlobOptions
 from fileserver.lab.simulation.cluster.network import LinkQuality
+from fileserver.model.blobs import BLOB_BYTES_MAX, BLOCK_BYTES
 from fileserver.model.files import MAX_FILE_BYTES_DEFAULT
 from fileserver.store.history import CHANGES_MIN, HISTORY_BYTES_DEFAULT
 from raftnode.storage.simulated_disk import Survival
@@ -142,9 +144,11 @@ class FaultKind(enum.Enum):
     """A majority is lost for good. A new cluster is made of one server that is left, and others join it."""
     SETTINGS = "settings"
     """One server or all restart with other settings, and later with the usual ones."""
+    CONTENT_ROT = "content-rot"
+    """The file of a blob is damaged or removed, on any number of servers."""
 
 
-RARE: Final = (FaultKind.LOST_DISK, FaultKind.MEMBERS, FaultKind.RECOVERY, FaultKind.SETTINGS)
+RARE: Final = (FaultKind.LOST_DISK, FaultKind.MEMBERS, FaultKind.RECOVERY, FaultKind.SETTINGS, FaultKind.CONTENT_ROT)
 """Whether these happen is drawn separately."""
 
 
@@ -190,6 +194,9 @@ class RunOptions:
     """Whether servers know that their cluster is new, as with bin/start_cluster."""
     old_servers: float = 0.0
     """The fraction of servers that support only the first cluster version, until a restart upgrades them."""
+    blobs: BlobOptions = BlobOptions(memory_bytes=1 << 30)  # noqa: RUF009 - it is frozen
+    blob_bytes: int = BLOB_BYTES_MAX
+    """How much of an upload goes into each blob."""
 
     @classmethod
     def draw(cls, rng: Random) -> RunOptions:
@@ -256,6 +263,18 @@ class RunOptions:
                 election_timeout_us_max=raft.election_timeout_us_max // faster,
             ),
         )
+
+    def with_tiny_blobs(self, rng: Random) -> RunOptions:
+        """Draw limits for blobs that a few large files exceed."""
+        blobs = BlobOptions(
+            memory_bytes=rng.choice((0, 0, 4 * BLOCK_BYTES, 1 << 30)),
+            unsaved_bytes_max=rng.choice((0, 3 * BLOCK_BYTES, 64 << 20)),
+            written_at_once_bytes=rng.choice((1, 16 << 20)),
+            scrubbed_bytes_per_second=rng.choice((4 << 20, 1 << 30)),
+            scrub_pause_us=rng.choice((2_000_000, 10_000_000, 3600_000_000)),
+            repair_pause_us=rng.choice((300_000, 3_000_000)),
+        )
+        return attrs.evolve(self, blobs=blobs, blob_bytes=rng.choice((BLOCK_BYTES, 2 * BLOCK_BYTES, BLOB_BYTES_MAX)))
 
     def with_large_state(self, files: int) -> RunOptions:
         """Return options that suit large files, or many: no tiny chunks, and no snapshot every few entries."""

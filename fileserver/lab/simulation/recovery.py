@@ -1,16 +1,19 @@
 """What must be true of a cluster once its faults have ended.
 
 Every server soon works again. When clients stop, all servers come to the same state, with every acknowledged change in
-it. Nothing is left in memory or on disk of requests, uploads and snapshots that are over.
+it. Nothing is left in memory or on disk of requests, uploads and snapshots that are over. Every blob has an
+intact file on every server.
 """
 
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from functools import partial
 from typing import TypeAlias
 
 import cbor2
 
+from fileserver.blobs.file_format import file_name
 from fileserver.lab.simulation.checks.requests import Violation
 from fileserver.lab.simulation.cluster.clients import Probe, SimulatedClient
 from fileserver.lab.simulation.cluster.scripted_client import ScriptedClient
@@ -21,6 +24,7 @@ from fileserver.lab.simulation.environment import Environment
 from fileserver.lab.simulation.programs.program import Program
 from fileserver.store.formats.snapshot_chunks import CLIENTS, QUOTAS, UPLOAD, USERS
 from fileserver.store.history import CHANGE_BYTES
+from fileserver.store.store import Store
 from raftnode.disk_tasks.snapshot_keeper import NO_ROOM_PAUSE_US
 from statemachine.roles.candidacy import FOUNDING_PATIENCE
 
@@ -39,6 +43,8 @@ SETTLED_US = 60_000_000
 """How long servers may take to become equal, including the time until the last file expires."""
 DELETED_US = 5_000_000
 """How long servers may take to delete what they no longer need."""
+REPAIRED_US = 15_000_000
+"""How long a pass of the scrubber may take, or the pause before it."""
 SNAPSHOTS_MAX = 6
 """Two, and those that a power cut or a disk error kept from being deleted: the next one that is made removes them."""
 SPARE_FILES_MAX = 6
@@ -94,6 +100,7 @@ class _Recovery:
             self._environment.consistency.check_store(server.server_id, server.node.replica.applied_index, server.store)
             if len(running) == len(self._servers) and server.store.cluster_version != server.release.number:
                 raise Violation(f"server {server.server_id} uses cluster version {server.store.cluster_version}")
+        self._check_blobs(running)
         self._check_leftovers(running)
         return recovery_us
 
@@ -168,6 +175,18 @@ class _Recovery:
     def _describe(self) -> str:
         return "; ".join(f"server {server.server_id}: {_describe(server)}" for server in self._servers)
 
+    def _check_blobs(self, servers: list[SimulatedServer]) -> None:
+        """Wait until all damage is repaired. If the scrubber would take too long to find it, read everything."""
+        options = self._options.blobs
+        is_scrubbed = options.scrub_pause_us < REPAIRED_US
+        for server in () if is_scrubbed else servers:
+            server.runtime.start(partial(_read_blobs, server))
+        until_us = self._loop.now_us + 2 * REPAIRED_US + options.repair_pause_us
+        while found := [what for server in servers if (what := _wrong_blobs(server)) is not None]:
+            if self._loop.now_us >= until_us:
+                raise Violation("; ".join(found))
+            self._loop.run_until(self._loop.now_us + REPAIRED_US // 20)
+
     def _check_leftovers(self, servers: list[SimulatedServer]) -> None:
         until_us = self._loop.now_us + DELETED_US
         while found := [what for server in servers if (what := self._leftovers(server)) is not None]:
@@ -211,6 +230,31 @@ class _Recovery:
         ):
             return f"server {server.server_id} keeps files that it doesn't need: {sizes}"
         return None
+
+
+async def _read_blobs(server: SimulatedServer) -> None:
+    for blob_id in server.store.sealer.table.ids():
+        if (blob := server.store.sealer.table.get(blob_id)) is not None:
+            await server.blobs.load_and_check(blob.whole())
+
+
+def _wrong_blobs(server: SimulatedServer) -> str | None:
+    """Return what is wrong with a server's blobs, or None. A snapshot of its state says which it should have."""
+    table, names, who = server.store.sealer.table, server.blob_files.names(), f"server {server.server_id}"
+    if not (names or table.ids()):
+        return None
+    restore = Store().begin_restore()
+    for chunk in server.store.snapshot():
+        restore.feed(chunk)
+    needed = [blob.id for blob in restore.blobs]
+    if damaged := [blob_id for blob_id in needed if not server.blob_files.is_intact(blob_id)] or server.blobs.damaged:
+        return f"{who} hasn't repaired {[*damaged]}"
+    if unneeded := {*names} - {*map(file_name, needed)}:
+        return f"{who} keeps content that it doesn't need: {sorted(unneeded)}"
+    cached_bytes = sum(len(block) for blob in map(table.get, needed) if blob for block in blob.blocks.values())
+    if cached_bytes > server.options.blobs.memory_bytes:
+        return f"{who} has {cached_bytes} bytes of blobs in memory"
+    return None
 
 
 def _describe(server: SimulatedServer) -> str:

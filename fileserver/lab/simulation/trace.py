@@ -10,12 +10,14 @@ from collections.abc import Callable, Collection
 from functools import singledispatch
 from typing import Any
 
+from fileserver.blobs.messages import BlobMessage
 from fileserver.lab.simulation.checks.requests import Request, bytes_in
 from fileserver.lab.simulation.cluster.line_protocol import encode
 from fileserver.lab.simulation.watcher import Watcher
 from fileserver.lab.torture.network.shapes import Links
 from fileserver.model.commands import ANY_VERSION, KEEP_EXPTIME
 from fileserver.model.queries import ListFiles, Log, ReadEntry
+from raftnode.attachments import ApplicationMessage
 from raftnode.network import codec
 from raftnode.network.codec import BadMessage
 from raftnode.network.proposals import Proposals
@@ -219,6 +221,12 @@ def _(message: ReadIndexResult) -> str:
 def _(message: Proposals) -> str:
     items = ", ".join(f"{item.session}.{item.sequence}" for item in message.items)
     return f"propose {items}"
+
+
+@describe_message.register
+def _(message: ApplicationMessage) -> str:
+    about = BlobMessage.decode(message)
+    return f"blob {about.blob_id.number} from block {about.first}: {about.kind.name.lower()}"
 
 
 def describe_request(request: Request) -> str:

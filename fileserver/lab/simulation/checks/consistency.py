@@ -26,6 +26,7 @@ from itertools import takewhile
 import attrs
 
 from fileserver.lab.replies import Reply
+from fileserver.lab.simulation.checks.blobs import BlobBytes, by_id
 from fileserver.lab.simulation.checks.history import HistoryChecker, HistoryLimits
 from fileserver.lab.simulation.checks.model import NEVER_WAS, Applied, FilesModel, FileState, Outcome, UploadState
 from fileserver.lab.simulation.checks.requests import (
@@ -41,7 +42,6 @@ from fileserver.lab.simulation.checks.requests import (
     unescaped,
 )
 from fileserver.model.commands import Append, Cas, Command, Delete, RequestId, Result, Touch, Write, name_in
-from fileserver.model.contents import loaded_pieces
 from fileserver.model.errors import DENIED, TOO_LARGE, UPLOAD_LOST, Error
 from fileserver.model.files import Attributes, File, with_flags
 from fileserver.model.queries import Info
@@ -78,6 +78,7 @@ class ConsistencyChecker:
         self.past = HistoryChecker(self.model, clock_bound_us, self._history_limits)
         self.max_file_bytes: set[int] = set()
         """The limits that any server has had."""
+        self.blob_bytes = BlobBytes()
         self.applied_index = 0
         self.known_index = 0
         """The highest index that a client can know."""
@@ -145,9 +146,12 @@ class ConsistencyChecker:
             self._check_uploads(server_id, store)
         # The server's own hash doesn't cover every byte of every file.
         view = store.view()
-        files = tuple(view.next_slice(store.files + 1))
+        files = tuple(
+            it if type(it[1].content) is bytes else (it[0], *it[1]._replace(content=b""), by_id(it[1].content))
+            for it in view.next_slice(store.files + 1)
+        )
         view.close()
-        found = store.state_hash(history), hash((files, store.first_date_us))
+        found = store.state_hash(history), hash((files, store.first_date_us, store.sealer.next_number))
         if self._state_hashes.setdefault(index, found) != found:
             raise Violation(f"entry {index}: server {server_id} is in another state than the others were")
 
@@ -156,10 +160,7 @@ class ConsistencyChecker:
             (upload.name, upload.id): UploadState(
                 upload.deadline_us,
                 upload.revision,
-                {
-                    number: (part.revision, b"".join(loaded_pieces(part.content)))
-                    for number, part in upload.parts.items()
-                },
+                {number: (part.revision, self.blob_bytes.of(part.content)) for number, part in upload.parts.items()},
             )
             for upload in store.multipart.copy()
         }
@@ -421,6 +422,6 @@ class ConsistencyChecker:
                 raise Violation(f"server {server_id} has other flags or attributes for {name!r}: {record.attributes}")
             if store.dated(record).modified_us != (state.modified_us or self.model.first_date_us):
                 raise Violation(f"server {server_id} has another date for {name!r}: {record.modified_us}")
-            if b"".join(loaded_pieces(record.content)) != state.content:
+            if self.blob_bytes.of(record.content) != state.content:
                 raise Violation(f"server {server_id} has another content of {name!r}")
-        self.past.check_contents(server_id, store.history)
+        self.past.check_contents(server_id, store.history, self.blob_bytes)

@@ -16,9 +16,9 @@ from collections.abc import Callable
 import attrs
 
 from fileserver.lab.replies import Reply
+from fileserver.lab.simulation.checks.blobs import BlobBytes
 from fileserver.lab.simulation.checks.model import FilesModel
 from fileserver.lab.simulation.checks.requests import Request, Violation
-from fileserver.model.contents import loaded_pieces
 from fileserver.model.events import EventKind
 from fileserver.model.queries import Log, Read, ReadEntry
 from fileserver.store.history import CHANGE_BYTES, CHANGES_MIN, GRACE_US, HISTORY_BYTES_DEFAULT, History
@@ -115,14 +115,14 @@ class HistoryChecker:
         if is_recent or replaced_bytes <= self._limits.content_bytes:
             raise Violation(f"contents were forgotten too early, as they take {needed_bytes} bytes: {kept}")
 
-    def check_contents(self, server_id: int, history: History) -> None:
+    def check_contents(self, server_id: int, history: History, blob_bytes: BlobBytes) -> None:
         """Compare everything that a server remembers with the model."""
         for change in history.changes(history.first_version, history.next_version):
             expected = self._model.changes[change.version]
             what, name, written, client, left = expected
             if change[1:-1] != (what, name, len(written), left.deadline_us, left.clock_us, client):
                 raise Violation(f"server {server_id} remembers {change}, and it was {expected}")
-            if change.content is not None and b"".join(loaded_pieces(change.content)) != written:
+            if change.content is not None and blob_bytes.of(change.content) != written:
                 raise Violation(f"server {server_id} remembers another content of version {change.version}")
 
     # Called as clients get replies

@@ -163,6 +163,8 @@ class SimulatedClient(ConnectedClient):
 class Probe(SimulatedClient):
     """A client that finds out when a server works again, by changing and then reading a file."""
 
+    _may_dawdle = False
+
     def __init__(self, environment: Environment, server: SimulatedServer) -> None:
         """Use only this server."""
         servers = {server.server_id: server}

@@ -3,18 +3,24 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
+from itertools import pairwise
 from random import Random
 
 from fileserver.lab.replies import Reply, ReplyBuffer
 from fileserver.lab.simulation.cluster.server import AnyConnection, SimulatedServer
 from fileserver.lab.simulation.environment import Environment
+from fileserver.model.contents import PART_BYTES
 
 LATENCY_US = (50, 500)
 """From a client to a server."""
+SLOW_PAUSE_US = 300_000
+"""The longest pause within a large request."""
 
 
 class ConnectedClient:
     """Connects to any server that runs, and to another one if it waits for too long or loses the connection."""
+
+    _may_dawdle = True
 
     def __init__(
         self, environment: Environment, servers: Mapping[int, SimulatedServer], rng: Random, patience_us: int
@@ -105,8 +111,27 @@ class ConnectedClient:
 
     def _send(self, data: bytes) -> None:
         """Send something, and expect a reply."""
-        self._send_after(self._rng.randint(*LATENCY_US), data)
+        if len(data) > PART_BYTES and self._may_dawdle and self._rng.random() < 0.5:
+            self._send_slowly(data)
+        else:
+            self._send_after(self._rng.randint(*LATENCY_US), data)
         self._expect_reply()
+
+    def _send_slowly(self, data: bytes) -> None:
+        """Send data in parts, and sometimes disconnect before the last one."""
+        rng, link, delay_us = self._rng, self._link, 0
+        parts = [*pairwise((0, *sorted(rng.sample(range(1, len(data)), 3)), len(data)))]
+        is_abandoned = rng.random() < 0.3
+        for start, end in parts[: len(parts) - is_abandoned]:
+            self._send_after(delay_us, data[start:end])
+            delay_us += rng.randrange(SLOW_PAUSE_US)
+
+        def abandon() -> None:
+            if link == self._link:
+                self._disconnect()
+
+        if is_abandoned:
+            self._environment.loop.after(delay_us, abandon)
 
     def _expect_reply(self) -> None:
         """Disconnect if no reply comes in time."""

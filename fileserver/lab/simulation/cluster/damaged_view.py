@@ -7,7 +7,8 @@ from random import Random
 
 import attrs
 
-from fileserver.model.contents import content_of, loaded_pieces
+from fileserver.lab.simulation.checks.blobs import BlobBytes
+from fileserver.model.contents import as_content
 from fileserver.model.files import File
 from fileserver.store.views import StoreView
 
@@ -18,6 +19,7 @@ class DamagedView:
 
     view: StoreView
     rng: Random
+    blob_bytes: BlobBytes
     is_damaged: bool = False
     """False as long as there was no content to damage."""
 
@@ -27,10 +29,9 @@ class DamagedView:
         name = max(files, key=lambda name: files[name].size, default=None)
         if name is not None and files[name].size and not self.is_damaged:
             self.is_damaged = True
-            pieces = [bytearray(piece) for piece in loaded_pieces(files[name].content) if piece]
-            piece = self.rng.choice(pieces)
-            piece[self.rng.randrange(len(piece))] ^= 1
-            files[name] = files[name]._replace(content=content_of([*map(bytes, pieces)]))
+            data = bytearray(self.blob_bytes.of(files[name].content))
+            data[self.rng.randrange(len(data))] ^= 1
+            files[name] = files[name]._replace(content=as_content(bytes(data)))
         return [*files.items()]
 
     def close(self) -> None:

@@ -1,7 +1,8 @@
 """Faults, drawn from the seed. They may overlap, and each ends after a while.
 
 All of them happen to real servers, and Raft has to survive them. Disks keep what was flushed, with two exceptions, each
-for a minority of servers at a time: old records and snapshots may rot, and whole disks may be lost.
+for a minority of servers at a time: old records and snapshots may rot, and whole disks may be lost. Blobs may
+rot on any number of servers. If no copy of one is left when the faults end, the operator puts its file back.
 """
 
 from __future__ import annotations
@@ -62,6 +63,7 @@ class FaultInjector:
             FaultKind.MEMBERS: self._members,
             FaultKind.RECOVERY: self._recovery,
             FaultKind.SETTINGS: self._settings,
+            FaultKind.CONTENT_ROT: self._content_rot,
         }
 
     @property
@@ -103,6 +105,7 @@ class FaultInjector:
                 server.crash("upgraded", power_cut=False)
                 server.release = SUPPORTED
             self._start(server)
+        self._restore_lost_blobs()
         if {FaultKind.MEMBERS, FaultKind.RECOVERY} & {*self._environment.options.faults}:
             self._restore_members()
 
@@ -358,6 +361,7 @@ class FaultInjector:
             return None
         disk = server.disk
         disk.space_bytes = disk.used_bytes() + self._rng.randrange(ROOM_LEFT_BYTES)
+        server.blob_files.has_been_full = True
 
         def empty() -> None:
             disk.space_bytes = None
@@ -405,6 +409,26 @@ class FaultInjector:
         server.has_rot = True
         server.disk.damage(path, offset, 1 << self._rng.randrange(8))
         return f"server {server.server_id}: {path.name} at {offset}"
+
+    def _content_rot(self) -> str | None:
+        server = self._rng.choice(list(self._servers.values()))
+        what = server.blob_files.damage(self._rng)
+        return what and f"server {server.server_id}: {what}"
+
+    def _restore_lost_blobs(self) -> None:
+        servers = [server for server in self._servers.values() if server.retired is None]
+        for server in servers:
+            lost = [
+                blob_id
+                for blob_id in sorted(server.blob_files.excused)
+                if any(other.store.sealer.table.get(blob_id) for other in servers)
+                and not any(other.blob_files.is_intact(blob_id) and not other.has_rot for other in servers)
+            ]
+            if lost:
+                server.crash("its blobs are restored", power_cut=False)
+                for blob_id in lost:
+                    server.blob_files.restore(blob_id)
+                self._start(server)
 
     def _may_rot(self, server: SimulatedServer) -> bool:
         """Return whether the cluster works without this server, and without those whose votes may not count."""

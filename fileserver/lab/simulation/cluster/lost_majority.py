@@ -61,6 +61,9 @@ def recover(environment: Environment, survivor: SimulatedServer, rng: Random) ->
     environment.cluster = Cluster((environment.config.server(survivor.server_id),), log)
     survivor.enter(environment.cluster, new.cluster_id)
     survivor.start()
+    survivor.blob_files.learn_recovered()
+    environment.cluster.blobs.applied(survivor.node.replica.applied_index, survivor.store)
+    survivor.blob_files.check_durable()
     environment.consistency.check_store(survivor.server_id, survivor.node.replica.applied_index, survivor.store)
 
 

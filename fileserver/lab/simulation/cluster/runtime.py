@@ -108,6 +108,8 @@ class _Task:
         except StopIteration:
             self.is_done = True
             return
+        if isinstance(value, BaseException):
+            value.__traceback__ = None  # It is part of a cycle, which would keep the task's blobs alive.
         ticket = self._ticket
         if wait.call is not None:
             self._host.blocking_call(wait.call, lambda result: self.resume(ticket, result))

@@ -17,8 +17,7 @@ from typing import Any, TypeAlias, cast
 import attrs
 
 from fileserver.blobs.blob_store import BlobStore
-from fileserver.blobs.directory import BlobDirectory
-from fileserver.blobs.options import BlobOptions
+from fileserver.blobs.messages import BlobMessage
 from fileserver.cluster.cluster_backend import ClusterBackend
 from fileserver.cluster.machine import SUPPORTED, StoreMachine
 from fileserver.cluster.members import configuration_of
@@ -28,6 +27,7 @@ from fileserver.frontends.memcached.conversation import MemcachedConversation
 from fileserver.lab.simulation.checks.lost_majority import Log
 from fileserver.lab.simulation.checks.model import batch_in
 from fileserver.lab.simulation.checks.requests import Violation, in_one_piece, needs_upgrade
+from fileserver.lab.simulation.cluster.blob_files import BlobFiles, WatchedBlobs
 from fileserver.lab.simulation.cluster.damaged_view import DamagedView
 from fileserver.lab.simulation.cluster.disks import TimedDisk
 from fileserver.lab.simulation.cluster.runtime import SimulatedRuntime
@@ -175,7 +175,9 @@ class WatchedMachine:
         checkpoint = self._store.checkpoint
         if checkpoint is not None and checkpoint.name == server.checkpoint_to_damage:
             server.checkpoint_to_damage = None
-            server.damaged_views[checkpoint.name] = view = DamagedView(checkpoint.view, server.rng)
+            server.damaged_views[checkpoint.name] = view = DamagedView(
+                checkpoint.view, server.rng, self._consistency.blob_bytes
+            )
             self._store.checkpoint = attrs.evolve(checkpoint, view=cast("Any", view))
         return results
 
@@ -207,13 +209,16 @@ class WatchedMachine:
             past = self._consistency.past
             past.last_old_version = max(past.last_old_version, self._store.version)
         self._consistency.past.applied(index, self._store.history)
+        server.cluster.blobs.applied(index, self._store)
         if index % server.environment.options.state_checked_every == 0:
             self._consistency.state_is(server.server_id, index, self._store, server.node.replica.history)
 
     def end_session(self, session: int) -> None:
         """See Machine."""
         self._machine.end_session(session)
-        self._consistency.session_ended(self._server.node.replica.applied_index + 1, session)
+        index = self._server.node.replica.applied_index + 1
+        self._consistency.session_ended(index, session)
+        self._server.cluster.blobs.session_ended(index, self._store)
 
 
 class SimulatedServer:
@@ -230,6 +235,8 @@ class SimulatedServer:
     has_known_leader: bool
     """Whether it has known a leader since its last start."""
     _turns: Turns
+    _busy_ticks: int
+    """For how many ticks the scheduler has had turns to give without a break."""
 
     def __init__(
         self,
@@ -252,6 +259,7 @@ class SimulatedServer:
         self._servers = servers
         self._restart = restart
         self.disk = self.make_disk(environment.seed * 100 + server_id)
+        self.blob_files = BlobFiles(self)
         self.rng = Random(f"server {environment.seed} {server_id}")
         self.clock = environment.clocks.add(start_us=self.rng.randrange(1_000_000_000))
         self.wall_clock = WallClock(self.clock, Random(f"wall clock {environment.seed} {server_id}"))
@@ -290,8 +298,6 @@ class SimulatedServer:
         """Messages that wait for the next turn, with their senders."""
         self._arrivals: list[tuple[AnyConnection, bytes]] = []
         """Data from clients that wasn't handled yet."""
-        self._busy_ticks = 0
-        """For how many ticks the scheduler has had turns to give without a break."""
 
     # What it is made of; tests replace parts
 
@@ -507,11 +513,13 @@ class SimulatedServer:
         environment.watcher.started(environment.loop.now_us, self.server_id)
         self.cluster.raft_checker.started(raft)
         self.cluster.durability.started(raft, may_forget=self.has_rot or self.has_new_disk)
+        self.blob_files.check_durable()
         self.has_new_disk = False
-        for other in self._others_up():
+        for other in self.others_up():
             other.soon(partial(other.node.inbox.connected, self.server_id))
 
-    def _others_up(self) -> list[SimulatedServer]:
+    def others_up(self) -> list[SimulatedServer]:
+        """Return the other servers that run."""
         return [other for other in self._servers.values() if other is not self and other.up]
 
     def _report_damage(self, why: str) -> None:
@@ -557,16 +565,20 @@ class SimulatedServer:
                 if error.path in distrusted:
                     raise
                 distrusted.append(error.path)
-        directory = BlobDirectory(self.disk, self.directory, self.storage.health)
-        self.blobs = BlobStore(
-            directory, self.store, self.node, BlobOptions(memory_bytes=1 << 30), self.runtime, self._log
-        )
+        self.blobs = WatchedBlobs(self, self._log)
         self.backend = WatchedBackend(self)
         self._updated.clear()
         self._clients.clear()
         self._busy_ticks = 0
         access = AccessControl(self.store, OPERATOR_TOKEN)
-        self.service = Service(self.backend, self.runtime.now_us, self._turns.wake, access, may_stop=True)
+        self.service = Service(
+            self.backend,
+            self.runtime.now_us,
+            self._turns.wake,
+            access,
+            may_stop=True,
+            blob_bytes=self.options.blob_bytes,
+        )
 
     def _open_storage(self, distrusted: Collection[Path] = ()) -> tuple[Storage, Recovered]:
         identity = StorageIdentity(self.environment.config.cluster, self.server_id)
@@ -580,7 +592,7 @@ class SimulatedServer:
             environment = self.environment
             environment.tell("end", self._name, why)
             environment.watcher.ended(environment.loop.now_us, self.server_id, why)
-            for other in self._others_up():
+            for other in self.others_up():
                 if self.rng.random() < environment.options.notices_crashes:
                     other.soon(partial(other.node.inbox.disconnected, self.server_id))
             self._restart(self)
@@ -615,6 +627,7 @@ class SimulatedServer:
         """Replace the disk by an empty one."""
         assert not self.up, "it runs"
         self.disk = self.make_disk(self.rng.randrange(1 << 32))
+        self.blob_files = BlobFiles(self)
         self.has_rot, self.has_new_disk, self._is_new = False, True, False
         self.has_left, self.retired = False, None
         self.cluster, self._cluster_id = self.environment.cluster, 0
@@ -660,7 +673,9 @@ class SimulatedServer:
         """See Sender."""
         environment = self.environment
         decoded = codec.decode(message).message
-        if not isinstance(decoded, Proposals | ApplicationMessage):
+        if isinstance(decoded, ApplicationMessage):
+            self.blob_files.check_sent(BlobMessage.decode(decoded), self._servers[to].blob_files)
+        elif not isinstance(decoded, Proposals):
             self.cluster.raft_checker.sent(self.server_id, to, decoded)
             self.cluster.durability.sent(self.server_id, to, decoded)
         environment.note("sends", self.server_id, message)
@@ -741,6 +756,10 @@ class SimulatedServer:
                 environment.loop.now_us, self.server_id, raft.role, raft.current_term, raft.leader_id
             )
             environment.tell("leader", self._name, f"{raft.role.value} of term {raft.current_term}: {raft.leader_id}")
+        elif event in ("snapshot made", "snapshot installed"):
+            self.blob_files.check_durable()
+        elif event.startswith("content is damaged"):
+            self.blob_files.check_alarm(details["path"])
         environment.tell("log", self._name, f"{event} {details}" if details else event)
 
     # For clients

@@ -38,7 +38,9 @@ class UploadingClient(ScriptedClient):
                 content += rng.randbytes(150_000) if rng.random() < self._environment.load.big else b""
                 request = b"upload-part %b %d" % (upload, number)
             case "copy":
-                request = b"upload-copy file-0 * %d %d %b %d" % (rng.randrange(3), rng.randrange(9), upload, number)
+                scale = rng.choice((1, 30_000)) if self._environment.load.big else 1
+                start, length = rng.randrange(3 * scale), rng.randrange(9 * scale)
+                request = b"upload-copy file-0 * %d %d %b %d" % (start, length, upload, number)
             case "complete":
                 content = b" ".join(b"%d" % each for each in sorted(known.parts) if rng.random() < 0.8) or b"1"
                 request = b"upload-complete %b %d" % (upload, max(known.revision - (rng.random() < 0.2), 0))

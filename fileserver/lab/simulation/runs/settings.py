@@ -21,6 +21,7 @@ from typing import Any, Final, Protocol, TypeAlias
 import attrs
 
 from fileserver.lab.simulation.options import WEIGHTS, FaultKind, Load, RunOptions
+from fileserver.model.blobs import BLOB_BYTES_MAX
 from raftnode.storage.simulated_disk import Survival
 
 Value: TypeAlias = int | float | bool | tuple[int, ...] | tuple[enum.Enum, ...] | None
@@ -30,6 +31,8 @@ Values: TypeAlias = Mapping[str, Value]
 _NONE = "none"
 MORE_FAULTS: Final = {FaultKind.MEMBERS: 0.3, FaultKind.RECOVERY: 0.2, FaultKind.SETTINGS: 0.3}
 """In this share of the runs, these happen under whatever other faults there are."""
+LARGE_CONTENT: Final = 0.4
+"""In this share of the runs, much of the content is large."""
 
 
 class BadSetting(ValueError):
@@ -143,6 +146,7 @@ class _Part(enum.Enum):
     OPTIONS = enum.auto()
     RAFT = enum.auto()
     LINKS = enum.auto()
+    BLOBS = enum.auto()
     LOAD = enum.auto()
 
 
@@ -188,6 +192,13 @@ SETTINGS: Mapping[str, Setting] = {
         Setting("history-bytes", _Part.OPTIONS, "history_bytes", _Whole(0, 1 << 40)),
         Setting("history-changes", _Part.OPTIONS, "history_changes", _SIZE),
         Setting("max-file-bytes", _Part.OPTIONS, "max_file_bytes", _Whole(1_000_000, 1 << 30)),
+        Setting("blob-bytes", _Part.OPTIONS, "blob_bytes", _Whole(1, BLOB_BYTES_MAX)),
+        Setting("content-memory-bytes", _Part.BLOBS, "memory_bytes", _Whole(0, 1 << 40)),
+        Setting("unsaved-bytes", _Part.BLOBS, "unsaved_bytes_max", _Whole(0, 1 << 40)),
+        Setting("written-bytes", _Part.BLOBS, "written_at_once_bytes", _SIZE),
+        Setting("scrub-rate", _Part.BLOBS, "scrubbed_bytes_per_second", _SIZE),
+        Setting("scrub-pause-us", _Part.BLOBS, "scrub_pause_us", _TIME),
+        Setting("repair-pause-us", _Part.BLOBS, "repair_pause_us", _TIME),
         Setting("heartbeat-us", _Part.RAFT, "heartbeat_us", _TIME),
         Setting("election-us-min", _Part.RAFT, "election_timeout_us_min", _TIME),
         Setting("election-us-max", _Part.RAFT, "election_timeout_us_max", _TIME),
@@ -246,6 +257,13 @@ def draw(seed: int) -> Scenario:
     for kind, share in MORE_FAULTS.items():
         if Random(f"{kind.value} {seed}").random() < share:
             options = attrs.evolve(options, faults=(*options.faults, kind))
+    rng = Random(f"blobs {seed}")
+    options = options.with_tiny_blobs(rng)
+    if rng.random() < LARGE_CONTENT and not load.initial_files:
+        # The faster the clients are, the smaller the share that a run has time for.
+        load = attrs.evolve(load, big=rng.choice((0.03, 0.06)) * (1 if load.think_us < 1_000_000 else 5))
+    if load.big and rng.random() < 0.5:
+        options = attrs.evolve(options, faults=(*options.faults, FaultKind.CONTENT_ROT, FaultKind.CONTENT_ROT))
     return Scenario(options.with_large_state(load.initial_files) if load.has_large_state else options, load)
 
 
@@ -286,6 +304,7 @@ def values_of(scenario: Scenario) -> dict[str, Value]:
         _Part.OPTIONS: scenario.options,
         _Part.RAFT: scenario.options.raft,
         _Part.LINKS: scenario.options.link_quality,
+        _Part.BLOBS: scenario.options.blobs,
         _Part.LOAD: scenario.load,
     }
     return {setting.name: getattr(parts[setting.part], setting.field) for setting in SETTINGS.values()}
@@ -306,6 +325,7 @@ def changed(scenario: Scenario, values: Values) -> Scenario:
             options,
             raft=attrs.evolve(options.raft, **changes[_Part.RAFT]),
             link_quality=attrs.evolve(options.link_quality, **changes[_Part.LINKS]),
+            blobs=attrs.evolve(options.blobs, **changes[_Part.BLOBS]),
             **changes[_Part.OPTIONS],
         )
     except ValueError as error:

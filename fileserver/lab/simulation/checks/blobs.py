@@ -1,0 +1,85 @@
+"""Checks that servers create the same blobs, keep those that are needed, and tell the truth about them.
+
+The checkers know blobs only by id. A reference to a `Blob` would keep the product from removing its file.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from itertools import chain
+
+from fileserver.lab.simulation.checks.requests import Violation
+from fileserver.model.blobs import Blob, BlobId
+from fileserver.model.contents import Content, bytes_of, extents_of, pieces_of
+from fileserver.model.files import File
+from fileserver.store.store import Store
+
+
+class BlobBytes(dict[BlobId, bytes]):
+    """The bytes of every blob of a run, as they were when it was sealed."""
+
+    def of(self, content: Content) -> bytes:
+        """Return content in one piece, whether or not its server has it in memory."""
+        pieces = pieces_of(content)
+        return b"".join([it if isinstance(it, bytes) else self[it.blob.id][it.start : it.end] for it in pieces])
+
+
+def by_id(content: Content) -> object:
+    """Return content in a form that is equal on all servers."""
+    return tuple(it if isinstance(it, bytes) else (it.blob.id, it.start, it.end) for it in pieces_of(content))
+
+
+class BlobChecker:
+    """Knows from which entry to which the log of one cluster needs each blob. Methods raise :class:`Violation`.
+
+    Files and uploads count. The history doesn't, since each server may keep another amount of it.
+    """
+
+    def __init__(self) -> None:
+        """Begin without blobs."""
+        self._index = 0
+        """The last entry that any server has applied."""
+        self._by_number: dict[int, BlobId] = {}
+        self._sealed_at: dict[BlobId, int] = {}
+        self._needed_until: dict[BlobId, int] = {}
+
+    def sealed(self, index: int, blob: Blob, known: BlobBytes) -> None:
+        """Check a blob that a server has created."""
+        data = bytes_of((blob.whole(),))
+        if self._by_number.setdefault(blob.id.number, blob.id) != blob.id or known.setdefault(blob.id, data) != data:
+            raise Violation(f"entry {index}: blob {blob.id.number} has other bytes than before, or on another server")
+        self._sealed_at.setdefault(blob.id, index)
+
+    def applied(self, index: int, store: Store) -> None:
+        """Note which blobs are needed after an entry."""
+        if index > self._index:
+            self._index = index
+            self._needed_until.update(dict.fromkeys(_needed_by(store), index))
+
+    def session_ended(self, index: int, store: Store) -> None:
+        """Note that an entry has also dropped the uploads of a session."""
+        self.applied(index, store)
+        if index == self._index:
+            for blob_id in self._needed_until.keys() - _needed_by(store):
+                self._needed_until[blob_id] = min(self._needed_until[blob_id], index - 1)
+
+    def is_needed(self, blob_id: BlobId, saved_index: int | None = None) -> bool:
+        """Return whether a blob is needed now, or by a server whose log is saved only up to an index."""
+        return self._needed_until.get(blob_id, -1) >= min(self._index, saved_index or self._index)
+
+    def only_in_files(self, snapshot_index: int, saved_index: int) -> list[BlobId]:
+        """Return the blobs that a server needs, and can't get from the log that follows its snapshot."""
+        older = (blob_id for blob_id in self._needed_until if self._sealed_at.get(blob_id, 0) <= snapshot_index)
+        return [blob_id for blob_id in older if self.is_needed(blob_id, max(snapshot_index, saved_index))]
+
+
+def _needed_by(store: Store) -> list[BlobId]:
+    if not store.sealer.table.ids():
+        return []
+    place = File._fields.index("content")
+    ropes: Iterator[Content] = chain(
+        [file[place] for file in store.table.files.values() if type(file[place]) is tuple],  # type: ignore[misc]
+        (part.content for upload in store.multipart.copy() for part in upload.parts.values()),
+        (staged.pieces for staged in store.uploads.staged()),
+    )
+    return [extent.blob.id for rope in ropes for extent in extents_of(rope)]

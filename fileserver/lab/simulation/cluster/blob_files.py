@@ -1,0 +1,180 @@
+"""The blobs of a simulated server: what its disk really has, what the run has done to them, and checks of both."""
+
+from __future__ import annotations
+
+import errno
+from collections.abc import Callable, Iterable
+from functools import partial
+from pathlib import Path
+from random import Random
+from typing import TYPE_CHECKING
+
+from fileserver.blobs.blob_store import BlobStore
+from fileserver.blobs.directory import DIRECTORY_NAME, BlobDirectory
+from fileserver.blobs.file_format import encode_footer, file_name, footer_bytes, id_in
+from fileserver.blobs.messages import BlobMessage, Kind
+from fileserver.blobs.reader import ReadCallback
+from fileserver.lab.simulation.checks.requests import Violation
+from fileserver.model.blobs import Blob, BlobId, Extent
+from fileserver.model.contents import cut
+from raftnode.storage.errors import DiskHealth
+from raftnode.storage.simulated_disk import Call
+
+if TYPE_CHECKING:
+    from fileserver.lab.simulation.cluster.server import SimulatedServer
+
+
+class BlobFiles:
+    """Belongs to one disk of a server. The checks raise :class:`Violation`."""
+
+    def __init__(self, server: SimulatedServer) -> None:
+        """Begin with an empty disk."""
+        self.excused: set[BlobId] = set()
+        """Blobs that the server may lack: the run has damaged them, or another server couldn't send them."""
+        self.has_been_full = False
+        self._server = server
+        self._known = server.environment.consistency.blob_bytes
+        self._path = server.directory / DIRECTORY_NAME
+
+    def names(self) -> list[str]:
+        """Return the names of all files."""
+        try:
+            return sorted(self._server.disk.names(self._path))
+        except FileNotFoundError:
+            return []
+
+    def is_intact(self, blob_id: BlobId, *, after_power_cut: bool = False) -> bool:
+        """Return whether a blob's file has all the right bytes."""
+        disk, path, data = self._server.disk, self._path / file_name(blob_id), self._known[blob_id]
+        try:
+            found = disk.durable_content(path) if after_power_cut else disk.content(path)
+        except FileNotFoundError:
+            return False
+        return found.startswith(data) and found.startswith(encode_footer(blob_id, cut(data)), len(data))
+
+    def has_good_copy(self, blob_id: BlobId) -> bool:
+        """Return whether a blob is needed, and this server's file of it is intact and always was."""
+        return self._server.cluster.blobs.is_needed(blob_id) and blob_id not in self.excused and self.is_intact(blob_id)
+
+    # Faults
+
+    def damage(self, rng: Random) -> str | None:
+        """Flip a bit of some file, remove it, or let a read of it fail. Return what was done."""
+        ids = [it for it in map(id_in, self.names()) if it is not None and it in self._known and self.is_intact(it)]
+        if not ids:
+            return None
+        disk, blob_id = self._server.disk, rng.choice(ids)
+        path = self._path / file_name(blob_id)
+        self.excused.add(blob_id)
+        match how := rng.choice(("rots", "rots", "loses its footer", "is removed", "is unreadable")):
+            case "rots":
+                disk.damage(path, rng.randrange(blob_id.size), 1 << rng.randrange(8))
+            case "loses its footer":
+                disk.damage(path, blob_id.size + rng.randrange(footer_bytes(blob_id)))
+            case "is removed":
+                disk.lose(path)
+            case _:
+                disk.fail(Call.READ, errno.EIO, path.name)
+        return f"{path.name} {how}"
+
+    def restore(self, blob_id: BlobId) -> None:
+        """Put a blob's file back while the server is down."""
+        directory = self._directory()
+        directory.write(blob_id, cut(self._known[blob_id]))
+        directory.flush()
+
+    def _directory(self) -> BlobDirectory:
+        return BlobDirectory(self._server.disk, self._server.directory, DiskHealth())
+
+    # Checks
+
+    def learn_recovered(self) -> None:
+        """Learn the blobs of entries that only a recovery has applied."""
+        for blob_id in self._server.store.sealer.table.ids():
+            if blob_id not in self._known:
+                self._known[blob_id] = b"".join(self._directory().read(blob_id, blob_id.block_numbers).values())
+
+    def check_durable(self) -> None:
+        """Check that a power cut would leave every blob that the server needs."""
+        server, snapshot = self._server, self._server.storage.snapshots.latest
+        needed = (
+            server.cluster.blobs.only_in_files(snapshot.index, server.node.raft.persisted_index) if snapshot else []
+        )
+        for blob_id in needed:
+            if blob_id not in self.excused and not self.is_intact(blob_id, after_power_cut=True):
+                raise Violation(f"server {server.server_id} has a snapshot without a durable file for {blob_id}")
+
+    def check_removal(self, blob_id: BlobId) -> None:
+        """Check that the server may remove a file. With no room for its log, it needn't wait until that is saved."""
+        server = self._server
+        if server.cluster.blobs.is_needed(blob_id):
+            raise Violation(f"server {server.server_id} removes {blob_id}, which is still needed")
+        if server.cluster.blobs.is_needed(blob_id, server.node.raft.persisted_index):
+            if not self.has_been_full:
+                raise Violation(f"server {server.server_id} removes {blob_id} before it has saved the reason")
+            self.excused.add(blob_id)
+        if server.environment.consistency.past.limits_vary:
+            self.excused.add(blob_id)  # Replayed with a higher limit, the history refers to it again.
+
+    def check_sent(self, message: BlobMessage, receiver: BlobFiles) -> None:
+        """Check a message to another server."""
+        blob_id, who = message.blob_id, f"server {self._server.server_id}"
+        if message.kind is Kind.GONE and self._server.cluster.blobs.is_needed(blob_id):
+            raise Violation(f"{who} says that {blob_id} is gone, and it is still needed")
+        if message.kind is Kind.REQUEST and self.has_good_copy(blob_id):
+            raise Violation(f"{who} fetches {blob_id}, which it has")
+        if message.kind in (Kind.GONE, Kind.DAMAGED):
+            receiver.excused.add(blob_id)
+
+    def check_alarm(self, path: object) -> None:
+        """Check that a file which the server reports as damaged is."""
+        if id_in(Path(str(path)).name) not in self.excused:
+            raise Violation(f"server {self._server.server_id} reports damage to {path}, and the run has done none")
+
+    def check_loaded(self, extent: Extent, done: ReadCallback, pieces: list[bytes] | None) -> None:
+        """Check what was loaded for a client, and pass it on."""
+        server, blob_id = self._server, extent.blob.id
+        server.environment.events["loaded" if pieces else "not loaded"] += 1
+        if pieces is not None and b"".join(pieces) != self._known.of((extent,)):
+            raise Violation(f"server {server.server_id} has read wrong bytes of {blob_id}")
+        if pieces is None and blob_id not in self.excused:
+            raise Violation(f"server {server.server_id} can't read {blob_id}, and the run hasn't damaged it")
+        others = server.others_up() if pieces is None and server.environment.is_calm else []
+        if any(other.blob_files.has_good_copy(blob_id) for other in others):
+            raise Violation(f"server {server.server_id} can't read {blob_id}, although another one has it")
+        done(pieces)
+
+
+class WatchedDirectory(BlobDirectory):
+    """A directory whose removals are checked."""
+
+    def __init__(self, server: SimulatedServer) -> None:
+        """Use the disk of a server that is starting."""
+        super().__init__(server.disk, server.directory, server.storage.health)
+        self._files = server.blob_files
+
+    def remove(self, ids: Iterable[BlobId]) -> None:
+        """See BlobDirectory."""
+        for blob_id in ids:
+            self._files.check_removal(blob_id)
+            super().remove([blob_id])
+
+
+class WatchedBlobs(BlobStore):
+    """A blob store whose new blobs and reads are checked."""
+
+    def __init__(self, server: SimulatedServer, say: Callable[..., None]) -> None:
+        """Use the parts of a server that is starting."""
+        self._server = server
+        super().__init__(WatchedDirectory(server), server.store, server.node, server.options.blobs, server.runtime, say)
+
+    def _sealed(self, blob: Blob) -> None:
+        server = self._server
+        server.cluster.blobs.sealed(
+            self._node.replica.applied_index + 1, blob, server.environment.consistency.blob_bytes
+        )
+        super()._sealed(blob)
+
+    def load(self, extent: Extent, done: ReadCallback) -> None:
+        """See BlobStore."""
+        super().load(extent, partial(self._server.blob_files.check_loaded, extent, done))
