@@ -79,7 +79,7 @@ class BlobExchange:
     async def fetch(self, blob_id: BlobId) -> list[bytes] | Kind:
         """Ask each server once, until one has sent a blob, and return its blocks.
 
-        Otherwise return `GONE`, or `DAMAGED` if even the leader says so, or else `UNKNOWN`.
+        Otherwise return `GONE` if any server says so, or `DAMAGED` if even the leader says so, or else `UNKNOWN`.
         """
         raft, outcome = self._node.raft, Kind.UNKNOWN
         others = {*raft.configuration.members, raft.leader_id or raft.server_id} - {raft.server_id}
@@ -88,9 +88,8 @@ class BlobExchange:
             if isinstance(found, list):
                 self._preferred = server
                 return found
-            if found is Kind.GONE:
-                return found
-            if server == raft.leader_id:
+            # A server with a longer history, or one that is behind, may still have what another has freed.
+            if found is Kind.GONE or (server == raft.leader_id and outcome is not Kind.GONE):
                 outcome = found
         return outcome
 
