@@ -6,6 +6,7 @@ from typing import Final
 
 from tests.simulation.planted import (
     application,
+    blobs,
     client,
     consensus,
     disk,
@@ -41,6 +42,7 @@ BUGS: Final[dict[str, type[BuggyServer]]] = {
         features,
         folders,
         multipart,
+        blobs,
         proposals,
         client,
     )
