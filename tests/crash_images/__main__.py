@@ -16,7 +16,19 @@ from rich.table import Table
 from fileserver.cli.common import CONTEXT_SETTINGS, Program
 from fileserver.lab.workers import workers
 from tests.crash_images.judge import Wrong
-from tests.crash_images.plan import CASES, FULL, SAMPLE, Effort, Row, added, run_flips, run_lives, run_scenario
+from tests.crash_images.plan import (
+    CASES,
+    FULL,
+    SAMPLE,
+    Effort,
+    Row,
+    added,
+    run_blob_crashes,
+    run_blob_flips,
+    run_flips,
+    run_lives,
+    run_scenario,
+)
 from tests.crash_images.scenarios import SCENARIOS
 
 LIVES_PER_TASK = 10
@@ -45,7 +57,7 @@ def main(
 ) -> None:
     """Check that storage recovers from everything that a crash may leave on disk.
 
-    Also change single bytes of logs, snapshots, hard states and clocks. The exit status is 0 if all acknowledged
+    Also change single bytes of logs, snapshots, blobs, hard states and clocks. The exit status is 0 if all acknowledged
     data was found and damage was refused. Otherwise it is 1, and a line says which image gave which result.
     """
     effort = attrs.evolve(SAMPLE if sample else FULL, seed=seed)
@@ -83,16 +95,18 @@ def crash_tasks(effort: Effort) -> list[Task]:
     return [
         *(Task(name, run_scenario, (name, effort)) for name in SCENARIOS),
         *(Task(LIVES, run_lives, (seeds, effort)) for seeds in lives),
+        Task("blobs", run_blob_crashes, (effort,)),
     ]
 
 
 def flip_tasks(effort: Effort) -> list[Task]:
     """Return tasks for all cases, in parts."""
-    return [
+    in_parts = [
         Task(f"{name}, flipped", run_flips, (name, effort), {"part": part, "parts": FLIP_PARTS})
         for name in CASES
         for part in range(FLIP_PARTS)
     ]
+    return [*in_parts, Task("blob, flipped", run_blob_flips, (effort,))]
 
 
 def run_tasks(tasks: list[Task], jobs: int) -> tuple[dict[str, Row], list[str]]:

@@ -9,7 +9,7 @@ from zlib import crc32
 import attrs
 import pytest
 
-from tests.crash_images import flips
+from tests.crash_images import blobs, flips
 from tests.crash_images.flips import Case, FlipTally, Outcome, Values, judge_flips
 from tests.crash_images.judge import Judge
 from tests.crash_images.life import Life, small_pieces
@@ -106,6 +106,19 @@ def _judged(name: str, life: Life, effort: Effort, images_per_boundary: int) -> 
     judge.judge_recording({}, life.recorder.operations, images_per_boundary)
     tally = judge.tally
     return Row(name, tally.boundaries, tally.images, tally.recovered, tally.torn, tally.in_recovery, 0, judge.digests)
+
+
+def run_blob_crashes(effort: Effort) -> Row:
+    """Record changes to the files of blobs, and check their images. Raises Wrong."""
+    operations = blobs.record()
+    digests = blobs.judge_crashes(operations, effort.seed, effort.images_per_boundary)
+    return Row("blobs", len(operations), len(digests), len(digests), 0, 0, 0, digests)
+
+
+def run_blob_flips(effort: Effort) -> Row:
+    """Change the bytes of a blob's file. Raises Wrong."""
+    count = blobs.judge_changed_bytes(effort.snapshot_stride)
+    return Row("blob, flipped", count, count, 0, 0, 0, count, frozenset())
 
 
 CASES: dict[str, tuple[int, Callable[[], Case]]] = {

@@ -22,12 +22,12 @@ from raftnode.storage.segmented_log import SegmentedLog
 from raftnode.storage.segments import SpareSegments
 from statemachine.interface.events import HardState
 from tests.crash_images import __main__ as program
-from tests.crash_images import flips
+from tests.crash_images import blobs, flips
 from tests.crash_images.flips import judge_flips
 from tests.crash_images.images import Disk, digest
 from tests.crash_images.judge import Judge, Wrong
 from tests.crash_images.life import Life, small_pieces
-from tests.crash_images.plan import CASES, SAMPLE, run_flips, run_life, run_scenario
+from tests.crash_images.plan import CASES, SAMPLE, run_blob_crashes, run_blob_flips, run_flips, run_life, run_scenario
 from tests.crash_images.recorder import Kind, Operation, Promise, Recorder, image_of
 from tests.crash_images.scenarios import SCENARIOS
 from tests.stage3_raftnode.storage.storage_tools import run, small_segments
@@ -49,6 +49,31 @@ def test_every_crash_image_of_a_random_life_recovers(seed: int) -> None:
 def test_a_changed_byte_is_detected_or_harmless(name: str) -> None:
     row = run_flips(name, SAMPLE)
     assert (row.refused > 0) == (name in {"log", "hard state", "snapshot"})
+
+
+def test_every_crash_leaves_the_flushed_blobs_and_no_torn_ones() -> None:
+    row = run_blob_crashes(SAMPLE)
+    assert row.recovered == row.images > row.boundaries
+
+
+@pytest.mark.parametrize(
+    ("change", "why"),
+    [
+        pytest.param(lambda it: attrs.evolve(it, flushed=False), "can't be read", id="of files"),
+        pytest.param(
+            lambda it: attrs.evolve(it, kind=Kind.RETURNED) if it.kind is Kind.FLUSH_DIRECTORY else it,
+            "it is missing",
+            id="of the directory",
+        ),
+    ],
+)
+def test_blobs_without_the_flushes_are_found(change: Callable[[Operation], Operation], why: str) -> None:
+    with pytest.raises(Wrong, match=why):
+        blobs.judge_crashes([*map(change, blobs.record())], 1, 5)
+
+
+def test_a_changed_byte_of_a_blob_is_detected() -> None:
+    assert run_blob_flips(SAMPLE).refused > 1_000
 
 
 class TestImages:
