@@ -19,7 +19,7 @@ from tests.stage4_cluster.harness import eventually, program_command, program_en
 from tests.stage5_evidence.torturing import ALL_KINDS, kinds_in, left_out, torture
 
 pytestmark = pytest.mark.slow
-SEED_OF_EVERY_KIND = 1154
+SEED_OF_EVERY_KIND = 347
 """With this seed, 24 seconds have every kind of fault."""
 
 

@@ -17,8 +17,12 @@ from fileserver.lab.torture.network.networks import FaultyNetwork
 from fileserver.lab.torture.network.proxy_network import ProxyNetwork
 from fileserver.lab.torture.servers import Servers
 
-SETTINGS: Mapping[str, object] = {"snapshot_log_bytes": 2 * 1024 * 1024}
-"""Makes snapshots frequent enough for faults to hit them. Everything else is as usual."""
+SETTINGS: Mapping[str, object] = {
+    "snapshot_log_bytes": 2 * 1024 * 1024,
+    "content_memory_bytes": 384 * 1024,
+    "history_bytes": 8 * 1024 * 1024,
+}
+"""Faults are to hit snapshots, and servers that read large content from disk and remove it. The rest is as usual."""
 
 
 @attrs.frozen(slots=True, kw_only=True)

@@ -28,7 +28,7 @@ from fileserver.lab.linearizability.history_json import dump_history
 from fileserver.lab.linearizability.report import Report as Judgement
 from fileserver.lab.torture.clients import BACK_OFF_SECONDS, Client, Pacer, Record, S3Connection, connect
 from fileserver.lab.torture.environment import Environment
-from fileserver.lab.torture.injection import disk_faults, network_faults, process_faults
+from fileserver.lab.torture.injection import content_faults, disk_faults, network_faults, process_faults
 from fileserver.lab.torture.injection.faults import FaultInjector, Injection, Run
 from fileserver.lab.torture.injection.plan import FaultKind, Plan
 from fileserver.lab.torture.report import Load, Report
@@ -55,6 +55,7 @@ INJECTIONS: dict[FaultKind, Injection] = {
     FaultKind.DELAY: network_faults.delay,
     FaultKind.DISK_FULL: disk_faults.disk_full,
     FaultKind.CORRUPTION: disk_faults.corruption,
+    FaultKind.CONTENT_ROT: content_faults.content_rot,
 }
 
 

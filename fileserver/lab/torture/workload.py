@@ -44,6 +44,9 @@ UNKNOWN_MAX = 4
 """After this many changes with an unknown outcome, a file is no longer used."""
 FILES_IN_USE = 12
 _PADDING_BYTES_MAX = 120
+_LARGE_EVERY = 150
+_LARGE_BYTES = (132_000, 300_000)
+"""Enough for servers to keep it in a file of its own."""
 _CONTESTED_S3, _CONTESTED_LINE = 0.7, 0.1
 """The share of requests for the file whose ETag was seen last. Otherwise conditions would rarely hold, or race."""
 
@@ -126,9 +129,11 @@ class Workload:
                 del self._in_use[file.name]
 
     def _contents(self) -> bytes:
-        """Return a new content. Some contain line ends and words of the protocol."""
+        """Return new content. It may be large, and contain line ends and words of the protocol."""
         self._contents_made += 1
-        padding = self._random.randbytes(self._random.randrange(_PADDING_BYTES_MAX))
+        is_large = self._contents_made % _LARGE_EVERY == 0
+        size = self._random.randrange(*_LARGE_BYTES) if is_large else self._random.randrange(_PADDING_BYTES_MAX)
+        padding = self._random.randbytes(size)
         return b"<%d:%b>" % (self._contents_made, padding)
 
     def _read(self, _file: _File) -> Action:

@@ -107,10 +107,8 @@ async def corruption(run: Run, fault: Fault, servers: tuple[int, ...]) -> str:
         else:
             said.append(f"server {server}: {path.name} flipped at {offset}, {refusal or 'harmless'}")
         if not run.servers.is_running(server):
-            for each in directory.iterdir():
-                each.unlink()
-            for each in copy.iterdir():
-                shutil.copy2(each, directory / each.name, follow_symlinks=False)
+            shutil.rmtree(directory)
+            shutil.copytree(copy, directory, symlinks=True)
             run.servers.launch(server)
         shutil.rmtree(copy)
     for server in servers:

@@ -115,6 +115,7 @@ _GROUPS = {
     FaultKind.RESTART: _LIFE,
     FaultKind.CORRUPTION: _LIFE,
     FaultKind.DISK_FULL: _LIFE,
+    FaultKind.CONTENT_ROT: _LIFE,
     FaultKind.CLOCK: "clock",
     FaultKind.SLOW_FLUSH: "flush",
 }

@@ -51,6 +51,8 @@ class FaultKind(enum.Enum):
     """Every flush of a server takes long."""
     RESTART = "restart"
     """SIGTERM and a new start. A leader hands over first."""
+    CONTENT_ROT = "content-rot"
+    """Files of large content are damaged or removed under a running server, which must repair them."""
 
 
 _FREQUENCY = {FaultKind.KILL: 2, FaultKind.PARTITION: 3}
@@ -197,6 +199,7 @@ class _Drawer:
             FaultKind.CORRUPTION: _Deck(few, random),
             FaultKind.SLOW_FLUSH: _Deck(range(1, len(ids) + 1), random),
             FaultKind.RESTART: _Deck((1, 2), random),
+            FaultKind.CONTENT_ROT: _Deck((1,), random),
         }
         self._shapes = _Deck(tuple(Shape), random)
         self._targets = _Deck(tuple(Target), random)
@@ -253,5 +256,5 @@ class _Drawer:
                 return attrs.evolve(fault, target=self._targets.deal())
             case FaultKind.SLOW_FLUSH:
                 return attrs.evolve(fault, amount_us=int(10 ** random.uniform(4.3, 6.0)))
-            case _:  # A kill, a restart or a full disk.
+            case _:  # A kill, a restart, a full disk or damaged content.
                 return fault
