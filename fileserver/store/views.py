@@ -30,6 +30,7 @@ from typing import Final
 import attrs
 from sortedcontainers import SortedKeyList, SortedList
 
+from fileserver.model.contents import pieces_of
 from fileserver.model.files import FOLDER, File
 from fileserver.model.names import AFTER_ALL_PATHS, path_of, path_ranges
 from fileserver.store.path_index import PathIndex
@@ -38,6 +39,12 @@ from fileserver.store.stored_file import NO_FILE, StoredFile, as_file, size_in
 SAVED_FILE_BYTES: Final = 300
 """The memory that a saved record takes, in addition to its content."""
 _AFTER_SLASH: Final = b"0"
+
+
+def _memory_of(record: StoredFile) -> int:
+    """Return what a saved file takes. Its blobs only take room on disk."""
+    content = as_file(record).content
+    return SAVED_FILE_BYTES + sum(len(piece) for piece in pieces_of(content) if isinstance(piece, bytes))
 
 
 @attrs.define(eq=False)
@@ -105,7 +112,7 @@ class StoreView:
         """Save the record of a file that is about to change. Called by the table."""
         if name.startswith(self._prefixes) and self._is_to_come(name) and name not in self._saved:
             self._saved[name] = record
-            self.saved_bytes += size_in(record) + SAVED_FILE_BYTES
+            self.saved_bytes += _memory_of(record)
 
     def _is_to_come(self, name: bytes) -> bool:
         return name >= self._start if self._cursor is None else name > self._cursor
@@ -115,7 +122,7 @@ class StoreView:
         for name in names:
             record = self._saved.pop(name, None)
             if record is not None:
-                self.saved_bytes -= size_in(record) + SAVED_FILE_BYTES
+                self.saved_bytes -= _memory_of(record)
         del self._removed_names[: self._removed_names.bisect_right(self._cursor)]
 
     def name_removed(self, name: bytes) -> None:
@@ -221,7 +228,7 @@ class PathView(StoreView):
     def _forget_passed(self) -> None:
         passed = self._saved_names.bisect_key_left(self._next_path)
         for name in self._saved_names[:passed]:
-            self.saved_bytes -= size_in(self._saved.pop(name)) + SAVED_FILE_BYTES
+            self.saved_bytes -= _memory_of(self._saved.pop(name))
         del self._saved_names[:passed]
 
     def _is_to_come(self, name: bytes) -> bool:

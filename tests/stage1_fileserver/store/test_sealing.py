@@ -127,6 +127,7 @@ class TestLifetime:
         run(store, delete(b"a"), delete(b"b"))
         store.advance(GRACE_US)
         assert self.freed_by(store) == []
+        assert view.saved_bytes < 1000  # A dump isn't ended for memory that it doesn't take.
         view.close()
         assert self.freed_by(store) == ids
         assert (store.sealer.table.get(ids[0]), store.sealer.table.ids()) == (None, [])
