@@ -73,9 +73,17 @@ def test_a_complete_configuration() -> None:
     assert config.forward is True
 
 
+def test_the_memory_for_content_is_written_only_if_it_is_set() -> None:
+    """Release 0.2.0 refuses the key."""
+    assert "content_memory_bytes" not in parse_config(json.dumps(document())).to_json()
+    config = parse_config(json.dumps(document(content_memory_bytes=0)))
+    assert parse_config(config.to_json()).content_memory_bytes == 0
+
+
 def test_the_defaults() -> None:
-    full = parse_config(json.dumps(document()))
+    full = parse_config(json.dumps(document(max_file_bytes=1 << 30)))
     assert parse_config(json.dumps({"cluster": "demo", "servers": document()["servers"]})) == full
+    assert full.content_memory_bytes is None
     assert full.idle_timeout_us == 0
     assert full.request_progress_timeout_us == 60_000_000
 
@@ -219,6 +227,8 @@ def test_a_plain_list_with_ipv6_addresses(host: str) -> None:
         (lambda value: value | {"heartbeat_ms": True}, "heartbeat_ms:"),
         (lambda value: value | {"heartbeat_ms": 10**400}, "heartbeat_ms:"),
         (lambda value: value | {"max_file_bytes": 0}, "max_file_bytes:"),
+        (lambda value: value | {"max_file_bytes": (16 << 30) + 1}, "max_file_bytes:"),
+        (lambda value: value | {"content_memory_bytes": -1}, "content_memory_bytes:"),
         (lambda value: value | {"max_file_bytes": 1.5}, "max_file_bytes:"),
         (lambda value: value | {"request_timeout": 0}, "request_timeout:"),
         (lambda value: value | {"request_timeout": None}, "request_timeout:"),
