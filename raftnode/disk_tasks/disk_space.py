@@ -188,12 +188,13 @@ class DiskSpace:
                     why = "only the space that is reserved for the log is left"
                     self._say("the disk is full: no new changes are taken until there is room", why=why)
                     await self._free()
+                was_full = True
                 self._hand_over()
                 await self._runtime.sleep(CHECK_US)
                 self._wanted.set()
             elif was_full:
                 self._say("the disk has room again")
-            was_full = self._storage.disk_full
+                was_full = False
 
     def _hand_over(self) -> None:
         """If this server leads, let the most up-to-date server with room lead instead."""

@@ -90,6 +90,9 @@ class SegmentedLog:
         self.format_version = max(found.format_version, FORMAT_VERSION)
         """The format of new segments."""
         self._segments = found.segments
+        largest_bytes = max(segment.size_bytes for segment in found.segments)
+        self._earlier_bytes = 0 if segment_bytes else min(largest_bytes, next_size_bytes(largest_bytes))
+        """How large segments were before the start. Closing the log has truncated the last one."""
         self._index = found.index
         self._hard_state = found.hard_state
         self._first_index = found.first_index
@@ -213,10 +216,14 @@ class SegmentedLog:
 
     @property
     def needs_next(self) -> bool:
-        """Whether it is time to call prepare_next."""
+        """Whether it is time to call prepare_next.
+
+        If that finds the disk full, the room that is left has to take the changes in flight, and then deletes.
+        """
         position = self._position
+        is_short = 2 * (position.capacity_bytes - position.offset) <= max(position.capacity_bytes, self._earlier_bytes)
         return (
-            (self._no_room_to_prepare or (self._blank is None and 2 * position.offset >= position.capacity_bytes))
+            (self._no_room_to_prepare or (self._blank is None and is_short))
             and not self._prepare_lock.locked()
             and not self._closed
             and self._health.failure is None
@@ -405,7 +412,8 @@ class SegmentedLog:
                 return
             self.reserve.make()
             if self._blank is None:
-                size_bytes = self._segment_bytes or next_size_bytes(self._position.capacity_bytes)
+                last_bytes = max(self._position.capacity_bytes, self._earlier_bytes)
+                size_bytes = self._segment_bytes or next_size_bytes(last_bytes)
                 write_zeros = self._average_save_bytes < BIG_SAVE_BYTES
                 self._blank = self._spares.take(size_bytes) or make_blank(
                     self._filesystem, self._directory, size_bytes, write_zeros=write_zeros

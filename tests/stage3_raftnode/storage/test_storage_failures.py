@@ -62,6 +62,21 @@ class TestDiskFull:
             assert flags(storage) == (False, False)
         assert recover(disk).last_index == index
 
+    def test_a_restart_does_not_shrink_the_room_for_changes_in_flight(self) -> None:
+        disk, piece = SimulatedDisk(), bytes(128 << 10)
+        with opened(disk) as (storage, _):
+            for index in range(1, 67):
+                if storage.needs_next:
+                    storage.prepare_next()
+                storage.save(None, [run(index, 1, piece)])
+        with opened(disk) as (storage, _):
+            assert storage.needs_next
+            storage.prepare_next()
+            no_room(disk)
+            for index in range(67, 67 + 32):
+                storage.save(None, [run(index, 1, piece)])
+            assert not storage.is_using_reserve
+
     def test_half_of_the_reserve_outlasts_deletes_and_restarts(self, monkeypatch: pytest.MonkeyPatch) -> None:
         small_segments(monkeypatch, 1024)
         monkeypatch.setattr(reserve, "RESERVE_BYTES", 8192)
