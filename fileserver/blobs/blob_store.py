@@ -61,7 +61,7 @@ class BlobStore:
         self.cache: Final = BlobCache(self._table, self._cache_limit_bytes)
         self.writer: Final = BlobWriter(directory, store, self.cache, node, options, runtime, self._note_damage)
         self.reader: Final = BlobReader(directory, self.cache, self.writer, runtime, self._note_damage)
-        self.exchange: Final = BlobExchange(store, node, self.reader, self._gone, runtime)
+        self.exchange: Final = BlobExchange(store, node, self.reader, self.writer, self._gone, runtime)
         self.scrubber: Final = Scrubber(store, node, self.cache, self.writer, self.reader, options, runtime)
         self._fetcher: Final = BlobFetcher(self._table, self.exchange, self.writer, runtime, self._fetched)
         self._table.on_sealed, self._table.on_freed = self._sealed, self._freed
@@ -145,20 +145,24 @@ class BlobStore:
     def _fetched(self, blob_id: BlobId, outcome: Kind) -> None:
         if self.progress is not None and outcome is not Kind.UNKNOWN:
             self.progress.note_done(blob_id)
-        blob = self._table.get(blob_id)
-        if blob is None:
+        if self._table.get(blob_id) is None:
             return
         if outcome is Kind.GONE:
             self.damaged.pop(blob_id, None)
             self._gone.add(blob_id)
-        elif outcome is Kind.DAMAGED:
-            self._note_damage(blob, "it is missing, and the leader can't read its own copy")
+        elif outcome is Kind.DAMAGED and blob_id not in self.damaged:
+            # A leader that has just started may not know yet that a committed change has freed it.
+            self._node.read_barrier(partial(self._note_if_missing, blob_id))
         elif outcome is Kind.BLOCKS:
             self._gone.discard(blob_id)
             if blob_id in self.damaged:
                 del self.damaged[blob_id]
                 self.repair_count += 1
                 self._say("content repaired", path=str(self._directory.path_of(blob_id)))
+
+    def _note_if_missing(self, blob_id: BlobId) -> None:
+        if (blob := self._table.get(blob_id)) is not None and not self.writer.has(blob_id):
+            self._note_damage(blob, "it is missing, and the leader can't read its own copy")
 
     async def _retry_repairs(self) -> None:
         while True:

@@ -11,6 +11,7 @@ import attrs
 from fileserver.blobs.file_format import BlobDamaged, encode_footer
 from fileserver.blobs.messages import BlobMessage, Kind
 from fileserver.blobs.reader import BlobReader
+from fileserver.blobs.writer import BlobWriter
 from fileserver.model.blobs import BLOCK_BYTES, BlobId
 from fileserver.store.store import Store
 from raftnode.node.node import Node
@@ -32,13 +33,22 @@ class _Request:
 class BlobExchange:
     """Both sides of fetching a blob."""
 
-    def __init__(self, store: Store, node: Node, reader: BlobReader, gone: Container[BlobId], runtime: Runtime) -> None:
+    def __init__(
+        self,
+        store: Store,
+        node: Node,
+        reader: BlobReader,
+        writer: BlobWriter,
+        gone: Container[BlobId],
+        runtime: Runtime,
+    ) -> None:
         """``gone`` has the blobs that other servers have called so."""
         self.fetched_bytes = 0
         """How much has been received since the start."""
         self._store: Final = store
         self._node: Final = node
         self._reader: Final = reader
+        self._has: Final = writer.has
         self._gone: Final = gone
         self._runtime: Final = runtime
         self._requests: Final[dict[tuple[int, BlobId, int], _Request]] = {}
@@ -64,6 +74,9 @@ class BlobExchange:
             self._send(sender, request._replace(kind=Kind.UNKNOWN))
         elif blob is None or blob_id in self._gone:
             self._send(sender, request._replace(kind=Kind.GONE))
+        elif not self._has(blob_id):
+            # Reading it would report damage, but entries that are yet to be applied again may have freed it.
+            self._send(sender, request._replace(kind=Kind.DAMAGED))
         else:
             extent = blob.whole()[request.first * BLOCK_BYTES : (request.first + BLOCKS_PER_MESSAGE) * BLOCK_BYTES]
             self._reader.read(extent, partial(self._send_blocks, sender, request), caches=False)

@@ -24,7 +24,7 @@ class Kind(enum.IntEnum):
     GONE = 3
     """A committed change has freed the blob, so nobody needs it."""
     DAMAGED = 4
-    """The sender should have the blob, and can't read it."""
+    """The sender's state has the blob, and it can't read it."""
     UNKNOWN = 5
     """The sender's log hasn't created the blob yet."""
 
