@@ -25,6 +25,7 @@ from fileserver.lab.simulation.cluster.network import Deliver, SimulatedNetwork
 from fileserver.lab.simulation.cluster.simulated_time import Clocks, Loop
 from fileserver.lab.simulation.options import FaultKind, Load, RunOptions
 from fileserver.lab.simulation.watcher import Watcher
+from fileserver.model.blobs import BlobId
 from statemachine.invariants import InvariantChecker
 
 
@@ -89,6 +90,8 @@ class Environment:
         is_reliable = not (options.link_quality.loss or options.link_quality.long_delays or options.old_servers)
         self.is_calm = is_reliable and options.faults == (FaultKind.CONTENT_ROT,)
         """Whether nothing keeps a server from fetching a blob."""
+        self.harmed_blobs: set[BlobId] = set()
+        """The blobs that some server may rightly report as damaged."""
         self.digest = 0
         self.events: Counter[str] = Counter()
         """The number of events by kind."""

@@ -65,7 +65,7 @@ class BlobFiles:
             return None
         disk, blob_id = self._server.disk, rng.choice(ids)
         path = self._path / file_name(blob_id)
-        self.excused.add(blob_id)
+        self._harm(blob_id)
         match how := rng.choice(("rots", "rots", "loses its footer", "is removed", "is unreadable")):
             case "rots":
                 disk.damage(path, rng.randrange(blob_id.size), 1 << rng.randrange(8))
@@ -76,6 +76,10 @@ class BlobFiles:
             case _:
                 disk.fail(Call.READ, errno.EIO, path.name)
         return f"{path.name} {how}"
+
+    def _harm(self, blob_id: BlobId) -> None:
+        self.excused.add(blob_id)
+        self._server.environment.harmed_blobs.add(blob_id)
 
     def restore(self, blob_id: BlobId) -> None:
         """Put a blob's file back while the server is down."""
@@ -89,7 +93,8 @@ class BlobFiles:
     # Checks
 
     def learn_recovered(self) -> None:
-        """Learn the blobs of entries that only a recovery has applied."""
+        """Learn the blobs of entries that only a recovery has applied. What the server lacks is lost now."""
+        self._server.environment.harmed_blobs.update(self.excused)
         for blob_id in self._server.store.sealer.table.ids():
             if blob_id not in self._known:
                 self._known[blob_id] = b"".join(self._directory().read(blob_id, blob_id.block_numbers).values())
@@ -112,9 +117,9 @@ class BlobFiles:
         if server.cluster.blobs.is_needed(blob_id, server.node.raft.persisted_index):
             if not self.has_been_full:
                 raise Violation(f"server {server.server_id} removes {blob_id} before it has saved the reason")
-            self.excused.add(blob_id)
+            self._harm(blob_id)
         if server.environment.consistency.past.limits_vary:
-            self.excused.add(blob_id)  # Replayed with a higher limit, the history refers to it again.
+            self._harm(blob_id)  # Replayed with a higher limit, the history refers to it again.
 
     def check_sent(self, message: BlobMessage, receiver: BlobFiles) -> None:
         """Check a message to another server."""
@@ -128,7 +133,7 @@ class BlobFiles:
 
     def check_alarm(self, path: object) -> None:
         """Check that a file which the server reports as damaged is."""
-        if id_in(Path(str(path)).name) not in self.excused:
+        if id_in(Path(str(path)).name) not in self.excused & self._server.environment.harmed_blobs:
             raise Violation(f"server {self._server.server_id} reports damage to {path}, and the run has done none")
 
     def check_loaded(self, extent: Extent, done: ReadCallback, pieces: list[bytes] | None) -> None:
