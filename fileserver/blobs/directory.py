@@ -109,7 +109,14 @@ class BlobDirectory:
 
     def remove(self, ids: Iterable[BlobId]) -> None:
         """Remove files if they exist. Raises DiskFailed."""
-        for path in map(self.path_of, ids):
+        self._unlink(map(self.path_of, ids))
+
+    def remove_unfinished(self) -> None:
+        """Remove the file that was being written when the server ended, if any. Raises DiskFailed."""
+        self._unlink([self.path / _TEMPORARY_NAME])
+
+    def _unlink(self, paths: Iterable[Path]) -> None:
+        for path in paths:
             try:
                 with suppress(FileNotFoundError):
                     self._filesystem.unlink(path)

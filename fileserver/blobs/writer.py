@@ -46,6 +46,7 @@ class BlobWriter:
         on_damage: Callable[[Blob, str], None],
     ) -> None:
         """List the directory. ``on_damage`` is called for a blob that was damaged in memory. Raises DiskFailed."""
+        directory.remove_unfinished()
         self.saved: Final = directory.ids()
         """The blobs that have a file which isn't known to be damaged."""
         self.saved_bytes = sum(blob_id.size for blob_id in self.saved)
