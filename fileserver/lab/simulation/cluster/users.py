@@ -95,11 +95,13 @@ class UserClient(SimulatedClient):
             self._disconnect()
 
     def _judge(self, request: Request, reply: Reply) -> None:
-        if reply.word == b"ERR_DENIED" and not request.commands:
-            # Everybody may read everything, unless the token was replaced.
+        if reply.word == b"ERR_DENIED" and (not request.commands or gives_reason(reply, Reason.SIGN_IN_FIRST)):
+            # Everybody may read everything and send large content, unless the token was replaced.
             if self._environment.consistency.model.users.credentials.get(self._name) == self._credential:
                 raise Violation(f"denied without a reason: {request}")
             self._environment.record(request, reply)
+            if request.commands and request.once is None:  # Otherwise an earlier copy may have been applied.
+                self._environment.consistency.refused(request)
         else:
             super()._judge(request, reply)
         if reply.word == b"ERR_DENIED" and not self._waiting and self._rng.random() < 0.5:
