@@ -90,7 +90,7 @@ class HistoryChecker:
         changes = kept.version + 1 - kept.first_version
         if changes < min(self._limits.changes, kept.version + 1 - self._model.first_version):
             raise Violation(f"changes were forgotten too early: {kept}")
-        if kept.first_with_content == self._kept[-1].first_with_content:
+        if kept.first_with_content in (self._kept[-1].first_with_content, self._model.last_forgotten + 1):
             return
         # The writes of an entry may be forgotten together.
         last_forgotten = self._model.changes[kept.first_with_content - 1]

@@ -159,6 +159,8 @@ class FilesModel:
         self.version = 0
         self.first_version = 1
         """Earlier ones belong to an earlier cluster."""
+        self.last_forgotten = 0
+        """The history may drop content up to this version, because disks were full."""
         self.clock_us = 0
         self.first_date_us = self.first_date_index = 0
         """The first batch with a date. Files without one are shown with that date."""
@@ -345,6 +347,8 @@ class FilesModel:
                 return self.users.remove(command.name)
             case c.SetQuota():
                 self._quotas[command.name] = command.bytes_max, command.files_max
+            case c.ForgetContent():
+                self.last_forgotten = max(self.last_forgotten, min(command.last_version, self.version))
             case c.StagePiece():
                 key = session, command.upload
                 self._staged[key] = self._staged.get(key, b"") + bytes_in(command)

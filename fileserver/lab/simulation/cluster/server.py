@@ -21,6 +21,7 @@ from fileserver.blobs.messages import BlobMessage
 from fileserver.cluster.cluster_backend import ClusterBackend
 from fileserver.cluster.machine import SUPPORTED, StoreMachine
 from fileserver.cluster.members import configuration_of
+from fileserver.cluster.reclaimer import Reclaimer
 from fileserver.frontends.conversation import Conversation
 from fileserver.frontends.line import LineConversation
 from fileserver.frontends.memcached.conversation import MemcachedConversation
@@ -488,7 +489,9 @@ class SimulatedServer:
             comparing = (
                 (self.backend.comparison.run, self._stop_if_different) if self.environment.load.verifiers else ()
             )
-            for task in (*self.node.tasks(), *self.blobs.tasks(), self.backend.watch, *others, *comparing):
+            reclaimer = Reclaimer(self.store, self.node, self.runtime, self._log, self.blobs.has_migrated)
+            content = (*self.blobs.tasks(), *(reclaimer.tasks() if self.environment.load.big else ()))
+            for task in (*self.node.tasks(), *content, self.backend.watch, *others, *comparing):
                 self.runtime.start(task)
             self._report_start()
 
