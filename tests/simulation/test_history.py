@@ -5,6 +5,7 @@ from io import BytesIO
 import pytest
 
 from fileserver.lab.replies import Reply
+from fileserver.lab.simulation.checks.blobs import BlobBytes
 from fileserver.lab.simulation.checks.history import HistoryChecker, HistoryLimits
 from fileserver.lab.simulation.checks.model import FilesModel
 from fileserver.lab.simulation.checks.requests import Operation, Request, Violation
@@ -44,7 +45,7 @@ def followed() -> Followed:
     followed.apply(Write(b"b", b"x", 2))
     followed.apply(Delete(b"a"))
     followed.apply(Write(b"c", b"y"), clock_us=4 * SECOND_US)  # b expires
-    followed.checker.check_contents(1, followed.store.history)
+    followed.checker.check_contents(1, followed.store.history, BlobBytes())
     return followed
 
 
@@ -116,7 +117,7 @@ def test_contents_may_be_forgotten_if_later_ones_take_the_space() -> None:
     followed.apply(Write(b"b", b"x" * 500))
     followed.apply(Write(b"b", b"x"))
     assert followed.store.history.first_with_content == 2
-    followed.checker.check_contents(1, followed.store.history)
+    followed.checker.check_contents(1, followed.store.history, BlobBytes())
     followed.checker.check_end(0, 2)
     gone = Request(1, ReadEntry(1), 0, known_index=followed.index)
     assert followed.checker.check(gone, GONE) == followed.index
@@ -140,4 +141,4 @@ def test_servers_have_to_remember_the_same(followed: Followed) -> None:
         followed.checker.applied(1, other.history)
     other.apply(SECOND_US, 1, BytesIO(encode(Write(b"a", b"two"))))
     with pytest.raises(Violation, match="server 2 remembers"):
-        followed.checker.check_contents(2, other.history)
+        followed.checker.check_contents(2, other.history, BlobBytes())

@@ -88,9 +88,10 @@ def test_nor_does_a_big_content_or_what_an_earlier_leader_kept_to_itself(cluster
     cluster.connect(leader)
     cluster.change(leader, write(b"h", b"as big" * PIECE_BYTES))
     assert [reply.content for reply in cluster.get(other, read(b"f"), read(b"g"))] == [b"new", b"newer"]
-    snapshot = b"".join(cluster.store(other).snapshot())
-    assert b"as big" * 100 in snapshot
-    assert b"old" * 100 not in snapshot, "pieces are kept for nothing"
+    store, blob_bytes = cluster.store(other), cluster.simulation.consistency.blob_bytes
+    kept = b"".join([*store.snapshot(), *(blob_bytes[blob_id] for blob_id in store.sealer.table.ids())])
+    assert b"as big" * 100 in kept
+    assert b"old" * 100 not in kept, "pieces are kept for nothing"
 
 
 def stand_still(cluster: Cluster, *, with_clock: bool) -> None:

@@ -16,7 +16,8 @@ def test_recovery_may_take_longer_where_servers_collect_messages(cluster: Cluste
     """Each chunk waits for a turn at both servers, so a server that was cut off needs a while to catch up."""
     leader = cluster.wait_for_leader()
     cluster.disconnect(cluster.rng.choice(cluster.others(leader)))
-    cluster.change(leader, write(b"f", cluster.rng.randbytes(400_000)))
+    for number in range(4):  # Larger files wouldn't be in the snapshot.
+        cluster.change(leader, write(b"f%d" % number, cluster.rng.randbytes(100_000)))
     for _ in range(10):
         cluster.change(leader, write(b"g", cluster.rng.randbytes(5_000)))
     cluster.finish()
