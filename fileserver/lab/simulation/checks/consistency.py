@@ -44,7 +44,7 @@ from fileserver.lab.simulation.checks.requests import (
 from fileserver.model.commands import Append, Cas, Command, Delete, RequestId, Result, Touch, Write, name_in
 from fileserver.model.errors import DENIED, TOO_LARGE, UPLOAD_LOST, Error
 from fileserver.model.files import Attributes, File, with_flags
-from fileserver.model.queries import Info
+from fileserver.model.queries import Info, ReadRange
 from fileserver.model.values import replace
 from fileserver.store.store import Store
 
@@ -319,7 +319,10 @@ class ConsistencyChecker:
         ]
         if not matching:
             raise Violation(f"not true at any index since {request.known_index}: version {version} for {request}")
-        if content is not None and content != matching[0].content:
+        expected, asked = matching[0].content, request.operation
+        if isinstance(asked, ReadRange):
+            expected = expected[asked.start : asked.start + asked.length]
+        if content is not None and content != expected:
             raise Violation(f"another content than version {version} has, for {request}")
         first = matching[0].index
         # A touch makes a new state of the same version; which of them was seen can't be told.

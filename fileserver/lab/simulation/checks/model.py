@@ -327,7 +327,7 @@ class FilesModel:
         """Return all files that exist now."""
         return {name: past[-1] for name, past in self.past.items() if past[-1].version}
 
-    def _run(self, index: int, session: int, command: Command) -> int | Error:
+    def _run(self, index: int, session: int, command: Command) -> int | Error:  # noqa: C901 - one case for each command
         if isinstance(command, _Change):
             return _refusal(command, self.past[command.name][-1]) or self._change_file(index, command)
         if isinstance(command, UploadCommand):

@@ -27,7 +27,7 @@ from fileserver.model.commands import (
 )
 from fileserver.model.contents import loaded_pieces
 from fileserver.model.files import FLAGS_ATTRIBUTE, Attributes
-from fileserver.model.queries import Info, ListFiles, Log, Read, ReadEntry, Stat
+from fileserver.model.queries import Info, ListFiles, Log, Read, ReadEntry, ReadRange, Stat
 from fileserver.model.values import replace
 
 LOCK = b"lock-1"
@@ -41,7 +41,7 @@ _ESCAPE = re.compile(rb"%([01][0-9A-F]|20|7F|25(?=(?:25)*(?:[01][0-9A-F]|20|7F))
 FolderCommand: TypeAlias = Copy | Rename | RenameAll | DeleteAll
 UploadCommand: TypeAlias = BeginUpload | PutPart | CopyPart | CompleteUpload | AbortUpload
 Operation: TypeAlias = (
-    TransactionCommand | tuple[TransactionCommand, ...] | Read | Stat | Info | ListFiles | Log | ReadEntry
+    TransactionCommand | tuple[TransactionCommand, ...] | Read | ReadRange | Stat | Info | ListFiles | Log | ReadEntry
 )
 """A tuple is a transaction. An `Append` has 0 as its limit, since the server sets that."""
 

@@ -18,7 +18,7 @@ from fileserver.lab.simulation.checks.consistency import Listed
 from fileserver.lab.simulation.checks.model import PATH_TOO_LONG
 from fileserver.lab.simulation.checks.requests import Request, Violation, needs_upgrade, unescaped
 from fileserver.lab.simulation.cluster.connected_client import ConnectedClient
-from fileserver.lab.simulation.cluster.line_protocol import encode
+from fileserver.lab.simulation.cluster.line_protocol import encode, queued_requests
 from fileserver.lab.simulation.cluster.request_source import RequestSource
 from fileserver.lab.simulation.cluster.server import SimulatedServer
 from fileserver.lab.simulation.environment import Environment
@@ -137,7 +137,8 @@ class SimulatedClient(ConnectedClient):
             return
         if not self._waiting:
             raise Violation(f"a reply without a request: {reply}")
-        if isinstance(operation := self._waiting[0].operation, tuple) and self._queued <= len(operation):
+        operation = self._waiting[0].operation
+        if isinstance(operation, tuple) and self._queued <= len(queued_requests(operation)):
             self._queued += 1
             return  # The last reply tells the outcome.
         self._queued = 0
@@ -224,9 +225,11 @@ def judge(environment: Environment, source: RequestSource, request: Request, rep
         else:
             consistency.saw_none(request)
     elif word in (b"CONTENTS", b"STAT"):
-        version, size, exptime = map(int, fields)
+        version, size, exptime, *whole = map(int, fields)
         source.learn(request.name, version)
-        consistency.saw(request, version, size, exptime, content if word == b"CONTENTS" else None)
+        consistency.saw(
+            request, version, whole[0] if whole else size, exptime, content if word == b"CONTENTS" else None
+        )
     elif word in (b"LIST", b"DIR", b"INFO"):
         consistency.saw_list(request, [*map(_listed if word == b"LIST" else _described, content.splitlines())])
     else:

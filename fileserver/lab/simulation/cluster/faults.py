@@ -411,9 +411,9 @@ class FaultInjector:
         return f"server {server.server_id}: {path.name} at {offset}"
 
     def _content_rot(self) -> str | None:
-        server = self._rng.choice(list(self._servers.values()))
-        what = server.blob_files.damage(self._rng)
-        return what and f"server {server.server_id}: {what}"
+        victims = self._rng.choices(list(self._servers.values()), k=self._rng.randint(1, 6))
+        done = [f"server {it.server_id}: {what}" for it in victims if (what := it.blob_files.damage(self._rng))]
+        return ", ".join(done) or None
 
     def _restore_lost_blobs(self) -> None:
         servers = [server for server in self._servers.values() if server.retired is None]

@@ -23,16 +23,33 @@ from fileserver.model.commands import (
     Rename,
     RenameAll,
     Touch,
+    TransactionCommand,
     Write,
 )
+from fileserver.model.contents import PART_BYTES
 from fileserver.model.files import flags_of
-from fileserver.model.queries import Info, ListFiles, Log, Read, ReadEntry, Stat
+from fileserver.model.queries import Info, ListFiles, Log, Read, ReadEntry, ReadRange, Stat
+from fileserver.model.values import replace
 
 
 def encode(request: Request) -> bytes:
     """Encode a request."""
     once = b"" if request.once is None else b"once %b %d " % (request.once.client, request.once.number)
     return _encode(request.operation, once) + b"\r\n"
+
+
+def queued_requests(commands: tuple[TransactionCommand, ...]) -> list[bytes]:
+    """Encode the requests of a transaction. Half of the large content is sent as if its size were unknown."""
+    requests = []
+    for command in commands:
+        content = bytes_in(command)
+        if len(content) <= PART_BYTES or len(content) % 2:
+            requests.append(_encode(command))
+            continue
+        start = content[-1] * len(content) // 256
+        requests.append(_encode(replace(command, content=content[:start])))
+        requests.append(b"more %d\r\n%b" % (len(content) - start, content[start:]))
+    return requests
 
 
 def _encode(what: Operation, once: bytes = b"") -> bytes:
@@ -45,7 +62,7 @@ def _encode(what: Operation, once: bytes = b"") -> bytes:
 def _encode_request(what: Operation, once: bytes) -> bytes:  # noqa: C901 - one case for each request
     match what:
         case tuple():
-            return b"\r\n".join((b"begin", *map(_encode, what), once + b"commit"))
+            return b"\r\n".join((b"begin", *queued_requests(what), once + b"commit"))
         case Write() | Cas() | Append():
             content, flags = bytes_in(what), flags_of(getattr(what, "attributes", ()))
             start = once + (b"flags %d " % flags if flags else b"") + type(what).__name__.lower().encode()
@@ -75,6 +92,8 @@ def _encode_request(what: Operation, once: bytes) -> bytes:  # noqa: C901 - one 
             return b"%bupload-complete %b %b %d %d\r\n%b" % fields
         case Read():
             return b"read %b" % what.name + (b" %d" % what.version if what.version else b"")
+        case ReadRange():
+            return b"range %b %d %d" % (what.name, what.start, what.length)
         case Stat() | Info():
             return b"%b %b" % (type(what).__name__.lower().encode(), what.name)
         case ListFiles():

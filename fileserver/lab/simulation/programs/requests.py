@@ -29,7 +29,7 @@ from fileserver.model.answers import Contents, Details, Done, FilePage, Metadata
 from fileserver.model.commands import Proposal
 from fileserver.model.contents import bytes_of
 from fileserver.model.files import MICROSECONDS
-from fileserver.model.queries import Info, ListFiles, Read, Stat
+from fileserver.model.queries import Info, ListFiles, Read, ReadRange, Stat
 from fileserver.protocol.details import encode_entry
 
 FIRST_NUMBER: Final = 2_000
@@ -48,7 +48,8 @@ class RequestingProgram(Program):
     async def _round(self) -> None:
         rng, driver = self._rng, self._driver
         requests = [each for _ in range(rng.randint(1, 4)) for each in self._source.next_requests()]
-        tasks = [driver.spawn(partial(self._ask, each), "request") for each in requests if not each.is_about_the_past]
+        requests = [each for each in requests if not (each.is_about_the_past or isinstance(each.operation, ReadRange))]
+        tasks = [driver.spawn(partial(self._ask, each), "request") for each in requests]
         for task in tasks:
             if rng.random() < CANCELLED:
                 driver.loop.after(int(2e6 ** rng.random()) - 1, task.cancel)

@@ -263,7 +263,7 @@ def draw(seed: int) -> Scenario:
         # The faster the clients are, the smaller the share that a run has time for.
         load = attrs.evolve(load, big=rng.choice((0.03, 0.06)) * (1 if load.think_us < 1_000_000 else 5))
     if load.big and rng.random() < 0.5:
-        options = attrs.evolve(options, faults=(*options.faults, FaultKind.CONTENT_ROT, FaultKind.CONTENT_ROT))
+        options = attrs.evolve(options, faults=(*options.faults, FaultKind.CONTENT_ROT))
     return Scenario(options.with_large_state(load.initial_files) if load.has_large_state else options, load)
 
 
