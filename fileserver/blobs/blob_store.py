@@ -21,6 +21,7 @@ from fileserver.blobs.options import BlobOptions
 from fileserver.blobs.progress import FetchProgress
 from fileserver.blobs.reader import READERS, BlobReader, ReadCallback
 from fileserver.blobs.scrubber import Scrubber
+from fileserver.blobs.sweeper import Sweeper
 from fileserver.blobs.writer import BlobWriter
 from fileserver.model.blobs import Blob, BlobId, Extent
 from fileserver.store.formats.snapshot import StoreRestore
@@ -64,13 +65,14 @@ class BlobStore:
         self.exchange: Final = BlobExchange(store, node, self.reader, self.writer, self._gone, runtime)
         self.scrubber: Final = Scrubber(store, node, self.cache, self.writer, self.reader, options, runtime)
         self._fetcher: Final = BlobFetcher(self._table, self.exchange, self.writer, runtime, self._fetched)
+        self._sweeper: Final = Sweeper(node, self.writer, self.exchange, runtime, self._discard)
         self._table.on_sealed, self._table.on_freed = self._sealed, self._freed
         node.attach(self)
 
     def tasks(self) -> tuple[Callable[[], Awaitable[None]], ...]:
         """Return the tasks to run until cancelled. They raise DiskFailed."""
         workers = [self.reader.run] * READERS + [self._fetcher.run] * FETCHERS
-        return self.writer.run, self.scrubber.run, self._retry_repairs, *workers
+        return self.writer.run, self.scrubber.run, self._sweeper.run, self._retry_repairs, *workers
 
     def turn(self) -> None:
         """Notice the blobs that have been freed."""
@@ -93,6 +95,11 @@ class BlobStore:
         self.damaged.pop(blob_id, None)
         self._gone.discard(blob_id)
         self.writer.release(blob_id)
+
+    def _discard(self, blob_id: BlobId) -> None:
+        if self._table.get(blob_id) is not None:
+            self._gone.add(blob_id)
+        self.writer.discard(blob_id)
 
     # Reading
 

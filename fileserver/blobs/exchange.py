@@ -59,7 +59,7 @@ class BlobExchange:
 
     def receive(self, sender: int, message: BlobMessage) -> None:
         """Handle a request or an answer."""
-        if message.kind is Kind.REQUEST:
+        if message.kind in (Kind.REQUEST, Kind.PROBE):
             self._answer(sender, message)
         elif request := self._requests.get((sender, message.blob_id, message.first)):
             request.answer = message
@@ -74,6 +74,8 @@ class BlobExchange:
             self._send(sender, request._replace(kind=Kind.UNKNOWN))
         elif blob is None or blob_id in self._gone:
             self._send(sender, request._replace(kind=Kind.GONE))
+        elif request.kind is Kind.PROBE:
+            self._send(sender, request._replace(kind=Kind.NEEDED))
         elif not self._has(blob_id):
             # Reading it would report damage, but entries that are yet to be applied again may have freed it.
             self._send(sender, request._replace(kind=Kind.DAMAGED))
@@ -106,6 +108,11 @@ class BlobExchange:
                 outcome = found
         return outcome
 
+    async def probe(self, server: int, blob_id: BlobId) -> Kind | None:
+        """Ask a server whether a blob is `GONE`, and return its answer; None if there is none."""
+        answer = await self._ask(server, BlobMessage(Kind.PROBE, blob_id, 0))
+        return None if answer is None else answer.kind
+
     async def _fetch_from(self, server: int, blob_id: BlobId) -> list[bytes] | Kind:
         blocks: list[bytes] = []
         while len(blocks) < len(blob_id.block_numbers):
@@ -123,6 +130,8 @@ class BlobExchange:
     async def _ask(self, server: int, message: BlobMessage) -> BlobMessage | None:
         """Send a request and return the answer; None if there is none in time. Slow networks get more time."""
         key, begun_us = (server, message.blob_id, message.first), self._runtime.now_us()
+        if key in self._requests:  # A probe and a request for the same blob would get each other's answers.
+            return None
         if self._node.supported_version(server) is None or not self._send(server, message):
             return None
         request = self._requests[key] = _Request(self._runtime.signal())

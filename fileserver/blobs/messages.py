@@ -27,6 +27,10 @@ class Kind(enum.IntEnum):
     """The sender's state has the blob, and it can't read it."""
     UNKNOWN = 5
     """The sender's log hasn't created the blob yet."""
+    PROBE = 6
+    """Asks only whether the blob is `GONE`."""
+    NEEDED = 7
+    """It isn't."""
 
 
 class BlobMessage(NamedTuple):

@@ -68,6 +68,7 @@ class BlobWriter:
         """A heap of blobs that nothing referred to when they were added."""
         self._garbage: Final[deque[tuple[int, BlobId]]] = deque()
         """Blobs that won't be needed again, each with the index up to which the log has to be saved first."""
+        self._discarded: Final[list[BlobId]] = []
         self._work: Final = Condition(runtime)
         self._progress: Final = Condition(runtime)
 
@@ -96,6 +97,16 @@ class BlobWriter:
         self._cache.forget(blob_id)
         self._dequeue(blob_id)
         heappush(self._unused, blob_id)
+        self._work.notify_all()
+
+    def discard(self, blob_id: BlobId) -> None:
+        """Give up a blob that a committed change has freed, although this server has yet to apply that."""
+        self._cache.forget(blob_id)
+        self._dequeue(blob_id)
+        self.distrust(blob_id)
+        if (blob := self._table.get(blob_id)) is not None:
+            blob.blocks = {}
+        self._discarded.append(blob_id)
         self._work.notify_all()
 
     async def throttle(self) -> None:
@@ -208,7 +219,8 @@ class BlobWriter:
 
     async def _remove_garbage(self) -> bool:
         """Remove some files, and return whether there were any."""
-        ids: list[BlobId] = []
+        ids = [blob_id for blob_id in self._discarded if not self.has(blob_id)]
+        self._discarded.clear()
         while self._garbage and self._is_saved(self._garbage[0][0]) and len(ids) < _FILES_AT_ONCE:
             _, blob_id = self._garbage.popleft()
             if self._table.get(blob_id) is None:  # Otherwise a received snapshot has a longer history.

@@ -59,10 +59,19 @@ class Reclaimer:
             await self._runtime.sleep(LOOK_US)
             version = self._store.version
             if version != reclaimed_version and self._is_needed and self._may_have_deleted(version):
+                reclaimed_version = await self._version_after_deletes()
                 await self._runtime.sleep(GRACE_US)  # Watchers get the changes meanwhile.
-                if self._is_needed:
-                    await self._reclaim(version)
-                    reclaimed_version = version
+                # Even if changes are accepted again by now, there may be little room, or none on another server.
+                await self._reclaim(reclaimed_version)
+
+    async def _version_after_deletes(self) -> int:
+        """Wait a few seconds at most for a pause in the changes, and return the last version."""
+        for _ in range(GRACE_US // LOOK_US):
+            version = self._store.version
+            await self._runtime.sleep(LOOK_US)
+            if self._store.version == version:
+                break
+        return self._store.version
 
     @property
     def _is_needed(self) -> bool:
@@ -76,7 +85,7 @@ class Reclaimer:
         return all(change.kind in (EventKind.DELETE, EventKind.EXPIRE) for change in changes)
 
     async def _reclaim(self, version: int) -> None:
-        self._say("dropping deleted content from the history", why="the disk is full", version=version)
+        self._say("dropping deleted content from the history", why="the disk was full", version=version)
         history = self._store.history
         for step in range(history.first_with_content + FORGOTTEN_AT_ONCE, version, FORGOTTEN_AT_ONCE):
             await self._forget(step)

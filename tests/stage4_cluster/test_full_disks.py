@@ -15,6 +15,7 @@ from tests.stage1_fileserver.gateway.web_server import Web
 from tests.stage4_cluster.conftest import MakeCluster, Mount
 from tests.stage4_cluster.harness import QUICK_ELECTIONS, Cluster, eventually, noise, run_program
 from tests.stage4_cluster.line_client import change, connected
+from tests.stage4_cluster.scraping import scrape
 
 MIB = 1 << 20
 NO_ROOM = b"ERR_INTERNAL not applied: no room on the disk"
@@ -94,6 +95,35 @@ async def test_deletes_make_room(mount: Mount, make_cluster: MakeCluster, file_b
         assert [*await client.list("f/")] == names[:1]
         assert (await client.read(names[0])).content == noise(0, file_bytes)
     assert not any("content is damaged" in cluster.log(server_id) for server_id in cluster.ids)
+
+
+async def test_a_server_that_was_left_behind_notices_deletes(mount: Mount, make_cluster: MakeCluster) -> None:
+    cluster = make_cluster(3, history_bytes=0, snapshot_log_bytes=4 * MIB, **QUICK_ELECTIONS)
+    cluster.place(3).mkdir()
+    mount(cluster.place(3), 96 * MIB)
+    await cluster.start()
+    content = noise(0, 4 * MIB)
+    async with connected(cluster.port(1)) as client:
+
+        async def is_far_behind() -> bool:
+            others = await client.status()
+            await client.ask(change("write", f"f/{others['version']}", content))  # It fails while server 3 hands over.
+            status = await cluster.status(3)
+            is_left_behind = status is not None and "have gone on without it" in (status["failure"] or "")
+            return is_left_behind and status["last_index"] < others["first_index"]
+
+        await eventually("the others go on", is_far_behind, poll=0)
+        await client.write("kept", content)
+        assert (await client.ask(b"delete-all f/\r\n")).startswith(b"OK")
+    async with connected(cluster.port(3)) as client:
+
+        async def has_caught_up() -> bool:
+            is_found = (await client.ask(b"stat kept\r\n")).startswith(b"STAT ")
+            return is_found and not (await client.status())["disk_full"]
+
+        await eventually("the server has room, and serves", has_caught_up)
+        assert (await client.read("kept")).content == content
+    assert (await scrape(cluster, 3)).value("quintet_content_damage_total") == 0
 
 
 async def test_only_deletes_are_accepted(mount: Mount, make_cluster: MakeCluster) -> None:
