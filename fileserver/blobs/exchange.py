@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import OrderedDict
 from collections.abc import Container
 from functools import partial
 from typing import Final
@@ -21,12 +22,14 @@ BLOCKS_PER_MESSAGE: Final = 4
 TIMEOUT_US_MIN: Final = 1_000_000
 TIMEOUT_US_MAX: Final = 60_000_000
 _TIMEOUT_FACTOR: Final = 4
-"""A request may take this many times as long as the last one."""
+"""A request may take this many times as long as the last one that was answered."""
+_OVERDUE_MAX: Final = 256
 
 
 @attrs.define(eq=False)
 class _Request:
     answered: Signal
+    sent_us: int
     answer: BlobMessage | None = None
 
 
@@ -53,6 +56,8 @@ class BlobExchange:
         self._runtime: Final = runtime
         self._requests: Final[dict[tuple[int, BlobId, int], _Request]] = {}
         """By server, blob and first block."""
+        self._overdue: Final[OrderedDict[tuple[int, BlobId, int], _Request]] = OrderedDict()
+        """The last requests that have timed out. Only a late answer shows that the network is slow, and not broken."""
         self._timeouts_us: Final[dict[int, int]] = {}
         self._preferred = 0
         """The server that has last sent a blob."""
@@ -61,9 +66,13 @@ class BlobExchange:
         """Handle a request or an answer."""
         if message.kind in (Kind.REQUEST, Kind.PROBE):
             self._answer(sender, message)
-        elif request := self._requests.get((sender, message.blob_id, message.first)):
+            return
+        key = sender, message.blob_id, message.first
+        if request := self._requests.get(key) or self._overdue.pop(key, None):
             request.answer = message
             request.answered.set()
+            timeout_us = (self._runtime.now_us() - request.sent_us) * _TIMEOUT_FACTOR
+            self._timeouts_us[sender] = min(max(timeout_us, TIMEOUT_US_MIN), TIMEOUT_US_MAX)
 
     # Answering
 
@@ -128,15 +137,20 @@ class BlobExchange:
         return blocks
 
     async def _ask(self, server: int, message: BlobMessage) -> BlobMessage | None:
-        """Send a request and return the answer; None if there is none in time. Slow networks get more time."""
-        key, begun_us = (server, message.blob_id, message.first), self._runtime.now_us()
+        """Send a request and return the answer; None if there is none in time."""
+        key = server, message.blob_id, message.first
         if key in self._requests:  # A probe and a request for the same blob would get each other's answers.
             return None
+        self._overdue.pop(key, None)
         if self._node.supported_version(server) is None or not self._send(server, message):
             return None
-        request = self._requests[key] = _Request(self._runtime.signal())
-        await self._runtime.wait_until(request.answered, begun_us + self._timeouts_us.get(server, TIMEOUT_US_MIN))
+        request = self._requests[key] = _Request(self._runtime.signal(), self._runtime.now_us())
+        await self._runtime.wait_until(
+            request.answered, request.sent_us + self._timeouts_us.get(server, TIMEOUT_US_MIN)
+        )
         del self._requests[key]
-        timeout_us = (self._runtime.now_us() - begun_us) * (_TIMEOUT_FACTOR if request.answer else 2)
-        self._timeouts_us[server] = min(max(timeout_us, TIMEOUT_US_MIN), TIMEOUT_US_MAX)
+        if request.answer is None:
+            self._overdue[key] = request
+            if len(self._overdue) > _OVERDUE_MAX:
+                self._overdue.popitem(last=False)
         return request.answer
