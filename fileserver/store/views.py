@@ -134,6 +134,7 @@ class StoreView:
         """Stop saving changes. Can be called more than once."""
         if not self.closed:
             self._open_views.remove(self)
+            self._records = {}  # A snapshot may replace the table, whose content has to be freed then.
             self._saved.clear()
             self.saved_bytes = 0
             self._removed_names.clear()
