@@ -64,7 +64,7 @@ class BlobStore:
         self.reader: Final = BlobReader(directory, self.cache, self.writer, runtime, self._note_damage)
         self.exchange: Final = BlobExchange(store, node, self.reader, self.writer, self._gone, runtime)
         self.scrubber: Final = Scrubber(store, node, self.cache, self.writer, self.reader, options, runtime)
-        self._fetcher: Final = BlobFetcher(self._table, self.exchange, self.writer, runtime, self._fetched)
+        self._fetcher: Final = BlobFetcher(self._table, self.exchange, self.reader, self.writer, runtime, self._fetched)
         self._sweeper: Final = Sweeper(node, self.writer, self.exchange, runtime, self._discard)
         self._table.on_sealed, self._table.on_freed = self._sealed, self._freed
         node.attach(self)

@@ -10,6 +10,7 @@ from typing import Final, TypeAlias
 from fileserver.blobs.condition import Condition
 from fileserver.blobs.exchange import BlobExchange
 from fileserver.blobs.messages import Kind
+from fileserver.blobs.reader import BlobReader
 from fileserver.blobs.writer import BlobWriter
 from fileserver.model.blobs import BlobId
 from fileserver.store.blob_table import BlobTable
@@ -28,6 +29,7 @@ class BlobFetcher:
         self,
         table: BlobTable,
         exchange: BlobExchange,
+        reader: BlobReader,
         writer: BlobWriter,
         runtime: Runtime,
         on_outcome: Callable[[BlobId, Kind], None],
@@ -35,6 +37,7 @@ class BlobFetcher:
         """``on_outcome`` is called after each attempt."""
         self._table: Final = table
         self._exchange: Final = exchange
+        self._reader: Final = reader
         self._writer: Final = writer
         self._runtime: Final = runtime
         self._on_outcome: Final = on_outcome
@@ -96,6 +99,8 @@ class BlobFetcher:
         if writer.is_behind and writer.disk_full is not None:
             return Kind.UNKNOWN
         found = await self._exchange.fetch(blob_id)
+        if isinstance(found, Kind):  # The read error may have passed, or an operator has put the file back.
+            found = await self._reader.read_distrusted(blob_id) or found
         if isinstance(found, Kind):
             return found
         blob.blocks = dict(enumerate(found))

@@ -11,7 +11,7 @@ from fileserver.blobs.condition import Condition
 from fileserver.blobs.directory import BlobDirectory
 from fileserver.blobs.file_format import BlobDamaged
 from fileserver.blobs.writer import RETRY_US, BlobWriter
-from fileserver.model.blobs import Blob, Extent
+from fileserver.model.blobs import Blob, BlobId, Extent
 from raftnode.runtime import Runtime
 
 READERS: Final = 4
@@ -59,6 +59,14 @@ class BlobReader:
             if caches:
                 self.keep(extent.blob, blocks)
         done(pieces or extent.from_memory())
+
+    async def read_distrusted(self, blob_id: BlobId) -> list[bytes] | None:
+        """Return the blocks of a file that was missing or damaged, if it is intact now."""
+        try:
+            blocks = await self._runtime.run_blocking(self._directory.read, blob_id, blob_id.block_numbers)
+        except (BlobDamaged, OSError):
+            return None
+        return [*blocks.values()]
 
     def keep(self, blob: Blob, blocks: dict[int, bytes]) -> None:
         """Put blocks into the cache, unless their file has turned out to be damaged since they were read."""
