@@ -276,6 +276,14 @@ class RunOptions:
         )
         return attrs.evolve(self, blobs=blobs, blob_bytes=rng.choice((BLOCK_BYTES, 2 * BLOCK_BYTES, BLOB_BYTES_MAX)))
 
+    def with_much_large_content(self) -> RunOptions:
+        """Return options under which the history soon frees blobs. Cluster version 1 has all content in snapshots."""
+        return attrs.evolve(
+            self,
+            history_bytes=min(self.history_bytes, 1_000_000),
+            snapshot_log_bytes=max(self.snapshot_log_bytes, 100_000 if self.old_servers else 0),
+        )
+
     def with_large_state(self, files: int) -> RunOptions:
         """Return options that suit large files, or many: no tiny chunks, and no snapshot every few entries."""
         chunk_bytes = max(self.raft.snapshot_chunk_bytes, CHUNK_BYTES_MIN_FOR_LARGE_SNAPSHOTS)

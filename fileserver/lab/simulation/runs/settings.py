@@ -262,6 +262,7 @@ def draw(seed: int) -> Scenario:
     if rng.random() < LARGE_CONTENT and not load.initial_files:
         # The faster the clients are, the smaller the share that a run has time for.
         load = attrs.evolve(load, big=rng.choice((0.03, 0.06)) * (1 if load.think_us < 1_000_000 else 5))
+        options = options.with_much_large_content()
     if load.big and rng.random() < 0.5:
         options = attrs.evolve(options, faults=(*options.faults, FaultKind.CONTENT_ROT))
     return Scenario(options.with_large_state(load.initial_files) if load.has_large_state else options, load)
