@@ -134,6 +134,7 @@ async def test_an_erased_server_keeps_what_it_has_fetched(make_cluster: MakeClus
         return len(blobs_of(cluster, 3)) >= 20 and bool(re.search(r"catching up.* it has \d of 8 MiB", failure))
 
     await eventually("the server says how far it has got", is_halfway)
+    assert re.search(r"server 3 is catching up: it has \d MiB of content left", fs(cluster, "status")[1])
     cluster.kill(*cluster.ids)
     kept = len(blobs_of(cluster, 3))
     assert 'event="fetching content" files=40 bytes=8000000' in cluster.log(3)
