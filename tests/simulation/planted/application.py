@@ -139,7 +139,7 @@ class SnapshotIgnored(ApplicationBug):
 
         class _Restore:
             def __init__(self, restore: Restore) -> None:
-                self.feed = restore.feed
+                self.feed, self.blobs = restore.feed, restore.blobs
 
             def finish(self) -> None:
                 """Do nothing."""

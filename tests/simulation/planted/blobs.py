@@ -36,6 +36,7 @@ _SLOW_DISKS = f"{_LARGE} snapshot-log-bytes=330 faults=slow-disk"
 
 class _BlobBug(BuggyServer):
     seconds = 8
+    first_seed = 2
 
 
 class SnapshotBeforeItsBlobs(_BlobBug):

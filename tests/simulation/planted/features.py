@@ -15,7 +15,7 @@ from fileserver.frontends.transactions import Transaction
 from fileserver.lab.simulation.checks.model import proposals_in
 from fileserver.lab.simulation.cluster.server import AnyConnection
 from fileserver.model.commands import Checkpoint, Result
-from fileserver.model.contents import PART_BYTES, pieces_of
+from fileserver.model.contents import PART_BYTES, part_of, pieces_of
 from fileserver.model.errors import invalid
 from fileserver.model.files import File
 from fileserver.model.queries import SignIn
@@ -42,7 +42,7 @@ class VerifyHashesFirstPiece(BuggyServer):
 
     def patched(self) -> AbstractContextManager[object]:
         """Hash only the beginning."""
-        return patch.object(comparison, "pieces_of", lambda content: [b"".join(pieces_of(content))[:PART_BYTES]])
+        return patch.object(comparison, "pieces_of", lambda content: pieces_of(part_of(content, 0, PART_BYTES)))
 
 
 class CompareBelievesAnyDigest(BuggyServer):
@@ -150,6 +150,8 @@ class _PlainResults(BuggyMachine):
 
     def pack_results(self, results: Sequence[Any]) -> bytes:
         """Encode them."""
+        bytes_of = self._server.environment.consistency.blob_bytes.of
+        results = [it._replace(content=bytes_of(it.content)) if isinstance(it, File) else it for it in results]
         return cbor2.dumps([it if isinstance(it, (int, File)) else self._machine.pack_results([it]) for it in results])
 
     def unpack_results(self, packed: bytes) -> Any:

@@ -66,7 +66,7 @@ class EmptySurvivorFoundsCluster(BuggyServer):
 
     conditions = "faults=recovery,lost-disk,partition fault-pause-us=1000000 servers=3 clients=2"
     seconds = 60
-    first_seed = 10
+    first_seed = 44
 
     def start(self) -> None:
         """Ignore "new_cluster": false."""
