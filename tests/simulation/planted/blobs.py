@@ -192,11 +192,11 @@ class NextBlobNumberForgotten(_BlobBug):
     conditions = _SNAPSHOTS
 
     def start(self) -> None:
-        """Continue after the highest number that the snapshot names."""
+        """Begin at 1 again."""
         super().start()
         sealer = self.store.sealer
         if self.up and sealer.next_number:
-            sealer.next_number = max((blob_id.number for blob_id in sealer.table.ids()), default=0) + 1
+            sealer.next_number = 1
 
 
 class BlobsLostInRecovery(_BlobBug):

@@ -114,6 +114,7 @@ class MembersChangedDuringAChange(_MembershipBug):
     """A second change begins before the first is complete, and two majorities decide."""
 
     part = _Repeated
+    first_seed = 6
 
 
 class MembersUsedWhenCommitted(BuggyServer):

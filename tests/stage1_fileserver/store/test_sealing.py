@@ -212,3 +212,14 @@ class TestUpgrade:
             run(store, write(b"c", LARGE))
             assert [blobs_of(store, name)[0].number for name in (b"a", b"b", b"c")] == [1, 2, 3]
             assert store.sealer.table.ids() == in_steps.sealer.table.ids()
+
+
+def test_a_closed_view_keeps_no_blob_of_the_files_that_a_snapshot_has_replaced() -> None:
+    store = own_store()
+    run(store, write(b"large", LARGE))
+    (blob_id,) = blobs_of(store, b"large")
+    view = store.view()
+    view.close()
+    load(store, [*own_store().snapshot()])
+    assert store.sealer.table.get(blob_id) is None
+    assert view.next_slice(1) == []

@@ -65,7 +65,7 @@ class BlobFiles:
             return None
         disk, blob_id = self._server.disk, rng.choice(ids)
         path = self._path / file_name(blob_id)
-        self._harm(blob_id)
+        self.note_harm(blob_id)
         match how := rng.choice(("rots", "rots", "loses its footer", "is removed", "is unreadable")):
             case "rots":
                 disk.damage(path, rng.randrange(blob_id.size), 1 << rng.randrange(8))
@@ -77,7 +77,8 @@ class BlobFiles:
                 disk.fail(Call.READ, errno.EIO, path.name)
         return f"{path.name} {how}"
 
-    def _harm(self, blob_id: BlobId) -> None:
+    def note_harm(self, blob_id: BlobId) -> None:
+        """Allow the server to lack a blob, and to report that as damage."""
         self.excused.add(blob_id)
         self._server.environment.harmed_blobs.add(blob_id)
 
@@ -117,9 +118,9 @@ class BlobFiles:
         if server.cluster.blobs.is_needed(blob_id, server.node.raft.persisted_index):
             if not self.has_been_full:
                 raise Violation(f"server {server.server_id} removes {blob_id} before it has saved the reason")
-            self._harm(blob_id)
+            self.note_harm(blob_id)
         if server.environment.consistency.past.limits_vary:
-            self._harm(blob_id)  # Replayed with a higher limit, the history refers to it again.
+            self.note_harm(blob_id)  # Replayed with a higher limit, the history refers to it again.
 
     def check_sent(self, message: BlobMessage, receiver: BlobFiles) -> None:
         """Check a message to another server."""
