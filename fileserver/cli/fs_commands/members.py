@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import math
 import time
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
@@ -30,6 +31,7 @@ from fileserver.local_cluster.registry import SERVICE_DIRECTORY
 from fileserver.server.programs import as_typed
 
 POLL_SECONDS: Final = 0.1
+_MIB: Final = 1 << 20
 
 Servers: TypeAlias = dict[int, dict[str, Any]]
 """What the status says of each server, by id."""
@@ -258,7 +260,7 @@ def _wait(context: click.Context, client: Client, members_wanted: set[int]) -> N
                 sum(_missing_bytes(context, servers[each]) for each in joining),
             )
             if missing_bytes != earlier_bytes:
-                click.echo(f"catching up: {missing_bytes >> 20} MiB of content are left to fetch", err=True)
+                click.echo(f"catching up: {math.ceil(missing_bytes / _MIB)} MiB of content left to fetch", err=True)
                 deadline = time.monotonic() + timeout_seconds
                 continue
             fail(
