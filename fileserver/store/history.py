@@ -194,13 +194,12 @@ class History:
 
     def share_content(self, name: Name, version: int, content: Content) -> None:
         """Share the content of a file with this version again, after it was replaced by equal content."""
+        place = bisect_right(self._starts, version) - 1
+        row = self.rows[place] if place >= self._gone else None
         if (number := self.run_of.get(name)) is not None:
             self.runs[number] = self.runs[number]._replace(content=content)
-        elif self.first_with_content <= version < self.next_version:
-            place = bisect_right(self._starts, version) - 1
-            row = self.rows[place]
-            if len(row) != WRITES_FIELDS and isinstance(row[2], tuple):
-                self.rows[place] = (*row[:2], content, *row[3:])
+        elif row is not None and len(row) != WRITES_FIELDS and isinstance(row[2], tuple):
+            self.rows[place] = (*row[:2], content, *row[3:])
 
     def _add(self, row: ChangeRow, size: int) -> None:
         if self.limit_bytes:

@@ -243,7 +243,8 @@ async def test_a_released_cluster_moves_its_content_out(make_cluster: MakeCluste
 
     async def have_shrunk() -> bool:
         with suppress(FileNotFoundError):
-            return all(path.stat().st_size < FILES_BYTES for path in cluster.directory.glob("server-*/*.snap"))
+            snapshots = [path.read_bytes() for path in cluster.directory.glob("server-*/*.snap")]
+            return not any(content[150_000:150_100] in snapshot for content in files.values() for snapshot in snapshots)
         return False
 
     await eventually("no snapshot has the content any more", have_shrunk)

@@ -8,8 +8,8 @@ import cbor2
 import pytest
 
 from fileserver.model.blobs import BLOB_BYTES_MAX, BlobId
-from fileserver.model.commands import Increment, Prepend
-from fileserver.model.contents import PART_BYTES, extents_of, pieces_of
+from fileserver.model.commands import ForgetContent, Increment, Prepend
+from fileserver.model.contents import PART_BYTES, bytes_of, extents_of, pieces_of
 from fileserver.model.errors import UPLOAD_LOST
 from fileserver.store.formats.snapshot_chunks import BLOBS, PIECES, ROPE, BadSnapshot
 from fileserver.store.history import GRACE_US, History
@@ -189,7 +189,25 @@ class TestSnapshots:
             restore.feed(cbor2.dumps(chunk))
 
 
+def test_forgetting_content_frees_the_blobs_of_deleted_files() -> None:
+    store = own_store(history_bytes=1 << 30)
+    run(store, write(b"a", LARGE), delete(b"a"), write(b"b", LARGE), delete(b"b"))
+    for last_version, first_with_content, numbers in ((1, 2, [1, 2]), (2, 3, [2]), (99, 5, [])):
+        run(store, propose(ForgetContent(last_version)))
+        store.sealer.table.forget_freed()
+        assert [blob_id.number for blob_id in store.sealer.table.ids()] == numbers
+        assert (store.version, store.history.first_with_content) == (4, first_with_content)
+    assert len([*store.history.changes(1, 5)]) == 4
+
+
 class TestUpgrade:
+    def test_the_history_keeps_no_second_copy(self) -> None:
+        store = own_store(history_bytes=1 << 30, cluster_version=1)
+        run(store, write(b"written", LARGE), append(b"appended", LARGE[1:]))
+        store.upgrade(2)
+        assert sum(map(len, store.snapshot())) < 2000
+        assert [bytes_of(store.history.content(version)) for version in (1, 2)] == [LARGE, LARGE[1:]]
+
     def old_store(self, piece_bytes: int) -> Store:
         store = own_store(cluster_version=1)
         run(store, write(b"b", LARGE[1:]), write(b"small", b"x"))
