@@ -51,6 +51,7 @@ class BlobStore:
         """Set when large files from before an upgrade get blobs."""
         self._gone: Final[set[BlobId]] = set()
         """Blobs that this server lacks, and that others have freed already."""
+        self._next_number = store.sealer.next_number
         self._directory: Final = directory
         self._store: Final = store
         self._table: Final = store.sealer.table
@@ -75,9 +76,12 @@ class BlobStore:
         return self.writer.run, self.scrubber.run, self._sweeper.run, self._retry_repairs, *workers
 
     def turn(self) -> None:
-        """Notice the blobs that have been freed."""
+        """Notice the blobs that have been freed, and the files that the log or a received snapshot has passed."""
         if self._table.freed:
             self._table.forget_freed()
+        if self._store.sealer.next_number != self._next_number:
+            self._next_number = self._store.sealer.next_number
+            self.writer.look_again()
 
     def _cache_limit_bytes(self) -> int:
         table = self._store.table
@@ -86,7 +90,6 @@ class BlobStore:
 
     def _sealed(self, blob: Blob) -> None:
         self.writer.add(blob)
-        self.writer.look_again()
         if self._store.is_migrating:
             self._node.request_snapshot()  # The last one has all this content.
             self.has_migrated.set()

@@ -67,3 +67,19 @@ def test_a_single_server_gets_over_a_failed_read(cluster: Cluster) -> None:
     cluster.restart(only)
     cluster.wait(lambda: server.blobs.repair_count == 1, 5 * SECOND_US, "the file counts as repaired")
     assert cluster.get(only, read(b"0"))[0].content == content
+
+
+@scenario(SNAPSHOTS)
+def test_what_was_fetched_for_an_earlier_snapshot_is_removed_if_it_is_deleted_meanwhile(cluster: Cluster) -> None:
+    leader, behind = leave_behind(cluster)
+    files = cluster.server(behind).blob_files
+    cluster.restart(behind)
+    cluster.wait(lambda: any(name.endswith(".blob") for name in files.names()), 5 * SECOND_US, "a blob is fetched")
+    cluster.crash(behind, power_cut=False)
+    assert all(reply.ok for reply in cluster.get(leader, *(delete(b"%d" % number) for number in range(5))))
+    cluster.run_for(10 * SECOND_US)
+    for _ in range(8):
+        cluster.change(leader, write(b"small", cluster.rng.randbytes(60_000)))
+    cluster.restart(behind)
+    cluster.wait_until_equal()
+    cluster.wait(lambda: not files.names(), SECOND_US, "the fetched blobs are removed")
