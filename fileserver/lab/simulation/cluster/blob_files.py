@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import errno
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from functools import partial
 from pathlib import Path
 from random import Random
-from typing import TYPE_CHECKING
+from typing import Protocol
 
 from fileserver.blobs.blob_store import BlobStore
 from fileserver.blobs.directory import DIRECTORY_NAME, BlobDirectory
@@ -15,19 +15,48 @@ from fileserver.blobs.file_format import encode_footer, file_name, footer_bytes,
 from fileserver.blobs.messages import BlobMessage, Kind
 from fileserver.blobs.reader import ReadCallback
 from fileserver.lab.simulation.checks.requests import Violation
+from fileserver.lab.simulation.cluster.disks import TimedDisk
+from fileserver.lab.simulation.cluster.runtime import SimulatedRuntime
+from fileserver.lab.simulation.environment import Cluster, Environment
+from fileserver.lab.simulation.options import RunOptions
 from fileserver.model.blobs import Blob, BlobId, Extent
 from fileserver.model.contents import cut
+from fileserver.store.store import Store
+from raftnode.node.node import Node
 from raftnode.storage.errors import DiskHealth
 from raftnode.storage.simulated_disk import Call
+from raftnode.storage.storage import Storage
 
-if TYPE_CHECKING:
-    from fileserver.lab.simulation.cluster.server import SimulatedServer
+
+class Owner(Protocol):
+    """The parts of a :class:`~fileserver.lab.simulation.cluster.server.SimulatedServer` that are used here."""
+
+    server_id: int
+    environment: Environment
+    cluster: Cluster
+    options: RunOptions
+    disk: TimedDisk
+    blob_files: BlobFiles
+    storage: Storage
+    store: Store
+    runtime: SimulatedRuntime
+
+    @property
+    def node(self) -> Node:
+        """Its node."""
+
+    @property
+    def directory(self) -> Path:
+        """The directory of its files."""
+
+    def others_up(self) -> Sequence[Owner]:
+        """Return the other servers that run."""
 
 
 class BlobFiles:
     """Belongs to one disk of a server. The checks raise :class:`Violation`."""
 
-    def __init__(self, server: SimulatedServer) -> None:
+    def __init__(self, server: Owner) -> None:
         """Begin with an empty disk."""
         self.excused: set[BlobId] = set()
         """Blobs that the server may lack: the run has damaged them, or another server couldn't send them."""
@@ -154,7 +183,7 @@ class BlobFiles:
 class WatchedDirectory(BlobDirectory):
     """A directory whose removals are checked."""
 
-    def __init__(self, server: SimulatedServer) -> None:
+    def __init__(self, server: Owner) -> None:
         """Use the disk of a server that is starting."""
         super().__init__(server.disk, server.directory, server.storage.health)
         self._files = server.blob_files
@@ -169,7 +198,7 @@ class WatchedDirectory(BlobDirectory):
 class WatchedBlobs(BlobStore):
     """A blob store whose new blobs and reads are checked."""
 
-    def __init__(self, server: SimulatedServer, say: Callable[..., None]) -> None:
+    def __init__(self, server: Owner, say: Callable[..., None]) -> None:
         """Use the parts of a server that is starting."""
         self._server = server
         super().__init__(WatchedDirectory(server), server.store, server.node, server.options.blobs, server.runtime, say)
