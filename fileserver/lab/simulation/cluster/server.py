@@ -34,6 +34,7 @@ from fileserver.lab.simulation.cluster.disks import TimedDisk
 from fileserver.lab.simulation.cluster.runtime import SimulatedRuntime
 from fileserver.lab.simulation.cluster.simulated_time import Action, WallClock
 from fileserver.lab.simulation.environment import Cluster, Environment, config_of
+from fileserver.lab.simulation.options import RunOptions
 from fileserver.model.commands import Proposal, Result
 from fileserver.model.users import ANONYMOUS
 from fileserver.server.directory.new_cluster import NewCluster, make_new_cluster
@@ -263,7 +264,7 @@ class SimulatedServer:
         self.blob_files = BlobFiles(self)
         self.rng = Random(f"server {environment.seed} {server_id}")
         self.clock = environment.clocks.add(start_us=self.rng.randrange(1_000_000_000))
-        self.wall_clock = WallClock(self.clock, Random(f"wall clock {environment.seed} {server_id}"))
+        self.wall_clock: WallClock = WallClock(self.clock, Random(f"wall clock {environment.seed} {server_id}"))
         self.boots = 0
         self.up = False
         self.has_left = False
@@ -274,7 +275,7 @@ class SimulatedServer:
         """Whether its disk was damaged, so that it may refuse to start."""
         self.has_new_disk = False
         """Whether its disk was exchanged since it ended."""
-        self.options = environment.options
+        self.options: RunOptions = environment.options
         """Its own settings, which it reads when it starts."""
         is_old = Random(f"release {environment.seed} {server_id}").random() < environment.options.old_servers
         self.release = FIRST_VERSION if is_old else SUPPORTED
