@@ -61,6 +61,8 @@ class BlobFiles:
         self.excused: set[BlobId] = set()
         """Blobs that the server may lack: the run has damaged them, or another server couldn't send them."""
         self.has_been_full = False
+        self.names_at_start: set[str] = set()
+        """The log may create any other file while the server is fetching it."""
         self._server = server
         self._known = server.environment.consistency.blob_bytes
         self._path = server.directory / DIRECTORY_NAME
@@ -156,7 +158,7 @@ class BlobFiles:
         blob_id, who = message.blob_id, f"server {self._server.server_id}"
         if message.kind is Kind.GONE and self._server.cluster.blobs.is_needed(blob_id):
             raise Violation(f"{who} says that {blob_id} is gone, and it is still needed")
-        if message.kind is Kind.REQUEST and self.has_good_copy(blob_id):
+        if message.kind is Kind.REQUEST and file_name(blob_id) in self.names_at_start and self.has_good_copy(blob_id):
             raise Violation(f"{who} fetches {blob_id}, which it has")
         if message.kind in (Kind.GONE, Kind.DAMAGED):
             receiver.excused.add(blob_id)
@@ -187,6 +189,7 @@ class WatchedDirectory(BlobDirectory):
         """Use the disk of a server that is starting."""
         super().__init__(server.disk, server.directory, server.storage.health)
         self._files = server.blob_files
+        self._files.names_at_start = {*self._files.names()}
 
     def remove(self, ids: Iterable[BlobId]) -> None:
         """See BlobDirectory."""
