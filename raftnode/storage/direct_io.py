@@ -29,7 +29,8 @@ from raftnode.buffers import Chunk
 
 BLOCK_BYTES: Final = 4096
 """Offsets and lengths are multiples of this. File systems with bigger blocks refuse that, and get ordinary writes."""
-BUFFER_BYTES: Final = 1024 * 1024
+BUFFER_BYTES: Final = 5 << 20
+"""A larger append takes several writes, and may wait for a flush after each. Only the used part takes memory."""
 _FLAG: Final[int] = getattr(os, "O_DIRECT", 0)
 _ZEROS: Final = bytes(2 * BLOCK_BYTES)
 _FLUSHING_WRITE: Final[int] = getattr(os, "RWF_DSYNC", 0)
@@ -42,12 +43,19 @@ ZEROS_AFTER_MAX: Final = BLOCK_BYTES
 class DirectFile:
     """An open file in direct mode, made by :func:`make_direct`. Use it in one thread at a time."""
 
-    __slots__ = ("_buffer", "_end", "_handle", "_write_flags")
+    __slots__ = ("_buffer", "_device", "_end", "_handle", "_write_flags")
 
     def __init__(self, handle: int) -> None:
+        self._buffer = memoryview(mmap.mmap(-1, BUFFER_BYTES + ZEROS_AFTER_MAX, flags=mmap.MAP_PRIVATE))
+        self._device: int | None = None
+        self.use_for(handle)
+
+    def use_for(self, handle: int) -> None:
+        """Go on with another file, which is in direct mode."""
         self._handle = handle
-        self._write_flags = _FLUSHING_WRITE if _file_system(handle) in _FLUSHING_FILE_SYSTEMS else 0
-        self._buffer = memoryview(mmap.mmap(-1, BUFFER_BYTES + ZEROS_AFTER_MAX))
+        if (device := os.fstat(handle).st_dev) != self._device:
+            self._device = device
+            self._write_flags = _FLUSHING_WRITE if _file_system(handle) in _FLUSHING_FILE_SYSTEMS else 0
         self._end: int | None = None
         """Where the last append ended, if the buffer starts with the contents of that block. Otherwise None."""
 
@@ -102,8 +110,11 @@ class DirectFile:
             written += more
 
 
-def make_direct(handle: int) -> DirectFile | None:
-    """Put an open file into direct mode. Return None if that isn't possible."""
+def make_direct(handle: int, closed: DirectFile | None = None) -> DirectFile | None:
+    """Put an open file into direct mode. Return None if that isn't possible.
+
+    A ``closed`` one is reused, since touching a new buffer costs more than copying into it.
+    """
     if not _FLAG:
         return None
     try:
@@ -112,7 +123,10 @@ def make_direct(handle: int) -> DirectFile | None:
         if error.errno != errno.EINVAL:
             raise
         return None
-    return DirectFile(handle)
+    if closed is None:
+        return DirectFile(handle)
+    closed.use_for(handle)
+    return closed
 
 
 def _file_system(handle: int) -> str:

@@ -117,6 +117,7 @@ class OsFileSystem:
     def __init__(self) -> None:
         self._appended: dict[int, DirectFile | None] = {}
         """The files that were appended to, by handle. None if their file system doesn't support direct writes."""
+        self._closed: list[DirectFile] = []
 
     def open(self, path: Path, mode: OpenMode) -> int:
         """See FileSystem."""
@@ -132,7 +133,8 @@ class OsFileSystem:
 
     def close(self, handle: int) -> None:
         """See FileSystem."""
-        self._appended.pop(handle, None)
+        if (direct := self._appended.pop(handle, None)) is not None:
+            self._closed.append(direct)
         os.close(handle)
 
     def read(self, handle: int, size_bytes: int, offset: int) -> bytes:
@@ -165,7 +167,7 @@ class OsFileSystem:
         try:
             direct = self._appended[handle]
         except KeyError:
-            direct = self._appended[handle] = make_direct(handle)
+            direct = self._appended[handle] = make_direct(handle, self._take_closed())
         if direct is not None:
             try:
                 direct.append(buffers, offset, zeros_after)
@@ -177,6 +179,12 @@ class OsFileSystem:
             make_plain(handle)
             self._appended[handle] = None
         write_all(self, handle, [*buffers, bytes(zeros_after)], offset, flush=True)
+
+    def _take_closed(self) -> DirectFile | None:
+        try:
+            return self._closed.pop()
+        except IndexError:  # Asking first would race with other threads.
+            return None
 
     def allocate(self, handle: int, size_bytes: int) -> None:
         """See FileSystem."""
