@@ -18,6 +18,9 @@ CONTENT_BYTES_MIN: Final = 8192
 """Batches with less content than this aren't compressed, because disks write whole blocks anyway."""
 _SAVED_SHARE_MIN: Final = 8
 """Compression has to save one eighth, or it isn't used."""
+_SAMPLED_BYTES_MIN: Final = 100_000
+_SAMPLES: Final = 4
+_SAMPLE_BYTES: Final = 2048
 _RATIO_MAX: Final = 255
 """The highest compression ratio that LZ4 can reach."""
 _BLOCK_BYTES_MAX: Final = 0x7E00_0000
@@ -26,8 +29,16 @@ _BLOCK_BYTES_MAX: Final = 0x7E00_0000
 
 def compress_block(plain: bytes | memoryview) -> bytes | None:
     """Compress data; return None if that saves too little."""
+    if len(plain) >= _SAMPLED_BYTES_MIN and not _has_compressible_sample(memoryview(plain)):
+        return None
     packed = cramjam.lz4.compress_block(plain, store_size=False)
     return bytes(packed) if len(packed) <= len(plain) - len(plain) // _SAVED_SHARE_MIN else None
+
+
+def _has_compressible_sample(plain: memoryview) -> bool:
+    """Try a few places. Most large files are compressed already, and trying all of one costs as much as sending it."""
+    sample = b"".join(plain[start : start + _SAMPLE_BYTES] for start in range(0, len(plain), len(plain) // _SAMPLES))
+    return len(cramjam.lz4.compress_block(sample, store_size=False)) < len(sample)
 
 
 def decompress_block(packed: bytes, size: int) -> bytes:

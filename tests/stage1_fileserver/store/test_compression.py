@@ -112,3 +112,10 @@ def test_a_batch_with_invalid_data_is_refused(version: int) -> None:
     for bad in (payload[:-1], payload + b"x", payload[:-5000], payload[:12]):
         with pytest.raises(BadBatch):
             decoded(bad)
+
+
+def test_a_large_block_is_judged_by_samples() -> None:
+    noise = random.Random(2).randbytes(1 << 17)
+    assert compress_block(noise) is None
+    mixed = noise + TEXT + TEXT
+    assert decompress_block(compress_block(mixed), len(mixed)) == mixed
