@@ -47,7 +47,6 @@ FOLDERS = {
     "fileserver.client": ("errors", "core", "drivers", "operations", "client"),
     "fileserver.server": (
         "shutdown",
-        "malloc_arenas",
         "programs",
         "line_writer",
         "server_log",

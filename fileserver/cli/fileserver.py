@@ -28,6 +28,7 @@ from fileserver.cli.common import CONTEXT_SETTINGS, EXIT_UNUSABLE, PathOption, P
 from fileserver.cli.fileserver_check import EXIT_DAMAGED, check
 from fileserver.cli.fileserver_recover import recover
 from fileserver.cli.joining import with_server
+from fileserver.cluster import heap
 from fileserver.config import Address, ClusterConfig, ConfigError, load_config
 from fileserver.config.addresses import is_host
 from fileserver.local_cluster.certificates import client_files
@@ -37,7 +38,6 @@ from fileserver.server import ports, server_log, shutdown
 from fileserver.server.alone import serve_alone
 from fileserver.server.directory import pidfile
 from fileserver.server.exposure import SILENCE
-from fileserver.server.malloc_arenas import use_one_arena
 from fileserver.server.server import serve
 from raftnode.eventloop.clock import WakingClock
 from raftnode.sessions.entries import BadEntry
@@ -103,7 +103,8 @@ def main(
     """
     if context.invoked_subcommand is not None:
         return
-    use_one_arena()
+    heap.use_one_arena()
+    heap.reuse_buffers()
     gc.freeze()  # Searching the modules for garbage would pause the server for tens of milliseconds each time.
     if is_open:
         os.environ[SILENCE] = "1"

@@ -1,6 +1,6 @@
-"""The memory that the C library keeps for reuse after it was freed. This does nothing without glibc.
+"""Controls the memory that the C library keeps for reuse after it was freed. This does nothing without glibc.
 
-Source: malloc_trim(3), mallinfo2(3).
+Source: mallopt(3), malloc_trim(3), mallinfo2(3).
 """
 
 from __future__ import annotations
@@ -10,10 +10,34 @@ from typing import Final
 
 _LIBRARY: Final = ctypes.CDLL(None)
 _FIELDS: Final = "arena ordblks smblks hblks hblkhd usmblks fsmblks uordblks fordblks keepcost"
+_M_TRIM_THRESHOLD: Final = -1
+_M_MMAP_THRESHOLD: Final = -3
+_M_ARENA_MAX: Final = -8
 
 
 class _Statistics(ctypes.Structure):
     _fields_ = tuple((name, ctypes.c_size_t) for name in _FIELDS.split())
+
+
+def _set_option(option: int, value: int) -> None:
+    mallopt = getattr(_LIBRARY, "mallopt", None)
+    if mallopt is not None:
+        mallopt(option, value)
+
+
+def use_one_arena() -> None:
+    """Let each thread use what the others have freed. Call this before starting any.
+
+    With an arena for each thread, the memory with which a worker has read the log at startup stays with the process.
+    Separate arenas let threads allocate in parallel, which Python threads hardly ever do.
+    """
+    _set_option(_M_ARENA_MAX, 1)
+
+
+def reuse_buffers() -> None:
+    """Keep large buffers when they are freed. Otherwise the kernel maps and zeroes pages for each piece of a file."""
+    _set_option(_M_MMAP_THRESHOLD, 2 << 20)
+    _set_option(_M_TRIM_THRESHOLD, 16 << 20)
 
 
 def reusable_bytes() -> int:

@@ -11,12 +11,11 @@ import stat
 import sys
 from typing import Final
 
+from fileserver.cluster import heap
 from fileserver.config import ConfigError
 from fileserver.server import server_log
 
 _PR_SET_PDEATHSIG: Final = 1
-_M_TRIM_THRESHOLD: Final = -1
-_M_MMAP_THRESHOLD: Final = -3
 
 
 def main() -> None:
@@ -24,7 +23,7 @@ def main() -> None:
     if len(sys.argv) != 2 or not stat.S_ISSOCK(os.fstat(0).st_mode):
         sys.exit("bin/fileserver starts this process when its HTTP or S3 port is used")
     _end_with_parent()
-    _reuse_buffers()
+    heap.reuse_buffers()
     server_id = int(sys.argv[1])
     with server_log.configure(None, to_stderr=True, context={"server": server_id, "process": "web"}):
         logging.getLogger().setLevel(logging.WARNING)  # Uvicorn logs every start.
@@ -40,14 +39,6 @@ def main() -> None:
         except ConfigError as error:  # A certificate may have been damaged since the server read it.
             logging.error("can't serve HTTP", extra={"why": str(error)})
             sys.exit(1)
-
-
-def _reuse_buffers() -> None:
-    """Make glibc keep freed buffers. Otherwise the kernel maps and zeroes new pages for every piece of a large body."""
-    mallopt = getattr(ctypes.CDLL(None), "mallopt", None)
-    if mallopt is not None:
-        mallopt(_M_MMAP_THRESHOLD, 2 << 20)
-        mallopt(_M_TRIM_THRESHOLD, 8 << 20)
 
 
 def _end_with_parent() -> None:
