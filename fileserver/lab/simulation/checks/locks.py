@@ -27,6 +27,7 @@ class LockChecker:
         """The cluster's last version when each contender began, by its value."""
         self._queue: Final[dict[bytes, tuple[int, int]]] = {}
         """The first and the last version of each waiter's file. A waiter that gets no reply writes it again."""
+        self._abandoned: Final[set[bytes]] = set()
         self._transactions = self._states = 0
         """How many of the model's transactions, and of the lock's states, have been checked."""
 
@@ -37,6 +38,10 @@ class LockChecker:
     def arrives(self, value: bytes) -> None:
         """Note that a contender begins that has to respect the queue. Its value is unique."""
         self._arrivals[value] = self._model.version
+
+    def gives_up(self, entry: bytes) -> None:
+        """Note that a waiter tries to delete its file. Others may pass it from now on, even if that fails."""
+        self._abandoned.add(entry)
 
     def holds(self, value: bytes, version: int, seconds_left: Callable[[], float]) -> None:
         """Check a client that has just acquired or renewed the lock."""
@@ -77,7 +82,8 @@ class LockChecker:
                 what, name, value, _, _ = self._model.changes[version]
                 if name == LOCK and value in self._arrivals:
                     came_at = self._arrivals[value] if joined_at is None else joined_at
-                    if ahead := [entry for entry, (_, last) in self._queue.items() if last <= came_at]:
+                    earlier = [entry for entry, (_, last) in self._queue.items() if last <= came_at]
+                    if ahead := [entry for entry in earlier if entry not in self._abandoned]:
                         raise Violation(f"{value!r} gets the lock with version {version}, and overtakes {ahead}")
                 elif name != LOCK and name.startswith(LOCK):
                     joined_at, _ = self._queue.pop(name, (version, version))

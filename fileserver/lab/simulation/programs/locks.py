@@ -7,11 +7,11 @@ lock. The others wait for as long as it takes, so a run only ends if they get th
 from __future__ import annotations
 
 import math
-from collections.abc import Mapping
+from collections.abc import Awaitable, Mapping
 from contextlib import suppress
 from typing import Final
 
-from fileserver.client.core.messages import expect
+from fileserver.client.core.messages import Reply, expect
 from fileserver.client.errors import (
     LockHeldError,
     LockLostError,
@@ -28,12 +28,22 @@ from fileserver.lab.simulation.cluster.server import SimulatedServer
 from fileserver.lab.simulation.environment import Environment
 from fileserver.lab.simulation.programs.program import Program
 from fileserver.model.commands import Cas, Command, Delete, Proposal, Touch
+from fileserver.protocol.requests import Request
 
 LEASE_SECONDS: Final = (1, 2, 2, 4)
 WAIT_SECONDS: Final = (0.0, 2.0, math.inf, math.inf, math.inf)
 GIVES_UP: Final = 0.15
 """The probability that a contender is stopped or cancelled, and again that a holder doesn't release the lock."""
 _NO_OUTCOME: Final = (NotAppliedError, OutcomeUnknownError)
+
+
+class _WatchedContender(Contender):
+    checker: LockChecker
+
+    def _call(self, request: Request) -> Awaitable[Reply]:
+        if isinstance(request, Proposal) and not request.is_transaction and isinstance(request.commands[0], Delete):
+            self.checker.gives_up(request.commands[0].name)
+        return super()._call(request)
 
 
 class LockingProgram(Program):
@@ -56,7 +66,8 @@ class LockingProgram(Program):
     async def _contend(self) -> None:
         rng, driver, checker, value = self._rng, self._driver, self._environment.locks, self._next_value()
         terms = Terms(LOCK, value, rng.choice(LEASE_SECONDS), rng.choice(WAIT_SECONDS))
-        contender = Contender(self._session, terms, self._waiters)
+        contender = _WatchedContender(self._session, terms, self._waiters)
+        contender.checker = checker
         is_waiting = True
         if rng.random() < GIVES_UP:
             end = rng.choice((contender.stop, driver.current.cancel))
