@@ -132,6 +132,15 @@ class TestLifetime:
         assert self.freed_by(store) == ids
         assert (store.sealer.table.get(ids[0]), store.sealer.table.ids()) == (None, [])
 
+    def test_a_late_report_from_another_thread_does_not_free_a_blob_that_is_back(self) -> None:
+        store = own_store()
+        table, blob_id = store.sealer.table, BlobId(1, 1, 0)
+        table.open(blob_id)
+        late = table.freed.pop()
+        blob = table.open(blob_id)
+        table.freed.append(late)
+        assert (self.freed_by(store), table.get(blob_id)) == ([], blob)
+
     def test_a_finished_snapshot_holds_nothing(self) -> None:
         store = own_store()
         run(store, write(b"a", LARGE))
