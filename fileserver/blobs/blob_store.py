@@ -89,6 +89,8 @@ class BlobStore:
         return min(self._options.memory_bytes - uncached_bytes, self.cache_bytes_max)
 
     def _sealed(self, blob: Blob) -> None:
+        if not self._node.disk_space.is_full:
+            self.writer.distrust(blob.id)  # A file from before a restart may be damaged, and the log's copy will go.
         self.writer.add(blob)
         if self._store.is_migrating:
             self._node.request_snapshot()  # The last one has all this content.
