@@ -99,7 +99,7 @@ def main(
     error if that is a terminal. With --alone it is a standalone server without an HTTP port, which loses its files when
     it ends. It logs to standard error.
 
-    The commands are for the files of a server that doesn't run.
+    The commands are for the files of a stopped server.
     """
     if context.invoked_subcommand is not None:
         return

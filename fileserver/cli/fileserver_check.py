@@ -35,7 +35,7 @@ def check(context: click.Context, argument: Path | None, option: Path | None) ->
     """Check the files of a stopped server, and say what is damaged.
 
     DIR is the server's directory, or one that has those of several servers. Nothing is changed. All content is read,
-    which takes a while if there is much. The last entry of each server shows which one knows most: the one with the
+    which can take a while. The last entry of each server shows which one is most up to date: the one with the
     highest term, or else with the highest number.
 
     Exit status: 0 if no file is damaged, 1 otherwise, and 2 if a server is running or DIR has no files of a server.

@@ -45,7 +45,7 @@ def recover(
 
     This is the last resort if a majority of the servers is lost for good. It keeps all files as this server has them.
     Changes that it hadn't received yet are lost, even if clients were told that they had succeeded. If several servers
-    are left, use the one that knows most: bin/fileserver check shows the last entry of each.
+    are left, use the most up-to-date one: bin/fileserver check shows the last entry of each.
 
     Then start the server, and add others with bin/fs members add. They have to start with empty directories.
     """

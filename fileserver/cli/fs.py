@@ -128,8 +128,8 @@ def _file_option(name: str, meaning: str) -> Callable[[Callable[..., Any]], Call
     cls=FileClient,
     context_settings=CONTEXT_SETTINGS,
     epilog="Exit status: 0 success; 1 no such file; 2 wrong usage, a malformed request, or no permission; 3 the file "
-    "has another version, or another client the lock; 4 no server carried out the request, and nothing was changed; 5 "
-    "the outcome is unknown, or only a part is done; 6 the request was carried out, but its output can't be written.",
+    "has another version, or another client has the lock; 4 no server executed the request, and nothing was changed; 5 "
+    "the outcome is unknown, or only a part is done; 6 the request was executed, but its output can't be written.",
 )
 @click.option(
     "--servers",

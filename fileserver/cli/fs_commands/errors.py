@@ -25,7 +25,7 @@ EXIT_STATUS: Final[dict[type[library.ClientError], int]] = {
     library.LockLostError: 5,
 }
 EXIT_UNWRITABLE: Final = 6
-"""The request was carried out, but its output can't be written."""
+"""The request was executed, but its output can't be written."""
 
 
 @contextmanager

@@ -27,8 +27,8 @@ REPEAT_SECONDS: Final = 1.0
 def leader(context: click.Context, to: int | None, as_json: bool) -> None:
     """Show the id and the address of the server that leads.
 
-    Every change passes through the leader. To shut down or load its machine, let another one lead before. Clients
-    notice at most a short pause.
+    Every change passes through the leader. Hand over to another server before you do maintenance on its machine.
+    Clients notice at most a short pause.
     """
     if to is not None:
         administrator(context)

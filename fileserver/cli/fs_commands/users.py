@@ -142,7 +142,7 @@ def change(context: click.Context, name: str, permissions: dict[str, Any]) -> No
 @click.argument("name")
 @click.pass_context
 def token(context: click.Context, name: str) -> None:
-    """Print a new token for a user. The old one is worthless at once."""
+    """Print a new token for a user. The old one stops working at once."""
     with connected(context) as client:
         print(client.users.new_token(name))
 

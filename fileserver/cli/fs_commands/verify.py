@@ -36,9 +36,9 @@ UNREADABLE_ADVICE: Final = (
 @JSON
 @click.pass_context
 def verify(context: click.Context, as_json: bool) -> None:
-    """Compare the files of all servers, contents included, as they are at one moment.
+    """Compare the files of all servers, including their content, at one instant.
 
-    Clients can go on. A server that differs from the majority stops, because its clients might get wrong contents.
+    Clients can keep working. A server that differs from the majority stops, because it might serve wrong content.
 
     Exit status: 0 if all servers hold the same files, 1 if one differs or can't read a file, and 4 if one can't be
     compared now.
