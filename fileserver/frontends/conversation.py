@@ -381,7 +381,7 @@ class Conversation(Generic[RequestT]):
 
     def end_stalled(self, seconds: float) -> None:
         """End the conversation because the client has sent nothing for so long in the middle of a request."""
-        why = self._parser.why_incomplete if self._parser.in_request else "end the transaction by commit or abort"
+        why = self._parser.why_incomplete
         self.end_with(invalid(f"the request is incomplete, and nothing came for {seconds:g} s: {why}"))
 
     def end_slow_watch(self) -> bool:
@@ -511,13 +511,13 @@ class Conversation(Generic[RequestT]):
 
     @property
     def awaits_input(self) -> bool:
-        """Whether the client has sent half a request or large transaction, and nothing but the client holds it up."""
-        return (self._parser.in_request or self.upload is not None) and not (self._is_busy or self.is_input_full)
+        """Whether the client has sent half a request, and nothing but the client holds it up."""
+        return self._parser.in_request and not (self._is_busy or self.is_input_full)
 
     @property
     def is_idle(self) -> bool:
         """Whether neither side owes the other anything."""
-        return not (self._is_busy or self._parser.in_request or self.unsent_bytes or self.upload)
+        return not (self._is_busy or self._parser.in_request or self.unsent_bytes)
 
     @property
     def unread_list_bytes(self) -> int:

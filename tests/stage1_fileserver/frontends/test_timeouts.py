@@ -85,13 +85,26 @@ async def test_a_slow_sender_may_take_any_time_and_holds_up_nobody(
     assert await slow.ask(b"\r\n") == b"OK 2\r\n"
 
 
-async def test_a_large_transaction_must_not_stall_between_its_requests(
+async def test_a_large_transaction_may_pause_between_its_requests(
     client: ProtocolClient, autojump_clock: trio.testing.MockClock
 ) -> None:
     await client.send(b"begin\r\nwrite x %d\r\n%b\r\n" % (len(BIG_CONTENT), BIG_CONTENT))
     assert await client.replies(2) == [b"OK\r\n", b"QUEUED\r\n"]
-    assert (await client.reply()).endswith(b"60 s: end the transaction by commit or abort\r\n")
+    await trio.sleep(10 * MINUTE)
+    assert await client.ask(b"more 1\r\nx\r\n") == b"QUEUED\r\n"
+    assert await client.ask(b"commit\r\n") == b"OK 1\r\n"
+
+
+async def test_the_idle_timeout_ends_a_large_transaction(
+    nursery: trio.Nursery, autojump_clock: trio.testing.MockClock
+) -> None:
+    server = await start(nursery, Limits(idle_timeout_seconds=300.0, max_connections=10))
+    client = await server.connect()
+    await client.send(b"begin\r\nwrite x %d\r\n%b\r\n" % (len(BIG_CONTENT), BIG_CONTENT))
+    assert await client.replies(2) == [b"OK\r\n", b"QUEUED\r\n"]
+    begun_at = trio.current_time()
     assert await client.ends()
+    assert 300 <= trio.current_time() - begun_at < 303
 
 
 async def test_an_idle_connection_is_kept(client: ProtocolClient, autojump_clock: trio.testing.MockClock) -> None:
