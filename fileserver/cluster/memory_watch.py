@@ -1,7 +1,7 @@
 """Shrink the cache when memory gets short, and refuse changes that need memory before it runs out.
 
-The cache of large content takes only what leaves twice the reserve free. Other servers on the machine see the same free
-memory, so it grows by a part of that at a time.
+The cache of large content takes only what leaves the reserve and a margin free. Other servers on the machine see the
+same free memory, so it grows by a part of that at a time.
 
 Names and small files are always in memory, and every server has the same ones. A server that the kernel kills would
 need as much memory to start again, and its clients would go on filling the next server. So while any server has little
@@ -37,7 +37,6 @@ FILE_BYTES: Final = 500
 """The approximate overhead of a file."""
 REUSABLE_FRACTION: Final = 15 / 16
 """The part of the most memory that files have taken which can surely be used again."""
-RESERVES_LEFT_BY_CACHE: Final = 2
 CACHE_GROWTH_FRACTION: Final = 8
 """The cache may take an eighth of the spare memory between two checks."""
 CACHE_SHRINK_BYTES_MAX: Final = 256 << 20
@@ -59,7 +58,7 @@ class MemoryWatch:
     refusal: NotApplied | None = attrs.field(default=None, init=False)
     """The answer to changes while there is too little memory, else None."""
     free_bytes: int | None = attrs.field(default=None, init=False)
-    """How much memory was free at the last check; None if that isn't known."""
+    """How much memory was free or cache at the last check; None if that isn't known."""
     reserve_bytes: int | None = attrs.field(default=None, init=False)
     """How much has to stay free."""
     _most_bytes: int = attrs.field(default=0, init=False)
@@ -109,9 +108,9 @@ class MemoryWatch:
             cached_bytes: what the cache takes, which it can give up.
         """
         reserve_bytes = _reserve_bytes(memory)
-        self.free_bytes, self.reserve_bytes = memory.free_bytes, reserve_bytes
+        self.free_bytes, self.reserve_bytes = memory.free_bytes + cached_bytes, reserve_bytes
         self._most_bytes = max(self._most_bytes, files_bytes)
-        is_short = memory.free_bytes + cached_bytes < reserve_bytes
+        is_short = self.free_bytes < reserve_bytes
         is_full = is_short and files_bytes > REUSABLE_FRACTION * self._most_bytes
         if is_full != (self.refusal is not None):
             _log.warning("memory is short" if is_full else "there is memory again", extra={"free": memory.free_bytes})
@@ -126,7 +125,8 @@ def _reserve_bytes(memory: Memory) -> int:
 
 def cache_bytes_max(memory: Memory, cached_bytes: int) -> int:
     """Return how large a cache of this size may be until the next check."""
-    spare_bytes = memory.free_bytes - RESERVES_LEFT_BY_CACHE * _reserve_bytes(memory)
+    margin_bytes = min(memory.total_bytes // RESERVE_FRACTION, RESERVE_BYTES_MAX)
+    spare_bytes = memory.free_bytes - _reserve_bytes(memory) - margin_bytes
     if spare_bytes >= 0:
         return cached_bytes + spare_bytes // CACHE_GROWTH_FRACTION
     return max(cached_bytes - min(-spare_bytes, CACHE_SHRINK_BYTES_MAX), 0)

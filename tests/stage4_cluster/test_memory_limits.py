@@ -64,7 +64,16 @@ async def test_the_cache_shrinks_and_grows_with_the_free_memory(make_cluster: Ma
         before_bytes = cluster.memory_bytes(1)
         statm = await trio.Path(f"/proc/{cluster.pid(1)}/statm").read_text()
         mapped_bytes = int(statm.split()[0]) * resource.getpagesize()
-        resource.prlimit(cluster.pid(1), resource.RLIMIT_AS, (mapped_bytes + 700 * MIB, resource.RLIM_INFINITY))
+        limit_bytes = mapped_bytes + 500 * MIB
+        resource.prlimit(cluster.pid(1), resource.RLIMIT_AS, (limit_bytes, resource.RLIM_INFINITY))
+
+        async def used_bytes() -> int | None:
+            memory = (await client.status())["memory"]
+            return limit_bytes - memory["free_bytes"] if memory["free_bytes"] < limit_bytes else None
+
+        # The reserve is half of such a small limit, and the cache leaves five eighths free.
+        limit_bytes = await eventually("the server notices its limit", used_bytes) * 16 // 7
+        resource.prlimit(cluster.pid(1), resource.RLIMIT_AS, (limit_bytes, resource.RLIM_INFINITY))
         await eventually("the cache is empty", lambda: has_cached(0))
         assert cluster.memory_bytes(1) < before_bytes - len(content) // 2
         await client.write("accepted", b"x")

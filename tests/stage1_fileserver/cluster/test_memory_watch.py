@@ -160,6 +160,24 @@ def test_the_cache_is_given_up_before_changes_are_refused() -> None:
     assert cache_bytes_max(Memory(GIB, 64 * GIB), MIB) == 0
 
 
+@pytest.mark.parametrize(("total_bytes", "wanted_bytes"), [(GIB, 256 * MIB), (2 * GIB, GIB)])
+def test_a_server_with_little_memory_has_a_cache(total_bytes: int, wanted_bytes: int) -> None:
+    cached_bytes = 0
+    for _ in range(30):
+        memory = Memory(total_bytes - 100 * MIB - cached_bytes, total_bytes)
+        cached_bytes = cache_bytes_max(memory, cached_bytes)
+    assert cached_bytes >= wanted_bytes
+    without_cache = MemoryWatch()
+    without_cache.update(memory, MIB)
+    assert without_cache.refusal is None
+
+
+def test_the_cache_is_reported_as_free_memory() -> None:
+    watch = MemoryWatch()
+    watch.update(Memory(640 * MIB, GIB), MIB, cached_bytes=256 * MIB)
+    assert watch.free_bytes == 896 * MIB
+
+
 def test_the_caches_of_five_servers_share_a_machine() -> None:
     cached_bytes = 0
     for _ in range(20):
