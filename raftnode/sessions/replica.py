@@ -83,7 +83,7 @@ class Machine(Protocol):
         """Set the cluster time."""
 
     def end_session(self, session: int) -> None:
-        """Forget what belongs to a session that has ended."""
+        """Forget what belongs to a session that has ended, or whose server was removed. It may still send batches."""
 
     def next_deadline_us(self) -> int | None:
         """Return the next cluster time at which something is due, or None."""
@@ -219,6 +219,10 @@ class Replica:
             self.members = Configuration.decode(entry)
         except ValueError as error:
             raise BadEntry(f"an entry with members can't be read: {error}") from error
+        if self.version != FIRST_VERSION:  # A removed server may be dead, and no further change may ever come.
+            for each in self.sessions.values():
+                if each.server_id not in self.members.members:
+                    self.machine.end_session(each.session)
         if before is None:
             return None
         members = before.members | self.members.members

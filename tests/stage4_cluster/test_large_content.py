@@ -113,6 +113,13 @@ async def test_an_abandoned_upload_leaves_nothing(make_cluster: MakeCluster) -> 
         await until_no_blobs(cluster)
     assert (await cluster.same_everywhere())["files"] == 0
 
+    async with connected(cluster.port(3)) as client:
+        await client.send(b"write abandoned %d\r\n%b" % (9 * MIB, noise(1, 5 * MIB)))
+        await until_content(cluster, disk_bytes=4 * MIB)
+        cluster.kill(3)
+    assert fs(cluster, "members", "remove", 3)[0] == 0
+    await until_no_blobs(cluster)
+
 
 async def test_an_erased_server_keeps_what_it_has_fetched(make_cluster: MakeCluster) -> None:
     files = {f"file-{number}": noise(number, 200_000) for number in range(40)}

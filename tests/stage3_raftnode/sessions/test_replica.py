@@ -283,6 +283,19 @@ def test_a_new_cluster_has_an_id_of_its_own_and_no_sessions() -> None:
     assert log.machine.state.ended_sessions == [1]
 
 
+@pytest.mark.parametrize(("version", "forgotten"), [(FIRST_VERSION, []), (ClusterVersion(2, "0.3.0"), [2])])
+def test_a_removed_server_loses_what_it_has_staged(version: ClusterVersion, forgotten: list[int]) -> None:
+    """Its session stays open, since it may still run."""
+    machine = ListMachine()
+    log = Log(Replica(machine, supported_version=2))
+    log.replica.upgrade(version)
+    log.open(3, 77)
+    log.open(4, 78)
+    log.apply(Configuration([3]).encode())
+    assert machine.state.ended_sessions == forgotten
+    assert log.batch(2, 1, b"a") == BatchApplied(2, 1, 1)
+
+
 def test_batches_of_earlier_versions_are_applied_and_no_part_of_the_history() -> None:
     """Servers may have them in a snapshot of that version, where there is no history."""
     log = Log()
