@@ -69,6 +69,21 @@ class BlobStore:
         self._sweeper: Final = Sweeper(node, self.writer, self.exchange, runtime, self._discard)
         self._table.on_sealed, self._table.on_freed = self._sealed, self._freed
         node.attach(self)
+        self._replay_with_saved_history()
+
+    def _replay_with_saved_history(self) -> None:
+        """Raise the history's limit only after the log is applied, or it would keep blobs whose files were removed."""
+        store, node = self._store, self._node
+        saved_bytes, wanted_bytes = store.saved_history_bytes, store.history.limit_bytes
+        if saved_bytes is None or saved_bytes == wanted_bytes or not self._table.ids():
+            return
+
+        def adopt() -> None:
+            store.history.limit_bytes = wanted_bytes
+            node.request_snapshot()  # The next start has to know with which limit files are removed from now on.
+
+        store.history.limit_bytes = min(saved_bytes, wanted_bytes)
+        node.read_barrier(adopt)
 
     def tasks(self) -> tuple[Callable[[], Awaitable[None]], ...]:
         """Return the tasks to run until cancelled. They raise DiskFailed."""

@@ -41,6 +41,8 @@ class State:
     """Which commands may be used, and what they do (:mod:`fileserver.model.versions`). Not part of snapshots."""
     checkpoint: CheckpointState | None = attrs.field(default=None, init=False, repr=False)
     """The last checkpoint. Not part of snapshots."""
+    saved_history_bytes: int | None = attrs.field(default=None, init=False)
+    """The limit of the history when the snapshot that this was restored from was made; None if that isn't known."""
 
     def set_quota(self, prefix: Name, bytes_max: int, files_max: int) -> None:
         """Replace the limits for the files and multipart uploads with a prefix; without any, remove the quota."""

@@ -14,6 +14,7 @@ from tests.stage4_cluster.conftest import MakeCluster
 from tests.stage4_cluster.harness import QUICK_ELECTIONS, ROOT, Cluster, eventually, noise, run_program
 from tests.stage4_cluster.line_client import connected
 from tests.stage4_cluster.scraping import scrape
+from tests.stage4_cluster.test_settings import configure
 
 MIB = 1 << 20
 ON_DISK: dict[str, Any] = {"content_memory_bytes": 0, "snapshot_log_bytes": MIB, "history_bytes": 0, **QUICK_ELECTIONS}
@@ -119,6 +120,37 @@ async def test_an_abandoned_upload_leaves_nothing(make_cluster: MakeCluster) -> 
         cluster.kill(3)
     assert fs(cluster, "members", "remove", 3)[0] == 0
     await until_no_blobs(cluster)
+
+
+async def test_a_longer_history_does_not_bring_back_removed_content(make_cluster: MakeCluster) -> None:
+    cluster = make_cluster(1, **ON_DISK)
+    await cluster.start()
+    await write_out_of_the_log(cluster, {"deleted": noise(1, 200_000)})
+    await cluster.stop(1)
+    configure(cluster, snapshot_log_bytes=64 * MIB)
+    await cluster.start()
+    async with connected(cluster.port(1)) as client:
+        await client.delete("deleted")
+    await until_no_blobs(cluster)
+    await cluster.stop(1)
+    configure(cluster, history_bytes=MIB)
+    snapshots = cluster.log(1).count("snapshot made")
+    await cluster.start()
+
+    async def has_new_snapshot() -> bool:
+        return cluster.log(1).count("snapshot made") > snapshots
+
+    async with connected(cluster.port(1)) as client:
+        assert (await client.ask(b"read deleted 1\r\n")).startswith(b"ERR_GONE")
+        version = await client.write("new", b"1")
+        await client.delete("new")
+    await eventually("a snapshot has the new limit", has_new_snapshot)
+    for _ in range(2):
+        async with connected(cluster.port(1)) as client:
+            assert await client.ask(b"read new %d\r\n" % version) == b"CONTENTS %d 1 0\r\n1\r\n" % version
+        await cluster.stop(1)
+        await cluster.start()
+    assert "damaged" not in cluster.log(1)
 
 
 async def test_an_erased_server_keeps_what_it_has_fetched(make_cluster: MakeCluster) -> None:

@@ -141,7 +141,7 @@ class StoreSnapshot:
         if any(self._dates):
             yield cbor2.dumps((DATE, *self._dates))
         if self._next_blob:
-            yield cbor2.dumps((BLOBS, self._next_blob))
+            yield cbor2.dumps((BLOBS, self._next_blob, self._history.limit_bytes))
         for staged in self._uploads:
             yield from piece_chunks(staged.pieces, self._writer)
             yield cbor2.dumps((UPLOAD, staged.session, staged.upload, staged.size))
@@ -280,7 +280,7 @@ class StoreRestore:
         require_numbers(*fields)
         if self._state.sealer.next_number:
             raise BadSnapshot("the number of the next blob is there twice")
-        (self._state.sealer.next_number,) = fields
+        self._state.sealer.next_number, self._state.saved_history_bytes = fields
 
     def _read_pieces(self, fields: list[Any]) -> None:
         self._reader.extend_rope(fields)

@@ -8,7 +8,7 @@ Theory of operation
                     uploads, number of clients; during an import also the backup's name and the time it began
     ``PIECES``      pieces of long content; they belong to the next file or upload
     ``ROPE``        the number of earlier long content, instead of its pieces
-    ``BLOBS``       the number of the next blob; since cluster version 2
+    ``BLOBS``       the number of the next blob, and the limit of the history in bytes; since cluster version 2
     ``UPLOAD``      session, upload number, size; the content is in the pieces before it
     ``MULTIPART``   name, id, date, deadline and number of parts of a multipart upload, and its ``[key, value]`` pairs
     ``PART``        number, revision, size and date of its next part, and ``[key, value]`` pairs; the content is in the

@@ -49,6 +49,8 @@ def test_contents_that_are_gone_stay_gone() -> None:
     copy = restored(store.snapshot())
     assert store.history.first_with_content > 3
     assert listed(copy) == listed(store)
+    assert copy.saved_history_bytes == 3000
+    copy.history.limit_bytes = 3000  # Snapshots record it.
     assert list(copy.snapshot()) == list(store.snapshot())
 
 

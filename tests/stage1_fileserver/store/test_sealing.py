@@ -186,7 +186,7 @@ class TestSnapshots:
         [
             *([PIECES, extent] for extent in ([0, 3, 0], [301, 3, 0], [1, 0, 0], [1, 3, 1 << 32], [1, 3, 0, 2, 4])),
             *([PIECES, extent] for extent in ([1, 3], [1, 3, 0, 1], [1, 3, "x"], [1, BLOB_BYTES_MAX + 1, 0])),
-            *([ROPE, 0], [ROPE, -1], [ROPE], [BLOBS, 1]),
+            *([ROPE, 0], [ROPE, -1], [ROPE], [BLOBS, 1, 0]),
         ],
     )
     def test_bad_references_are_refused(self, chunk: list) -> None:
