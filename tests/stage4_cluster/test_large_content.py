@@ -7,7 +7,10 @@ import re
 import shutil
 from contextlib import suppress
 from pathlib import Path
+from statistics import median
 from typing import Any
+
+import trio
 
 from fileserver.config import load_config
 from tests.stage4_cluster.conftest import MakeCluster
@@ -151,6 +154,21 @@ async def test_a_longer_history_does_not_bring_back_removed_content(make_cluster
         await cluster.stop(1)
         await cluster.start()
     assert "damaged" not in cluster.log(1)
+
+
+async def test_reading_from_disk_does_not_wait_for_timers(make_cluster: MakeCluster) -> None:
+    """Each range needs a read of its own. A server without clients or work wakes up four times a second."""
+    cluster = make_cluster(1, content_memory_bytes=0, heartbeat_ms=250, election_timeout_ms=[600, 700])
+    await cluster.start()
+    async with connected(cluster.port(1)) as client:
+        await client.write("file", FILES["file-0"])
+        await until_content(cluster, disk_bytes=200_000, cached_bytes=0)
+        seconds = []
+        for first in range(21):
+            begun_at = trio.current_time()
+            assert (await client.ask(b"range file %d 1\r\n" % first))[-3] == FILES["file-0"][first]
+            seconds.append(trio.current_time() - begun_at)
+    assert median(seconds) < 0.1
 
 
 async def test_an_erased_server_keeps_what_it_has_fetched(make_cluster: MakeCluster) -> None:
