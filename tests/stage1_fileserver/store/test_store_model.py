@@ -186,7 +186,7 @@ class StoreMachine(RuleBasedStateMachine):
     @rule(opened=snapshots)
     def restore(self, opened: OpenSnapshot) -> None:
         opened.chunks += opened.snapshot
-        copy = new_store(cluster_version=self.store.cluster_version)
+        copy = new_store(History(LIMIT_BYTES), self.store.cluster_version)
         restore = copy.begin_restore()
         for chunk in opened.chunks:
             restore.feed(chunk)
