@@ -69,12 +69,12 @@ class BlobDirectory:
 
         Raises:
             BlobDamaged: the blocks don't match the id.
-            DiskFull, OSError: there is no room, or the process lacks resources. Try again later.
+            DiskFull, OSError: there is no room, the process lacks resources, or the file was removed. Try again later.
             DiskFailed: nothing more can be written.
         """
         self._health.require()
         filesystem, temporary = self._filesystem, self.path / _TEMPORARY_NAME
-        footer = encode_footer(blob_id, blocks)
+        footer, handle = encode_footer(blob_id, blocks), None
         try:
             handle = self._create(temporary)
             try:
@@ -85,7 +85,8 @@ class BlobDirectory:
         except OSError as error:
             with suppress(OSError):
                 filesystem.unlink(temporary)
-            if error.errno in TEMPORARY_ERRORS:
+            was_removed = handle is not None and isinstance(error, FileNotFoundError)
+            if was_removed or error.errno in TEMPORARY_ERRORS:
                 raise
             raise self._health.error_for("writing", temporary, error) from error
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import errno
+import shutil
 from pathlib import Path
 from random import Random
 
@@ -104,6 +105,20 @@ def test_a_power_cut_leaves_a_whole_file_or_none() -> None:
         if not (is_flushed or directory.ids()):
             directory.write(ID, BLOCKS)
         assert directory.read(ID, ID.block_numbers) == dict(enumerate(BLOCKS))
+
+
+def test_removing_the_directory_during_a_write_is_no_failure_of_the_disk(tmp_path: Path) -> None:
+    class Disturbed(OsFileSystem):
+        def rename(self, source: Path, target: Path) -> None:
+            shutil.rmtree(source.parent)
+            super().rename(source, target)
+
+    health = DiskHealth()
+    with pytest.raises(FileNotFoundError):
+        BlobDirectory(Disturbed(), tmp_path, health).write(ID, BLOCKS)
+    directory = BlobDirectory(OsFileSystem(), tmp_path, health)
+    directory.write(ID, BLOCKS)
+    assert directory.ids() == {ID}
 
 
 def test_a_full_disk_leaves_nothing_behind() -> None:
