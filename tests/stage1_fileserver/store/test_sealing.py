@@ -74,6 +74,18 @@ def test_a_growing_file_keeps_little_in_memory() -> None:
     assert store.history.file(3).size == 60_000
 
 
+def test_small_appends_between_large_ones_do_not_stay_in_memory() -> None:
+    store = new_store()
+    added = [LARGE, LARGE[:PART_BYTES], LARGE, LARGE[:20_000], LARGE, b"tiny", LARGE]
+    for content in added:
+        if content is LARGE:  # It arrives sealed.
+            run(store, part(1, LARGE), seal(1, len(LARGE)), append(b"log", 1))
+        else:
+            run(store, append(b"log", content))
+    assert content_of_file(store, b"log") == b"".join(added)
+    assert loose_bytes(store, b"log") == len(b"tiny")
+
+
 def test_the_size_of_large_files_is_counted() -> None:
     store = new_store()
     run(store, write(b"a", LARGE), copy(b"a", b"b"), write(b"c", b"small"))
