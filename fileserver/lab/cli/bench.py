@@ -33,6 +33,7 @@ from fileserver.lab.bench.load.outcome import Outcome
 from fileserver.lab.bench.local import local_servers, temporary_directory
 from fileserver.lab.bench.measurements.profiling import CannotSample
 from fileserver.lab.cli.bench_disk import disk
+from fileserver.lab.cli.bench_large_files import large_files
 from fileserver.lab.cli.bench_output import ProgressLine, describe, messages, show, tell, to_json
 from fileserver.lab.cli.bench_profile import profile
 from fileserver.lab.cli.bench_redis import redis
@@ -44,7 +45,7 @@ from fileserver.server.programs import as_typed
 PROGRAM = "bin/bench"
 EXIT_BAD = 1
 DEFAULT_NODES = 5
-_OTHERS = {"suite": suite, "steps": steps, "profile": profile, "redis": redis, "disk": disk}
+_OTHERS = {"suite": suite, "steps": steps, "profile": profile, "redis": redis, "disk": disk, "large-files": large_files}
 _READ_PERCENTS = {"write": 0, "read": 100, "mixed": READ_PERCENT_MIXED}
 
 
@@ -172,8 +173,8 @@ def measure_one(
     end, even after ^C, unless --keep is given. The exit status is 1 if there were errors.
 
     Instead of KIND, there can be a command: "suite" measures many loads, "steps" the steps of a request, "profile"
-    where the servers' time goes, "redis" a Redis server for comparison, and "disk" the disk alone. See bin/bench suite
-    --help and so on.
+    where the servers' time goes, "redis" a Redis server for comparison, "disk" the disk alone, and "large-files" more
+    content than fits in memory. See bin/bench suite --help and so on.
     """
     kind = kind or ("write" if read_percent is None else "mixed")
     if read_percent is not None and kind != "mixed":

@@ -55,11 +55,16 @@ def measure_disk(directory: Path, servers: int, seconds: float, tell: Callable[[
             logs = [stack.enter_context(open_log(directory / f"server-{number}")) for number in range(1, count + 1)]
             for save_bytes in SAVE_SIZES_BYTES:
                 tell(f"servers: {count}, bytes per save: {save_bytes:,}")
-                save = partial(_save, data=os.urandom(save_bytes), until=time.monotonic() + seconds)
-                with ThreadPoolExecutor(count) as threads:
-                    latencies_us = sum(threads.map(save, logs), array("L"))
-                results.append(DiskResult(count, save_bytes, figures_of(latencies_us, seconds)))
+                results.append(measure_saves(logs, save_bytes, seconds))
     return results
+
+
+def measure_saves(logs: list[tuple[OsFileSystem, int]], save_bytes: int, seconds: float) -> DiskResult:
+    """Measure saves of one size to all these logs at once. Raises OSError."""
+    save = partial(_save, data=os.urandom(save_bytes), until=time.monotonic() + seconds)
+    with ThreadPoolExecutor(len(logs)) as threads:
+        latencies_us = sum(threads.map(save, logs), array("L"))
+    return DiskResult(len(logs), save_bytes, figures_of(latencies_us, seconds))
 
 
 @contextmanager

@@ -1,0 +1,216 @@
+"""Fills a cluster with more content than fits in its memory, and checks that all of it survives three faults.
+
+The crash is SIGKILL for all servers in the middle of writing. Unlike a power cut, it doesn't lose unflushed data; the
+simulator and the crash images cover that.
+"""
+
+from __future__ import annotations
+
+import re
+import shutil
+import time
+from collections.abc import Callable, Mapping
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, suppress
+from itertools import count
+from pathlib import Path
+from threading import Event
+from typing import Final
+
+from fileserver.blobs.directory import DIRECTORY_NAME
+from fileserver.client import Client, ClientError
+from fileserver.lab.bench.cpu import CpuMeter
+from fileserver.lab.bench.load.noise import Noise, WrongContent
+from fileserver.lab.bench.local import local_servers, wait_until
+from fileserver.lab.bench.measurements.disk import measure_saves, open_log
+from fileserver.lab.bench.results import TextTable
+from fileserver.local_cluster.processes import READY_SECONDS, LocalCluster
+from fileserver.model.blobs import BLOB_BYTES_MAX
+
+MIB: Final = 1 << 20
+FILE_BYTES: Final = 16 * MIB
+_SLOWEST_BYTES_PER_SECOND: Final = 4 * MIB
+"""A server that catches up or scrubs more slowly than this is considered stuck."""
+
+
+def measure_large_files(
+    directory: Path, servers: int, total_bytes: int, memory_bytes: int, tell: Callable[[str], None]
+) -> TextTable:
+    """Run the benchmark in an empty directory. ``tell`` is called with a line about each step.
+
+    Raises:
+        WrongContent, ClientError: content was lost or changed, or a request has failed.
+        NotReady: a server has ended, or hasn't recovered in time.
+        OSError: the directory can't be written to.
+    """
+    meter = CpuMeter()
+    tell("measuring the disk")
+    limit = _disk_limit(directory, servers, seconds=min(10.0, total_bytes / (256 * MIB)))
+    large_bytes = total_bytes // 4
+    starts = range(large_bytes, total_bytes, FILE_BYTES)
+    files = {f"files/{number}": min(FILE_BYTES, total_bytes - start) for number, start in enumerate(starts)}
+    settings = {"content_memory_bytes": memory_bytes, "max_file_bytes": max(large_bytes, FILE_BYTES)}
+    rows = [("the disk's limit, with one flushed copy for each server", f"{limit / MIB:,.0f} MiB/s")]
+    with local_servers(servers, directory / "data", None, **settings) as cluster:
+        run = _Run(cluster, READY_SECONDS + total_bytes / _SLOWEST_BYTES_PER_SECOND)
+        run.kill(*cluster.ids)
+        empty_seconds = run.start(*cluster.ids)
+
+        for what, part in (
+            (f"writing one file of {large_bytes / MIB:,.0f} MiB", {"large": large_bytes}),
+            (f"writing the rest in files of {FILE_BYTES // MIB} MiB", files),
+        ):
+            tell(what)
+            speed = sum(part.values()) / run.write(part)
+            rows.append((what, f"{speed / MIB:,.0f} MiB/s, {speed / limit:.2f} of the limit"))
+        written_bytes = max(_number_in(cluster.pid(each), "io", "write_bytes") for each in cluster.ids)
+        rows.append(("how often a server writes each byte", f"{written_bytes / total_bytes:.2f} times"))
+        tell("reading")
+        rows.append(("reading and comparing everything", f"{run.check(cluster.leader()) / MIB:,.0f} MiB/s"))
+
+        tell("killing all servers during a write")
+        seconds = run.crash(min(FILE_BYTES, large_bytes))
+        rows.append(("restart after killing all servers", f"{seconds:.1f} s, against {empty_seconds:.1f} s when empty"))
+
+        victim, other, *_ = cluster.ids
+        tell(f"erasing the disk of server {victim}")
+        run.kill(victim)
+        shutil.rmtree(cluster.directory_of(victim))
+        cluster.directory_of(victim).mkdir(mode=0o700)
+        rows.append(("catching up after an erased disk", f"{run.start(victim):.1f} s"))
+
+        tell(f"damaging a file of server {victim}, and reading through it without server {other}")
+        speed = run.check_with_damage(victim, without=other)
+        rows.append(("reading through that server, with a damaged file and another down", f"{speed / MIB:,.0f} MiB/s"))
+        run.kill(*cluster.started)
+    rows.append(("peak memory of each server", ", ".join(f"{peak / MIB:,.0f}" for peak in run.peaks.values()) + " MiB"))
+    rows.append(("after the faults", f"all {len(run.files):,} files are intact, and the damage is repaired"))
+    rows.append(("stolen CPU time", f"{meter.stolen_share():.0%}"))
+    title = f"{servers} servers with {memory_bytes // MIB:,} MiB for content hold {total_bytes / MIB:,.0f} MiB"
+    return TextTable(title, ("what", "value"), tuple(rows), left=2)
+
+
+def _disk_limit(directory: Path, servers: int, seconds: float) -> float:
+    """Return how many bytes per second the disk takes if each server writes and flushes them once."""
+    with ExitStack() as stack:
+        logs = [stack.enter_context(open_log(directory / f"disk-{number}")) for number in range(servers)]
+        return measure_saves(logs, BLOB_BYTES_MAX, seconds).bytes_per_second / servers
+
+
+def _number_in(pid: int, file: str, key: str) -> int:
+    """Return a number from a file in ``/proc/PID``; 0 if it has none, as for a process that has ended."""
+    found = re.search(rf"^{key}:\s+(\d+)", Path(f"/proc/{pid}/{file}").read_text(), re.MULTILINE)
+    return int(found[1]) if found else 0
+
+
+def _peak_bytes(pid: int) -> int:
+    """Return the sum of the peak resident memory of a server and of its process for HTTP."""
+    children = Path(f"/proc/{pid}/task/{pid}/children").read_text().split()
+    return sum(_number_in(each, "status", "VmHWM") for each in (pid, *map(int, children))) * 1024
+
+
+class _Run:
+    """A cluster, and what it must hold."""
+
+    def __init__(self, cluster: LocalCluster, timeout_seconds: float) -> None:
+        self.files: Final[dict[str, int]] = {}
+        """The size of each file whose write was acknowledged."""
+        self.peaks: Final = dict.fromkeys(cluster.ids, 0)
+        """The most memory that each server had used when it was killed."""
+        self._cluster: Final = cluster
+        self._timeout_seconds: Final = timeout_seconds
+
+    def kill(self, *server_ids: int) -> None:
+        """Note the peak memory of servers, and kill them."""
+        for each in server_ids:
+            self.peaks[each] = max(self.peaks[each], _peak_bytes(self._cluster.pid(each)))
+        for each in server_ids:
+            self._cluster.kill(each)
+        self._cluster.reap()
+
+    def start(self, *server_ids: int) -> float:
+        """Start servers; return the seconds until all have applied the whole log and saved its content."""
+        started_at = time.monotonic()
+        for each in server_ids:
+            self._cluster.start(each)
+        self._settle()
+        return time.monotonic() - started_at
+
+    def _settle(self) -> None:
+        def is_settled() -> bool:
+            statuses = self._cluster.await_statuses(lambda found: None if all(found.values()) else "no status").values()
+            last_index = max(status["last_index"] for status in statuses)
+            return any(status["role"] == "leader" for status in statuses) and all(
+                status["applied_index"] == last_index and not (status["failure"] or status["content"]["unsaved_bytes"])
+                for status in statuses
+            )
+
+        wait_until("all servers have caught up", is_settled, self._timeout_seconds)
+
+    def write(self, files: Mapping[str, int]) -> float:
+        """Write files of these sizes, one at a time; return the seconds until every server has saved them."""
+        with Client([self._cluster.leader_address()]) as client:
+            started_at = time.monotonic()
+            for name, size_bytes in files.items():
+                self._write(client, name, size_bytes)
+        self._settle()
+        return time.monotonic() - started_at
+
+    def _write(self, client: Client, name: str, size_bytes: int) -> None:
+        client.write(name, Noise(name, size_bytes))
+        self.files[name] = size_bytes
+
+    def check(self, server_id: int) -> float:
+        """Read and compare all files through one server; return the bytes per second."""
+        with Client([self._cluster.config.server(server_id).client]) as client:
+            started_at = time.monotonic()
+            for name, size_bytes in self.files.items():
+                expected = Noise(name, size_bytes)
+                client.read_into(name, expected)
+                expected.check_end()
+        return sum(self.files.values()) / (time.monotonic() - started_at)
+
+    def crash(self, size_bytes: int) -> float:
+        """Kill all servers while a client writes files of this size; return how many seconds their restart takes."""
+        cluster, is_over = self._cluster, Event()
+
+        def keep_writing() -> None:
+            with Client(cluster.addresses) as client:
+                for number in count():
+                    self._write(client, f"crash/{number}", size_bytes)
+                    if is_over.is_set():
+                        return
+
+        with ThreadPoolExecutor(1) as thread:
+            writing = thread.submit(keep_writing)
+            try:
+                wait_until("three more files are written", lambda: "crash/2" in self.files or writing.done(), 60)
+                if writing.done():
+                    writing.result()
+                self.kill(*cluster.ids)
+            finally:
+                is_over.set()
+            seconds = self.start(*cluster.ids)  # The client is still retrying, and would take long to give up.
+            with suppress(ClientError):
+                writing.result()
+        with Client(cluster.addresses) as client:  # The interrupted write may have been made, but only as a whole.
+            self.files.update({entry.name.decode(): size_bytes for entry in client.list("crash/")})
+        return seconds
+
+    def check_with_damage(self, victim: int, without: int) -> float:
+        """Change a byte on a server's disk, `check` it while another server is down, and wait for the repair."""
+        cluster = self._cluster
+        self.kill(victim)  # Otherwise it could have the content in memory.
+        blobs = sorted((cluster.directory_of(victim) / DIRECTORY_NAME).glob("*.blob"))
+        blob = blobs[len(blobs) // 3]
+        intact = blob.read_bytes()
+        blob.write_bytes(bytes([intact[0] ^ 1]) + intact[1:])
+        self.start(victim)
+        self.kill(without)
+        speed = self.check(victim)
+        wait_until(f"{blob} is repaired", lambda: blob.read_bytes() == intact, self._timeout_seconds)
+        for each in cluster.ids:  # A repair would hide that one of the earlier faults has lost content.
+            for line in cluster.log_file(each).read_text().splitlines():
+                if "content is damaged" in line and not (each == victim and blob.name in line):
+                    raise WrongContent(f"server {each} has found other damage: {line}")
+        return speed
