@@ -190,8 +190,11 @@ async def test_an_erased_server_keeps_what_it_has_fetched(make_cluster: MakeClus
         failure = "" if status is None else status["failure"] or ""
         return len(blobs_of(cluster, 3)) >= 20 and bool(re.search(r"catching up.* it has \d of 8 MiB", failure))
 
+    async def is_shown() -> bool:
+        return bool(re.search(r"server 3 is catching up: it has \d MiB of content left", fs(cluster, "status")[1]))
+
     await eventually("the server says how far it has got", is_halfway)
-    assert re.search(r"server 3 is catching up: it has \d MiB of content left", fs(cluster, "status")[1])
+    await eventually("bin/fs status says so too", is_shown)  # It doesn't between two attempts to fetch.
     cluster.kill(*cluster.ids)
     kept = len(blobs_of(cluster, 3))
     assert 'event="fetching content" files=40 bytes=8000000' in cluster.log(3)
