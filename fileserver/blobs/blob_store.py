@@ -139,6 +139,10 @@ class BlobStore:
         else:
             done(None)
 
+    def is_gone(self, blob_id: BlobId) -> bool:
+        """Return whether this server lacks a blob that others have freed, so that waiting for it is in vain."""
+        return blob_id in self._gone
+
     async def load_and_check(self, extent: Extent) -> list[bytes] | None:
         """Return what `load` would get, and check the file even if its bytes are in memory."""
         blocks = await self.reader.read_file(extent.blob, extent.block_numbers)

@@ -151,6 +151,9 @@ class Comparison:
             if (loaded := await self._blobs.load_and_check(extent)) is not None:
                 self.unreadable = None
                 return loaded
+            if self._blobs.is_gone(extent.blob.id):  # The file has been deleted since the checkpoint.
+                self.unreadable = None
+                break
             self.unreadable = name
             await self._runtime.sleep(UNREADABLE_PAUSE_US)
         return None
