@@ -22,7 +22,7 @@ from fileserver.lab.simulation.cluster.users import Operator
 from fileserver.lab.simulation.cluster.watching_client import WatchingClient
 from fileserver.lab.simulation.environment import Environment
 from fileserver.lab.simulation.programs.program import Program
-from fileserver.store.formats.snapshot_chunks import CLIENTS, QUOTAS, UPLOAD, USERS
+from fileserver.store.formats.snapshot_chunks import CLIENTS, QUOTAS, USERS
 from fileserver.store.history import CHANGE_BYTES
 from fileserver.store.store import Store
 from raftnode.disk_tasks.snapshot_keeper import NO_ROOM_PAUSE_US
@@ -199,7 +199,10 @@ class _Recovery:
         if server.service.scheduler.has_work:
             return f"the scheduler of server {server.server_id} waits for something, although all clients are done"
         chunks = [*server.machine.snapshot()]
-        if any(cbor2.loads(chunk)[0] == UPLOAD for chunk in chunks):
+        # Those of a server that never starts again stay until it is removed.
+        replica = server.node.replica
+        dead = {replica.session_number(it.server_id) for it in self._servers if it.retired and not it.has_left}
+        if any(staged.session not in dead for staged in server.store.uploads.staged()):
             return f"server {server.server_id} keeps an upload that nobody completes"
         clients = self._environment.consistency.model.clients
         client_bytes = sum(len(chunk) for chunk in chunks if cbor2.loads(chunk)[0] == CLIENTS)
@@ -208,6 +211,7 @@ class _Recovery:
         # Only the operator removes users and quotas.
         state_bytes = sum(len(chunk) for chunk in chunks if cbor2.loads(chunk)[0] not in (CLIENTS, USERS, QUOTAS))
         needed_bytes = server.store.bytes + FILE_BYTES_MAX * (server.store.files + 1)
+        needed_bytes += sum(staged.size + FILE_BYTES_MAX for staged in server.store.uploads.staged())
         history = server.store.history
         needed_bytes += history.kept_bytes + CHANGE_BYTES * (history.next_version - history.first_version + 1)
         if history.replaced is not None:  # It may be older than the history, and has a budget of its own.
