@@ -72,6 +72,8 @@ class ConsistencyChecker:
         self.clocks_are_true = True
         self._ahead_us = math.inf
         """The smallest lead of cluster time over true time at any change so far. It may not grow."""
+        self._ended_sessions: set[int] = set()
+        """That of a removed server has lost its uploads, and may still propose changes."""
         self.model = FilesModel()
         self.models = [self.model]
         """One for each cluster, if a majority was lost."""
@@ -124,7 +126,8 @@ class ConsistencyChecker:
         applied = self.model.apply(index, clock_us, session, payload)
         self._results[index] = [command.outcome for command in applied]
         for command in applied:
-            self._note(command)
+            if command.outcome != UPLOAD_LOST or session not in self._ended_sessions:
+                self._note(command)
         return applied
 
     def time_came(self, index: int, clock_us: int) -> None:
@@ -137,6 +140,7 @@ class ConsistencyChecker:
         """Drop the uploads of a session that has ended."""
         if index >= self.applied_index:
             self.model.end_session(session)
+            self._ended_sessions.add(session)
 
     def state_is(self, server_id: int, index: int, store: Store, history: int = 0) -> None:
         """Check a server's store after an entry; ``history`` is the replica's checksum of its log."""
