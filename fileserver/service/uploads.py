@@ -42,7 +42,7 @@ from fileserver.service.piece_queue import PieceQueue, QueuedPiece, without_cont
 from fileserver.service.scheduler import BUDGET_MIN, REPLICATED_BYTES_PER_COST, Scheduler
 from fileserver.service.upload_memory import UploadMemory
 
-PIECES_IN_FLIGHT_MAX: Final = 32
+PIECES_IN_FLIGHT_MAX: Final = 16
 """For all uploads together, except that each may always have one."""
 PIECES_QUEUED_MAX: Final = 8
 """For each upload. Its client has to wait then."""

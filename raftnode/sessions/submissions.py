@@ -33,7 +33,7 @@ class Lane(enum.IntEnum):
     """For the pieces of large files."""
 
 
-WINDOW_BYTES: Final = {Lane.SMALL: 16 << 20, Lane.BULK: 4 << 20}
+WINDOW_BYTES: Final = {Lane.SMALL: 16 << 20, Lane.BULK: 1 << 20}
 """How much may be proposed and not yet applied."""
 
 
