@@ -263,7 +263,7 @@ ENDS_ARE_UNKNOWN = (
     b"write a x\r\nabc\r\n",
     b"write a 1_0\r\n",
     b"write a +3\r\nabc\r\n",
-    b"write a 67108865\r\n",
+    b"write a 1073741825\r\n",
     b"write a 99999999999999999999999\r\n",
     b"write a 3\r\nabcd\r\n",
     b"write a 3\r\nabcdef",

@@ -9,6 +9,7 @@ import trio
 from fileserver import client as library
 from fileserver.client import Client, File, ListedFile
 from fileserver.config import Address
+from fileserver.frontends.limits import Limits
 from fileserver.protocol.reply_buffer import LINE_BYTES_MAX
 from fileserver.server.alone import serve_alone
 from tests.stage1_fileserver.client.scripted_server import Script, in_thread, scripted
@@ -96,11 +97,14 @@ async def test_large_content(client: Client) -> None:
     await in_thread(conversation)
 
 
-async def test_content_over_the_limit(client: Client) -> None:
+async def test_content_over_the_limit(nursery: trio.Nursery) -> None:
+    port = await nursery.start(partial(serve_alone, "127.0.0.1", 0, limits=Limits(max_file_bytes=64 << 20)))
+
     def conversation() -> None:
-        with pytest.raises(library.BadRequestError, match="larger"):
-            client.write("big", bytes(64 * 1024 * 1024 + 1))
-        assert client.write("small", b"x") == 1
+        with Client([Address("127.0.0.1", port)]) as client:
+            with pytest.raises(library.BadRequestError, match="larger"):
+                client.write("big", bytes((64 << 20) + 1))
+            assert client.write("small", b"x") == 1
 
     await in_thread(conversation)
 
