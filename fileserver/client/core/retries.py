@@ -27,6 +27,7 @@ from fileserver.model.errors import Reason
 
 PATIENCE_SECONDS = 0.8
 """How long a server may take to show that it works, and how long it may be silent after that."""
+_OVER_SERVERS_LIMIT = ("content is larger than", "the contents of a transaction have at most")
 _PATIENCE_GROWTH = 4.0
 _PAUSE_SECONDS_MIN = 0.05
 _PAUSE_SECONDS_MAX = 1.0
@@ -103,10 +104,17 @@ class Retries:
         self.deadline += flow_seconds
 
     def doubts(self, error: Exception) -> bool:
-        """Return whether a refusal may only mean that the server hasn't applied the cluster's upgrade yet."""
+        """Return whether a refusal may hold only for this server.
+
+        It may not have applied the cluster's upgrade yet. Or its `max_file_bytes` may be lower than that of a server
+        which is still executing an earlier attempt.
+        """
         text, (start, *_, end) = str(error), Reason.UPGRADING.value.split("{}")
-        is_refusal = isinstance(error, BadRequestError) and start in text
-        return is_refusal and (end in text or self._unsettled is not None)
+        if not isinstance(error, BadRequestError):
+            return False
+        if self._unsettled is not None:
+            return any(words in text for words in (start, *_OVER_SERVERS_LIMIT))
+        return start in text and end in text
 
     def pause_after(self, failure: AttemptError) -> float:
         """Return how many seconds to wait before the next attempt.

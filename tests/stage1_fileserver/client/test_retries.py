@@ -383,6 +383,13 @@ async def test_a_server_that_is_behind_the_upgrade_is_asked_again(clock: Clock, 
             assert await in_thread(lambda: client.rename("a", "b")) == 8
 
 
+async def test_a_lower_limit_does_not_settle_an_attempt_through_another_server(clock: Clock) -> None:
+    replies = b"ERR_INTERNAL outcome unknown: no leader\r\n", b"ERR_CMD_ERR content is larger than 2 bytes\r\n"
+    async with scripted(Script(*replies, b"OK 8\r\n")) as addresses:
+        with Client(addresses) as client:
+            assert await in_thread(lambda: client.write("a", b"abc")) == 8
+
+
 async def test_a_change_that_needs_an_upgrade_is_refused_at_once(clock: Clock) -> None:
     async with scripted(Script(NEEDS_UPGRADE)) as addresses:
         with Client(addresses) as client, pytest.raises(library.BadRequestError, match="start server 3"):
