@@ -22,6 +22,7 @@ from fileserver.lab.simulation.cluster.users import Operator
 from fileserver.lab.simulation.cluster.watching_client import WatchingClient
 from fileserver.lab.simulation.environment import Environment
 from fileserver.lab.simulation.programs.program import Program
+from fileserver.model.blobs import BlobId
 from fileserver.store.formats.snapshot_chunks import CLIENTS, QUOTAS, USERS
 from fileserver.store.history import CHANGE_BYTES
 from fileserver.store.store import Store
@@ -242,6 +243,17 @@ async def _read_blobs(server: SimulatedServer) -> None:
             await server.blobs.load_and_check(blob.whole())
 
 
+def _had_last_copy(server: SimulatedServer, blob_id: BlobId) -> bool:
+    """Return whether the run has damaged a blob that only this server's history needs, which is longer than others."""
+    environment = server.environment
+    return (
+        environment.consistency.past.limits_vary
+        and blob_id in environment.harmed_blobs
+        and not server.cluster.blobs.is_needed(blob_id)
+        and not any(other.blob_files.is_intact(blob_id) for other in server.others_up())
+    )
+
+
 def _wrong_blobs(server: SimulatedServer) -> str | None:
     """Return what is wrong with a server's blobs, or None. A snapshot of its state says which it should have."""
     table, names, who = server.store.sealer.table, server.blob_files.names(), f"server {server.server_id}"
@@ -251,7 +263,8 @@ def _wrong_blobs(server: SimulatedServer) -> str | None:
     for chunk in server.store.snapshot():
         restore.feed(chunk)
     needed = [blob.id for blob in restore.blobs]
-    if damaged := [blob_id for blob_id in needed if not server.blob_files.is_intact(blob_id)] or server.blobs.damaged:
+    lacking = [blob_id for blob_id in needed if not server.blob_files.is_intact(blob_id)]
+    if damaged := [blob_id for blob_id in lacking if not _had_last_copy(server, blob_id)] or server.blobs.damaged:
         return f"{who} hasn't repaired {[*damaged]}"
     if unneeded := {*names} - {*map(file_name, needed)}:
         return f"{who} keeps content that it doesn't need: {sorted(unneeded)}"
