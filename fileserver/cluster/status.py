@@ -49,6 +49,7 @@ def status_of(
         "version": store.version,
         "files": store.files,
         "bytes": store.bytes,
+        "max_file_bytes": config.max_file_bytes,
         "clock": clock_us / 1_000_000,
         "state_hash": store.state_hash(node.replica.history),
         "disk_full": node.disk_space.is_full,

@@ -20,7 +20,7 @@ from fileserver.frontends.client_loop import ClientLoop
 from fileserver.frontends.limits import Limits, raise_open_files_limit
 from fileserver.model.blobs import Extent
 from fileserver.model.errors import Error, Invalid, Reason
-from fileserver.model.files import MICROSECONDS
+from fileserver.model.files import MAX_FILE_BYTES_DEFAULT, MICROSECONDS
 from fileserver.model.queries import ChangeMembers, Compare, MoveLeader
 from fileserver.model.versions import SUPPORTED_VERSION
 from fileserver.server.ports import listen
@@ -41,13 +41,20 @@ _log: Final = logging.getLogger(__name__)
 class AloneBackend:
     """A `Backend` that keeps everything in this process. Call `turn` when woken, and at `deadline_us`."""
 
-    def __init__(self, now_us: Callable[[], int], wake: Callable[[], None], store: Store | None = None) -> None:
+    def __init__(
+        self,
+        now_us: Callable[[], int],
+        wake: Callable[[], None],
+        store: Store | None = None,
+        max_file_bytes: int = MAX_FILE_BYTES_DEFAULT,
+    ) -> None:
         """Use a store, by default a new one. Its clock continues from where it is."""
         self.store: Final = store or Store()
         self.store.upgrade(SUPPORTED_VERSION)
         self.session: Final = 1
         self.answer_times: Final = AnswerTimes()
         self.memory: Final = MemoryWatch()
+        self._max_file_bytes: Final = max_file_bytes
         self._now_us: Final = now_us
         self._wake: Final = wake
         self._started_us: Final = self.store.clock_us - now_us()
@@ -133,6 +140,7 @@ class AloneBackend:
             "version": store.version,
             "files": store.files,
             "bytes": store.bytes,
+            "max_file_bytes": self._max_file_bytes,
             "clock": self.clock_us() / MICROSECONDS,
             "state_hash": store.state_hash(),
             "memory_full": self.memory.refusal is not None,
@@ -171,7 +179,7 @@ async def _serve_alone(
 ) -> None:
     limits = limits or Limits()
     loop = EventLoop(monotonic_us)
-    backend = AloneBackend(loop.now_us, loop.wake)
+    backend = AloneBackend(loop.now_us, loop.wake, max_file_bytes=limits.max_file_bytes)
     service = Service(backend, loop.now_us, loop.wake, upload_memory_bytes=limits.upload_memory_bytes)
     clients = ClientLoop(service, listeners, loop, limits)
     host, port = listeners[0].getsockname()[:2]

@@ -7,6 +7,8 @@ from typing import Protocol
 
 from fileserver.client.core.messages import Reply, is_change, is_long
 from fileserver.client.core.retries import Retries
+from fileserver.model.commands import Append, Cas, Proposal, PutPart, Write
+from fileserver.model.contents import size_of
 from fileserver.model.errors import Error
 from fileserver.protocol.reply_parser import Item
 from fileserver.protocol.requests import Request
@@ -63,3 +65,10 @@ class Call:
         """An AttemptError if the request can be sent again."""
         self.refusal: Error | None = None
         """The server's reply, if that is the cause of `error`."""
+
+    @property
+    def file_bytes(self) -> int:
+        """The size of the content to which a server's `max_file_bytes` applies."""
+        commands = self.request.commands if type(self.request) is Proposal else ()
+        size = sum(size_of(each.content) for each in commands if isinstance(each, Write | Cas | Append | PutPart))
+        return size + (0 if self.source is None else self.source.size_bytes)

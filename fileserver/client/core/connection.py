@@ -183,7 +183,7 @@ class Connection:
                             if index + 1 == len(sent):  # Nobody needs the other replies.
                                 return None
             except (AttemptError, ClientError) as error:
-                return _fail([call for call, _ in sent[index:]], _blame(error, sent[: index + 1]))
+                return self._fail([call for call, _ in sent[index:]], _blame(error, sent[: index + 1]))
         self.is_reusable = is_reusable
         return None
 
@@ -226,7 +226,7 @@ class Connection:
         broken = (LateReplyError if isinstance(error, LateReplyError) else NoReplyError)(str(error))
         broken.__cause__ = error.__cause__
         if len(sent) > 1:  # Some may have arrived.
-            return _fail([call for call, _ in sent], broken)
+            return self._fail([call for call, _ in sent], broken)
         ((call, replies),) = sent
         call.error = ProtocolError(f"{self.server}: the server replied before it had the whole request")
         try:
@@ -240,6 +240,16 @@ class Connection:
         except (NoReplyError, ProtocolError):
             call.error = broken
         return None
+
+    def _fail(self, calls: Sequence[Call], error: Exception) -> None:
+        """Give an error to requests that were sent, unless they have one."""
+        file_bytes_max = self.status.get("max_file_bytes", math.inf)
+        for call in calls:
+            if call.error is None:
+                call.error = own = error if len(calls) == 1 else copy(error)
+                own.__cause__ = error.__cause__
+                if isinstance(own, AttemptError) and not isinstance(own, NotAServerError):
+                    own.maybe_applied = call.is_change and call.file_bytes <= file_bytes_max
 
     async def _receive_reply(self, call: Call, reply_seconds: float, silence_seconds: float) -> Reply:
         """Receive one reply, which may be an error."""
@@ -315,13 +325,3 @@ def _blame(error: Exception, answered: Sequence[tuple[Call, int]]) -> Exception:
     if type(error) is NoReplyError and any(isinstance(call.refusal, Invalid) for call, _ in answered[-2:]):
         return BatchCutShortError(f"{error}, after refusing another request")
     return error
-
-
-def _fail(calls: Sequence[Call], error: Exception) -> None:
-    """Give an error to requests that were sent, unless they have one."""
-    for call in calls:
-        if call.error is None:
-            call.error = own = error if len(calls) == 1 else copy(error)
-            own.__cause__ = error.__cause__
-            if isinstance(own, AttemptError) and not isinstance(own, NotAServerError):
-                own.maybe_applied = call.is_change

@@ -390,6 +390,15 @@ async def test_a_lower_limit_does_not_settle_an_attempt_through_another_server(c
             assert await in_thread(lambda: client.write("a", b"abc")) == 8
 
 
+async def test_a_lost_reply_does_not_delay_the_refusal_of_content_over_the_limit(clock: Clock) -> None:
+    status = b'STATUS 34\r\n{"leader": 1, "max_file_bytes": 2}\r\n'
+    script = Script(None, b"ERR_CMD_ERR content is larger than 2 bytes\r\n", statuses=[status] * 2)
+    async with scripted(script) as addresses:
+        with Client(addresses) as client, pytest.raises(library.BadRequestError, match="larger than 2"):
+            await in_thread(lambda: client.write("a", b"abc"))
+    assert len(script.requests) == 2
+
+
 async def test_a_change_that_needs_an_upgrade_is_refused_at_once(clock: Clock) -> None:
     async with scripted(Script(NEEDS_UPGRADE)) as addresses:
         with Client(addresses) as client, pytest.raises(library.BadRequestError, match="start server 3"):
