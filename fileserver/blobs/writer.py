@@ -66,7 +66,7 @@ class BlobWriter:
         self._on_damage: Final = on_damage
         self._unused: Final = sorted(blob_id for blob_id in self.saved if self._table.get(blob_id) is None)
         """A heap of blobs that nothing referred to when they were added."""
-        self._garbage: Final[deque[tuple[int, BlobId]]] = deque()
+        self._garbage: Final[OrderedDict[BlobId, int]] = OrderedDict()
         """Blobs that won't be needed again, each with the index up to which the log has to be saved first."""
         self._discarded: Final[list[BlobId]] = []
         self._work: Final = Condition(runtime)
@@ -96,6 +96,7 @@ class BlobWriter:
         """Note that nothing refers to a blob any more."""
         self._cache.forget(blob_id)
         self._dequeue(blob_id)
+        self._garbage.pop(blob_id, None)  # It has been used since, so an earlier index is not enough.
         heappush(self._unused, blob_id)
         self._work.notify_all()
 
@@ -126,8 +127,8 @@ class BlobWriter:
                 await self._progress.wait()
         self._table.forget_freed()
         self._find_garbage()
-        index = self._garbage[-1][0] if self._garbage else 0
-        await self._progress.wait_for(lambda: not self._garbage or self._garbage[0][0] > index)
+        index = next(reversed(self._garbage.values()), 0)
+        await self._progress.wait_for(lambda: next(iter(self._garbage.values()), index + 1) > index)
         if self.saved:
             await self._runtime.run_blocking(self._directory.flush)
 
@@ -214,16 +215,16 @@ class BlobWriter:
 
     def _find_garbage(self) -> None:
         while self._unused and self._unused[0].number < self._store.sealer.next_number:
-            self._garbage.append((self._node.raft.commit_index, heappop(self._unused)))
+            self._garbage.setdefault(heappop(self._unused), self._node.raft.commit_index)
             self._work.notify_all()
 
     async def _remove_garbage(self) -> bool:
         """Remove some files, and return whether there were any."""
         ids = [blob_id for blob_id in self._discarded if not self.has(blob_id)]
         self._discarded.clear()
-        while self._garbage and self._is_saved(self._garbage[0][0]) and len(ids) < _FILES_AT_ONCE:
-            _, blob_id = self._garbage.popleft()
-            if self._table.get(blob_id) is None:  # Otherwise a received snapshot has a longer history.
+        while self._garbage and self._is_saved(next(iter(self._garbage.values()))) and len(ids) < _FILES_AT_ONCE:
+            blob_id, _ = self._garbage.popitem(last=False)
+            if self._table.get(blob_id) is None:  # Otherwise the log or a received snapshot has created it again.
                 self.distrust(blob_id)
                 ids.append(blob_id)
         if ids:

@@ -1,0 +1,57 @@
+"""A blob's file is removed only after the entry that freed the blob is saved."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from types import SimpleNamespace
+
+import trio
+from crc32c import crc32c
+
+from fileserver.blobs.cache import BlobCache
+from fileserver.blobs.directory import BlobDirectory
+from fileserver.blobs.options import BlobOptions
+from fileserver.blobs.writer import BlobWriter
+from fileserver.model.blobs import BlobId
+from fileserver.model.versions import BLOBS_SINCE
+from fileserver.store.store import Store
+from raftnode.node.trio_runtime import TrioRuntime
+from raftnode.storage.errors import DiskHealth
+from raftnode.storage.filesystem import OsFileSystem
+
+DATA = b"some content"
+ID = BlobId(1, len(DATA), crc32c(DATA))
+
+
+async def at_once(function, *arguments):
+    return function(*arguments)
+
+
+async def test_a_file_from_before_a_restart_waits_for_the_entry_that_frees_it(
+    tmp_path: Path, nursery: trio.Nursery, autojump_clock
+) -> None:
+    directory, store = BlobDirectory(OsFileSystem(), tmp_path, DiskHealth()), Store()
+    directory.write(ID, [DATA])
+    store.upgrade(BLOBS_SINCE)
+    raft, table = SimpleNamespace(commit_index=0, persisted_index=0), store.sealer.table
+    node = SimpleNamespace(raft=raft, disk_space=SimpleNamespace(is_stuck=False))
+    cache, options = BlobCache(table, lambda: 0), BlobOptions(memory_bytes=0)
+    writer = BlobWriter(directory, store, cache, node, options, TrioRuntime(at_once), print)
+    table.on_sealed, table.on_freed = writer.add, writer.release
+    nursery.start_soon(writer.run)
+
+    raft.commit_index = 1
+    (extent,) = store.sealer.seal_all([DATA])
+    writer.look_again()
+    await trio.sleep(1)
+
+    raft.commit_index = 2
+    del extent
+    table.forget_freed()
+    raft.persisted_index = 1
+    await trio.sleep(1)
+    assert directory.ids() == {ID}
+
+    raft.persisted_index = 2
+    await trio.sleep(1)
+    assert directory.ids() == set()
