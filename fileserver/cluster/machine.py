@@ -13,7 +13,7 @@ import attrs
 from fileserver.model.commands import Result
 from fileserver.model.versions import FIRST_RELEASES, SUPPORTED_VERSION
 from fileserver.store.formats.batches import BadBatch, Payload
-from fileserver.store.formats.results import pack_results, unpack_results
+from fileserver.store.formats.results import pack_results, unpack_results, without_large_content
 from fileserver.store.formats.snapshot import StoreRestore
 from fileserver.store.store import Store
 from raftnode.sessions.entries import BadEntry
@@ -57,6 +57,10 @@ class StoreMachine:
     def next_deadline_us(self) -> int | None:
         """Return when the next file expires."""
         return self.store.next_deadline_us()
+
+    def results_to_keep(self, results: Sequence[Result]) -> Sequence[Result]:
+        """Return the results of a batch without large content, which would keep its blobs on disk."""
+        return without_large_content(results)
 
     def pack_results(self, results: Any) -> bytes:
         """Encode the results of a batch."""

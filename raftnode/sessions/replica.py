@@ -88,6 +88,9 @@ class Machine(Protocol):
     def next_deadline_us(self) -> int | None:
         """Return the next cluster time at which something is due, or None."""
 
+    def results_to_keep(self, results: Results) -> Results:
+        """Return what `pack_results` needs of the results. An idle or dead server never acknowledges its last ones."""
+
     def pack_results(self, results: Results) -> bytes:
         """Encode results for a snapshot."""
 
@@ -259,7 +262,7 @@ class Replica:
         results = self.machine.apply(self.clock_us, number, payload)
         session.sequence = sequence
         kept = session.results
-        kept[sequence] = results
+        kept[sequence] = self.machine.results_to_keep(results)
         # The kept results have consecutive numbers that end here, so their count tells which are acknowledged.
         while kept and len(kept) > sequence - acknowledged:
             del kept[next(iter(kept))]

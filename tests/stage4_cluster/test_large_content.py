@@ -16,6 +16,7 @@ from fileserver.config import load_config
 from tests.stage4_cluster.conftest import MakeCluster
 from tests.stage4_cluster.harness import QUICK_ELECTIONS, ROOT, Cluster, eventually, noise, run_program
 from tests.stage4_cluster.line_client import connected
+from tests.stage4_cluster.memcached.text_client import memcached_port, set_request, text_client
 from tests.stage4_cluster.scraping import scrape
 from tests.stage4_cluster.test_settings import configure
 
@@ -102,6 +103,18 @@ async def until_no_blobs(cluster: Cluster) -> None:
         return not any(blobs_of(cluster, server_id) for server_id in cluster.running)
 
     await eventually("all files of content are removed", are_removed)
+
+
+async def test_the_last_reply_of_a_dead_server_does_not_keep_deleted_content(make_cluster: MakeCluster) -> None:
+    cluster = make_cluster(3, **ON_DISK)
+    await cluster.start()
+    with text_client(memcached_port(cluster, 3)) as client:  # Unlike a read, `gat` goes through the log.
+        client.ask(set_request(b"large", FILES["file-0"]))
+        assert FILES["file-0"] in client.ask(b"gat 100 large\r\n")
+    await until_content(cluster, disk_bytes=len(FILES["file-0"]))
+    cluster.kill(3)
+    assert fs(cluster, "delete", "large")[0] == 0
+    await until_no_blobs(cluster)
 
 
 async def test_an_abandoned_upload_leaves_nothing(make_cluster: MakeCluster) -> None:

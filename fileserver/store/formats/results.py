@@ -7,7 +7,7 @@ file, and one request may name that file thousands of times.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from typing import Any, Final
 
 import cbor2
@@ -67,6 +67,13 @@ def _completed(result: Result, find: Callable[[int], File | None]) -> Result:
         return result
     found = find(result.version)
     return _CONTENT_GONE if found is None else result._replace(content=found.content)
+
+
+def without_large_content(results: Sequence[Result]) -> Sequence[Result]:
+    """Return results that are encoded in the same way, and refer to no blob."""
+    if type(results) is range or File not in map(type, results):
+        return results
+    return [it._replace(content=b"") if type(it) is File and type(it.content) is not bytes else it for it in results]
 
 
 def pack_results(results: Iterable[Result]) -> bytes:

@@ -22,7 +22,7 @@ from fileserver.model.errors import (
     WrongVersion,
 )
 from fileserver.model.files import FLAGS_MAX, File, with_flags
-from fileserver.store.formats.results import pack_results, unpack_results
+from fileserver.store.formats.results import pack_results, unpack_results, without_large_content
 from fileserver.store.history import History
 from tests.stage1_fileserver.store.store_commands import (
     new_store,
@@ -46,6 +46,13 @@ def test_results_keep_their_types_and_get_their_content_back() -> None:
     results = again.completed({8: LARGE}.get)
     assert results == RESULTS
     assert [*map(type, results)] == [*map(type, RESULTS)]
+
+
+@pytest.mark.parametrize("results", [RESULTS, [1, NOT_FOUND], range(3, 6)])
+def test_results_are_packed_in_the_same_way_without_large_content(results) -> None:
+    kept = without_large_content(results)
+    assert pack_results(kept) == pack_results(results)
+    assert all(isinstance(result.content, bytes) for result in kept if isinstance(result, File))
 
 
 def test_content_that_is_gone_becomes_a_refusal() -> None:

@@ -84,6 +84,9 @@ class ListMachine:
     def next_deadline_us(self) -> int | None:
         return self.state.due[0][0] if self.state.due else None
 
+    def results_to_keep(self, results: int) -> int:
+        return results
+
     def pack_results(self, results: int) -> bytes:
         return b"%d" % results
 

@@ -54,6 +54,9 @@ class _ModelMachine:
         """See Machine."""
         self.consistency.replayed(self.index, clock_us, session, payload.read())
 
+    def results_to_keep(self, _results: None) -> None:
+        """See Machine."""
+
     def upgrade(self, _cluster_version: int) -> None:
         """See Machine."""
 

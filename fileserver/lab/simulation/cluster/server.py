@@ -157,6 +157,7 @@ class WatchedMachine:
         self._consistency = server.environment.consistency
         self.next_deadline_us = self._machine.next_deadline_us
         self.upgrade = self._machine.upgrade
+        self.results_to_keep = self._machine.results_to_keep
         self.unpack_results = self._machine.unpack_results
         self.snapshot = self._machine.snapshot
         self.begin_restore = self._machine.begin_restore
