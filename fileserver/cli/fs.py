@@ -28,25 +28,25 @@ from fileserver.cli.common import (
     discard_output,
     fail,
 )
-from fileserver.cli.fs_commands import status_table
-from fileserver.cli.fs_commands.backup import backup, copy, restore
-from fileserver.cli.fs_commands.certificates import certificates
+from fileserver.cli.fs_commands.admin import status_table
+from fileserver.cli.fs_commands.admin.backup import backup, copy, restore
+from fileserver.cli.fs_commands.admin.certificates import certificates
+from fileserver.cli.fs_commands.admin.leader import leader
+from fileserver.cli.fs_commands.admin.members import members
+from fileserver.cli.fs_commands.admin.stop import stop
+from fileserver.cli.fs_commands.admin.users import quota, users
+from fileserver.cli.fs_commands.admin.verify import verify
 from fileserver.cli.fs_commands.completion import complete, complete_name, completion
 from fileserver.cli.fs_commands.connection import connected, tls_for
-from fileserver.cli.fs_commands.content import takes_content
 from fileserver.cli.fs_commands.errors import EXIT_STATUS, EXIT_UNWRITABLE
-from fileserver.cli.fs_commands.file_command import FileCommand
-from fileserver.cli.fs_commands.history import explaining_absence, log, revert
-from fileserver.cli.fs_commands.leader import leader
-from fileserver.cli.fs_commands.listing import info, list_files, ls, stat
+from fileserver.cli.fs_commands.files.content import takes_content
+from fileserver.cli.fs_commands.files.file_command import FileCommand
+from fileserver.cli.fs_commands.files.history import explaining_absence, log, revert
+from fileserver.cli.fs_commands.files.listing import info, list_files, ls, stat
+from fileserver.cli.fs_commands.files.organizing import cp, mv, rm
+from fileserver.cli.fs_commands.files.sync import get, put
+from fileserver.cli.fs_commands.files.text_output import NotText, TextOutput
 from fileserver.cli.fs_commands.lock import lock
-from fileserver.cli.fs_commands.members import members
-from fileserver.cli.fs_commands.organizing import cp, mv, rm
-from fileserver.cli.fs_commands.stop import stop
-from fileserver.cli.fs_commands.sync import get, put
-from fileserver.cli.fs_commands.text_output import NotText, TextOutput
-from fileserver.cli.fs_commands.users import quota, users
-from fileserver.cli.fs_commands.verify import verify
 from fileserver.cli.terminal import is_terminal
 from fileserver.client.core.transfers import Readable
 from fileserver.config import Address

@@ -13,8 +13,8 @@ import attrs
 
 from fileserver.model.commands import DECLARATIONS, ForgetContent, Proposal
 from fileserver.model.events import EventKind
+from fileserver.store.files.history import GRACE_US
 from fileserver.store.formats.batches import encode_batch
-from fileserver.store.history import GRACE_US
 from fileserver.store.store import Store
 from raftnode.node.node import Node
 from raftnode.runtime import Runtime, Say, Signal

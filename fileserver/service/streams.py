@@ -3,8 +3,9 @@
 A stream is a generator that the connection advances in its turns. It yields a part, or an error as its last item, or
 None when it has to wait for the caller's ``resume``. Closing it releases what it holds.
 
-Lists and dumps show the files as they were at one instant, through a view (:mod:`fileserver.store.views`). An open view
-slows down every change, and needs memory for files that change before it gets to them. So their number is limited.
+Lists and dumps show the files as they were at one instant, through a view (:mod:`fileserver.store.files.views`). An
+open view slows down every change, and needs memory for files that change before it gets to them. So their number is
+limited.
 """
 
 from __future__ import annotations
@@ -25,7 +26,7 @@ from fileserver.service.backend import Backend
 from fileserver.service.caller import Caller
 from fileserver.service.metadata import metadata_bytes
 from fileserver.service.scheduler import ITEM_COST
-from fileserver.store.views import StoreView
+from fileserver.store.files.views import StoreView
 
 PAGE_ITEMS: Final = 300
 PAGE_BYTES: Final = 256 * 1024

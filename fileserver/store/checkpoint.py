@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import attrs
 
-from fileserver.store.views import StoreView
+from fileserver.store.files.views import StoreView
 
 
 @attrs.frozen(slots=True, eq=False)

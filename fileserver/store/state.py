@@ -8,8 +8,8 @@ from fileserver.model.files import Name
 from fileserver.store.blob_table import Sealer
 from fileserver.store.checkpoint import CheckpointState
 from fileserver.store.clients import ClientTable
-from fileserver.store.file_table import FileTable
-from fileserver.store.history import History
+from fileserver.store.files.file_table import FileTable
+from fileserver.store.files.history import History
 from fileserver.store.imports import Import
 from fileserver.store.multipart_table import MultipartTable, UploadChange, growth_of
 from fileserver.store.uploads import Uploads

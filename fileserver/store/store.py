@@ -12,12 +12,12 @@ Theory of operation
     :meth:`Store.lookup` returns one file, :meth:`Store.view` shows many as they are at one moment, and
     :meth:`Store.snapshot` saves everything.
 
-    The files are in a :class:`~fileserver.store.file_table.FileTable`, unfinished large contents in
+    The files are in a :class:`~fileserver.store.files.file_table.FileTable`, unfinished large contents in
     :class:`~fileserver.store.uploads.Uploads`, and what clients may send again in a
-    :class:`~fileserver.store.clients.ClientTable`. Recent changes are in a :class:`~fileserver.store.history.History`.
-    A :class:`~fileserver.store.users.UserTable` says who may do what, and a
-    :class:`~fileserver.store.multipart_table.MultipartTable` has the parts of files that clients are still uploading.
-    Large content is in blobs (:mod:`fileserver.store.blob_table`).
+    :class:`~fileserver.store.clients.ClientTable`. Recent changes are in a
+    :class:`~fileserver.store.files.history.History`. A :class:`~fileserver.store.users.UserTable` says who may do what,
+    and a :class:`~fileserver.store.multipart_table.MultipartTable` has the parts of files that clients are still
+    uploading. Large content is in blobs (:mod:`fileserver.store.blob_table`).
 
 Invariants
     Each write, cas, append, delete and expiry takes the next version, without gaps; nothing else takes one. No file has
@@ -40,13 +40,13 @@ from fileserver.model.quotas import Quota
 from fileserver.model.versions import BLOBS_SINCE, REAL_FILES_SINCE, SUBSCRIPTIONS_SINCE
 from fileserver.store.blob_table import Sealer
 from fileserver.store.executor import execute_batch
+from fileserver.store.files.history import History
+from fileserver.store.files.stored_file import size_in
+from fileserver.store.files.views import StoreView
 from fileserver.store.formats.batches import Payload, decode_batch
 from fileserver.store.formats.snapshot import StoreRestore, StoreSnapshot
-from fileserver.store.history import History
 from fileserver.store.imports import last_skipped_version
 from fileserver.store.state import State
-from fileserver.store.stored_file import size_in
-from fileserver.store.views import StoreView
 
 EXPIRED_AT_ONCE: Final = 250
 """Files that expire in one step, which takes about 2 ms."""
@@ -226,8 +226,8 @@ class Store(State):
         """Return a hexadecimal digest of the state. Two stores that applied the same log have the same one.
 
         The digest covers the versions of the files instead of their contents
-        (:func:`fileserver.store.file_table.fingerprint`), so it takes microseconds however many files there are. To
-        detect stores with different logs, pass the ``history`` of the log
+        (:func:`fileserver.store.files.file_table.fingerprint`), so it takes microseconds however many files there are.
+        To detect stores with different logs, pass the ``history`` of the log
         (:attr:`raftnode.sessions.replica.Replica.history`).
 
         While many files expire in steps, the digest remains that of the state before the first step.

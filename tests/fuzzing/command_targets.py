@@ -39,7 +39,8 @@ from fileserver.model.commands import (
 from fileserver.model.contents import Content, add_piece, content_of, cut, join_contents, pieces_of
 from fileserver.model.files import MAX_EXPTIME_SECONDS
 from fileserver.model.users import Author
-from fileserver.store import changes, executor, file_table, handlers, store, uploads, writes
+from fileserver.store import changes, executor, handlers, store, uploads, writes
+from fileserver.store.files import file_table
 from fileserver.store.formats import batches, columns, fields, legacy
 from fileserver.store.formats.batches import BadBatch
 from fileserver.store.store import Store

@@ -12,7 +12,7 @@ from fileserver.lab.simulation.checks.requests import Operation, Request, Violat
 from fileserver.model.commands import Append, Command, Delete, Proposal, Write
 from fileserver.model.queries import Log, Read, ReadEntry
 from fileserver.model.users import Author
-from fileserver.store.history import History
+from fileserver.store.files.history import History
 from fileserver.store.store import Store
 from tests.simulation.batches import SECOND_US, SIZE_MAX, encode
 

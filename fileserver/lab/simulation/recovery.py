@@ -23,8 +23,8 @@ from fileserver.lab.simulation.cluster.watching_client import WatchingClient
 from fileserver.lab.simulation.environment import Environment
 from fileserver.lab.simulation.programs.program import Program
 from fileserver.model.blobs import BlobId
+from fileserver.store.files.history import CHANGE_BYTES
 from fileserver.store.formats.snapshot_chunks import CLIENTS, QUOTAS, USERS
-from fileserver.store.history import CHANGE_BYTES
 from fileserver.store.store import Store
 from raftnode.disk_tasks.snapshot_keeper import NO_ROOM_PAUSE_US
 from statemachine.roles.candidacy import FOUNDING_PATIENCE

@@ -14,7 +14,7 @@ from fileserver.config import ClusterConfig
 from fileserver.server.directory import identity, members_file
 from fileserver.server.directory.members_file import Members
 from fileserver.server.directory.quarantine import require_sound
-from fileserver.store.history import History
+from fileserver.store.files.history import History
 from fileserver.store.store import Store
 from raftnode.node.node import Node
 from raftnode.storage.filesystem import OsFileSystem

@@ -8,14 +8,14 @@ Theory of operation
                  also the number of transactions and the size of the replaced content
     ``RUN``      number, start, end, last version; then the name of the file if it still has this content. Otherwise the
                  content is in the pieces before
-    ``CHANGES``  rows of the history (:data:`fileserver.store.history.Row`). A row of writes lacks its deadlines and
-                 clients if both are empty
+    ``CHANGES``  rows of the history (:data:`fileserver.store.files.history.Row`). A row of writes lacks its deadlines
+                 and clients if both are empty
     ``WRITES``   the same, if any row of writes has all six fields; since cluster version 2
     ``SPANS``    the first and last versions of transactions, in turn
     ===========  =====================================================================================================
 
-    ``REPLACED`` comes last (:mod:`fileserver.store.replaced`). Each row has the version of a change, the versions that
-    it and the next changes have replaced, and their content, or null where the history has that already.
+    ``REPLACED`` comes last (:mod:`fileserver.store.files.replaced`). Each row has the version of a change, the versions
+    that it and the next changes have replaced, and their content, or null where the history has that already.
 
     What the files have isn't repeated: instead of a content that a file still has there is `SHARED`. A content in
     pieces is in the chunks before; its row is the first of a chunk and has `IN_PIECES`.
@@ -31,6 +31,9 @@ import cbor2
 
 from fileserver.model.contents import PART_BYTES, Content, Rope, pieces_of, size_of
 from fileserver.model.events import EventKind
+from fileserver.store.files.history import WRITES_FIELDS, History, Row, Run
+from fileserver.store.files.replaced import GROUP_CHANGES_MAX, ReplacedContent
+from fileserver.store.files.transaction_spans import TransactionSpans
 from fileserver.store.formats.shared_content import PieceReader, PieceWriter
 from fileserver.store.formats.snapshot_chunks import (
     CHANGES,
@@ -45,9 +48,6 @@ from fileserver.store.formats.snapshot_chunks import (
     piece_chunks,
     require_numbers,
 )
-from fileserver.store.history import WRITES_FIELDS, History, Row, Run
-from fileserver.store.replaced import GROUP_CHANGES_MAX, ReplacedContent
-from fileserver.store.transaction_spans import TransactionSpans
 
 RUN_FIELDS: Final = 4
 """The number of fields of a ``RUN``, without the name."""

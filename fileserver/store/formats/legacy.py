@@ -40,10 +40,10 @@ from fileserver.model.contents import PART_BYTES, as_content, bytes_of, loaded_p
 from fileserver.model.files import FLAGS_MAX, MAX_EXPTIME_SECONDS, flags_of, with_flags
 from fileserver.model.users import Author
 from fileserver.model.values import replace
+from fileserver.store.files.history import WRITES_MAX, History
 from fileserver.store.formats.columns import numbers_column, sizes_column
 from fileserver.store.formats.compression import CONTENT_BYTES_MIN, compress_block, decompress_block
 from fileserver.store.formats.fields import check_proposal
-from fileserver.store.history import WRITES_MAX, History
 from fileserver.store.writes import Writes
 
 BATCH_MARK: Final = b"\1"

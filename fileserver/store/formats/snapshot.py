@@ -27,6 +27,7 @@ from fileserver.model.contents import PART_BYTES, Content, content_of, size_of
 from fileserver.model.files import Attributes, File, with_flags
 from fileserver.model.multipart import MultipartUpload, UploadedPart
 from fileserver.model.versions import REAL_FILES_SINCE
+from fileserver.store.files.history import History
 from fileserver.store.formats import legacy
 from fileserver.store.formats.columns import unpack_numbers
 from fileserver.store.formats.fields import are_attributes
@@ -79,7 +80,6 @@ from fileserver.store.formats.snapshot_chunks import (
     require_numbers,
     user_chunks,
 )
-from fileserver.store.history import History
 from fileserver.store.imports import Import
 from fileserver.store.state import State
 from fileserver.store.uploads import StagedUpload

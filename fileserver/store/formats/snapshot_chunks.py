@@ -28,7 +28,7 @@ Theory of operation
     ==============  ==================================================================================================
 
     Here and in ``PIECES``, a number can stand for earlier content (:mod:`fileserver.store.formats.shared_content`).
-    The digest is that of :class:`fileserver.store.file_table.FileTable`.
+    The digest is that of :class:`fileserver.store.files.file_table.FileTable`.
 """
 
 from __future__ import annotations

@@ -12,8 +12,8 @@ from typing import Any
 
 import pytest
 
-from fileserver.cli.fs_commands import status_table
-from fileserver.cli.fs_commands.status_table import Row, ask_all, table
+from fileserver.cli.fs_commands.admin import status_table
+from fileserver.cli.fs_commands.admin.status_table import Row, ask_all, table
 from fileserver.config import Address
 from tests.project.running import on_terminal
 

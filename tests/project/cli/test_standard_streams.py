@@ -83,7 +83,7 @@ def test_each_stop_signal_stops_a_server_cleanly(number: signal.Signals) -> None
 
 
 def test_fs_refuses_endless_input() -> None:
-    reads = "from fileserver.cli.fs_commands import content; content.LARGEST_CONTENT_BYTES = 10_000_000; "
+    reads = "from fileserver.cli.fs_commands.files import content; content.LARGEST_CONTENT_BYTES = 10_000_000; "
     reads += "from fileserver.cli import fs; fs.main()"
     done = in_shell('"$@" </dev/zero', "-c", reads, "--servers", "127.0.0.1:1", "write", "endless")
     assert (done.returncode, done.stdout) == (2, "")

@@ -23,9 +23,9 @@ from fileserver.model.users import Author
 from fileserver.protocol import fields
 from fileserver.service.access import AccessControl
 from fileserver.service.caller import Caller
+from fileserver.store.files.history import History
 from fileserver.store.formats.batches import Payload
 from fileserver.store.formats.snapshot_chunks import CLIENTS
-from fileserver.store.history import History
 from tests.simulation.planted.buggy_machine import ApplicationBug, BuggyMachine
 from tests.simulation.planted.buggy_server import BuggyServer
 

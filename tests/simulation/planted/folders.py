@@ -11,11 +11,12 @@ from fileserver.lab.simulation.checks.model import proposals_in
 from fileserver.model.commands import Proposal, Rename, RenameAll, Result
 from fileserver.model.files import File
 from fileserver.model.users import ALL_RIGHTS
-from fileserver.store import changes, executor, handlers, views
+from fileserver.store import changes, executor, handlers
 from fileserver.store.changes import Changes
+from fileserver.store.files import views
+from fileserver.store.files.history import History
+from fileserver.store.files.transaction_spans import TransactionSpans
 from fileserver.store.formats.batches import Payload
-from fileserver.store.history import History
-from fileserver.store.transaction_spans import TransactionSpans
 from tests.simulation.planted.buggy_machine import ApplicationBug, BuggyMachine
 from tests.simulation.planted.buggy_server import BuggyServer
 

@@ -18,7 +18,7 @@ from fileserver.service.scheduler import Scheduler
 from fileserver.store import executor
 from fileserver.store.changes import Changes
 from fileserver.store.clients import ClientTable
-from fileserver.store.file_table import FileTable
+from fileserver.store.files.file_table import FileTable
 from fileserver.store.formats import batches
 from fileserver.store.refused import Refused
 from fileserver.store.state import State

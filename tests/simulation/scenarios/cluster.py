@@ -30,8 +30,8 @@ from fileserver.lab.simulation.simulation import Simulation
 from fileserver.lab.simulation.watcher import Watcher
 from fileserver.lab.torture.network.shapes import Link
 from fileserver.model.commands import Proposal, Write
+from fileserver.store.files.history import HISTORY_BYTES_DEFAULT
 from fileserver.store.formats.batches import encode_batch
-from fileserver.store.history import HISTORY_BYTES_DEFAULT
 from fileserver.store.store import Store
 from raftnode.network import codec
 from raftnode.sessions.replica import Results

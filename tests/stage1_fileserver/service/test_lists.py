@@ -9,8 +9,8 @@ import pytest
 from fileserver.model.commands import Delete, Write
 from fileserver.service.scheduler import BUDGET_MAX, ITEM_COST, PASS_BUDGET
 from fileserver.service.streams import COLLECTED_MAX, PAGE_ITEMS
-from fileserver.store.file_table import FileTable
-from fileserver.store.views import StoreView
+from fileserver.store.files.file_table import FileTable
+from fileserver.store.files.views import StoreView
 from tests.stage1_fileserver.fake_backend import SECOND_US, Client, ManualBackend, Server
 
 TURN_FILES = (BUDGET_MAX // (ITEM_COST * PAGE_ITEMS) + 1) * PAGE_ITEMS

@@ -9,7 +9,7 @@ from fileserver.model.commands import Delete, Write
 from fileserver.model.contents import PART_BYTES, as_content
 from fileserver.service.streams import PAGE_BYTES
 from fileserver.service.watches import RECENT_MAX
-from fileserver.store.history import History
+from fileserver.store.files.history import History
 from tests.stage1_fileserver.fake_backend import Client, Server
 
 

@@ -40,8 +40,8 @@ from fileserver.model.users import Author
 from fileserver.model.values import replace
 from fileserver.model.versions import SUPPORTED_VERSION
 from fileserver.store.blob_table import BlobTable, Sealer
+from fileserver.store.files.history import History
 from fileserver.store.formats.batches import Writes, decode_batch, encode_batch
-from fileserver.store.history import History
 from fileserver.store.store import Store
 
 SECOND_US = 1_000_000

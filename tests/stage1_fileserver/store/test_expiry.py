@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from fileserver.store import store as store_module
-from fileserver.store.file_table import DUE_FILES_SEARCHED
+from fileserver.store.files.file_table import DUE_FILES_SEARCHED
 from fileserver.store.store import Store
 from tests.stage1_fileserver.store.store_commands import (
     SECOND_US,

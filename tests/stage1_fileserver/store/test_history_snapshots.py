@@ -9,6 +9,7 @@ import pytest
 
 from fileserver.model.commands import Proposal, Write
 from fileserver.model.users import Author
+from fileserver.store.files.history import History
 from fileserver.store.formats.snapshot_chunks import (
     ATTRIBUTES,
     CHANGES,
@@ -20,7 +21,6 @@ from fileserver.store.formats.snapshot_chunks import (
     WRITES,
     BadSnapshot,
 )
-from fileserver.store.history import History
 from fileserver.store.store import Store
 from tests.stage1_fileserver.store.store_commands import (
     append,

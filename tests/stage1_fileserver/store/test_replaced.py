@@ -7,7 +7,7 @@ from hypothesis import strategies as st
 
 from fileserver.model.contents import PART_BYTES
 from fileserver.model.events import EventKind
-from fileserver.store.history import GRACE_US, History
+from fileserver.store.files.history import GRACE_US, History
 from fileserver.store.store import Store
 from tests.stage1_fileserver.store.store_commands import (
     SECOND_US,

@@ -11,8 +11,8 @@ from fileserver.model.blobs import BLOB_BYTES_MAX, BlobId
 from fileserver.model.commands import ForgetContent, Increment, Prepend
 from fileserver.model.contents import PART_BYTES, bytes_of, extents_of, pieces_of
 from fileserver.model.errors import UPLOAD_LOST
+from fileserver.store.files.history import GRACE_US, History
 from fileserver.store.formats.snapshot_chunks import BLOBS, PIECES, ROPE, BadSnapshot
-from fileserver.store.history import GRACE_US, History
 from fileserver.store.store import Store
 from tests.stage1_fileserver.store.store_commands import (
     append,

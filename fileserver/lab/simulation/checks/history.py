@@ -21,7 +21,7 @@ from fileserver.lab.simulation.checks.model import FilesModel
 from fileserver.lab.simulation.checks.requests import Request, Violation
 from fileserver.model.events import EventKind
 from fileserver.model.queries import Log, Read, ReadEntry
-from fileserver.store.history import CHANGE_BYTES, CHANGES_MIN, GRACE_US, HISTORY_BYTES_DEFAULT, History
+from fileserver.store.files.history import CHANGE_BYTES, CHANGES_MIN, GRACE_US, HISTORY_BYTES_DEFAULT, History
 
 WORDS = {kind: kind.name.lower().encode() for kind in EventKind}
 

@@ -41,8 +41,8 @@ from fileserver.server.directory.new_cluster import NewCluster, make_new_cluster
 from fileserver.service.access import AccessControl
 from fileserver.service.batches import ChangeBatch
 from fileserver.service.service import Service
+from fileserver.store.files.history import History
 from fileserver.store.formats.batches import Payload
-from fileserver.store.history import History
 from fileserver.store.store import Store
 from raftnode.attachments import ApplicationMessage
 from raftnode.network import codec

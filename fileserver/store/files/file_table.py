@@ -2,7 +2,7 @@
 
 Theory of operation
     One dictionary holds the files. The sorted names, the deadlines and the totals are derived from it and updated with
-    every change. Open views (:mod:`fileserver.store.views`) get the old file before it changes.
+    every change. Open views (:mod:`fileserver.store.files.views`) get the old file before it changes.
 
 Invariants
     ``names`` and ``by_path`` hold all keys of ``files``, and ``deadlines`` one entry for each file that expires.
@@ -23,9 +23,9 @@ from sortedcontainers import SortedList
 from fileserver.model.contents import PART_BYTES, Content
 from fileserver.model.files import FLAGS_ATTRIBUTE, FLAGS_MAX, NAME_BYTES_MAX, Attributes, File, Name
 from fileserver.model.quotas import Quota
-from fileserver.store.path_index import PathIndex
-from fileserver.store.stored_file import NO_FILE, StoredFile, as_file, size_in
-from fileserver.store.views import PathView, StoreView
+from fileserver.store.files.path_index import PathIndex
+from fileserver.store.files.stored_file import NO_FILE, StoredFile, as_file, size_in
+from fileserver.store.files.views import PathView, StoreView
 
 DUE_FILES_SEARCHED: Final = 1000
 """The most files that `FileTable.last_due_us` looks at."""

@@ -12,10 +12,11 @@ import click
 from click.core import ParameterSource
 
 from fileserver.cli.common import fail
-from fileserver.cli.fs_commands import first_run, status_table
+from fileserver.cli.fs_commands import first_run
+from fileserver.cli.fs_commands.admin import status_table
+from fileserver.cli.fs_commands.admin.status_table import Row
 from fileserver.cli.fs_commands.connection import administrator, auth_for, tls_for
 from fileserver.cli.fs_commands.errors import explained_errors
-from fileserver.cli.fs_commands.status_table import Row
 from fileserver.client import ClientError, DeniedError, NotAppliedError, UnreachableError
 from fileserver.client.core.failures import AttemptError
 from fileserver.client.core.servers import Auth, Servers

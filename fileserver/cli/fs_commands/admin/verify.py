@@ -13,11 +13,11 @@ from typing import Any, Final
 import click
 
 from fileserver.cli.common import fail
+from fileserver.cli.fs_commands.admin.delegation import valid_everywhere
+from fileserver.cli.fs_commands.admin.members import Servers, servers_of
 from fileserver.cli.fs_commands.connection import administrator, auth_for, connected, tls_for
-from fileserver.cli.fs_commands.delegation import valid_everywhere
 from fileserver.cli.fs_commands.errors import EXIT_STATUS
 from fileserver.cli.fs_commands.json_output import JSON, print_json
-from fileserver.cli.fs_commands.members import Servers, servers_of
 from fileserver.cli.terminal import visible
 from fileserver.client import BadRequestError, Client, ClientError, DeniedError, NotAppliedError
 from fileserver.client.core.servers import Auth

@@ -13,8 +13,8 @@ import click
 
 from fileserver.cli.common import fail
 from fileserver.cli.fs_commands import first_run
+from fileserver.cli.fs_commands.admin.delegation import client_with, valid_everywhere
 from fileserver.cli.fs_commands.connection import administrator, connected, tls_for
-from fileserver.cli.fs_commands.delegation import client_with, valid_everywhere
 from fileserver.cli.fs_commands.errors import EXIT_STATUS
 from fileserver.cli.fs_commands.json_output import JSON, print_json
 from fileserver.client import (

@@ -8,11 +8,11 @@ from typing import Any, Final
 import click
 
 from fileserver.cli.common import fail
+from fileserver.cli.fs_commands.admin.delegation import client_with, valid_everywhere
+from fileserver.cli.fs_commands.admin.members import servers_of
 from fileserver.cli.fs_commands.connection import administrator, connected
-from fileserver.cli.fs_commands.delegation import client_with, valid_everywhere
 from fileserver.cli.fs_commands.errors import EXIT_STATUS
 from fileserver.cli.fs_commands.json_output import JSON, print_json
-from fileserver.cli.fs_commands.members import servers_of
 from fileserver.client import BadRequestError, Client, DeniedError, NotAppliedError
 
 POLL_SECONDS: Final = 0.05

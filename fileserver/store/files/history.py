@@ -15,8 +15,8 @@ Theory of operation
     `changes_min` are always known. The contents of a run that a file no longer has are counted as a whole, those
     of a current run only as far as it was appended. This follows from the log alone, so it is the same on every server.
 
-    What a change has replaced stays as long as that change's own content (:mod:`fileserver.store.replaced`). It may
-    exceed the content of the changes, much of which it shares, by the limit. Beyond that, changes go too, but only
+    What a change has replaced stays as long as that change's own content (:mod:`fileserver.store.files.replaced`). It
+    may exceed the content of the changes, much of which it shares, by the limit. Beyond that, changes go too, but only
     after `GRACE_US`: otherwise watchers would miss the deletion of a large file.
 
 Invariants
@@ -36,9 +36,9 @@ import attrs
 from fileserver.model.contents import PART_BYTES, Content, part_of, size_of
 from fileserver.model.events import Event, EventKind
 from fileserver.model.files import SHORT_NAME_BYTES_MAX, File, Name
-from fileserver.store.replaced import GROUP_CHANGES_MAX, ReplacedContent
-from fileserver.store.stored_file import StoredFile
-from fileserver.store.transaction_spans import TransactionSpans
+from fileserver.store.files.replaced import GROUP_CHANGES_MAX, ReplacedContent
+from fileserver.store.files.stored_file import StoredFile
+from fileserver.store.files.transaction_spans import TransactionSpans
 
 HISTORY_BYTES_DEFAULT: Final = 64 << 20
 CHANGES_MIN: Final = 1000
@@ -57,7 +57,7 @@ ChangeRow: TypeAlias = tuple[int, Name, Content | int | None, int, int, int, int
 """Kind, name, content, start, end, deadline, clock, client.
 
 The content of an append is the number of its run, and its own part is from start to end. It is None when it is gone.
-Rows are plain tuples for the same reason as :data:`fileserver.store.stored_file.StoredFile`.
+Rows are plain tuples for the same reason as :data:`fileserver.store.files.stored_file.StoredFile`.
 """
 WritesRow: TypeAlias = tuple[
     tuple[Name, ...], tuple[Content, ...] | None, tuple[int, ...], int, tuple[int, ...], tuple[bytes, ...]

@@ -12,7 +12,7 @@ import click
 from fileserver.cli.fs_commands.completion import complete_name
 from fileserver.cli.fs_commands.connection import bulk_client, connected
 from fileserver.cli.fs_commands.errors import explained_errors
-from fileserver.cli.fs_commands.file_command import FileCommand
+from fileserver.cli.fs_commands.files.file_command import FileCommand
 from fileserver.cli.fs_commands.json_output import JSON, fields_of, print_json
 from fileserver.cli.terminal import is_terminal, one_line, visible
 from fileserver.client import Client, FileInfo, NoSuchFileError, UnsupportedError

@@ -12,9 +12,9 @@ import click
 from fileserver.cli.common import PlainNumber
 from fileserver.cli.fs_commands.completion import complete_name
 from fileserver.cli.fs_commands.connection import bulk_client, connected
-from fileserver.cli.fs_commands.content import from_pieces
+from fileserver.cli.fs_commands.files.content import from_pieces
+from fileserver.cli.fs_commands.files.listing import describe
 from fileserver.cli.fs_commands.json_output import JSON, print_json
-from fileserver.cli.fs_commands.listing import describe
 from fileserver.cli.terminal import is_terminal, visible
 from fileserver.client import Client, FileInfo, LoggedChange, NoSuchFileError
 from fileserver.client.arguments import encode_name

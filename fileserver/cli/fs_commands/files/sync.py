@@ -40,7 +40,7 @@ def put(context: click.Context, /, local: str, path: str | None, **options: bool
     permissions and empty directories are kept. Links, devices and names that aren't UTF-8 are reported, and the exit
     status is then 5.
     """
-    from fileserver.cli.fs_commands import sync_runs  # noqa: PLC0415 - it takes time, and few commands need it
+    from fileserver.cli.fs_commands.files import sync_runs  # noqa: PLC0415 - it takes time, and few commands need it
 
     remote = None if path is None else os.fsencode(path)
     sync_runs.put(context, os.fsencode(local), remote, sync_runs.Options(**options))
@@ -62,7 +62,7 @@ def get(context: click.Context, /, path: str, local: str | None, command: str | 
     Unchanged files are skipped, and the others are replaced atomically. Nothing outside LOCAL is written or deleted.
     Paths that can't exist locally are reported, and the exit status is then 5.
     """
-    from fileserver.cli.fs_commands import sync_runs  # noqa: PLC0415 - it takes time, and few commands need it
+    from fileserver.cli.fs_commands.files import sync_runs  # noqa: PLC0415 - it takes time, and few commands need it
 
     target = None if local is None else os.fsencode(local)
     sync_runs.get(context, os.fsencode(path), target, command, sync_runs.Options(**options))

@@ -18,7 +18,7 @@ import click
 from fileserver.cli.common import EXIT_UNUSABLE, fail, handled_signals
 from fileserver.cli.fs_commands.connection import client_arguments
 from fileserver.cli.fs_commands.errors import EXIT_STATUS, explained_errors
-from fileserver.cli.fs_commands.sync_report import PrintedReport
+from fileserver.cli.fs_commands.files.sync_report import PrintedReport
 from fileserver.client import ClientError, DeniedError, NoSuchFileError, OutcomeUnknownError
 from fileserver.sync.download import Download
 from fileserver.sync.follow import follow

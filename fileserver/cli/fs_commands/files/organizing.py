@@ -17,8 +17,8 @@ from fileserver.cli.common import fail
 from fileserver.cli.fs_commands.completion import complete_name
 from fileserver.cli.fs_commands.connection import connected
 from fileserver.cli.fs_commands.errors import EXIT_STATUS
+from fileserver.cli.fs_commands.files.listing import print_line
 from fileserver.cli.fs_commands.json_output import print_json
-from fileserver.cli.fs_commands.listing import print_line
 from fileserver.cli.terminal import one_line
 from fileserver.client import BadRequestError, Client, ClientError, DeniedError, NoSuchFileError, OutcomeUnknownError
 from fileserver.client.arguments import encode_name

@@ -1,0 +1,1 @@
+"""The commands for the cluster itself: its status, members, users, certificates and backups."""

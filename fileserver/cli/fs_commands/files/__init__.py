@@ -1,0 +1,1 @@
+"""The commands for files and folders, with their input and output."""
