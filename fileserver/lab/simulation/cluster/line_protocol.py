@@ -27,7 +27,7 @@ from fileserver.model.commands import (
     Write,
 )
 from fileserver.model.contents import PART_BYTES
-from fileserver.model.files import flags_of
+from fileserver.model.files import Attributes, flags_of
 from fileserver.model.queries import Info, ListFiles, Log, Read, ReadEntry, ReadRange, Stat
 from fileserver.model.values import replace
 
@@ -39,23 +39,33 @@ def encode(request: Request) -> bytes:
 
 
 def queued_requests(commands: tuple[TransactionCommand, ...]) -> list[bytes]:
-    """Encode the requests of a transaction. Half of the large content is sent as if its size were unknown."""
-    requests = []
-    for command in commands:
-        content = bytes_in(command)
-        if len(content) <= PART_BYTES or len(content) % 2:
-            requests.append(_encode(command))
-            continue
-        start = content[-1] * len(content) // 256
-        requests.append(_encode(replace(command, content=content[:start])))
-        requests.append(b"more %d\r\n%b" % (len(content) - start, content[start:]))
-    return requests
+    """Encode the requests of a transaction."""
+    return [request for command in commands for request in _queued(command)]
+
+
+def _queued(command: TransactionCommand) -> list[bytes]:
+    """Send half of the content as if its size, if that is large, and its first attribute weren't known before it."""
+    content, attributes = bytes_in(command), attributes_in(command)
+    later = []
+    if len(content) % 2 == 0:
+        if len(content) > PART_BYTES:
+            start = content[-1] * len(content) // 256
+            command = replace(command, content=content[:start])
+            later.append(b"more %d\r\n%b" % (len(content) - start, content[start:]))
+        if attributes and isinstance(command, Write | Cas):
+            command = replace(command, attributes=attributes[1:])
+            later.append(_with_json(b"trailer", attributes[:1]))
+    return [_encode(command), *later]
+
+
+def _with_json(word: bytes, attributes: Attributes) -> bytes:
+    encoded = json.dumps(dict(attributes)).encode()
+    return b"%b %d\r\n%b" % (word, len(encoded), encoded)
 
 
 def _encode(what: Operation, once: bytes = b"") -> bytes:
     if isinstance(what, (Write, Cas, Copy)) and (attributes_in(what) or not getattr(what, "keeps_attributes", True)):
-        attributes = json.dumps(dict(attributes_in(what))).encode()
-        return b"attributes %d\r\n%b\r\n%b" % (len(attributes), attributes, _encode_request(what, once))
+        return b"%b\r\n%b" % (_with_json(b"attributes", attributes_in(what)), _encode_request(what, once))
     return _encode_request(what, once)
 
 
