@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import os
 import re
 from pathlib import Path
 
 import pytest
 
 from fileserver.lab.bench.load.noise import Noise, WrongContent
+from fileserver.lab.bench.volatile_disk import volatile_disk
 from tests.stage6_speed.test_suite import run_bench
 
 SIZE_BYTES = 20 << 20
@@ -27,10 +29,35 @@ def test_noise_accepts_only_its_own_content() -> None:
             Noise("a", SIZE_BYTES).write(wrong)
 
 
-def test_content_survives_the_faults_and_no_file_remains(tmp_path: Path) -> None:
+@pytest.fixture
+def loop_devices(tmp_path_factory: pytest.TempPathFactory) -> None:
+    try:
+        with volatile_disk(tmp_path_factory.mktemp("probe"), 64 << 20):
+            pass
+    except OSError as error:
+        pytest.skip(f"needs ext4 on a loop device: {error}")
+
+
+@pytest.mark.usefixtures("loop_devices")
+def test_a_power_cut_loses_only_what_was_not_flushed(tmp_path: Path) -> None:
+    with volatile_disk(tmp_path, 64 << 20) as disk:
+        with (disk.path / "file").open("wb", buffering=0) as file:
+            file.write(b"flushed")
+            os.fsync(file.fileno())
+            file.write(b", and not flushed")
+            disk.cut_power()
+        disk.unmount()
+        disk.mount()
+        assert (disk.path / "file").read_bytes() == b"flushed"
+
+
+@pytest.mark.parametrize("options", [[], ["--power-cut"]], ids=["kill", "power cut"])
+def test_content_survives_the_faults_and_no_file_remains(tmp_path: Path, options, request) -> None:
+    if options:
+        request.getfixturevalue("loop_devices")
     page, place = tmp_path / "page.md", tmp_path / "disk"
     place.mkdir()
-    done = run_bench("large-files", "--gib", "0.02", "--memory-mib", "1", "--dir", place, "--write", page)
+    done = run_bench("large-files", "--gib", "0.02", "--memory-mib", "1", "--dir", place, "--write", page, *options)
     assert done.returncode == 0, done.stderr
     text = page.read_text()
     assert re.search(r"writing one file of 5 MiB \| [\d,]+ MiB/s, \d+\.\d\d of the limit", text)

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import os
 import shutil
+from contextlib import nullcontext
 from pathlib import Path
 
 import click
@@ -12,7 +14,11 @@ from fileserver.client import ClientError
 from fileserver.lab.bench.load.noise import WrongContent
 from fileserver.lab.bench.local import temporary_directory
 from fileserver.lab.bench.measurements.large_files import measure_large_files
+from fileserver.lab.bench.volatile_disk import volatile_disk
 from fileserver.lab.cli.bench_output import show_tables, tell, write_measured
+
+_LOG_BYTES = 1 << 30
+"""Room on the loop device for each server's log and snapshots."""
 
 
 @click.command(cls=Program, context_settings=CONTEXT_SETTINGS)
@@ -37,31 +43,39 @@ from fileserver.lab.cli.bench_output import show_tables, tell, write_measured
     type=PathOption(path_type=Path, exists=True, file_okay=False),
     help="Where to keep the servers' data until the end.  [default: a temporary directory]",
 )
+@click.option("--power-cut", is_flag=True, help="Use a loop device, and cut its power in the crash. This needs root.")
 @click.option("--write", "page", type=click.Path(path_type=Path, dir_okay=False), help="Put the table into this page.")
-def large_files(servers: int, gib: float, memory_mib: int, directory: Path | None, page: Path | None) -> None:
+def large_files(
+    servers: int, gib: float, memory_mib: int, directory: Path | None, power_cut: bool, page: Path | None
+) -> None:
     """Measure a cluster that holds more content than fits in its memory, and check that faults lose none of it.
 
-    One client writes and reads the files. Then all servers are killed during a write, which keeps unflushed data,
-    unlike a power cut. One server's disk is erased, and when it has caught up, one of its files is damaged. All content
-    is compared through that server while another one is down.
+    One client writes and reads the files. Then all servers are killed during a write; with --power-cut, unflushed data
+    is lost too. One server's disk is erased, and when it has caught up, one of its files is damaged. All content is
+    compared through that server while another one is down.
 
     The disk needs room for a copy for each server. The exit status is 1 if content is lost or isn't repaired.
     """
     check_writable(page)
+    if power_cut and os.geteuid():
+        fail("--power-cut mounts a file system: run it as root")
     total_bytes = round(gib * 2**30)
+    needed_bytes = servers * (total_bytes + (_LOG_BYTES if power_cut else 0))
     try:
         with temporary_directory(directory) as place:
-            if (free_bytes := shutil.disk_usage(place).free) < servers * total_bytes:
+            if (free_bytes := shutil.disk_usage(place).free) < needed_bytes:
                 fail(
                     f"{place.parent} has {free_bytes / 2**30:.1f} GiB free, but the servers need more than "
-                    f"{servers * gib:g} GiB: lower --gib, or choose another --dir"
+                    f"{needed_bytes / 2**30:g} GiB: lower --gib, or choose another --dir"
                 )
-            table = measure_large_files(place, servers, total_bytes, memory_mib << 20, tell)
+            with volatile_disk(place, needed_bytes) if power_cut else nullcontext(place) as disk:
+                table = measure_large_files(disk, servers, total_bytes, memory_mib << 20, tell)
     except (WrongContent, ClientError) as error:
         fail(str(error), 1)
     except OSError as error:
-        fail(f"{error.filename or directory}: {error.strerror}")
+        fail(f"{error.filename or directory}: {error.strerror}" if error.strerror else str(error))
     show_tables(table)
     if page is not None:
         command = f"bin/bench large-files --servers {servers} --gib {gib:g} --memory-mib {memory_mib}"
+        command += " --power-cut" if power_cut else ""
         write_measured(page, command, {"large files": table.markdown()})

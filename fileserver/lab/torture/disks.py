@@ -8,8 +8,8 @@ import os
 from collections.abc import Iterable
 from pathlib import Path
 
+from fileserver.lab.system_tools import run_tool
 from fileserver.lab.torture.network import namespaces
-from fileserver.lab.torture.network.namespaces import run_tool
 from fileserver.lab.torture.servers import disk_of
 
 DISK_BYTES = 96 * 1024 * 1024

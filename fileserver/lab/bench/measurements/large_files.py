@@ -1,7 +1,7 @@
 """Fills a cluster with more content than fits in its memory, and checks that all of it survives three faults.
 
-The crash is SIGKILL for all servers in the middle of writing. Unlike a power cut, it doesn't lose unflushed data; the
-simulator and the crash images cover that.
+The crash is SIGKILL for all servers in the middle of writing. On a `VolatileDisk` it is a power cut, which also loses
+unflushed data.
 """
 
 from __future__ import annotations
@@ -24,6 +24,7 @@ from fileserver.lab.bench.load.noise import Noise, WrongContent
 from fileserver.lab.bench.local import local_servers, wait_until
 from fileserver.lab.bench.measurements.disk import measure_saves, open_log
 from fileserver.lab.bench.results import TextTable
+from fileserver.lab.bench.volatile_disk import VolatileDisk
 from fileserver.local_cluster.processes import READY_SECONDS, LocalCluster
 from fileserver.model.blobs import BLOB_BYTES_MAX
 
@@ -34,15 +35,16 @@ _SLOWEST_BYTES_PER_SECOND: Final = 4 * MIB
 
 
 def measure_large_files(
-    directory: Path, servers: int, total_bytes: int, memory_bytes: int, tell: Callable[[str], None]
+    place: Path | VolatileDisk, servers: int, total_bytes: int, memory_bytes: int, tell: Callable[[str], None]
 ) -> TextTable:
-    """Run the benchmark in an empty directory. ``tell`` is called with a line about each step.
+    """Run the benchmark in an empty directory, or on an empty disk. ``tell`` is called with a line about each step.
 
     Raises:
         WrongContent, ClientError: content was lost or changed, or a request has failed.
         NotReady: a server has ended, or hasn't recovered in time.
         OSError: the directory can't be written to.
     """
+    directory, disk = (place, None) if isinstance(place, Path) else (place.path, place)
     meter = CpuMeter()
     tell("measuring the disk")
     limit = _disk_limit(directory, servers, seconds=min(10.0, total_bytes / (256 * MIB)))
@@ -68,9 +70,10 @@ def measure_large_files(
         tell("reading")
         rows.append(("reading and comparing everything", f"{run.check(cluster.leader()) / MIB:,.0f} MiB/s"))
 
-        tell("killing all servers during a write")
-        seconds = run.crash(min(FILE_BYTES, large_bytes))
-        rows.append(("restart after killing all servers", f"{seconds:.1f} s, against {empty_seconds:.1f} s when empty"))
+        crash = "killing all servers" if disk is None else "cutting the power"
+        tell(f"{crash} during a write")
+        seconds = run.crash(min(FILE_BYTES, large_bytes), disk)
+        rows.append((f"restart after {crash}", f"{seconds:.1f} s, against {empty_seconds:.1f} s when empty"))
 
         victim, other, *_ = cluster.ids
         tell(f"erasing the disk of server {victim}")
@@ -122,11 +125,15 @@ class _Run:
 
     def kill(self, *server_ids: int) -> None:
         """Note the peak memory of servers, and kill them."""
-        for each in server_ids:
-            self.peaks[each] = max(self.peaks[each], _peak_bytes(self._cluster.pid(each)))
+        self._note_peaks(*server_ids)
         for each in server_ids:
             self._cluster.kill(each)
         self._cluster.reap()
+
+    def _note_peaks(self, *server_ids: int) -> None:
+        for each in server_ids:
+            with suppress(FileNotFoundError, ProcessLookupError):  # A server ends by itself if its disk fails.
+                self.peaks[each] = max(self.peaks[each], _peak_bytes(self._cluster.pid(each)))
 
     def start(self, *server_ids: int) -> float:
         """Start servers; return the seconds until all have applied the whole log and saved its content."""
@@ -170,7 +177,7 @@ class _Run:
                 expected.check_end()
         return sum(self.files.values()) / (time.monotonic() - started_at)
 
-    def crash(self, size_bytes: int) -> float:
+    def crash(self, size_bytes: int, disk: VolatileDisk | None) -> float:
         """Kill all servers while a client writes files of this size; return how many seconds their restart takes."""
         cluster, is_over = self._cluster, Event()
 
@@ -187,9 +194,15 @@ class _Run:
                 wait_until("three more files are written", lambda: "crash/2" in self.files or writing.done(), 60)
                 if writing.done():
                     writing.result()
+                self._note_peaks(*cluster.ids)
+                if disk is not None:
+                    disk.cut_power()
                 self.kill(*cluster.ids)
             finally:
                 is_over.set()
+            if disk is not None:
+                disk.unmount()
+                disk.mount()
             seconds = self.start(*cluster.ids)  # The client is still retrying, and would take long to give up.
             with suppress(ClientError):
                 writing.result()

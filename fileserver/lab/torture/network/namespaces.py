@@ -25,6 +25,8 @@ from contextlib import contextmanager
 from pathlib import Path
 from types import FrameType
 
+from fileserver.lab.system_tools import run_tool
+
 INSIDE_VARIABLE = "QUINTET_TORTURE_INSIDE"
 """An environment variable of the program inside, with the id of the process outside."""
 _NEW_MOUNTS = 0x00020000
@@ -129,18 +131,6 @@ def set_up_inside() -> None:
         ("ip", "link", "set", "lo", "up"),
     ):
         run_tool(*command)
-
-
-def run_tool(*command: str, text: str | None = None) -> str:
-    """Run a program of the system and return its output.
-
-    Raises:
-        OSError: it is missing or failed.
-    """
-    done = subprocess.run(command, input=text, capture_output=True, text=True, check=False)
-    if done.returncode != 0:
-        raise OSError(f"{' '.join(command)}: {done.stderr.strip() or f'status {done.returncode}'}")
-    return done.stdout
 
 
 def this_network() -> int:

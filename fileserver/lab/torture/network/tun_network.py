@@ -30,9 +30,9 @@ from random import Random
 import trio
 
 from fileserver.config import Address
+from fileserver.lab.system_tools import run_tool
 from fileserver.lab.torture.network import namespaces
 from fileserver.lab.torture.network.impairments import Impairment, Impairments
-from fileserver.lab.torture.network.namespaces import run_tool
 from fileserver.lab.torture.network.networks import Addresses, Traffic
 from fileserver.lab.torture.network.shapes import Link
 
