@@ -113,7 +113,7 @@ class _Recovery:
         bound_us = min(RESTART_US + ELECTIONS * self._options.raft.election_timeout_us_max, RECOVERY_US_MAX)
         bound_us += self._snapshot_us() + self._entries_us() + self._founding_us() + self._replay_us() + self._room_us()
         # A save that began while the disk was slow still takes as long as that.
-        bound_us += max(0, *(server.called_until_us - begun_us for server in self._servers))
+        bound_us += max(0, *(server.calls_done_us - begun_us for server in self._servers))
         if not self._loop.run_while(lambda: not all(probe.is_done for probe in self._probes), begun_us + bound_us):
             waiting = [probe.server.server_id for probe in self._probes if not probe.is_done]
             raise Violation(f"servers {waiting} did not work within {bound_us / 1e6:g} s: {self._describe()}")

@@ -290,8 +290,7 @@ class SimulatedServer:
         self._is_new = environment.options.founders
         self.ready_us = 0
         """When it can act again: it is paused, computing, or waiting for its disk."""
-        self.called_until_us = 0
-        """When the last call of a thread ends, or ended."""
+        self._threads_done_us = 0
         self._disk_done_us = 0
         """When its disk and its processor are done."""
         self._backlog: list[Action] = []
@@ -387,11 +386,19 @@ class SimulatedServer:
             except (StorageError, OSError, ValueError) as error:
                 result = error
             spent_us, self.disk.spent_us = self.disk.spent_us, 0
-            self.called_until_us = self.environment.loop.now_us + (spent_us if early else 0)
-            self.at(self.called_until_us, lambda: done(result))
+            self._in_thread(spent_us if early else 0, lambda: done(result))
 
-        self.called_until_us = self.environment.loop.now_us + wait_us
-        self.at(self.called_until_us, call)
+        self._in_thread(wait_us, call)
+
+    def _in_thread(self, duration_us: int, then: Action) -> None:
+        end_us = self.environment.loop.now_us + duration_us
+        self._threads_done_us = max(self._threads_done_us, end_us)
+        self.at(end_us, then)
+
+    @property
+    def calls_done_us(self) -> int:
+        """When the blocking calls that have begun will have ended, in threads and in place."""
+        return max(self._threads_done_us, self._disk_done_us)
 
     def _perform(self, boots: int, action: Action) -> None:
         if boots != self.boots or not self.up:
@@ -463,7 +470,7 @@ class SimulatedServer:
         assert not self.up, "it runs already"
         self.boots += 1
         self.has_known_leader = False
-        self.ready_us = self._disk_done_us = self.environment.loop.now_us
+        self.ready_us = self._disk_done_us = self._threads_done_us = self.environment.loop.now_us
         self.work_us = 0
         self._backlog.clear()
         self._arrivals.clear()
