@@ -32,7 +32,7 @@ from raftnode.runtime import Runtime, Say
 
 
 class BlobStore:
-    """The node's `Attachments`. Whoever runs it runs its `tasks`, and calls `turn` after each turn of the node."""
+    """The node's `Attachments`. Its owner runs the `tasks`, and calls `turn` after each turn of the node."""
 
     def __init__(
         self, directory: BlobDirectory, store: Store, node: Node, options: BlobOptions, runtime: Runtime, say: Say
@@ -140,7 +140,7 @@ class BlobStore:
             done(None)
 
     def is_gone(self, blob_id: BlobId) -> bool:
-        """Return whether this server lacks a blob that others have freed, so that waiting for it is in vain."""
+        """Return whether this server lacks a blob that others have freed, and will therefore never get it."""
         return blob_id in self._gone
 
     async def load_and_check(self, extent: Extent) -> list[bytes] | None:

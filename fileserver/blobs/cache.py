@@ -20,7 +20,7 @@ class BlobCache:
         self._sizes: Final[OrderedDict[BlobId, int]] = OrderedDict()
 
     def has_room(self, size_bytes: int) -> bool:
-        """Return whether so much more would fit without dropping anything."""
+        """Return whether ``size_bytes`` more would fit without an eviction."""
         return self.size_bytes + size_bytes <= self._limit_bytes()
 
     def add(self, blob: Blob, blocks: Mapping[int, bytes] = {}) -> None:
@@ -36,7 +36,7 @@ class BlobCache:
         self.size_bytes -= self._sizes.pop(blob_id, 0)
 
     def trim(self) -> None:
-        """Drop blobs until the rest fits. Those that have been read get a second chance."""
+        """Evict blobs until the rest fits. A blob that was read recently gets a second chance."""
         limit_bytes = max(self._limit_bytes(), 0)
         while self.size_bytes > limit_bytes:
             blob_id = next(iter(self._sizes))

@@ -47,7 +47,7 @@ class BlobFetcher:
         self._work: Final = Condition(runtime)
 
     def add(self, blob_id: BlobId, done: FetchCallback | None = None) -> None:
-        """Make one attempt to fetch a blob. It goes first if somebody waits for the outcome."""
+        """Make one attempt to fetch a blob. It goes first if a caller waits for the outcome."""
         if blob_id not in self._callbacks:
             self._callbacks[blob_id], self._queue[blob_id] = [], None
             self._work.notify_all()
@@ -57,7 +57,7 @@ class BlobFetcher:
                 self._queue.move_to_end(blob_id, last=False)
 
     async def fetch_all(self, ids: Collection[BlobId]) -> bool:
-        """Fetch blobs, a few at a time. Return False as soon as one can't be had for now, though the leader has it."""
+        """Fetch blobs, a few at a time. Return False as soon as one is temporarily unavailable."""
         waiting: set[BlobId] = set()
         outcomes: set[Kind] = set()
         progress = Condition(self._runtime)

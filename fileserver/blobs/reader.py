@@ -17,7 +17,7 @@ from raftnode.runtime import Runtime
 READERS: Final = 4
 
 ReadCallback: TypeAlias = Callable[[list[bytes] | None], None]
-"""Gets the bytes of an extent in pieces, or None if they can't be had."""
+"""Gets the bytes of an extent in pieces, or None if they are unavailable."""
 
 
 class BlobReader:

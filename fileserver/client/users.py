@@ -23,7 +23,7 @@ from fileserver.model.users import LEVELS, REQUESTS, TOKEN, hash_token
 
 Prefixes = Iterable[bytes | str]
 _TOKEN_BYTES = 24
-"""Too many to guess, whoever has the hash."""
+"""Too many to guess, even with the hash."""
 _KEY_BYTES = 20
 """In hexadecimal, as long as Amazon's keys."""
 
@@ -74,7 +74,7 @@ class AsyncUsers:
         requests_per_second: int = 0,
         has_token: bool = True,
     ) -> str:
-        """Add a user and return the token, which can't be had again. Without a token it needs a certificate."""
+        """Add a user and return the token, which can't be retrieved later. Without a token it needs a certificate."""
         token = secrets.token_urlsafe(_TOKEN_BYTES) if has_token else ""
         settings = [*_permissions(read, write, admin), _token_setting(token)]
         if requests_per_second:
@@ -98,7 +98,7 @@ class AsyncUsers:
         await self._set(name, settings, exists=True)
 
     async def new_token(self, name: str) -> str:
-        """Replace a user's token and return the new one. Whoever has signed in with the old one is signed out."""
+        """Replace a user's token and return the new one. Clients that used the old one are signed out."""
         token = secrets.token_urlsafe(_TOKEN_BYTES)
         await self._set(name, [_token_setting(token)], exists=True)
         return token

@@ -48,7 +48,7 @@ PENDING_BYTES_MAX: Final = 256 << 20
 PENDING_BATCHES_MAX: Final = 50_000
 """With more changes than this in flight, further ones are refused as overload."""
 FULL_DISK_PENDING_BYTES_MAX: Final = 64 << 10
-"""The same for deletes while disks are full. More could use up the space that is reserved for elections."""
+"""The limit for deletes in flight while disks are full. More could use up the space reserved for elections."""
 CHECK_US: Final = 250_000
 """How often to look for requests that have waited too long."""
 STATUS_TIMEOUT_US: Final = 250_000
@@ -79,7 +79,7 @@ class _Queries:
 class ClusterBackend:
     """The `Backend` of the service, and the `Application` of the node.
 
-    Whoever runs it calls ``turn``, at the latest at the node's deadline, and runs ``watch`` as a task.
+    Its owner calls ``turn``, at the latest at the node's deadline, and runs ``watch`` as a task.
     """
 
     def __init__(
@@ -134,7 +134,7 @@ class ClusterBackend:
         missed_us = self._node.clock.missed_us
         return self._suspension.look(self._own_now_us() + missed_us, missed_us)
 
-    # For whoever runs it
+    # For the owner
 
     def turn(self) -> None:
         """Let the node take a turn. The replies that it leads to are ready to be sent afterwards."""

@@ -30,7 +30,7 @@ SLICE_FILES: Final = 500
 SLICE_BYTES: Final = 4 << 20
 UNREADABLE_PAUSE_US: Final = 1_000_000
 UNREADABLE_ATTEMPTS: Final = 120
-"""After so many, the comparison ends without a digest. Its view keeps deleted content from being freed."""
+"""After this many failed reads, the comparison gives up: its view keeps deleted content from being freed."""
 DIGEST_BYTES: Final = 16
 DIGESTS_SINCE: Final = DECLARATIONS[ReportDigest].since
 

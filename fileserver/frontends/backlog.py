@@ -50,7 +50,7 @@ class Backlog:
         self.size_bytes = 0
 
     def take(self, wanted_bytes: int) -> list[bytes]:
-        """Remove and return about so much output, or as much as is in memory. Begin to load what follows."""
+        """Remove and return about ``wanted_bytes`` of output, if it is in memory. Begin to load what follows."""
         pieces, taken = self._pieces, []
         while pieces and wanted_bytes > 0 and not self._is_loading:
             first = pieces[0]

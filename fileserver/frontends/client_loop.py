@@ -43,7 +43,7 @@ PIECES_RECEIVED_AT_ONCE: Final = 4
 """How often to receive large content from one client in a pass."""
 LINGER_SECONDS: Final = 2.0
 LAST_LINGER_SECONDS: Final = 0.1
-"""How long to linger when the server stops: long enough for requests that were on their way."""
+"""How long to linger when the server stops: long enough for requests that were in flight."""
 STOPPING: Final = NotApplied(Reason.STOPPING)
 
 _NO_PORT: Final = -1

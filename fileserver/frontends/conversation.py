@@ -484,7 +484,7 @@ class Conversation(Generic[RequestT]):
             self._backlog = None
 
     def _end_unreadable(self, is_between_replies: bool) -> None:
-        """End the conversation because content can't be had. In the middle of a reply, nothing can explain that."""
+        """End the conversation because content is unreadable. In the middle of a reply, nothing can explain that."""
         self._drop_backlog()
         self._service.failures[NotApplied] += 1
         self.closing = False  # A last reply has been dropped with the backlog.

@@ -195,6 +195,6 @@ class Transaction:
         return self._error or Proposal(tuple(self._commands), once, is_transaction=True)
 
     def close(self) -> None:
-        """Stop counting what it holds. Whoever has opened the upload closes that."""
+        """Stop counting what it holds. The owner of the upload has to close that."""
         self._memory.release(self._held_bytes)
         self._held_bytes = 0

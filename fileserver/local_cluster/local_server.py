@@ -32,7 +32,7 @@ class LocalServer:
     configured: Address
     """Its client address in the configuration."""
     listening: Address
-    """The same, unless it was started with ``--listen``."""
+    """The address that it listens on, which differs only with ``--listen``."""
     tls: TlsFiles | None
     """The files that a client on this machine needs."""
 

@@ -103,7 +103,7 @@ class Users:
 
 @value
 class Key:
-    """A user's secret key for S3, and the credential of whoever has it."""
+    """A user's secret key for S3, and the credential of its owner."""
 
     credential: int
     secret: bytes = attrs.field(repr=False)

@@ -398,7 +398,7 @@ class StagePiece:
 class SealUpload:
     """Turn the last ``size`` bytes of an upload into a blob, so that they don't have to stay in memory.
 
-    They must all belong to one file's large content. Nothing happens unless the upload ends with so many loose bytes.
+    They must all belong to one file's large content. Nothing happens unless the upload ends with that many loose bytes.
     """
 
     upload: int

@@ -29,7 +29,7 @@ TOKEN: Final = b"token"
 REQUESTS: Final = b"requests"
 ANYONE: Final = b"anyone"
 OPERATOR: Final = b"operator"
-"""Whoever can read the files of a server."""
+"""Anyone who can read the files of a server."""
 
 NOT_SIGNED_IN: Final = 0
 BY_CERTIFICATE: Final = -1

@@ -95,7 +95,7 @@ class Barrier(Enum):
     READ = auto()
     """It has every change that was acknowledged before the query arrived."""
     SIGN_IN = auto()
-    """The same, but never redirected: an admin has to reach a follower itself to stop it or compare it."""
+    """Like `READ`, but never redirected: an admin has to reach a follower itself to stop it or compare it."""
     ADMIN = auto()
     """Its users are up to date, as far as that can be known."""
     STATUS = auto()

@@ -1,4 +1,4 @@
-"""Predicts that the store will refuse large content, so that nobody can stage gigabytes in vain."""
+"""Predicts that the store will refuse large content, so that gigabytes aren't staged only to be dropped."""
 
 from __future__ import annotations
 

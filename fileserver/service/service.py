@@ -51,7 +51,7 @@ class Service:
     told that the store is recent enough, it gets the answers from `answer`, `stream` and `watches`.
     Content that is still arriving goes to `uploads`.
 
-    Whoever receives requests does so between `begin_pass` and `end_pass`. All requests of a pass share one batch of
+    Front ends receive requests between `begin_pass` and `end_pass`. All requests of a pass share one batch of
     changes and one read barrier, so batches grow with the load. It also calls `turn` after each turn of the backend,
     at the latest at ``scheduler.deadline_us``, and `tick` about once a second.
     """
@@ -97,7 +97,7 @@ class Service:
         self._seen_version = self.store.version
         self._own_commands = 0  # Applied since `_seen_version`.
 
-    # For whoever runs it
+    # For the owner
 
     def begin_pass(self) -> None:
         """Start collecting requests."""

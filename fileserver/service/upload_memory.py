@@ -32,7 +32,7 @@ class UploadMemory:
         return self._held_bytes + self.streamed_bytes
 
     def share_bytes(self, uploads: int) -> int:
-        """Return how much each of so many uploads may leave unsealed. As much again may wait to be staged."""
+        """Return how much each of the uploads may leave unsealed. The same amount may wait to be staged."""
         return self._limit_bytes // (2 * uploads)
 
     def has_room(self, own_bytes: int) -> bool:

@@ -43,7 +43,7 @@ class Uploads:
             add_piece(pieces, piece)
 
     def seal(self, session: int, upload: int, size: int, sealer: Sealer) -> None:
-        """Turn the last ``size`` bytes of an upload into blobs, if it has so many and all of them are loose."""
+        """Turn the last ``size`` bytes of an upload into blobs, if it ends with that many loose bytes."""
         pieces = self._pieces.get((session, upload), [])
         start, extra_bytes = len(pieces), -size
         ending: list[bytes] = []

@@ -95,7 +95,7 @@ class UserTable:
         if not 0 < len(name) <= USER_BYTES_MAX or name == OPERATOR or (name == ANYONE and settings.token):
             raise Refused(Invalid(Reason.BAD_USER))
         if (old is not None) != exists:
-            # Whoever may not see the users can't find out either who exists.
+            # A client that may not list the users mustn't learn which ones exist.
             raise Refused(Invalid(Reason.NO_USER if exists else Reason.USER_EXISTS) if rights.admin else DENIED)
         old = old or User(name, 0, b"", ())
         permissions = old.permissions if settings.permissions is None else settings.permissions

@@ -11,7 +11,7 @@ from fileserver.model.files import CHECKSUM_PREFIX, MTIME_ATTRIBUTE
 MODE_ATTRIBUTE: Final = "mode"
 CHECKSUM_ATTRIBUTE: Final = f"{CHECKSUM_PREFIX}crc32c"
 PERMISSIONS: Final = 0o777
-"""The bits of a mode that are restored. Whoever can write to the cluster mustn't be able to plant a setuid program."""
+"""The bits of a mode that are restored. A client of the cluster mustn't be able to plant a setuid program."""
 _NANOSECONDS: Final = 10**9
 _TIME: Final = re.compile(r"(-?)([0-9]{1,12})(?:\.([0-9]{1,9})[0-9]*)?")
 _MODE: Final = re.compile(r"[0-7]{1,7}")

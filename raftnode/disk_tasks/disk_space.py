@@ -1,7 +1,7 @@
 """Prepares disk space for the log, and deals with full disks.
 
 The log's next segment is prepared while the current one still has room. If that fails, the rest of the current segment
-is reserved for changes already under way. Every message to the other servers then says that this disk is full, and the
+is reserved for changes already in flight. Every message to the other servers then says that this disk is full, and the
 leader refuses new changes as long as its own disk or those of a majority are full. A leader with a full disk hands over
 to a server with room. The server keeps looking for room, so it recovers by itself.
 
@@ -147,7 +147,7 @@ class DiskSpace:
 
     @property
     def is_full(self) -> bool:
-        """Whether this server's disk has room only for changes already under way."""
+        """Whether this server's disk has room only for changes already in flight."""
         return self._storage.disk_full
 
     @property
@@ -157,7 +157,7 @@ class DiskSpace:
 
     @property
     def is_stuck(self) -> bool:
-        """Whether this server's disk has no room even for changes already under way."""
+        """Whether this server's disk has no room even for changes already in flight."""
         return self._storage.is_stuck
 
     @property

@@ -326,7 +326,7 @@ class SnapshotKeeper:
         """Check a received snapshot, make it durable, and replace the replica's state.
 
         Return None, without changing the replica, if the snapshot is damaged, there is no room, or its attachments
-        can't be had. Raises DiskFailed.
+        are unavailable. Raises DiskFailed.
         """
         try:
             restore = self._replica.begin_restore()

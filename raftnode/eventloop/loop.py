@@ -1,7 +1,7 @@
 """One loop that waits for everything that keeps a server busy: clients, other servers, and the node's deadline.
 
 A Trio task per socket would be woken once per message, and each message would get a turn of the node to itself. The
-loop instead takes everything that is ready, hands it to whoever registered the socket, and then lets the node take
+loop instead takes everything that is ready, hands it to the socket's handler, and then lets the node take
 one turn for all of it. So work gathers into batches by itself as load grows.
 
 Trio's other tasks run when the loop has nothing to do, and at least every `SHARE_US` while it is busy. In a server, the

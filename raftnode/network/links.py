@@ -79,7 +79,7 @@ class Link(Protocol):
         ...
 
     def send_parts(self, parts: Sequence[Chunk]) -> int:
-        """Do the same as ``send`` with the parts joined, without copying them."""
+        """Send the parts as one message, without copying them."""
         ...
 
     async def wait_readable(self) -> None:

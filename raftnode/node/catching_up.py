@@ -47,7 +47,7 @@ class CatchingUp:
     def left_us(self, now_us: int) -> int:
         """Estimate how long it will still take; 0 if this server has caught up, or can't tell yet.
 
-        While a snapshot is on its way, nothing is applied: then the estimate is as long again as it has taken.
+        While a snapshot is in flight, nothing is applied: then the estimate is as long again as it has taken.
         """
         if not self.look():
             return 0

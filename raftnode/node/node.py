@@ -8,7 +8,7 @@ round of replies. :meth:`Node.turn` shows the order of the steps; a turn never w
 * **Changes** are submitted in batches under this server's session (:mod:`raftnode.sessions`). The leader puts them into
   the log. Every server applies them, and this one's own replica yields their results.
 * **Reads** wait for a barrier (:mod:`raftnode.node.read_barriers`).
-* **Time** is carried by the log. When something is due, such as the expiry of a file, and no entry is on its way, the
+* **Time** is carried by the log. When something is due, such as the expiry of a file, and no entry is in flight, the
   leader appends a tick.
 
 What is sent never relies on a state that isn't on disk yet (:mod:`statemachine.interface.ready`).

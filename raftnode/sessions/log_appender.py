@@ -7,7 +7,7 @@ lone client never waits, and neither does a large batch.
 :meth:`LogAppender.is_round_due_with` decides when a round begins.
 
 Every entry is stamped with the cluster clock, and stamps never go back. When something is due, such as the expiry of a
-file, and no batch is on its way to carry the time, the leader appends a tick. An idle cluster writes nothing.
+file, and no batch is in flight to carry the time, the leader appends a tick. An idle cluster writes nothing.
 
 Servers send their batches again whenever they aren't sure that they arrived. The replicas skip what they have, so the
 leader could append everything; it drops repetitions only to save space.

@@ -42,7 +42,7 @@ class Proposer:
         self._nonce = nonce
         self._send = send
         self._progress_us = 0
-        """When a batch was last applied, or sent while no other was on its way."""
+        """When a batch was last applied, or sent while no other was in flight."""
         self._session_asked_us: int | None = None
 
     def receive(self, sender: int, proposals: Proposals) -> None:
@@ -55,7 +55,7 @@ class Proposer:
         self.connected_to_leader()
 
     def connected_to_leader(self) -> None:
-        """Send everything again: what was on its way on the old connection may be lost."""
+        """Send everything again: what was in flight on the old connection may be lost."""
         self._session_asked_us = None
         self.submissions.send_again()
 

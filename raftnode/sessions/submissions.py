@@ -95,7 +95,7 @@ class Submissions:
     def withdraw(self, submission: Submission) -> bool:
         """Stop waiting for a batch. Return True if it was never proposed, so that it won't ever be applied.
 
-        Otherwise it is still applied if a log or a message on its way has it.
+        Otherwise it is still applied if a log or a message in flight has it.
         """
         if submission.withdrawn:
             return not submission.proposed

@@ -1,6 +1,6 @@
 """Disk space for when the disk is full: a file that can be removed.
 
-The log has to grow even then, by votes and by changes already under way; without votes, there is no leader. A prepared
+The log has to grow even then, by votes and by changes already in flight; without votes, there is no leader. A prepared
 segment is not enough. File systems such as btrfs and ZFS never overwrite data in place, so each save takes new space.
 And a server that was stopped cleanly has no prepared segment when it starts again.
 

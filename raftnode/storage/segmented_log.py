@@ -244,7 +244,7 @@ class SegmentedLog:
         try:
             self._write(body)
         except DiskFull:
-            with self._prepare_lock:  # Preparing a segment has taken space too, if it is under way.
+            with self._prepare_lock:  # Preparing a segment has taken space too, if it is in progress.
                 self._no_room_to_prepare = True
                 self._write_with_reserve(body)
         self._no_room_to_save = False

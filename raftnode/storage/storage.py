@@ -170,7 +170,7 @@ class Storage:
     def disk_full(self) -> bool:
         """Whether the disk was full at the last attempt to save, to prepare a segment or to write an attachment.
 
-        What is left of the current segment is reserved for changes already under way: accept no new ones.
+        What is left of the current segment is reserved for changes already in flight: accept no new ones.
         """
         return self._log.disk_full or self.attachments_lack_room
 

@@ -38,13 +38,13 @@ class Configuration:
     outgoing: frozenset[ServerId] = attrs.field(default=frozenset(), converter=_set_of, kw_only=True)
     """During joint consensus, the old voters: a majority of them is needed as well (thesis 4.3). Otherwise empty."""
     wanted: frozenset[ServerId] = attrs.field(converter=_set_of, kw_only=True)
-    """The voters once no change is under way."""
+    """The voters once no change is in progress."""
     addresses: Mapping[ServerId, str] = attrs.field(factory=dict, hash=False, kw_only=True)
     """How to reach each server. Raft only carries them along."""
     electors: frozenset[ServerId] = attrs.field(init=False, eq=False, repr=False)
     """All servers with a vote, the old ones included."""
     is_settled: bool = attrs.field(init=False, eq=False, repr=False)
-    """Whether no change is under way."""
+    """Whether no change is in progress."""
 
     @wanted.default
     def _unchanged(self) -> frozenset[ServerId]:

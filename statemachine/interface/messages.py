@@ -1,6 +1,6 @@
 """The RPCs of Raft, named as in Figure 3.1 of the thesis.
 
-A message names neither its sender nor its receiver; whoever delivers it knows both.
+A message names neither its sender nor its receiver; the transport knows both.
 
 These fields are added to the figure's:
 

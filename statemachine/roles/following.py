@@ -136,7 +136,7 @@ class Following(RoleState):
         self._accept(sender, match_index, message.round_number)
 
     def _append_new_entries(self, first_index: int, term: int, entries: tuple[bytes, ...]) -> None:
-        """Carry out steps 3 and 4. Entries that are in the log already stay, with all that follow them."""
+        """Execute steps 3 and 4. Entries that are in the log already stay, with all that follow them."""
         raft, log = self.raft, self.raft.log
         present = log.count_matching(first_index, term, len(entries))
         if present == len(entries):
@@ -170,7 +170,7 @@ class Following(RoleState):
             self._learn_commit_index(message.commit_index)
 
     def _learn_commit_index(self, leader_commit: int) -> None:
-        """Carry out step 5. An index whose entries haven't come yet counts when they have."""
+        """Execute step 5. An index whose entries haven't come yet counts when they have."""
         raft = self.raft
         raft.known_commit_index = max(raft.known_commit_index, leader_commit)
         committed = min(raft.known_commit_index, self.verified_index)

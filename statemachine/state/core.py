@@ -1,7 +1,7 @@
 """What a server has in every role: term and vote, log and commit index, and what is on disk.
 
 Each role has an object of its own (:mod:`statemachine.roles.role`) that works on this one. Changing the role is
-declared here and carried out by :class:`statemachine.raft.Raft`, which knows all of them.
+declared here and executed by :class:`statemachine.raft.Raft`, which knows all of them.
 """
 
 from __future__ import annotations

@@ -23,7 +23,7 @@ class AttemptError(Exception):
         self.redirect = redirect
         """The server to ask next."""
         self.maybe_applied = maybe_applied
-        """Whether the server may have carried out the request, or still does."""
+        """Whether the server may have executed the request, or still does."""
 
 
 class OutOfSpaceError(AttemptError):

@@ -17,7 +17,7 @@ from fileserver.model.commands import RequestId
 _RENEWED_SECONDS: Final = 600.0
 """When to take another name. The cluster forgets a client after an hour, and then refuses its next number."""
 _RANDOM_BYTES: Final = 9
-"""So many that no two clients ever have the same name."""
+"""Enough that no two clients ever have the same name."""
 
 
 class Identities:

@@ -1,6 +1,6 @@
 """When a request is sent again, how soon, and when to give up.
 
-After an :class:`AttemptError` the request goes to another server at once: it wasn't carried out, or it only reads, or
+After an :class:`AttemptError` the request goes to another server at once: it wasn't executed, or it only reads, or
 the cluster recognises it. After every server has failed, there is a pause, which doubles from round to round. If all
 attempts fail, the caller gets the error that says most about the cause.
 

@@ -193,7 +193,7 @@ class _Event:
 class _Task:
     """A task outside the caller's task groups, so that a client can be opened and closed in different tasks.
 
-    Whoever starts one also joins it. In a task group, the caller's exceptions would be wrapped in ExceptionGroup.
+    The code that starts one also joins it. In a task group, the caller's exceptions would be wrapped in ExceptionGroup.
     """
 
     def __init__(self, function: Callable[[], Awaitable[None]], name: str) -> None:

@@ -77,7 +77,7 @@ class ClusterStates:
     _members: list[dict[str, Any]] = attrs.field(factory=list, init=False)
     """The servers as this one last knew them."""
     _clients: dict[str, LineClient] = attrs.field(factory=dict, init=False)
-    """Those of the other servers, by address."""
+    """Connections to the other servers, by address."""
     _question: asyncio.Task[list[dict[str, Any]]] | None = attrs.field(default=None, init=False)
 
     def __attrs_post_init__(self) -> None:

@@ -88,7 +88,7 @@ class SignatureV4:
         unsigned = [name for name in headers if (name.startswith("x-amz-") or name == "host") and name not in names]
         if unsigned:
             implied = _headers_in(query) | {CONTENT_SHA256: self._payload_hash}
-            if self._payload_hash == UNSIGNED_PAYLOAD:  # Whoever has such a URL chooses the content anyway.
+            if self._payload_hash == UNSIGNED_PAYLOAD:  # Anyone with such a URL chooses the content anyway.
                 implied[CONTENT_SHA256] = headers.get(CONTENT_SHA256, "")
             if unsigned := [name for name in unsigned if implied.get(name) != headers[name]]:
                 why = "The request has headers that aren't signed."
@@ -175,7 +175,7 @@ def signature_of(request: Request, now: float) -> Signature:
 
 
 def check_expiry(request: Request, now: float) -> None:
-    """Raise S3Error if a request has a presigned URL that has expired, whoever has signed it."""
+    """Raise S3Error if a request has a presigned URL that has expired, no matter who signed it."""
     if _is_presigned(request.raw_query):
         try:
             signature_of(request, now)

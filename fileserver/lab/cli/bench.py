@@ -163,7 +163,7 @@ def measure_one(
     from sending a request to having its whole reply.
 
     With --rate (open loop), requests become due at fixed times, and the next free client sends them. Up to --clients
-    times --pipeline requests can be under way. A latency is the time since the request was due, including the wait for
+    times --pipeline requests can be in flight. A latency is the time since the request was due, including the wait for
     a free client, as in wrk2. So a server that stalls is charged for every request that it delayed (no coordinated
     omission).
 

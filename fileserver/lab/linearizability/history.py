@@ -6,7 +6,7 @@ themselves, so real and simulated servers are judged alike. All times come from 
 
 An operation without a reply (a lost connection, a timeout, ``ERR_INTERNAL ... outcome unknown``) has no return time. It
 may take effect at any time after its call, or never; Herlihy & Wing (1990, section 2) call it pending. Its client
-should go on under another number, because a client has only one request under way.
+should go on under another number, because a client has only one request in flight.
 
 Contents that were sent are kept. Of contents that were read, only the size and a digest are kept.
 
@@ -175,7 +175,7 @@ class Found:
 
 @attrs.frozen(slots=True)
 class Refused:
-    """Certainly not carried out: ``ERR_BUSY``, ``ERR_CMD_ERR``, ``ERR_REDIRECT``, ``ERR_INTERNAL not applied``."""
+    """Certainly not executed: ``ERR_BUSY``, ``ERR_CMD_ERR``, ``ERR_REDIRECT``, ``ERR_INTERNAL not applied``."""
 
 
 @attrs.frozen(slots=True)

@@ -117,7 +117,7 @@ class Recording(Watcher):
         self._paused_until_us: dict[int, int] = {}
         self._cut: tuple[Links, int] = frozenset(), 0
         self._asked: defaultdict[int, list[tuple[Request, int]]] = defaultdict(list)
-        """By client: the requests under way, and the servers that they were sent to."""
+        """By client: the requests in flight, and the servers that they were sent to."""
 
     def finish(self, now_us: int) -> None:
         """End everything that is still going on."""

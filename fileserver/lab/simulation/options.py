@@ -26,7 +26,7 @@ CHUNK_BYTES_MIN_FOR_LARGE_SNAPSHOTS = 10_000
 MANY_FILES = 1_000
 """With this many files, comparing the state after every entry would take most of a run's time."""
 SMALL_WINDOW_BYTES = 1_000
-"""With less on its way to a follower, long turns would keep it from ever catching up with busy clients."""
+"""With less in flight to a follower, long turns would keep it from ever catching up with busy clients."""
 WEIGHTS = 7
 """The length of ``Load.weights``."""
 
@@ -49,7 +49,7 @@ class Load:
     big: float
     """The fraction of changes whose content is too large for one log entry."""
     greedy: float = 0.0
-    """How often a client sends so many writes in a row that it may be throttled."""
+    """How often a client sends enough writes in a row to be throttled."""
     lists: float = 0.0
     """The fraction of requests that list files."""
     initial_files: int = 0

@@ -122,7 +122,7 @@ class _Recovery:
     def _snapshot_us(self) -> int:
         """Return how long it may take to send a snapshot to a server that needs one.
 
-        The one that is on its way may be older and larger than the newest.
+        The one that is in flight may be older and larger than the newest.
         """
         nodes = [server.node.raft for server in self._servers if server.up]
         snapshots = [raft.snapshot for raft in nodes]

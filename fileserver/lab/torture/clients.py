@@ -182,7 +182,7 @@ class Client:
         self._number = next(record.numbers)
 
     async def work(self, workload: Workload, pacer: Pacer, is_over: Callable[[], bool]) -> None:
-        """Send requests of the workload until ``is_over()``. Always wait for the request that is under way."""
+        """Send requests of the workload until ``is_over()``. Always wait for the request that is in flight."""
         while not is_over():
             address = self._servers[self._position]
             stream = await connect(address)

@@ -162,7 +162,7 @@ def _judge(operations: list[Operation]) -> Judgement:
 async def _under_faults(
     options: Options, run: Run, record: Record, workload: Workload, s3: S3Wire, problems: list[str], watcher: Watcher
 ) -> None:
-    """Let clients work while the plan is carried out, until the time is over and everything is healed."""
+    """Let clients work while the plan is executed, until the time is over and everything is healed."""
     is_over = False
     addresses = [run.servers.client_address(server) for server in run.servers.ids]
     s3_addresses = [run.servers.s3_address(server) for server in run.servers.ids]

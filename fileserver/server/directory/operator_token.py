@@ -1,4 +1,4 @@
-"""The token of the operator: whoever can read the files of a server may do everything.
+"""The token of the operator: anyone who can read the files of a server may do everything.
 
 So nobody is locked out for good who has lost a token, and ``bin/fs`` can add the first users. The token changes with
 each start.

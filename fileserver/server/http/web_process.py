@@ -49,7 +49,7 @@ from fileserver.server.tls import Encryption
 SILENCE_SECONDS: Final = 2.0
 """The server stands in after this long without a heartbeat."""
 START_SECONDS: Final = 10.0
-"""The same, for a web process that starts."""
+"""How long the server waits for the first heartbeat of a new web process."""
 HANG_SECONDS: Final = 30.0
 """A web process that is silent for this much longer is killed and started again."""
 STEADY_SECONDS: Final = 60.0

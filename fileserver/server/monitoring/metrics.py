@@ -65,7 +65,7 @@ SERVER_HELP: Final = {
     "match_index": "The last log entry that the server is known to have on disk. Only the leader knows.",
     "alive": "1 if the server has answered the leader within an election timeout. Only the leader knows.",
 }
-"""The same for the numbers that a status has for each server of the cluster."""
+"""Help texts of the numbers that a status has for each server of the cluster."""
 CONTENT_HELP: Final = {
     "disk_bytes": "Large content on this server's disk.",
     "cached_bytes": "The part of the large content on disk that is in memory, too.",
@@ -73,7 +73,7 @@ CONTENT_HELP: Final = {
     "missing_bytes": "Large content that this server has yet to fetch in order to catch up.",
     "damaged_files": "Files of large content that are damaged or missing, and haven't been repaired yet.",
 }
-"""The same for the numbers in the status's ``content``."""
+"""Help texts of the numbers in the status's ``content``."""
 FAILURES_HELP: Final = "Requests that got no result, by what is known about them."
 
 

@@ -49,7 +49,7 @@ class Response:
     body: bytes
     content_type: str = _TEXT
     headers: Mapping[str, str] = attrs.field(factory=dict)
-    """Those that not every response has."""
+    """Headers in addition to the standard ones."""
 
     def to_line(self) -> bytes:
         """Return it as the line of JSON that the web process gets."""

@@ -48,7 +48,7 @@ class ReplacedContent:
     """What each change from `_first_packed` on has replaced; 0 for nothing."""
     _first_packed: int = 0
     _unpacked: list[int] = attrs.field(factory=list)
-    """The same for the remaining changes up to `next_change`. Packing many at once is cheaper."""
+    """What the remaining changes up to `next_change` have replaced. Packing many at once is cheaper."""
 
     def add(self, change: int, versions: Sequence[int], contents: tuple[Content, ...], size: int) -> None:
         """Add a group, whose first change has the version ``change``."""

@@ -19,7 +19,7 @@ from fileserver.store.blob_table import Sealer
 SHARED_BYTES_MIN: Final = 1024
 """Smaller content takes about as much memory as the rest of a file."""
 SHARED_PIECES_MIN: Final = 4
-"""The same for shorter ropes."""
+"""A rope with fewer pieces takes about as much memory as the rest of a file."""
 _CHECKSUM_MAX: Final = (1 << 32) - 1
 
 

@@ -116,7 +116,7 @@ class TlsSocket:
         return b"".join(pieces)
 
     def recv_into(self, buffer: memoryview) -> int:
-        """Do the same as `recv`, but into a buffer, which must have room for more than `RECORD_BYTES_MAX`."""
+        """Receive into a buffer, which must have room for more than `RECORD_BYTES_MAX`."""
         data = self.recv(max(len(buffer) - RECORD_BYTES_MAX, 1))
         buffer[: len(data)] = data
         return len(data)

@@ -52,7 +52,7 @@ class Progress:
     """In REPLICATE: the last index and the size of each unanswered message with entries."""
     inflight_bytes: int = 0
     progressed_us: int = 0
-    """When the follower last acknowledged new entries, or was last sent something while nothing was on its way, or was
+    """When the follower last acknowledged new entries, or was last sent something while nothing was in flight, or was
     last asked whether everything has arrived."""
     position_due: bool = False
     """In REPLICATE: ask the follower, in order after all entries, whether they have arrived."""
@@ -76,7 +76,7 @@ class Progress:
     snapshot_sent: int = 0
     """In SNAPSHOT: the end of the last chunk that was sent."""
     chunks_max: int = 1
-    """In SNAPSHOT: how many chunks may be on their way. It grows with each that arrives."""
+    """In SNAPSHOT: how many chunks may be in flight. It grows with each that arrives."""
 
     @property
     def can_wait(self) -> bool:

@@ -204,7 +204,7 @@ class Replication:
     # Snapshots
 
     def _send_chunks(self, server: ServerId, progress: Progress) -> None:
-        """Send the next chunks of a snapshot, unless enough are on their way (Figure 5.3)."""
+        """Send the next chunks of a snapshot, unless enough are in flight (Figure 5.3)."""
         raft, snapshot = self._raft, progress.snapshot
         assert snapshot is not None, "one is being sent"
         is_useless = snapshot.last_included_index < raft.log.base_index
@@ -354,7 +354,7 @@ class Replication:
         return [server for server, progress in self.progress.items() if progress.last_contact_us >= oldest_us]
 
     def ask_again(self) -> None:
-        """Ask after messages that have been on their way for an election timeout: they may be lost."""
+        """Ask after messages that have been in flight for an election timeout: they may be lost."""
         raft = self._raft
         lost_before_us = raft.now_us - raft.options.election_timeout_us_min
         for progress in self.progress.values():
@@ -369,7 +369,7 @@ class Replication:
                 progress.position_due = True
 
     def connected(self, server: ServerId) -> None:
-        """Find out what a follower whose connection is new has received: what was on its way may be lost."""
+        """Find out what a follower whose connection is new has received: what was in flight may be lost."""
         progress = self.progress[server]
         progress.is_connected = True
         if progress.state is SNAPSHOT:

@@ -85,7 +85,7 @@ def _vote(server: Mapping[str, Any]) -> str:
 
 
 def _wanted(servers: Servers) -> list[int]:
-    """Return the ids of the servers that have a vote once no change is under way."""
+    """Return the ids of the servers that have a vote once no change is in progress."""
     return [server_id for server_id, server in servers.items() if server["wanted"]]
 
 

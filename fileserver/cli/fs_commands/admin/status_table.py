@@ -83,7 +83,7 @@ def _ask(addresses: Sequence[Address], tls: TlsFiles | None) -> list[Row]:
 
 
 def _status_of(address: Address, tls: TlsFiles | None) -> dict[str, Any] | str:
-    """Return the server's status, or why it can't be had."""
+    """Return the server's status, or why it is unavailable."""
     try:
         with Client([address], timeout_seconds=1.0, tls=tls) as client:
             return client.status()

@@ -12,7 +12,7 @@ from fileserver.lab.bench.load.load import Load, is_of
 def delete_files(load: Load) -> int:
     """Delete the load's files through any of its servers; return how many are left, normally 0.
 
-    The files are listed again afterwards, because an interrupted load may have had writes under way.
+    The files are listed again afterwards, because an interrupted load may have had writes in flight.
 
     Raises:
         ClientError: the files can't be listed.

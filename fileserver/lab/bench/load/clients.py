@@ -45,7 +45,7 @@ class Client:
         self.missing = 0
         """The least number of bytes that this reply still lacks."""
         self.waiting: deque[tuple[Kind, int]] = deque()
-        """For each request under way its kind, and when it was sent or due, in nanoseconds."""
+        """For each request in flight its kind, and when it was sent or due, in nanoseconds."""
 
 
 def connect_all(servers: Sequence[Address], count: int) -> list[Client]:

@@ -3,7 +3,7 @@
 It shares the CPUs with the servers that it measures, so it does as little as possible: one poller serves all clients,
 requests are made in advance, and replies are checked no further than their first word.
 
-*Closed loop* (no rate): each client keeps a fixed number of requests under way, and sends the next one when it gets a
+*Closed loop* (no rate): each client keeps a fixed number of requests in flight, and sends the next one when it gets a
 reply. The servers set the pace. A latency is the time from sending a request to having its whole reply.
 
 *Open loop* (with a rate): requests become due at fixed times, and the next free client sends them. A latency is the

@@ -47,7 +47,7 @@ class Load:
     read_percent: int = 0
     clients: int = 64
     in_flight: int = 1
-    """The requests that each client has under way; with a rate, at most."""
+    """The requests that each client has in flight; with a rate, at most."""
     rate: float | None = None
     """The requests that become due per second. None: each client sends its next request when it gets a reply."""
     size_bytes: int = 256

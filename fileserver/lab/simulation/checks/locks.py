@@ -75,7 +75,7 @@ class LockChecker:
         self._states = len(states)
 
     def _check_queue(self) -> None:
-        """Check that whoever has got the lock came before all whose files were still in the queue."""
+        """Check that the lock's holder came before all clients whose files were still in the queue."""
         for versions in self._model.transactions[self._transactions :]:
             joined_at = None
             for version in versions:

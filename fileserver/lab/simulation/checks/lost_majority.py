@@ -45,7 +45,7 @@ def continue_from(log: Log, consistency: ConsistencyChecker) -> None:
 
 @attrs.define(slots=True)
 class _ModelMachine:
-    """What a replica needs of a machine to apply entries. The checker's model carries them out."""
+    """What a replica needs of a machine to apply entries. The checker's model executes them."""
 
     consistency: ConsistencyChecker
     index: int = 0

@@ -1,6 +1,6 @@
 """The links between servers. Each direction can be slow, lossy or cut, and can repeat or reorder messages.
 
-This network is worse than the product's own transport, which keeps the order, and loses only what was on its way when a
+This network is worse than the product's own transport, which keeps the order, and loses only what was in flight when a
 connection broke.
 """
 
@@ -53,7 +53,7 @@ class SimulatedNetwork:
         self._clusters = 0
 
     def calm(self) -> None:
-        """Make all links fast and reliable. What is on its way arrives soon or not at all.
+        """Make all links fast and reliable. What is in flight arrives soon or not at all.
 
         Otherwise messages of an earlier leader would keep arriving for ten seconds, and delay elections.
         """
@@ -99,14 +99,14 @@ class SimulatedNetwork:
         self._watcher.lost(left_us, self._loop.now_us, link[0], link[1], message)
 
     def hang_up(self, server: int) -> None:
-        """Lose everything that is on its way from or to this server."""
+        """Lose everything that is in flight from or to this server."""
         self._hung_up_us[server] = self._loop.now_us
 
     def hang_up_all(self) -> None:
-        """Lose everything that is on its way."""
+        """Lose everything that is in flight."""
         self._clusters += 1
 
     def cut_exactly(self, links: Links) -> None:
-        """Cut exactly these links. Messages on their way there are lost."""
+        """Cut exactly these links. Messages in flight there are lost."""
         self.cut = links
         self._watcher.cut(self._loop.now_us, links)

@@ -1,4 +1,4 @@
-"""Carries out a plan: starts each fault at its time, checks that it has an effect, and heals it.
+"""Executes a plan: starts each fault at its time, checks that it has an effect, and heals it.
 
 Every fault is a task. Some faults can't affect the same server at once; for example, a paused server can't be
 restarted. They form a group, in which later faults wait for the servers of earlier ones. Groups are independent, so a
@@ -123,7 +123,7 @@ _GROUPS = {
 
 
 class FaultInjector:
-    """Carries out one plan."""
+    """Executes one plan."""
 
     def __init__(self, run: Run, plan: Plan, injections: dict[FaultKind, Injection]) -> None:
         self._world = run

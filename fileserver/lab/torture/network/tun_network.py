@@ -86,7 +86,7 @@ class TunNetwork:
         self._open = ExitStack()
         self._probes: dict[int, socket.socket] = {}
         self._awaited: dict[bytes, trio.Event] = {}
-        """The probes that are under way."""
+        """The probes that are in flight."""
         self._namespaces: dict[int, int] = {}
         try:
             self._tun = self._make_hub()
