@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from typing import Final
 
+import attrs
+
 from fileserver.blobs.cache import BlobCache
 from fileserver.blobs.options import BlobOptions
 from fileserver.blobs.reader import BlobReader
@@ -16,28 +18,19 @@ from raftnode.runtime import Runtime
 _LOOKED_AT_ONCE: Final = 1000
 
 
+@attrs.define(eq=False)
 class Scrubber:
     """Checks all files after a start, and then from time to time. It fills the cache on the way, if that has room."""
 
-    def __init__(
-        self,
-        store: Store,
-        node: Node,
-        cache: BlobCache,
-        writer: BlobWriter,
-        reader: BlobReader,
-        options: BlobOptions,
-        runtime: Runtime,
-    ) -> None:
-        self.passes = 0
-        """How many have been completed since the start."""
-        self._store: Final = store
-        self._node: Final = node
-        self._cache: Final = cache
-        self._writer: Final = writer
-        self._reader: Final = reader
-        self._options: Final = options
-        self._runtime: Final = runtime
+    _store: Store
+    _node: Node
+    _cache: BlobCache
+    _writer: BlobWriter
+    _reader: BlobReader
+    _options: BlobOptions
+    _runtime: Runtime
+    passes: int = attrs.field(default=0, init=False)
+    """How many have been completed since the start."""
 
     async def run(self) -> None:
         """Make passes until cancelled."""
@@ -66,9 +59,8 @@ class Scrubber:
     async def _check(self, blob_id: BlobId) -> None:
         sealer = self._store.sealer
         blob = sealer.table.get(blob_id)
-        if (
-            blob is not None and blob_id.number < sealer.next_number
-        ):  # Others are for a snapshot that is being installed.
+        # Blobs with higher numbers are for a snapshot that is being installed.
+        if blob is not None and blob_id.number < sealer.next_number:
             blocks = await self._reader.read_file(blob, blob_id.block_numbers)
             if blocks and not blob.blocks and self._cache.has_room(blob_id.size):
                 self._reader.keep(blob, blocks)
