@@ -17,7 +17,8 @@ def another_server_leads_within_seconds(cluster: Cluster) -> None:
     for _ in range(20):
         cluster.change(other, within_us=SECOND_US)
     disk.flush_us_min, disk.flush_us_max = 100, 1_000
-    cluster.wait_until_equal(within_us=30 * SECOND_US)
+    left_us = max(cluster.server(hanging).calls_done_us - cluster.loop.now_us, 0)  # A call can make several flushes.
+    cluster.wait_until_equal(within_us=left_us + 5 * SECOND_US)
 
 
 @scenario(Settings(servers=5, request_timeout_us=60 * SECOND_US))

@@ -377,7 +377,7 @@ class SimulatedServer:
     def blocking_call(self, function: Callable[[], object], done: Callable[[object], None]) -> None:
         """See Host. The call happens either at the beginning or at the end of the time that it takes."""
         early = self.rng.random() < 0.5
-        wait_us = 0 if early else self.rng.randrange(1, 2 * self.disk.flush_us_max)
+        wait_us = 0 if early else max(self.rng.randrange(1, 2 * self.disk.flush_us_max), self.disk.flush_us_min)
 
         def call() -> None:
             self.disk.spent_us = 0
