@@ -6,7 +6,6 @@ already: files can still be deleted, or replaced by smaller ones.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
 from typing import TypeAlias
 
 import attrs
@@ -27,17 +26,8 @@ class Quota:
     used_bytes: int = 0
     used_files: int = 0
 
-    def add(self, name: bytes, size: int, files: int) -> None:
-        """Count what a change adds, or takes away."""
-        if name.startswith(self.prefix):
-            self.used_bytes += size
-            self.used_files += files
-
-    def allows(self, growth: Iterable[Growth]) -> bool:
-        """Return whether changes fit into the limits together."""
-        own = [(size, files) for name, size, files in growth if name.startswith(self.prefix)]
-        added_bytes, added_files = sum(size for size, _ in own), sum(files for _, files in own)
-        return not (
-            (added_bytes > 0 and 0 < self.bytes_max < self.used_bytes + added_bytes)
-            or (added_files > 0 and 0 < self.files_max < self.used_files + added_files)
+    def is_exceeded_by(self, added_bytes: int, added_files: int) -> bool:
+        """Return whether a change that adds this much has to be refused."""
+        return (added_bytes > 0 and 0 < self.bytes_max < self.used_bytes + added_bytes) or (
+            added_files > 0 and 0 < self.files_max < self.used_files + added_files
         )

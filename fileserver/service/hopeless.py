@@ -21,10 +21,10 @@ def exceeds_quota(store: Store, command: FileCommand, size: int, *, is_in_transa
     """
     if isinstance(command, ImportFile):
         return False
-    quotas = [each for each in store.quotas if each.bytes_max and command.name.startswith(each.prefix)]
+    quotas = [each for each in store.table.quotas.applying_to(command.name) if each.bytes_max]
     if is_in_transaction:
         return any(size > max(each.bytes_max, each.used_bytes) for each in quotas)
-    return not all(each.allows([(command.name, size - _replaced_bytes(store, command), 0)]) for each in quotas)
+    return any(each.is_exceeded_by(size - _replaced_bytes(store, command), 0) for each in quotas)
 
 
 def _replaced_bytes(store: Store, command: FileCommand) -> int:

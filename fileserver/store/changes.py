@@ -172,13 +172,13 @@ class Changes:
         """Make the changes of files visible, unless they exceed a quota together."""
         state = self._state
         table, history = state.table, state.history
-        if table.quotas:
+        if table.quotas.by_prefix:
             growth = [
                 (name, (new.size if new else 0) - (old.size if old else 0), bool(new) - bool(old))
                 for _, name, old, new in self._effects
             ]
             growth += growth_of(self._upload_change or (None, None))
-            if not all(quota.allows(growth) for quota in table.quotas.values()):
+            if not table.quotas.allows(growth):
                 raise Refused(OVER_QUOTA)
         if self._upload_change is not None:
             state.change_upload(self._upload_change)

@@ -137,7 +137,7 @@ def _write_all(state: State, writes: Writes) -> range | None:
         return None
     if writes.if_versions and not state.table.has_versions(names, writes.if_versions):
         return None
-    if state.users.by_name or state.table.quotas:
+    if state.users.by_name or state.table.quotas.by_prefix:
         # Servers of version 1 keep such writes in separate rows of the history, which is trimmed by row.
         if state.cluster_version < TYPED_BATCHES_SINCE or not state.table.has_room(names, writes.sizes):
             return None

@@ -47,13 +47,13 @@ class State:
     def set_quota(self, prefix: Name, bytes_max: int, files_max: int) -> None:
         """Replace the limits for the files and multipart uploads with a prefix; without any, remove the quota."""
         self.table.set_quota(prefix, bytes_max, files_max)
-        if quota := self.table.quotas.get(prefix):
+        if quota := self.table.quotas.by_prefix.get(prefix):
             for upload in self.multipart.scan((prefix,)):
-                quota.add(upload.name, upload.size, upload.files)
+                quota.used_bytes += upload.size
+                quota.used_files += upload.files
 
     def change_upload(self, change: UploadChange) -> None:
         """Add, replace or remove a multipart upload, and count that for the quotas."""
         self.multipart.apply(change)
         for growth in growth_of(change):
-            for quota in self.table.quotas.values():
-                quota.add(*growth)
+            self.table.quotas.add(*growth)

@@ -200,7 +200,7 @@ class Store(State):
     @property
     def quotas(self) -> Collection[Quota]:
         """All quotas."""
-        return self.table.quotas.values()
+        return self.table.quotas.by_prefix.values()
 
     def next_deadline_us(self) -> int | None:
         """Return when the next file or upload expires or replaced content goes, on the cluster clock; None if never."""

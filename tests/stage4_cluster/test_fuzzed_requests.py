@@ -16,7 +16,7 @@ CONVERSATIONS = 1000
 @pytest.mark.parametrize("has_users", [False, True], ids=["without users", "with users"])
 async def test_no_request_hurts_a_server(tmp_path: Path, *, has_users: bool) -> None:
     fuzzing = Round(Subject(tmp_path / "cluster", has_users=has_users))
-    await fuzzing.run(f"2.{int(has_users)}", CONVERSATIONS)
+    await fuzzing.run(f"1.{int(has_users)}", CONVERSATIONS)
     found = [f"{each.place}, in {each.save(tmp_path)}:\n{each.text}" for each in fuzzing.findings.values()]
     assert not found, "\n".join(found)
     assert fuzzing.conversations_count == CONVERSATIONS

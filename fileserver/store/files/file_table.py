@@ -24,6 +24,7 @@ from fileserver.model.contents import PART_BYTES, Content
 from fileserver.model.files import FLAGS_ATTRIBUTE, FLAGS_MAX, NAME_BYTES_MAX, Attributes, File, Name
 from fileserver.model.quotas import Quota
 from fileserver.store.files.path_index import PathIndex
+from fileserver.store.files.quota_table import QuotaTable
 from fileserver.store.files.stored_file import NO_FILE, StoredFile, as_file, size_in
 from fileserver.store.files.views import PathView, StoreView
 
@@ -78,7 +79,7 @@ class FileTable:
     """Whether there are `deadlines`. Every batch asks, and this is faster."""
     views: list[StoreView] = attrs.field(factory=list, init=False)
     """The open views."""
-    quotas: dict[Name, Quota] = attrs.field(factory=dict, init=False)
+    quotas: QuotaTable = attrs.field(factory=QuotaTable, init=False)
     """By prefix."""
     content_bytes: int = attrs.field(default=0, init=False)
     large_bytes: int = attrs.field(default=0, init=False)
@@ -136,9 +137,8 @@ class FileTable:
                 self.deadlines.add((deadline_us, version, name))
             self.may_expire = bool(deadline_us or self.deadlines)
             self.digest += fingerprint(0, deadline_us - old_deadline_us)
-        if self.quotas:
-            for quota in self.quotas.values():
-                quota.add(name, size - old_size, bool(version) - bool(old_version))
+        if self.quotas.by_prefix:
+            self.quotas.add(name, size - old_size, bool(version) - bool(old_version))
         self.content_bytes += size - old_size
         if size > PART_BYTES or old_size > PART_BYTES:
             self.large_bytes += _if_large(size) - _if_large(old_size)
@@ -175,9 +175,8 @@ class FileTable:
                     self.content_bytes += size - old_size
                     if old_size > PART_BYTES:
                         self.large_bytes -= old_size
-                    if self.quotas:
-                        for quota in self.quotas.values():
-                            quota.add(name, size - old_size, 0)
+                    if self.quotas.by_prefix:
+                        self.quotas.add(name, size - old_size, 0)
             else:
                 self.put(name, (version, deadlines[place] if deadlines else 0, size, content, (), modified_us))
                 self.digest -= version - old_version  # All versions are added below.
@@ -202,26 +201,23 @@ class FileTable:
 
     def set_quota(self, prefix: Name, bytes_max: int, files_max: int) -> None:
         """Replace the limits for a prefix; without any, remove the quota."""
-        self.quotas.pop(prefix, None)
+        self.quotas.discard(prefix)
         if bytes_max or files_max:
             used_bytes = self.content_bytes
             if prefix:  # A million files take a tenth of a second.
                 used_bytes = sum(map(size_in, map(self.files.__getitem__, self.names_with(prefix))))
-            self.quotas[prefix] = Quota(prefix, bytes_max, files_max, used_bytes, self.count(prefix))
+            self.quotas.put(Quota(prefix, bytes_max, files_max, used_bytes, self.count(prefix)))
 
     def limits(self) -> list[tuple[Name, int, int]]:
         """Return the arguments of `set_quota` for each quota."""
-        return [(quota.prefix, quota.bytes_max, quota.files_max) for quota in self.quotas.values()]
+        return [(quota.prefix, quota.bytes_max, quota.files_max) for quota in self.quotas.by_prefix.values()]
 
     def has_room(self, names: Sequence[Name], sizes: Sequence[int]) -> bool:
         """Return whether the quotas would allow these files even if all of them were new."""
-        total = sum(sizes)
-        for quota in self.quotas.values():
-            is_near = 0 < quota.bytes_max < quota.used_bytes + total
-            is_near = is_near or 0 < quota.files_max < quota.used_files + len(names)
-            if is_near and not quota.allows(zip(names, sizes, repeat(1))):
-                return False
-        return True
+        quotas, total = self.quotas.by_prefix.values(), sum(sizes)
+        if len(quotas) <= len(names) and not any(quota.is_exceeded_by(total, len(names)) for quota in quotas):
+            return True  # This is faster than looking at the names.
+        return self.quotas.allows(zip(names, sizes, repeat(1)))
 
     # Expiry
 

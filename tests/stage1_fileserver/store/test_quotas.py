@@ -124,3 +124,13 @@ def test_snapshots(store: Store) -> None:
 def test_plain_writes_count(store: Store) -> None:
     run(store, quota(b"a/", 100, 9), write(b"a/1", b"1"), write(b"a/3", b"12"), write(b"b"))
     assert used(store) == [(b"a/", 6, 3)]
+
+
+def test_a_change_counts_once_for_each_of_its_quotas_among_many() -> None:
+    store = new_store()
+    run(store, *(quota(b"%d/" % number, 5, 0) for number in range(1000)), quota(b"7", 8, 0), quota(b"7/a", 0, 1))
+    assert run(store, write(b"7/a", b"1234"), write(b"7/ab", b""), write(b"7/b", b"12")) == [1, *OVER, *OVER]
+    assert run(store, write(b"7", b"123"), write(b"70/", b"12"), write(b"8/", b"12345")) == [2, *OVER, 3]
+    assert [each for each in used(store) if each[1]] == [(b"7/", 4, 1), (b"8/", 5, 1), (b"7", 7, 2), (b"7/a", 4, 1)]
+    run(store, quota(b"7", 0, 0), quota(b"7/", 0, 0))
+    assert run(store, write(b"7/b", b"123456"), write(b"8/b", b"1")) == [4, *OVER]

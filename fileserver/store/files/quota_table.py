@@ -1,0 +1,52 @@
+"""The quotas of a store, indexed so that a change only looks at the ones that apply to it."""
+
+from __future__ import annotations
+
+from collections import Counter, defaultdict
+from collections.abc import Iterable
+
+import attrs
+
+from fileserver.model.files import Name
+from fileserver.model.quotas import Growth, Quota
+
+
+@attrs.define(eq=False)
+class QuotaTable:
+    """Finds a name's quotas with one lookup for each length that any prefix has."""
+
+    by_prefix: dict[Name, Quota] = attrs.field(factory=dict, init=False)
+    """For reading only."""
+    _lengths: Counter[int] = attrs.field(factory=Counter, init=False)
+
+    def put(self, quota: Quota) -> None:
+        """Add a quota, or replace the one with its prefix."""
+        self.discard(quota.prefix)
+        self.by_prefix[quota.prefix] = quota
+        self._lengths[len(quota.prefix)] += 1
+
+    def discard(self, prefix: Name) -> None:
+        """Remove the quota with this prefix, if there is one."""
+        if self.by_prefix.pop(prefix, None) is not None:
+            self._lengths -= Counter([len(prefix)])
+
+    def applying_to(self, name: Name) -> list[Quota]:
+        """Return the quotas whose prefix a name begins with."""
+        find = self.by_prefix.get
+        return [quota for length in self._lengths if length <= len(name) and (quota := find(name[:length]))]
+
+    def add(self, name: Name, size: int, files: int) -> None:
+        """Count what a change adds to a file, or takes away."""
+        for length in self._lengths:
+            if length <= len(name) and (quota := self.by_prefix.get(name[:length])):
+                quota.used_bytes += size
+                quota.used_files += files
+
+    def allows(self, growth: Iterable[Growth]) -> bool:
+        """Return whether changes fit into all quotas together."""
+        added = defaultdict[Name, tuple[int, int]](lambda: (0, 0))
+        for name, size, files in growth:
+            for quota in self.applying_to(name):
+                added_bytes, added_files = added[quota.prefix]
+                added[quota.prefix] = added_bytes + size, added_files + files
+        return not any(self.by_prefix[prefix].is_exceeded_by(*amounts) for prefix, amounts in added.items())
