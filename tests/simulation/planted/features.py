@@ -148,6 +148,10 @@ class HistoryOffBreaksSnapshots(BuggyServer):
 class _PlainResults(BuggyMachine):
     """Keeps the files among results in snapshots as plain CBOR: with all their content, and without their type."""
 
+    def results_to_keep(self, results: Sequence[Any]) -> Sequence[Any]:
+        """Keep all content."""
+        return results
+
     def pack_results(self, results: Sequence[Any]) -> bytes:
         """Encode them."""
         bytes_of = self._server.environment.consistency.blob_bytes.of
