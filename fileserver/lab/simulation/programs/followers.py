@@ -177,7 +177,7 @@ class ObservingProgram(Program):
                 changes = [model.changes.get(leader.version) for model in consistency.models]
                 if not any(each and (each.name, each.written) == (LOCK, leader.value) for each in changes):
                     raise Violation(f"{self.name} names {leader}, who has never led")
-                if leader.version < self._version:
+                if leader.version < self._version and self._version in consistency.model.changes:  # Unless it was lost.
                     raise Violation(f"{self.name} names {leader} after the leader with version {self._version}")
                 self._version = leader.version
         observer.close()
