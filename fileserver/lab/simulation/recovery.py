@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from functools import partial
+from itertools import starmap
 from typing import TypeAlias
 
 import cbor2
@@ -23,7 +24,9 @@ from fileserver.lab.simulation.cluster.watching_client import WatchingClient
 from fileserver.lab.simulation.environment import Environment
 from fileserver.lab.simulation.programs.program import Program
 from fileserver.model.blobs import BlobId
+from fileserver.model.files import attributes_bytes
 from fileserver.store.files.history import CHANGE_BYTES
+from fileserver.store.files.stored_file import StoredFile, as_file
 from fileserver.store.formats.snapshot_chunks import CLIENTS, QUOTAS, USERS
 from fileserver.store.store import Store
 from raftnode.disk_tasks.snapshot_keeper import NO_ROOM_PAUSE_US
@@ -55,7 +58,7 @@ SEGMENTS_MAX = 6
 """How many segments there may be beyond that."""
 SEGMENT_BYTES = 1 << 18
 FILE_BYTES_MAX = 100
-"""The size of a file in a snapshot, apart from its content. File names are short here."""
+"""The size of a file in a snapshot, apart from its content, its attributes and a long name."""
 CLIENT_BYTES_MAX = 200
 """What a snapshot has of one client, so that it can send its last change again."""
 
@@ -212,6 +215,7 @@ class _Recovery:
         # Only the operator removes users and quotas.
         state_bytes = sum(len(chunk) for chunk in chunks if cbor2.loads(chunk)[0] not in (CLIENTS, USERS, QUOTAS))
         needed_bytes = server.store.bytes + FILE_BYTES_MAX * (server.store.files + 1)
+        needed_bytes += sum(starmap(_details_bytes, server.store.table.files.items()))
         needed_bytes += sum(staged.size + FILE_BYTES_MAX for staged in server.store.uploads.staged())
         history = server.store.history
         needed_bytes += history.kept_bytes + CHANGE_BYTES * (history.next_version - history.first_version + 1)
@@ -235,6 +239,13 @@ class _Recovery:
         ):
             return f"server {server.server_id} keeps files that it doesn't need: {sizes}"
         return None
+
+
+def _details_bytes(name: bytes, stored: StoredFile) -> int:
+    """Return what a file's attributes and a long name add to a snapshot. The attributes repeat the name."""
+    attributes = as_file(stored).attributes
+    name_bytes = len(name) if len(name) > FILE_BYTES_MAX else 0
+    return attributes_bytes(attributes) + name_bytes * (2 if attributes else 1)
 
 
 async def _read_blobs(server: SimulatedServer) -> None:
