@@ -162,7 +162,7 @@ class Connection:
                 call.error = error
                 self._identities.forget(len(sent))
         try:
-            await self.stream.send(pieces, silence_seconds)
+            await self.stream.send(pieces, silence_seconds, self._has_leader)
             if sent and sent[0][0].source is not None:
                 await self._send_content(sent[0][0], silence_seconds)
         except NoReplyError as error:
@@ -214,11 +214,11 @@ class Connection:
         offset, started_at = 0, self._now()
         while offset < call.source.size_bytes:
             piece = await call.source.read(offset)
-            await self.stream.send((piece,), silence_seconds)
+            await self.stream.send((piece,), silence_seconds, self._has_leader)
             self.stream.flow_seconds = self._now() - started_at  # A slow file doesn't use up the timeout.
             offset += len(piece)
         assert type(call.request) is Proposal, "only changes have content"
-        await self.stream.send(encode_end(call.request), silence_seconds)
+        await self.stream.send(encode_end(call.request), silence_seconds, self._has_leader)
 
     async def _fail_sending(self, sent: Sequence[tuple[Call, int]], error: NoReplyError) -> None:
         """Give a single request the server's reason for closing the connection, if there is one."""
@@ -228,6 +228,7 @@ class Connection:
         if len(sent) > 1:  # Some may have arrived.
             return self._fail([call for call, _ in sent], broken)
         ((call, replies),) = sent
+        self.stream.stall_seconds_max = 0.0  # Given more time, the server would refuse the request as incomplete.
         call.error = ProtocolError(f"{self.server}: the server replied before it had the whole request")
         try:
             for _ in range(replies):
@@ -291,15 +292,20 @@ class Connection:
     async def _wait_while_working(
         self, late: LateReplyError, asked_at: float, reply_seconds: float, silence_seconds: float
     ) -> None:
-        """Wait for a late reply while the server has the request and shows on another connection that it works."""
-        led_at = asked_at
-        while self._now() < asked_at + reply_seconds and not self.stream.channel.unacknowledged_bytes():
+        """Wait for a late reply while the server shows on another connection that it works.
+
+        Unless this is a transfer, the request must have arrived: otherwise only this connection may be broken.
+        """
+        led_at, stream = asked_at, self.stream
+        while self._now() < asked_at + reply_seconds and (
+            self._now() < asked_at + stream.stall_seconds_max or not stream.channel.unacknowledged_bytes()
+        ):
             if await self._has_leader(silence_seconds):
                 led_at = self._now()
             elif self._now() >= led_at + _ELECTION_SECONDS:
                 raise LateReplyError(f"{self.server}: the server is cut off from the others")
             try:
-                return await self.stream.fill(silence_seconds)
+                return await stream.fill(silence_seconds)
             except LateReplyError as error:
                 late = error
         raise late

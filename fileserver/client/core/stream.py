@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
-from typing import Final
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
+from typing import Final, TypeAlias
 
 from fileserver.client.core.driver import Channel, Driver
 from fileserver.client.core.failures import LateReplyError, NoReplyError
@@ -14,6 +14,9 @@ from fileserver.protocol.reply_parser import Item
 _LOOK_SECONDS: Final = 0.1
 """How often to look whether sent data still arrives."""
 _JOINED_BYTES_MAX: Final = 256 * 1024
+
+Probe: TypeAlias = Callable[[float], Awaitable[object]]
+"""Asks a server something on another connection. Raises LateReplyError unless it replies within the given seconds."""
 
 
 class Stream:
@@ -35,18 +38,20 @@ class Stream:
         self._in_flight: int | None = None
         """How many sent bytes were unacknowledged at the last look; None before the first."""
 
-    async def send(self, pieces: Sequence[bytes], silence_seconds: float) -> None:
-        """Send all of the pieces."""
+    async def send(self, pieces: Sequence[bytes], silence_seconds: float, probe: Probe | None = None) -> None:
+        """Send all of the pieces. A server that answers the probe may read nothing for up to `stall_seconds_max`."""
         for data in pieces if len(pieces) == 1 else _joined(pieces):
             left: bytes | memoryview = data
             while left:
-                self._heard_at, self._in_flight = self._now(), None
+                self._heard_at = begun_at = self._now()
+                self._in_flight = None
                 seconds, count = _LOOK_SECONDS if silence_seconds > _LOOK_SECONDS else silence_seconds, 0  # noqa: FURB136 - faster
                 while not count:
                     try:
                         count = await self.channel.send(left, seconds)
                     except OSError as error:
-                        seconds = self._next_wait(error, silence_seconds)
+                        may_stall = self._now() < begun_at + self.stall_seconds_max
+                        seconds = await self._next_send_wait(error, silence_seconds, probe if may_stall else None)
                 self.flow_seconds += self._now() - self._heard_at
                 left = memoryview(left)[count:] if count < len(left) else b""
 
@@ -69,6 +74,17 @@ class Stream:
             await self.fill(silence_seconds)
             self.flow_seconds += self._now() - self._heard_at
         return item
+
+    async def _next_send_wait(self, error: OSError, silence_seconds: float, probe: Probe | None) -> float:
+        """Return how long to wait on, or raise. A server with many uploads reads each of them only now and then."""
+        try:
+            return self._next_wait(error, silence_seconds)
+        except LateReplyError:
+            if probe is None:
+                raise
+        await probe(silence_seconds)
+        self._heard_at = self._now()
+        return _LOOK_SECONDS
 
     def _next_wait(self, error: OSError, silence_seconds: float) -> float:
         """Return how long to wait on after a timeout, or raise. What the server acknowledges is a sign of life."""

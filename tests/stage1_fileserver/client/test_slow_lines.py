@@ -143,6 +143,24 @@ def test_a_server_that_freezes_before_it_replies_is_left() -> None:
         is_over.set()
 
 
+@pytest.mark.parametrize("copies", [1, 10], ids=["in the system's buffers", "still being sent"])
+def test_a_busy_server_that_answers_other_connections_may_pause_reading(copies: int) -> None:
+    attempts = []
+
+    def pause(connection: socket.socket) -> None:
+        if received := len(connection.recv(1 << 17)):  # Otherwise this connection was only for the status.
+            attempts.append(received)
+            time.sleep(1.5)
+            while received < copies * len(LARGE) and (piece := connection.recv(1 << 20)):
+                received += len(piece)
+            connection.sendall(b"OK 8\r\n")
+            connection.recv(1 << 20)
+
+    with Server(pause) as server, library.Client([server.address], timeout_seconds=20) as client:
+        assert client.write("a", LARGE * copies) == 8
+    assert len(attempts) == 1
+
+
 def test_a_server_that_fails_after_the_timeout_can_be_replaced() -> None:
     """The timeout doesn't run while the content flows."""
 
