@@ -9,7 +9,6 @@ from __future__ import annotations
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
-from functools import partial
 from itertools import chain, islice
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
@@ -26,6 +25,7 @@ from fileserver.model.answers import Contents, Done, DumpHead, FilePage, Status
 from fileserver.model.commands import BeginImport, Command, EndImport, ImportFile, Proposal, name_in
 from fileserver.model.contents import bytes_of
 from fileserver.model.files import File, Name
+from fileserver.model.names import path_of
 from fileserver.model.values import replace
 from fileserver.model.versions import REAL_FILES_SINCE
 from fileserver.protocol.encoder import encode_end, encode_line
@@ -212,8 +212,23 @@ class _Conversation:
 
     def dump(self, query: queries.Dump) -> Dump:
         """Ask for a dump, with dates and attributes if the server knows of them, and wait for its head."""
+        large_file = b""
+
+        def receive() -> Item:
+            nonlocal large_file
+            try:
+                item = self._receive(whole=False)
+            except Interrupted as error:
+                if large_file:  # In the middle of content, closing the connection is all that a server can do.
+                    path = path_of(large_file).decode(errors="replace")
+                    error.args = (f"{error} while sending {path}; bin/fs verify shows whether that is damaged",)
+                raise
+            if type(item) is not bytes:
+                large_file = expect(FilePage, item.item).files[0][0] if isinstance(item, Streamed) else b""
+            return item
+
         self._send(encode(replace(query, with_details=self._has_details)))
-        return Dump(partial(self._receive, whole=False))
+        return Dump(receive)
 
     def listing(self, query: queries.ListFiles) -> Iterator[FilePage]:
         """Ask for a list, and wait for its first page."""

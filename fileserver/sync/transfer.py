@@ -15,6 +15,7 @@ from crc32c import crc32c
 from fileserver.client import BadRequestError, ClientError, GoneError, NoSuchFileError
 from fileserver.client.core.pipelining import BATCH_COMMANDS_MAX, CONNECTIONS
 from fileserver.client.core.transfers import PIECE_BYTES
+from fileserver.model.errors import Reason
 from fileserver.sync.local import Directory, LocalFile
 from fileserver.sync.metadata import PERMISSIONS, format_checksum
 from fileserver.sync.remote import RemoteFile, SyncClient
@@ -103,13 +104,13 @@ class Transfer:
                 meter = Meter(self.report, sizes[path])
                 try:
                     await handle(path, meter)
-                except (OSError, BadRequestError) as error:
+                except (OSError, ClientError) as error:
+                    if isinstance(error, ClientError) and not _concerns_one_file(error):
+                        errors.append(error)
+                        tasks.cancel_scope.cancel()
+                        return
                     self.report.failed(path, reason_for(error))
                     is_complete = False
-                except ClientError as error:
-                    errors.append(error)
-                    tasks.cancel_scope.cancel()
-                    return
                 meter.finish()
 
         small = [path for path, size_bytes in sizes.items() if size_bytes <= SMALL_BYTES]
@@ -122,6 +123,10 @@ class Transfer:
         if errors:
             raise errors[0]
         return is_complete
+
+
+def _concerns_one_file(error: ClientError) -> bool:
+    return isinstance(error, OSError | BadRequestError) or Reason.CONTENT_DAMAGED.value in str(error)
 
 
 class Meter:

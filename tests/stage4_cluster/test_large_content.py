@@ -248,7 +248,7 @@ async def test_damaged_and_removed_files_are_repaired(make_cluster: MakeCluster)
     await eventually("the file is repaired although no client reads it", is_repaired)
 
 
-async def test_content_that_no_server_has_is_named_and_never_served(make_cluster: MakeCluster) -> None:
+async def test_content_that_no_server_has_is_named_and_never_served(make_cluster: MakeCluster, tmp_path: Path) -> None:
     cluster = make_cluster(1, **ON_DISK)
     await cluster.start()
     await write_out_of_the_log(cluster, FILES)
@@ -261,6 +261,13 @@ async def test_content_that_no_server_has_is_named_and_never_served(make_cluster
     status, said = fs(cluster, "--timeout", 1, "verify")
     assert status == 1
     assert "server 1 can't read file-0" in said
+    status, said = fs(cluster, "--timeout", 1, "backup", str(tmp_path / "backup"))
+    assert status != 0
+    assert "while sending file-0; bin/fs verify" in said
+    status, said = fs(cluster, "get", "", str(tmp_path / "got"))
+    assert status != 0
+    assert re.search("file-0: .*the content is damaged", said)
+    assert {path.name for path in (tmp_path / "got").iterdir()} == {"file-1", "file-2", "filler"}
 
     await cluster.stop(1)
     done = run_program("fileserver", "recover", "--yes", cluster.place(1))

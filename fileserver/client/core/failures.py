@@ -32,6 +32,12 @@ class OutOfSpaceError(AttemptError):
     patience_seconds = 7.0
 
 
+class DamagedContentError(AttemptError):
+    """The server has no intact copy of a file, and has just asked all the others for one."""
+
+    patience_seconds = 2.0
+
+
 class NoReplyError(AttemptError):
     """The connection broke, or the server was silent for too long."""
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final, TypeAlias, TypeVar, assert_never, get_args
 
-from fileserver.client.core.failures import AttemptError
+from fileserver.client.core.failures import AttemptError, DamagedContentError
 from fileserver.client.errors import (
     BadRequestError,
     DeniedError,
@@ -121,6 +121,8 @@ def _exception_for(error: errors.Error, name: str, server: Address) -> Exception
                 return AttemptError(f"{server}: redirected to {address}", redirect=Address.parse(address))
             except ValueError as why:
                 return AttemptError(f"{server}: invalid redirect: {why}")
+        case errors.NotApplied() if text == errors.Reason.CONTENT_DAMAGED.value:
+            return DamagedContentError(f"{server}: not applied: {text}")
         case errors.NotApplied():
             return AttemptError(f"{server}: not applied: {text}")
         case errors.OutcomeUnknown():
