@@ -130,7 +130,9 @@ class Transaction:
         if not isinstance(command, Write | Cas | Append | PutPart):
             return self._refuse("more must follow write, cas, append or upload-part")
         is_held = self._upload is None and size_of(command.content) + size + announced_bytes <= PART_BYTES
-        if error := self._count_content(size + announced_bytes, needs_memory=is_held):
+        if error := self._count_content(
+            size + announced_bytes, needs_memory=is_held, is_alone=len(self._commands) == 1
+        ):
             return error
         if is_held:
             self._commands[-1] = replace(command, content=join_contents(command.content, more.content))
@@ -140,8 +142,10 @@ class Transaction:
                 upload.add(piece)
         return None
 
-    def _count_content(self, size: int, *, needs_memory: bool) -> Error | None:
+    def _count_content(self, size: int, *, needs_memory: bool, is_alone: bool = False) -> Error | None:
         if self._content_bytes + size > self._max_bytes:
+            if is_alone:  # Clients use a transaction for one file of unknown size, too.
+                return self._refuse(f"content is larger than {self._max_bytes} bytes")
             return self._refuse(f"the contents of a transaction have at most {self._max_bytes} bytes")
         own_bytes = self._held_bytes + (0 if self._upload is None else self._upload.held_bytes)
         if needs_memory and not self._memory.has_room(own_bytes):

@@ -378,7 +378,7 @@ def test_all_content_of_a_transaction_counts_against_its_limit(server: Server) -
     client.streams(b"begin\r\n" + request(b"write x") + request(b"more")[:-1])
     assert staged_bytes(server) == 0
     *_, refused, commit = streamed(client, b"\ncommit\r\n").splitlines()
-    assert refused.startswith(b"ERR_CMD_ERR the contents of a transaction")
+    assert refused.startswith(b"ERR_CMD_ERR content is larger than %d bytes" % (len(CONTENT) + 1))
     assert commit.startswith(b"ERR_CMD_ERR nothing was changed")
 
 
