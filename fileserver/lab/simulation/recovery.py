@@ -8,6 +8,7 @@ intact file on every server.
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from functools import partial
 from itertools import starmap
 from typing import TypeAlias
@@ -30,6 +31,7 @@ from fileserver.store.files.stored_file import StoredFile, as_file
 from fileserver.store.formats.snapshot_chunks import CLIENTS, QUOTAS, USERS
 from fileserver.store.store import Store
 from raftnode.disk_tasks.snapshot_keeper import NO_ROOM_PAUSE_US
+from raftnode.storage.errors import EntriesGone
 from statemachine.roles.candidacy import FOUNDING_PATIENCE
 
 AnyClient: TypeAlias = SimulatedClient | WatchingClient | Operator | ScriptedClient | Program
@@ -232,6 +234,8 @@ class _Recovery:
         options = self._options
         log_bytes_max = LOG_GROWTH_MAX * max([options.snapshot_log_bytes, *snapshots])
         log_bytes_max += SEGMENTS_MAX * max(options.segment_bytes or 0, SEGMENT_BYTES)
+        if server.blob_files.has_been_full:  # That may have delayed the newest snapshot for any length of time.
+            log_bytes_max += _bytes_between_snapshots(server)
         if (
             len(snapshots) > SNAPSHOTS_MAX
             or len(names) - len(snapshots) > SPARE_FILES_MAX + log_bytes_max // (options.segment_bytes or SEGMENT_BYTES)
@@ -239,6 +243,18 @@ class _Recovery:
         ):
             return f"server {server.server_id} keeps files that it doesn't need: {sizes}"
         return None
+
+
+def _bytes_between_snapshots(server: SimulatedServer) -> int:
+    """Return the size of the entries that are kept in case the newest snapshot is damaged."""
+    names = server.disk.names(server.directory)
+    *_, index, newest = 0, 0, *sorted(int(name.split("-")[1]) for name in names if name.endswith(".snap"))
+    size_bytes = 0
+    with suppress(EntriesGone):  # The newest one was received.
+        while index < newest:
+            entries = server.storage.read_entries(index + 1, newest)
+            index, size_bytes = index + len(entries), size_bytes + sum(map(len, entries))
+    return size_bytes
 
 
 def _details_bytes(name: bytes, stored: StoredFile) -> int:
