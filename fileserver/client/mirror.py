@@ -123,7 +123,6 @@ class Mirroring:
         retry_seconds = CONFIRM_SECONDS
         try:
             while not self._is_closed:
-                started_at = self._driver.now()
                 try:
                     await self._watcher.receive()
                     self._publish()
@@ -131,7 +130,7 @@ class Mirroring:
                 except Exception as error:  # noqa: BLE001 - nobody else could handle it; waits raise it
                     self._publish()
                     if self._is_unwatchable(error):
-                        pause_seconds = max(CONFIRM_SECONDS, _POLL_PAUSE_FACTOR * (self._driver.now() - started_at))
+                        pause_seconds = max(CONFIRM_SECONDS, _POLL_PAUSE_FACTOR * self._watcher.load_seconds)
                     else:
                         pause_seconds = retry_seconds if self.error else CONFIRM_SECONDS
                         retry_seconds = min(2 * pause_seconds, _RETRY_SECONDS_MAX)

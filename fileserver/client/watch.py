@@ -64,6 +64,8 @@ class Watcher:
         self.feed: Final = Feed(None if after is None else check_version(after))
         self.is_loaded = True
         """False while a ``reset`` is due."""
+        self.load_seconds = 0.0
+        """How long the last successful attempt to load the files took."""
 
     async def start(self, timeout_seconds: float | None = None) -> None:
         """Begin to watch. Raises NotAppliedError if no server can be reached, and BadRequestError."""
@@ -177,7 +179,7 @@ class Watcher:
         head, *pages = expect(list, reply)
         files = [named for page in pages for named in expect(FilePage, page).files]
         self.feed.reset(files, expect(DumpHead, head).version, asked_at)
-        self.is_loaded = True
+        self.is_loaded, self.load_seconds = True, session.driver.lease_time() - asked_at
 
     def _disconnect(self) -> None:
         subscription, self._subscription = self._subscription, None

@@ -136,6 +136,20 @@ def test_a_cluster_without_a_history_is_polled(make_client, forgetful):
             assert config.error is None
 
 
+def test_an_outage_does_not_slow_down_polling(monkeypatch):
+    monkeypatch.setattr(mirror, "_POLL_PAUSE_FACTOR", 30)
+    with (
+        fileserver.testing.cluster(history_bytes=0) as cluster,
+        Client(cluster.servers) as client,
+        client.mirror() as files,
+    ):
+        cluster.kill(1)
+        time.sleep(1.5)
+        cluster.restart(1)
+        for name in ("first", "second"):
+            assert files.wait_for_version(client.write(name, ""), LONG_SECONDS)
+
+
 def test_a_mirror_reports_a_lost_permission_and_recovers(make_client, cluster):
     with Client(cluster.servers, auth=cluster.operator) as operator:
         operator.users.add("root", admin=[""])
