@@ -73,6 +73,8 @@ class ConsistencyChecker:
         self._ahead_us = math.inf
         """The smallest lead of cluster time over true time at any change so far. It may not grow."""
         self._ended_sessions: set[int] = set()
+        self._dropped_sizes: set[int] = set()
+        """The sizes of the uploads that ended with their sessions. The next session may still propose them."""
         """That of a removed server has lost its uploads, and may still propose changes."""
         self.model = FilesModel()
         self.models = [self.model]
@@ -126,7 +128,9 @@ class ConsistencyChecker:
         applied = self.model.apply(index, clock_us, session, payload)
         self._results[index] = [command.outcome for command in applied]
         for command in applied:
-            if command.outcome != UPLOAD_LOST or session not in self._ended_sessions:
+            upload = command.proposal.upload
+            is_dropped = session in self._ended_sessions or (upload and sum(upload.sizes) in self._dropped_sizes)
+            if command.outcome != UPLOAD_LOST or not is_dropped:
                 self._note(command)
         return applied
 
@@ -139,7 +143,7 @@ class ConsistencyChecker:
     def session_ended(self, index: int, session: int) -> None:
         """Drop the uploads of a session that has ended."""
         if index >= self.applied_index:
-            self.model.end_session(session)
+            self._dropped_sizes.update(self.model.end_session(session))
             self._ended_sessions.add(session)
 
     def state_is(self, server_id: int, index: int, store: Store, history: int = 0) -> None:

@@ -313,10 +313,9 @@ class FilesModel:
         """Begin a new history after this version."""
         self.version, self.first_version = last, last + 1
 
-    def end_session(self, session: int) -> None:
-        """Drop the uploads of a session."""
-        for key in [key for key in self._staged if key[0] == session]:
-            del self._staged[key]
+    def end_session(self, session: int) -> list[int]:
+        """Drop the uploads of a session, and return their sizes."""
+        return [len(self._staged.pop(key)) for key in [*self._staged] if key[0] == session]
 
     def state_at(self, name: bytes, index: int) -> FileState:
         """Return the state of a file after an entry."""
