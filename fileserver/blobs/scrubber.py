@@ -37,15 +37,20 @@ class Scrubber:
         table = self._store.sealer.table
         while True:
             if table.ids() or self._writer.saved:
-                # Until the log is applied, the store has blobs whose files were rightly removed.
-                is_recent = self._runtime.signal()
-                self._node.read_barrier(is_recent.set)
-                await is_recent.wait()
+                await self._catch_up()
                 await self._check_all(table.ids())
             self.passes += 1
             await self._runtime.sleep(self._options.scrub_pause_us)
 
+    async def _catch_up(self) -> None:
+        """Wait until the log is applied. Before that, the store has blobs whose files were rightly removed."""
+        is_recent = self._runtime.signal()
+        self._node.read_barrier(is_recent.set)
+        await is_recent.wait()
+
     async def _check_all(self, ids: list[BlobId]) -> None:
+        if not all(map(self._writer.has, ids)):  # The last wait may have begun long before a snapshot brought these.
+            await self._catch_up()
         for count, blob_id in enumerate(ids, 1):  # Missing files come first, since finding them needs no disk.
             if not self._writer.has(blob_id):
                 await self._check(blob_id)
