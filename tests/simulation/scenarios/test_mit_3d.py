@@ -72,7 +72,7 @@ def snapshots(cluster: Cluster, absence: Absence) -> None:
             cluster.restart(victim)
         cluster.connect(victim)
         cluster.change(cluster.wait_for_leader())
-        cluster.wait_until_equal()
+        cluster.wait_until_equal(within_us=10 * SECOND_US)  # Each lost chunk or reply costs half a second.
         installed += traffic.messages[InstallSnapshot]
         cluster.wait(
             lambda: max(log_bytes(cluster, server) for server in cluster.ids) < LOG_BYTES_MAX,
