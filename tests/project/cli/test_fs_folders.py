@@ -139,6 +139,14 @@ def test_rm(fs, client, arguments, gone):
         ("mv '' n", "empty"),
         ("mv a/ ''", "empty"),
         ("mv a/x .", "no current folder"),
+        ("cp f ./y", "fs cp f y; to download, use "),
+        ("cp 'g h' ../y/", "fs get 'g h' ../y/"),
+        ("cp -r a /srv/a", "fs cp -r a srv/a;"),
+        ("cp f '~/y'", "fs cp f y;"),
+        ("mv f s3://b/", "fs mv f b/"),
+        ("mv f d/../y", "fs mv f y;"),
+        ("mv f d//y", "fs mv f d/y;"),
+        ("mv f d/.", "fs mv f d/;"),
         ("mv f f", "both the source and the target"),
         ("mv a/x a", "both the source and the target"),
         ("mv a a/b", "inside the source"),
@@ -156,6 +164,13 @@ def test_a_refused_command_changes_nothing(fs, client, command, why):
     assert done.returncode == 2
     assert why in one_line(done)
     assert client.list() == before
+
+
+@pytest.mark.parametrize("target", ["/etc/b", ".hidden", "..y", "n/.../y", "~y", "12:30/y"])
+def test_unusual_targets_that_are_meant(fs, client, target):
+    client.write("/etc/a", "programs from etcd begin all names with a slash")
+    assert lines(fs("cp", "f", target)) == []
+    assert client.read(target).content == b"f"
 
 
 def test_a_missing_name_does_not_stop_the_others(fs, client):

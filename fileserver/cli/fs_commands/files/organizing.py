@@ -18,6 +18,7 @@ from fileserver.cli.fs_commands.completion import complete_name
 from fileserver.cli.fs_commands.connection import connected
 from fileserver.cli.fs_commands.errors import EXIT_STATUS
 from fileserver.cli.fs_commands.files.listing import print_line
+from fileserver.cli.fs_commands.files.targets import refuse_local_target
 from fileserver.cli.fs_commands.json_output import print_json
 from fileserver.cli.terminal import one_line
 from fileserver.client import BadRequestError, Client, ClientError, DeniedError, NoSuchFileError, OutcomeUnknownError
@@ -77,6 +78,7 @@ def mv(context: click.Context, sources: Sequence[str], target: str, dry_run: boo
     Files keep their dates, attributes and expiry, and replace those with the same name. A folder of up to 5,000 files
     moves at one instant, and a larger one in parts.
     """
+    refuse_local_target(context, sources, target)
     with connected(context) as client:
         job = _Job(client, "move", dry_run, as_json)
         job.run(_aimed(client, job.select(sources, _file, _folder), sources, target))
@@ -97,6 +99,7 @@ def cp(
     The copies have the same attributes, never expire, and replace files with the same name. For local files use put and
     get, and for another cluster copy.
     """
+    refuse_local_target(context, sources, target)
     with connected(context) as client:
         job = _Job(client, "copy", dry_run, as_json)
         job.run(_aimed(client, job.select(sources, *_finders(recursive)), sources, target))
@@ -177,8 +180,6 @@ def _name(argument: str) -> bytes:
 def _aimed(client: Client, selections: Sequence[_Selection], sources: Sequence[str], target: str) -> list[_Selection]:
     """Give each selection its target. Raises BadRequestError if a file would be lost."""
     name = _name(target)
-    if target in {".", "./", "..", "../"}:
-        raise BadRequestError(f"there is no current folder for {target} to refer to: give the whole new name")
     aimed = []
     for each in selections:
         if len(sources) > 1:
