@@ -12,6 +12,7 @@ version  what is new
          where transactions end, for `subscribe`, and keeps replaced content; dates, attributes and long names;
          `Copy`, `Rename`, `RenameAll`, `DeleteAll`, `CheckPrefix` and `SetKey`; multipart uploads; blobs;
          `ForgetContent`
+3        everything that release 0.4.0 adds
 =======  ==========================================================================================================
 """
 
@@ -19,7 +20,7 @@ from __future__ import annotations
 
 from typing import Final
 
-FIRST_RELEASES: Final = {1: "0.2.0", 2: "0.3.0"}
+FIRST_RELEASES: Final = {1: "0.2.0", 2: "0.3.0", 3: "0.4.0"}
 """The first release that supports each version."""
 SUPPORTED_VERSION: Final = max(FIRST_RELEASES)
 
