@@ -12,7 +12,7 @@ from fileserver.model.files import MTIME_ATTRIBUTE, File, Name
 from fileserver.model.names import name_of, path_of
 from fileserver.model.queries import Info, ListFiles, Stat
 from fileserver.model.versions import REAL_FILES_SINCE
-from fileserver.sync.metadata import CHECKSUM_ATTRIBUTE, MODE_ATTRIBUTE, parse_mtime, parse_permissions
+from fileserver.sync.metadata import CHECKSUM_ATTRIBUTE, MODE_ATTRIBUTE, PERMISSIONS, parse_mode, parse_mtime
 
 
 class RemoteFile(NamedTuple):
@@ -71,5 +71,6 @@ def _described(name: Name, file: File) -> RemoteFile:
     mtime_ns = parse_mtime(attributes.get(MTIME_ATTRIBUTE, ""))
     if mtime_ns is None and file.modified_us:
         mtime_ns = file.modified_us * 1000
-    permissions = parse_permissions(attributes.get(MODE_ATTRIBUTE, ""))
+    mode = parse_mode(attributes.get(MODE_ATTRIBUTE, ""), is_folder=name.endswith(b"/"))
+    permissions = None if mode is None else mode & PERMISSIONS
     return RemoteFile(name, file.version, file.size, mtime_ns, permissions, attributes.get(CHECKSUM_ATTRIBUTE))

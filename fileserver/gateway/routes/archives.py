@@ -23,14 +23,13 @@ from fileserver.model.contents import bytes_of
 from fileserver.model.files import MICROSECONDS, MTIME_ATTRIBUTE, File, Name
 from fileserver.model.names import path_of
 from fileserver.model.queries import Dump
+from fileserver.sync.metadata import MODE_ATTRIBUTE, parse_mode, parse_mtime
 
 _DIRECTORY_IN_MEMORY_BYTES: Final = 1 << 20
 _UNSAFE_BYTE: Final = re.compile(rb"[\\\0]|(?<=^[A-Za-z]):")
 """A separator on Windows, the end of a string in C, and the colon of a drive."""
 _is_only_dots: Final = re.compile(rb"[\0- \x7f]*+(?:\.[\0- \x7f]*+){1,2}").fullmatch
 """Whether a segment is ``.`` or ``..``, at least to programs that drop spaces or control characters."""
-_match_mtime: Final = re.compile(r"(-?[0-9]{1,12})(?:\.[0-9]*)?").fullmatch
-_is_mode: Final = re.compile(r"[0-7]{1,7}").fullmatch
 
 
 async def download(request: Request, server: LineConnection) -> Response:
@@ -78,13 +77,14 @@ async def _archive(
 def _entry(path: bytes, file: File) -> Entry:
     """Describe a file. Whatever its attributes say, it is never a link and never set-user-ID."""
     attributes = dict(file.attributes)
-    mtime, mode = _match_mtime(attributes.get(MTIME_ATTRIBUTE, "")), attributes.get("mode", "")
-    modified = int(mtime[1]) if mtime else file.modified_us // MICROSECONDS or int(time.time())
+    mtime_ns = parse_mtime(attributes.get(MTIME_ATTRIBUTE, ""))
+    modified = (file.modified_us // MICROSECONDS or int(time.time())) if mtime_ns is None else mtime_ns // 10**9
+    mode = parse_mode(attributes.get(MODE_ATTRIBUTE, ""), is_folder=path.endswith(b"/"))
     if path.endswith(b"/") and not file.size:
-        path, kind, permissions = _safe_path(path[:-1]) + b"/", stat.S_IFDIR, 0o755
-    else:
-        path, kind, permissions = _safe_path(path), stat.S_IFREG, 0o644
-    return Entry(path, file.size, modified, kind | (int(mode, 8) & 0o777 if _is_mode(mode) else permissions))
+        return Entry(_safe_path(path[:-1]) + b"/", 0, modified, mode or stat.S_IFDIR | 0o755)
+    if mode is None or not stat.S_ISREG(mode):  # The permissions of a link would let everybody write to the file.
+        mode = stat.S_IFREG | (mode or 0o644) & 0o644
+    return Entry(_safe_path(path), file.size, modified, mode)
 
 
 def _safe_path(path: bytes) -> bytes:

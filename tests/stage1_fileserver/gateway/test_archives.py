@@ -32,7 +32,7 @@ def test_a_folder_with_its_content_dates_and_modes(web: Web, monkeypatch: pytest
     with Client([f"127.0.0.1:{web.client_port}"]) as client:
         client.write("zip/large", large, attributes={"mtime": "nonsense", "mode": "rwx"})
         client.write("zip/old", b"1969", attributes={"mtime": "-5"})
-        client.write("zip/run", b"#!", attributes={"mtime": "1000000001.5", "mode": "124750"})
+        client.write("zip/run", b"#!", attributes={"mtime": "1000000001.5", "mode": "104750"})
         modified = client.info("zip/large").modified
     found = archive(web, "zip/")
     assert {name: found.read(name) for name in found.namelist()} == {
@@ -46,6 +46,27 @@ def test_a_folder_with_its_content_dates_and_modes(web: Web, monkeypatch: pytest
     assert found.getinfo("run").date_time == time.gmtime(1_000_000_000)[:6]
     assert found.getinfo("run").extra.startswith(struct.pack("<2sHBI", b"UT", 5, 1, 1_000_000_001))
     assert found.getinfo("large").date_time[:5] == modified.timetuple()[:5]
+
+
+def test_no_form_of_a_mode_widens_permissions_or_makes_a_link(web: Web) -> None:
+    expected = {
+        "put": ("0100600", "-rw-------"),
+        "rclone": ("100640", "-rw-r-----"),
+        "s3fs": (str(0o100600), "-rw-------"),
+        "s3fs-with-a-nine": (str(0o100700), "-rwx------"),
+        "s3fs/": (str(0o40700), "drwx------"),
+        "shared/": ("41777", "drwxrwxrwt"),
+        "no-type": ("750", "-rwxr-x---"),
+        "decimal-without-type": (str(0o600), "-rw-------"),
+        "either-base": (str(0o640), "-r--------"),
+        "link": ("120777", "-rw-r--r--"),
+        "s3fs-link": (str(0o120777), "-rw-r--r--"),
+    }
+    with Client([f"127.0.0.1:{web.client_port}"]) as client:
+        for path, (mode, _) in expected.items():
+            client.write(f"modes/{path}", b"", attributes={"mode": mode})
+    found = {each.filename: stat.filemode(each.external_attr >> 16) for each in archive(web, "modes/").infolist()}
+    assert found == {path: shown for path, (_, shown) in expected.items()}
 
 
 def test_no_entry_leads_out_of_the_directory(web: Web) -> None:
