@@ -6,8 +6,9 @@ Whichever limit leaves the least counts:
 * a control group around the process, which containers and systemd's ``MemoryMax=`` and ``MemoryHigh=`` set,
 * the process's own limits, which ``ulimit`` and systemd's ``LimitAS=`` and ``LimitDATA=`` set.
 
-All of them can change at any time. Cached files count as free, because the kernel drops them when it needs memory.
-So do the holes in the heap for the process's own limits, which are on address space that stays reserved.
+All of them can change at any time. The kernel's caches of files, inodes and names count as free, because it drops them
+when it needs memory. So do the holes in the heap for the process's own limits, which are on address space that stays
+reserved.
 
 Source: proc(5), getrlimit(2), cgroups(7), Linux's Documentation/admin-guide/cgroup-v2.rst, cgroup-v1/memory.rst and
 mm/overcommit-accounting.rst.
@@ -17,6 +18,7 @@ from __future__ import annotations
 
 import errno
 import os
+import re
 import resource
 from collections.abc import Iterator
 from contextlib import suppress
@@ -27,13 +29,14 @@ import attrs
 
 from fileserver.cluster import heap
 
-_CACHED: Final = ("active_file", "inactive_file")
-"""The names of cached files in memory.stat. Version 1 also has sums for nested groups, prefixed with "total_"."""
-_FILES: Final = {
-    "": (("sys/fs/cgroup", "sys/fs/cgroup/unified"), ("memory.max", "memory.high"), "memory.current"),
-    "memory": (("sys/fs/cgroup/memory",), ("memory.limit_in_bytes",), "memory.usage_in_bytes"),
-}
-"""For control groups of version 2 and version 1: the mount points, and the files with the limits and the usage."""
+_CACHES: Final = ("active_file", "inactive_file", "slab_reclaimable")
+"""The names of caches in memory.stat. Version 1 also has sums for nested groups, prefixed with "total_"."""
+_USUAL_MOUNTS: Final = (
+    (2, "/", "/sys/fs/cgroup"),
+    (2, "/", "/sys/fs/cgroup/unified"),
+    (1, "/", "/sys/fs/cgroup/memory"),
+)
+_LIMIT_FILES: Final = {1: ("memory.limit_in_bytes",), 2: ("memory.max", "memory.high")}
 _NEVER_OVERCOMMIT: Final = "2"
 
 
@@ -55,6 +58,7 @@ class FreeMemory:
             OSError: this system doesn't provide the numbers.
         """
         self._root: Final = root
+        self._mounts: Final = [*_mounts(root)] or _USUAL_MOUNTS
         self._of_machine()
 
     def read(self) -> Memory:
@@ -69,14 +73,26 @@ class FreeMemory:
         """Return what each limit leaves. Raises OSError."""
         machine = self._of_machine()
         limits = [machine, *self._of_process()]
-        for group, mount_files, usage in _control_groups(self._root):
-            for name in mount_files:
-                # Groups without a limit have no such file, or it says "max".
-                with suppress(OSError, ValueError):
-                    limit_bytes = int((group / name).read_text(encoding="ascii"))
-                    if limit_bytes < machine.total_bytes:
-                        limits.append(_left(limit_bytes, _used_bytes(group, usage)))
+        for version, group in self._control_groups():
+            stated = [_number_in(group / name) for name in _LIMIT_FILES[version]]
+            if (
+                version == 1
+            ):  # A container can't see the groups around its own, but this has the lowest of their limits.
+                stated.append(_statistics(group).get("hierarchical_memory_limit"))
+            if binding := [each for each in stated if each is not None and each < machine.total_bytes]:
+                limits.append(_left(min(binding), _used_bytes(group, version)))
         return limits
+
+    def _control_groups(self) -> Iterator[tuple[int, Path]]:
+        """Yield the version and the directory of this process's control groups, and of the visible ones around them."""
+        for line in _lines(self._root / "proc/self/cgroup"):
+            _, controllers, path = line.split(":", 2)
+            own_version = 1 if "memory" in controllers.split(",") else 0 if controllers else 2
+            for version, top, mount in self._mounts:
+                if version == own_version:
+                    # A container's mount begins at its own group, which the path may name as the host sees it.
+                    own = Path(path).relative_to(top if Path(path).is_relative_to(top) else "/")
+                    yield from ((version, self._root / mount.lstrip("/") / group) for group in (own, *own.parents))
 
     def _of_machine(self) -> Memory:
         kibibytes = _numbers(self._root / "proc/meminfo")
@@ -108,25 +124,48 @@ def _left(limit_bytes: int, used_bytes: int) -> Memory:
     return Memory(max(limit_bytes - used_bytes, 0), limit_bytes)
 
 
-def _control_groups(root: Path) -> Iterator[tuple[Path, tuple[str, ...], str]]:
-    """Yield the control groups of this process, and the groups around them, with the names of their files."""
-    for line in (root / "proc/self/cgroup").read_text(encoding="utf-8").splitlines():
-        _, controllers, path = line.split(":", 2)
-        kind = "memory" if "memory" in controllers.split(",") else controllers
-        if kind not in _FILES:
-            continue
-        mounts, limits, usage = _FILES[kind]
-        own = Path(path.strip("/"))
-        for mount in mounts:
-            for group in (own, *own.parents):  # In a container only the root may exist, and is its own group.
-                yield root / mount / group, limits, usage
+def _mounts(root: Path) -> Iterator[tuple[int, str, str]]:
+    """Yield the version, the topmost group and the mount point of each hierarchy that can limit memory."""
+    for line in _lines(root / "proc/self/mountinfo"):
+        fields = [re.sub(r"\\([0-7]{3})", lambda match: chr(int(match[1], 8)), each) for each in line.split(" ")]
+        kind, options = fields[-3], fields[-1].split(",")
+        if kind == "cgroup2" or (kind == "cgroup" and "memory" in options):
+            yield 2 if kind == "cgroup2" else 1, fields[3], fields[4]
 
 
-def _used_bytes(group: Path, usage: str) -> int:
-    """Return what a control group uses, without cached files."""
-    numbers = _numbers(group / "memory.stat")
-    cached_bytes = sum(numbers.get(f"total_{name}", numbers.get(name, 0)) for name in _CACHED)
-    return int((group / usage).read_text(encoding="ascii")) - cached_bytes
+def _used_bytes(group: Path, version: int) -> int:
+    """Return what a control group uses, without the caches."""
+    statistics = _statistics(group)
+    cached_bytes = sum(statistics.get(f"total_{name}", statistics.get(name, 0)) for name in _CACHES)
+    if version == 1:
+        # It doesn't say how much of the kernel's memory is caches. The rest is small enough for the server's reserve.
+        cached_bytes += _number_in(group / "memory.kmem.usage_in_bytes") or 0
+    used_bytes = _number_in(group / ("memory.usage_in_bytes" if version == 1 else "memory.current")) or 0
+    return max(used_bytes - cached_bytes, 0)  # The numbers aren't from one instant.
+
+
+def _statistics(group: Path) -> dict[str, int]:
+    """Return a group's memory.stat. Sandboxes such as gVisor have limits without it."""
+    try:
+        return _numbers(group / "memory.stat")
+    except OSError:
+        return {}
+
+
+def _number_in(path: Path) -> int | None:
+    """Return the number in a file; None if it is missing or says "max"."""
+    try:
+        return int(path.read_bytes())
+    except (OSError, ValueError):
+        return None
+
+
+def _lines(path: Path) -> list[str]:
+    """Return the lines of a file that not every kernel has."""
+    try:
+        return [os.fsdecode(line) for line in path.read_bytes().splitlines()]
+    except FileNotFoundError:
+        return []
 
 
 def _numbers(path: Path) -> dict[str, int]:

@@ -80,6 +80,60 @@ def test_the_limit_of_a_control_group_of_version_1(system: Path) -> None:
     assert FreeMemory(system).read() == Memory(0, 2 * GIB)
 
 
+V1 = "sys/fs/cgroup/memory"
+NO_LIMIT = str(2**63 - 4096)
+LAYOUTS = {
+    "a limit around a container, version 1": {
+        "proc/self/cgroup": "4:memory:/ecs/task/container\n",
+        f"{V1}/memory.limit_in_bytes": NO_LIMIT,
+        f"{V1}/memory.usage_in_bytes": str(GIB),
+        f"{V1}/memory.stat": f"hierarchical_memory_limit {2 * GIB}\n",
+    },
+    "caches of inodes and names, version 1": {
+        "proc/self/cgroup": "4:memory:/\n",
+        f"{V1}/memory.limit_in_bytes": str(2 * GIB),
+        f"{V1}/memory.usage_in_bytes": str(GIB + 800 * MIB),
+        f"{V1}/memory.kmem.usage_in_bytes": str(800 * MIB),
+        f"{V1}/memory.stat": f"total_rss {GIB}\n",
+    },
+    "caches of inodes and names, version 2": {
+        "sys/fs/cgroup/memory.max": str(2 * GIB),
+        "sys/fs/cgroup/memory.current": str(GIB + 800 * MIB),
+        "sys/fs/cgroup/memory.stat": f"shmem {MIB}\nslab_reclaimable {800 * MIB}\nslab_unreclaimable {MIB}\n",
+    },
+    "a service in a container that shares the host's names of groups": {
+        "proc/self/cgroup": "4:memory:/docker/1f/quintet.service\n",
+        "proc/self/mountinfo": f"36 32 0:33 /docker/1f /{V1} ro master:7 - cgroup cgroup rw,memory\n",
+        f"{V1}/quintet.service/memory.limit_in_bytes": str(2 * GIB),
+        f"{V1}/quintet.service/memory.usage_in_bytes": str(GIB),
+        f"{V1}/quintet.service/memory.stat": "",
+    },
+    "an unusual mount point": {
+        "proc/self/cgroup": "0::/a:b\n",
+        "proc/self/mountinfo": "1 0 8:1 / / rw - ext4  rw\n42 1 0:39 / /my\\040groups rw - cgroup2 none rw\n",
+        "my groups/a:b/memory.max": str(2 * GIB),
+        "my groups/a:b/memory.current": str(GIB),
+        "my groups/a:b/memory.stat": "",
+    },
+    "a sandbox without statistics": {
+        "proc/self/cgroup": "4:cpu,memory:/\n",
+        f"{V1}/memory.limit_in_bytes": str(2 * GIB),
+        f"{V1}/memory.usage_in_bytes": str(GIB),
+    },
+}
+
+
+@pytest.mark.parametrize("layout", LAYOUTS)
+def test_one_of_two_gibibytes_is_free(system: Path, layout: str) -> None:
+    write_tree(system, LAYOUTS[layout])
+    assert FreeMemory(system).read() == Memory(GIB, 2 * GIB)
+
+
+def test_a_kernel_without_control_groups(system: Path) -> None:
+    (system / "proc/self/cgroup").unlink()
+    assert FreeMemory(system).read() == Memory(8 * GIB, 16 * GIB)
+
+
 def test_limits_are_followed_when_they_change(system: Path) -> None:
     """There may be none at first, and the process may be moved to another group."""
     free = FreeMemory(system)
