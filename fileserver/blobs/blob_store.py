@@ -29,6 +29,7 @@ from fileserver.store.store import Store
 from raftnode.attachments import ApplicationMessage
 from raftnode.node.node import Node
 from raftnode.runtime import Runtime, Say
+from raftnode.storage.filesystem import OpenMode
 
 
 class BlobStore:
@@ -145,7 +146,7 @@ class BlobStore:
 
     async def load_and_check(self, extent: Extent) -> list[bytes] | None:
         """Return what `load` would get, and check the file even if its bytes are in memory."""
-        blocks = await self.reader.read_file(extent.blob, extent.block_numbers)
+        blocks = await self.reader.read_file(extent.blob, extent.block_numbers, OpenMode.VERIFY)
         if pieces := extent.from_memory() or (blocks and extent.from_blocks(blocks)):
             return pieces
         outcomes: list[list[bytes] | None] = []

@@ -42,7 +42,7 @@ class BlobDirectory:
         except OSError as error:
             raise self._health.failed("listing", self.path, error) from error
 
-    def read(self, blob_id: BlobId, numbers: Iterable[int]) -> dict[int, bytes]:
+    def read(self, blob_id: BlobId, numbers: Iterable[int], mode: OpenMode = OpenMode.READ) -> dict[int, bytes]:
         """Read and check blocks, and return them by number.
 
         Raises:
@@ -51,7 +51,7 @@ class BlobDirectory:
         """
         filesystem = self._filesystem
         try:
-            handle = filesystem.open(self.path_of(blob_id), OpenMode.READ)
+            handle = filesystem.open(self.path_of(blob_id), mode)
             try:
                 blocks = {n: filesystem.read(handle, blob_id.block_bytes(n), n * BLOCK_BYTES) for n in numbers}
                 footer = filesystem.read(handle, footer_bytes(blob_id), blob_id.size)

@@ -13,6 +13,7 @@ from fileserver.blobs.file_format import BlobDamaged
 from fileserver.blobs.writer import RETRY_US, BlobWriter
 from fileserver.model.blobs import Blob, BlobId, Extent
 from raftnode.runtime import Runtime
+from raftnode.storage.filesystem import OpenMode
 
 READERS: Final = 4
 
@@ -63,7 +64,9 @@ class BlobReader:
     async def read_distrusted(self, blob_id: BlobId) -> list[bytes] | None:
         """Return the blocks of a file that was missing or damaged, if it is intact now."""
         try:
-            blocks = await self._runtime.run_blocking(self._directory.read, blob_id, blob_id.block_numbers)
+            blocks = await self._runtime.run_blocking(
+                self._directory.read, blob_id, blob_id.block_numbers, OpenMode.VERIFY
+            )
         except (BlobDamaged, OSError):
             return None
         return [*blocks.values()]
@@ -73,11 +76,13 @@ class BlobReader:
         if blob.id in self._writer.saved:
             self._cache.add(blob, blocks)
 
-    async def read_file(self, blob: Blob, numbers: range) -> dict[int, bytes] | None:
-        """Read blocks from disk even if they are in memory. Return None if there is no intact file."""
+    async def read_file(self, blob: Blob, numbers: range, mode: OpenMode = OpenMode.READ) -> dict[int, bytes] | None:
+        """Read blocks from their file even if they are in memory. Return None if there is no intact file."""
         while blob.id in self._writer.saved:
             try:
-                blocks: dict[int, bytes] = await self._runtime.run_blocking(self._directory.read, blob.id, numbers)
+                blocks: dict[int, bytes] = await self._runtime.run_blocking(
+                    self._directory.read, blob.id, numbers, mode
+                )
             except BlobDamaged as damage:
                 if blob.id in self._writer.saved:  # Otherwise another read has reported it.
                     self._on_damage(blob, str(damage))

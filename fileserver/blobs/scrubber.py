@@ -14,6 +14,7 @@ from fileserver.model.blobs import BlobId
 from fileserver.store.store import Store
 from raftnode.node.node import Node
 from raftnode.runtime import Runtime
+from raftnode.storage.filesystem import OpenMode
 
 _LOOKED_AT_ONCE: Final = 1000
 
@@ -66,6 +67,6 @@ class Scrubber:
         blob = sealer.table.get(blob_id)
         # Blobs with higher numbers are for a snapshot that is being installed.
         if blob is not None and blob_id.number < sealer.next_number:
-            blocks = await self._reader.read_file(blob, blob_id.block_numbers)
+            blocks = await self._reader.read_file(blob, blob_id.block_numbers, OpenMode.VERIFY)
             if blocks and not blob.blocks and self._cache.has_room(blob_id.size):
                 self._reader.keep(blob, blocks)

@@ -40,6 +40,8 @@ class OpenMode(enum.Enum):
 
     READ = enum.auto()
     """For reading. The file must exist."""
+    VERIFY = enum.auto()
+    """Like READ, but the content comes from the disk, even if the page cache has an intact copy."""
     WRITE = enum.auto()
     """For reading and writing. The file must exist."""
     CREATE = enum.auto()
@@ -123,12 +125,15 @@ class OsFileSystem:
         """See FileSystem."""
         flags = {
             OpenMode.READ: os.O_RDONLY,
+            OpenMode.VERIFY: os.O_RDONLY,
             OpenMode.WRITE: os.O_RDWR,
             OpenMode.CREATE: os.O_RDWR | os.O_CREAT | os.O_EXCL,
         }[mode]
         handle = os.open(path, flags | os.O_CLOEXEC, 0o640)
         if mode is OpenMode.CREATE:
             _overwrite_in_place(handle)
+        elif mode is OpenMode.VERIFY:
+            _drop_cached(handle)
         return handle
 
     def close(self, handle: int) -> None:
@@ -262,6 +267,21 @@ class OsFileSystem:
     def random_bytes(self, size_bytes: int) -> bytes:
         """See FileSystem."""
         return os.urandom(size_bytes)
+
+
+class VerifyingFileSystem(OsFileSystem):
+    """Reads every file from the disk, for programs that look for damage."""
+
+    def open(self, path: Path, mode: OpenMode) -> int:
+        """See FileSystem."""
+        return super().open(path, OpenMode.VERIFY if mode is OpenMode.READ else mode)
+
+
+def _drop_cached(handle: int) -> None:
+    """Remove a file from the page cache. That works for all pages that have been written to the disk."""
+    if hasattr(os, "posix_fadvise"):
+        with contextlib.suppress(OSError):
+            os.posix_fadvise(handle, 0, 0, os.POSIX_FADV_DONTNEED)
 
 
 def _overwrite_in_place(handle: int) -> None:

@@ -2,14 +2,19 @@
 
 from __future__ import annotations
 
+import fcntl
 import os
 import re
 import shutil
+import struct
+import subprocess
+from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
 from statistics import median
 from typing import Any
 
+import pytest
 import trio
 
 from fileserver.config import load_config
@@ -21,6 +26,8 @@ from tests.stage4_cluster.scraping import scrape
 from tests.stage4_cluster.test_settings import configure
 
 MIB = 1 << 20
+FIBMAP = 1
+"""Asks where a block of a file is on its disk."""
 ON_DISK: dict[str, Any] = {"content_memory_bytes": 0, "snapshot_log_bytes": MIB, "history_bytes": 0, **QUICK_ELECTIONS}
 FILES = {f"file-{number}": noise(number, size) for number, size in enumerate((200_000, 5 * MIB, MIB + 1))}
 FILES_BYTES = sum(map(len, FILES.values()))
@@ -246,6 +253,48 @@ async def test_damaged_and_removed_files_are_repaired(make_cluster: MakeCluster)
         return [blob.read_bytes() for blob in blobs] == intact
 
     await eventually("the file is repaired although no client reads it", is_repaired)
+
+
+@pytest.fixture
+def image(tmp_path: Path) -> Iterator[Path]:
+    """The image of a disk, mounted where the first cluster will be. Request this before make_cluster."""
+    image, place = tmp_path / "image", tmp_path / "cluster-1"
+    image.touch()
+    os.truncate(image, 256 * MIB)
+    place.mkdir()
+    for command in (["mkfs.ext4", "-q", str(image)], ["mount", "-o", "loop", str(image), str(place)]):
+        try:
+            subprocess.run(command, capture_output=True, text=True, check=True)
+        except (OSError, subprocess.CalledProcessError) as error:
+            pytest.skip(f"needs e2fsprogs and the right to mount: {getattr(error, 'stderr', error)}")
+    yield image
+    subprocess.run(["umount", "--lazy", str(place)], check=True)
+
+
+def damage_below_the_page_cache(image: Path, blob: Path) -> None:
+    intact = blob.read_bytes()
+    with blob.open("rb") as file:
+        block_bytes = os.fstatvfs(file.fileno()).f_bsize
+        (block,) = struct.unpack("i", fcntl.ioctl(file, FIBMAP, struct.pack("i", 3)))
+    with image.open("r+b") as disk:
+        disk.seek(block * block_bytes)
+        disk.write(b"damaged!")
+    assert blob.read_bytes() == intact
+
+
+async def test_damage_is_found_although_the_page_cache_hides_it(image: Path, make_cluster: MakeCluster) -> None:
+    cluster = make_cluster(1, **ON_DISK)
+    await cluster.start()
+    await write_out_of_the_log(cluster, {f"file-{number}": noise(number, 200_000) for number in range(3)})
+    verified, checked, scrubbed = blobs_of(cluster, 1)
+    damage_below_the_page_cache(image, verified)
+    assert "server 1 can't read file-0" in fs(cluster, "--timeout", 1, "verify")[1]
+    await cluster.stop(1)
+    damage_below_the_page_cache(image, checked)
+    assert f"{checked}: the checksum of block 0 is wrong" in run_program("fileserver", "check", cluster.place(1)).stdout
+    damage_below_the_page_cache(image, scrubbed)
+    await cluster.start()
+    await until_content(cluster, damaged_files=3)
 
 
 async def test_content_that_no_server_has_is_named_and_never_served(make_cluster: MakeCluster, tmp_path: Path) -> None:

@@ -11,7 +11,7 @@ from fileserver.server.directory.content_check import Damage, find_damage
 from fileserver.server.directory.quarantine import require_sound
 from fileserver.server.directory.replay import replay
 from raftnode.storage.errors import DirectoryInUse, DiskHealth, LogCorrupt, SnapshotCorrupt
-from raftnode.storage.filesystem import FileSystem, OsFileSystem
+from raftnode.storage.filesystem import FileSystem, VerifyingFileSystem
 from raftnode.storage.log_recovery import Torn, find_log, find_owner
 from raftnode.storage.recovery import choose_snapshot
 from raftnode.storage.snapshots import SnapshotStore, find_snapshots
@@ -48,7 +48,7 @@ def check(directory: Path) -> Contents | None:
         OSError: a file can't be read.
     """
     require_sound(directory)
-    filesystem = OsFileSystem()
+    filesystem = VerifyingFileSystem()
     names = filesystem.list_directory(directory)
     owner = find_owner(filesystem, directory, names)
     if owner is None:

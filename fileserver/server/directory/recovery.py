@@ -17,7 +17,7 @@ from fileserver.server.directory.quarantine import require_sound
 from fileserver.store.files.history import History
 from fileserver.store.store import Store
 from raftnode.node.node import Node
-from raftnode.storage.filesystem import OsFileSystem
+from raftnode.storage.filesystem import VerifyingFileSystem
 from raftnode.storage.storage import Recovered, SnapshotCorrupt, Storage, StorageError, StorageIdentity
 
 _log = logging.getLogger(__name__)
@@ -68,7 +68,7 @@ def _open(
     storage, recovered = Storage.open(
         directory,
         StorageIdentity(config.cluster, server_id),
-        OsFileSystem(),
+        VerifyingFileSystem(),
         damaged,
         is_new=identity.is_founder(directory),
     )

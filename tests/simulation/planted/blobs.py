@@ -21,7 +21,7 @@ from fileserver.store.formats.snapshot import StoreRestore
 from raftnode.attachments import ApplicationMessage
 from raftnode.buffers import Chunk
 from raftnode.network.codec import PeerMessage
-from raftnode.storage.filesystem import write_all
+from raftnode.storage.filesystem import OpenMode, write_all
 from tests.simulation.planted.buggy_server import BuggyServer
 
 _LARGE = (
@@ -121,10 +121,10 @@ class BlobRemovedUnderReader(_BlobBug):
         super().start()
         read_file, files = self.blobs.reader.read_file, self.blob_files
 
-        async def unpinned(blob: Blob, numbers: range) -> dict[int, bytes] | None:
+        async def unpinned(blob: Blob, numbers: range, *mode: OpenMode) -> dict[int, bytes] | None:
             if not self.cluster.blobs.is_needed(blob.id) and files.is_intact(blob.id):
                 BlobDirectory(self.disk, self.directory, self.storage.health).remove([blob.id])
-            return await read_file(blob, numbers)
+            return await read_file(blob, numbers, *mode)
 
         self.blobs.reader.read_file = unpinned
 
