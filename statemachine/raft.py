@@ -33,6 +33,7 @@ from statemachine.interface.events import (
     LimitMemory,
     PeerConnected,
     PeerDisconnected,
+    PeerWatching,
     Persisted,
     ReadBarrier,
     Receive,
@@ -207,10 +208,8 @@ class Raft(Core):
                 self._state.transfer_leadership(event.target)
             case ChangeMembers():
                 self._state.change_members(event.target)
-            case PeerConnected():
-                self._state.peer_connected(event.server)
-            case PeerDisconnected():
-                self._state.peer_disconnected(event.server)
+            case PeerConnected() | PeerDisconnected() | PeerWatching():
+                self._peer_changed(event)
             case _:
                 assert_never(event)
 
@@ -233,6 +232,18 @@ class Raft(Core):
         if ready.runs:
             self.disk.save_entries(ready.runs[-1])
         return ready
+
+    def _peer_changed(self, event: PeerConnected | PeerDisconnected | PeerWatching) -> None:
+        if isinstance(event, PeerConnected):
+            self._state.peer_connected(event.server)
+        elif isinstance(event, PeerDisconnected):
+            self._state.peer_disconnected(event.server)
+        elif not event.is_watching:
+            self.watching.discard(event.server)
+        else:
+            self.watching.add(event.server)
+            if isinstance(self._state, Leadership):
+                self._state.replication.is_due = True
 
     def _persisted(self, event: Persisted) -> None:
         if event.hard_state is not None:

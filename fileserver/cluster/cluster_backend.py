@@ -288,6 +288,10 @@ class ClusterBackend:
             self._status_times.add(batch.queries, took_us)
         return queries
 
+    def set_watching(self, is_watching: bool) -> None:
+        """Ask the leader for each change at once while any client watches."""
+        self._node.set_watching(is_watching)
+
     def is_busy(self) -> bool:
         """Return whether any request is in flight, or the log has entries that aren't committed yet."""
         raft = self._node.raft

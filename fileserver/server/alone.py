@@ -96,6 +96,9 @@ class AloneBackend:
         """Refuse: without a disk, all blobs stay in memory."""
         raise AssertionError(f"{extent} isn't in memory")
 
+    def set_watching(self, is_watching: bool) -> None:
+        """Do nothing: all changes are made here."""
+
     def is_busy(self) -> bool:
         """Return whether any changes wait for the next turn."""
         return bool(self._batches)

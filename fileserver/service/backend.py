@@ -47,6 +47,9 @@ class Backend(Protocol):
     def load(self, extent: Extent, done: Callable[[list[bytes] | None], None]) -> None:
         """See `Load`."""
 
+    def set_watching(self, is_watching: bool) -> None:
+        """Note whether any client watches, so that the store has to get each change without delay."""
+
     def is_busy(self) -> bool:
         """Return whether any request is in flight, through this server or, as far as it can tell, through another."""
 

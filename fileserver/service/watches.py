@@ -126,6 +126,8 @@ class Watches:
         topic = watch.topic
         topic.waiting.pop(watch, None)
         self.count -= 1
+        if not self.count:
+            self._backend.set_watching(is_watching=False)
         topic.watches -= 1
         if not topic.watches:
             del self._topics[topic.prefix]
@@ -229,6 +231,7 @@ class Watches:
     def _join(self, prefix: Name) -> _Topic:
         if not self._topics:
             self._indexed_version = self._store.version
+            self._backend.set_watching(is_watching=True)
         topic = self._topics.get(prefix)
         if topic is None:
             topic = self._topics[prefix] = _Topic(prefix, self._indexed_version + 1)

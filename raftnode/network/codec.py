@@ -54,6 +54,9 @@ PeerMessage: TypeAlias = messages.Message | Proposals | ApplicationMessage
 
 PROPOSALS_COUNT_MAX = 4096
 """Limit for the items of one Proposals message."""
+WATCHING_FLAG: Final = 1 << 32
+"""In the flags of Raft's messages: the sender waits for every entry. Release 0.3.0 ignores it, like all that it doesn't
+know. The lower bits belong to :mod:`raftnode.disk_tasks.disk_space`."""
 
 
 class BadMessage(ValueError):

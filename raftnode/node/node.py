@@ -51,6 +51,7 @@ from statemachine.interface.events import (
     Event,
     PeerConnected,
     PeerDisconnected,
+    PeerWatching,
     Persisted,
     ReadBarrier,
     Receive,
@@ -182,6 +183,7 @@ class Node:
         self._barrier_asked_at_us = 0
         self._barrier_answered_us = 0
         """The leader's reading of the cluster clock when it answered; 0 if it hasn't."""
+        self._watching_flag = 0
         self._another_leads = runtime.signal()
         self.removed: Final = runtime.signal()
         """Set when this server isn't a member of the cluster any more, so that it should stop."""
@@ -218,6 +220,12 @@ class Node:
         self._barriers.add(passed)
         if self._barriers.is_due:
             self.wake()
+
+    def set_watching(self, is_watching: bool) -> None:
+        """Choose whether to get every entry as soon as it is committed, instead of with the next heartbeat."""
+        self._watching_flag = codec.WATCHING_FLAG if is_watching else 0
+        if is_watching and not self.raft.is_leader:
+            self.read_barrier(lambda: None)  # The request carries the flag, so the leader needn't wait for a heartbeat.
 
     def forget_barriers(self, given_up: set[BarrierPassed]) -> None:
         """Don't call these any more."""
@@ -337,7 +345,7 @@ class Node:
             self.raft.step(Timeout(), now_us)
 
     def _receive_message(self, sender: int, envelope: codec.Envelope, now_us: int) -> None:
-        self.disk_space.hear(sender, envelope.flags)
+        self.disk_space.hear(sender, envelope.flags & ~codec.WATCHING_FLAG)
         message = envelope.message
         if isinstance(message, Proposals):
             # A sender that stood still without noticing proposes old changes. It learns the time before it tries again.
@@ -355,6 +363,8 @@ class Node:
             if self._attachments is not None:
                 self._attachments.receive(sender, message)
         else:
+            if (is_watching := envelope.flags & codec.WATCHING_FLAG != 0) != (sender in self.raft.watching):
+                self.raft.step(PeerWatching(sender, is_watching), now_us)
             self.clock.hear_voter(self.raft, message, envelope.clock_us, now_us)
             self.raft.step(Receive(sender, message), now_us)
 
@@ -493,7 +503,7 @@ class Node:
     def _send(self, messages: list[Outgoing]) -> None:
         if not messages:
             return
-        clock_us, flags = self.clock.now_us(), self.disk_space.own_flags()
+        clock_us, flags = self.clock.now_us(), self.disk_space.own_flags() | self._watching_flag
         encoded_of, data = None, b""
         for outgoing in messages:
             if outgoing.message is not encoded_of:  # Several servers get the same message.

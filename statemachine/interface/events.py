@@ -174,6 +174,14 @@ class PeerDisconnected:
     server: ServerId
 
 
+@value
+class PeerWatching:
+    """A server has begun or ceased to wait for every entry. A leader tells it each commit at once while it waits."""
+
+    server: ServerId
+    is_watching: bool
+
+
 Event: TypeAlias = (
     Submit
     | Receive
@@ -190,4 +198,5 @@ Event: TypeAlias = (
     | ChangeMembers
     | PeerConnected
     | PeerDisconnected
+    | PeerWatching
 )

@@ -54,6 +54,8 @@ class Core(ABC):
         self.commit_index = self.log.base_index
         self.known_commit_index = self.commit_index
         """The highest index that any leader has called committed. The log may not reach it yet."""
+        self.watching: set[ServerId] = set()
+        """The other servers that wait for every entry. Only a leader acts on this."""
         self.disk = DiskState(self.log.last_index)
         self.election_timer = ElectionTimer(options, generator, now_us)
         self.output = Ready()

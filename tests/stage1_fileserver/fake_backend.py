@@ -62,6 +62,9 @@ class ManualBackend:
     def load(self, extent: Extent, done: Callable[[list[bytes] | None], None]) -> None:
         self.loads.append((extent, done))
 
+    def set_watching(self, is_watching: bool) -> None:
+        pass
+
     def is_busy(self) -> bool:
         return bool(self.batches or self.bulk or self.reads)
 

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import pytest
 
-from statemachine.interface.events import PeerDisconnected, ReadBarrier, Submit, Timeout
-from statemachine.interface.messages import AppendEntries, ReadIndex
+from statemachine.interface.events import PeerDisconnected, PeerWatching, ReadBarrier, Submit, Timeout
+from statemachine.interface.messages import AppendEntries, Committed, ReadIndex
 from statemachine.interface.options import Options
-from tests.stage2_statemachine.states import FIVE, MS, accept, leader, receive, save_all, saved, sent, step
+from tests.stage2_statemachine.states import FIVE, MS, accept, follower, leader, receive, save_all, saved, sent, step
 
 
 @pytest.fixture
@@ -51,6 +51,26 @@ def test_followers_that_wait_for_an_outcome_or_a_read_get_entries_at_once(raft):
     assert submit(raft, one) == {*first, one}
     accept(raft, *first)
     assert served(receive(raft, other, ReadIndex(1, 7))) == {other}
+
+
+def test_a_follower_gets_entries_and_the_commit_index_at_once_while_it_is_watching(raft):
+    first = submit(raft)
+    accept(raft, *first)
+    other = min({2, 3, 4, 5} - first)
+    assert served(step(raft, PeerWatching(other, is_watching=True))) == {other}
+    assert submit(raft) == {*first, other}
+    accept(raft, *first)
+    assert sent(raft.ready()) == [(other, Committed(1, raft.log.last_index))]
+    step(raft, PeerWatching(other, is_watching=False))
+    assert submit(raft) == first
+    accept(raft, *first)
+    assert not sent(raft.ready())
+
+
+def test_a_server_remembers_who_is_watching_before_it_leads():
+    raft = follower(term=1)
+    assert not sent(step(raft, PeerWatching(2, is_watching=True)))
+    assert raft.watching == {2}
 
 
 def test_all_get_large_entries_at_once(raft):

@@ -9,7 +9,8 @@ How a follower is served depends on its :class:`~statemachine.roles.leader.progr
 * If the log no longer reaches back far enough, a snapshot is sent, in chunks that are pipelined as well.
 
 While a majority commits changes in time, the other followers get entries only with the next heartbeat, or in
-bulk, unless they wait for something. A leader with four followers so sends and receives half as many messages.
+bulk, unless they wait for something. A leader with four followers so sends and receives half as many messages. A
+follower that is watching waits for everything: it gets each entry and each new commit index at once.
 
 Heartbeats are sent on time whatever else is sent, because entries may take long to arrive. They claim only what the
 follower has acknowledged, so they may overtake entries without being refused. For the same reason a missing answer is
@@ -87,7 +88,7 @@ class Replication:
         for server, progress in self.progress.items():
             if serves_all:
                 progress.entries_wanted = raft.log.last_index
-            elif server not in self._prompt and progress.can_wait:
+            elif server not in self._prompt and progress.can_wait and server not in raft.watching:
                 continue
             has_entries = self._send_entries(server, progress)
             if heartbeat or (contact and not has_entries):
@@ -144,7 +145,8 @@ class Replication:
         if progress.position_due:
             progress.position_due = False
             self._raft.send(server, self._append_entries(progress.next_index - 1), urgent=False)
-        if progress.commit_wanted > progress.commit_sent < committed.commit_index:
+        is_waiting = progress.commit_wanted > progress.commit_sent or server in self._raft.watching
+        if is_waiting and progress.commit_sent < committed.commit_index:
             progress.commit_sent = committed.commit_index
             self._raft.send(server, committed)
 
@@ -404,5 +406,7 @@ class Replication:
     def committed(self) -> None:
         """Note that the commit index has grown."""
         commit_index = self._raft.commit_index
-        if any(progress.commit_wanted > progress.commit_sent < commit_index for progress in self.progress.values()):
+        if self._raft.watching or any(
+            progress.commit_wanted > progress.commit_sent < commit_index for progress in self.progress.values()
+        ):
             self.is_due = True
