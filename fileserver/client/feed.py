@@ -31,6 +31,7 @@ class Feed:
         self.confirmed_at = -math.inf
         """The complete transactions include all that the cluster had acknowledged at this `Driver.lease_time`."""
         self.held: Event | None = None
+        self._is_reset_due = False
 
     @property
     def resume_after(self) -> int | None:
@@ -46,7 +47,17 @@ class Feed:
 
     def advance(self, version: int) -> None:
         """Note that every event up to a version has been added."""
+        if self._is_reset_due:
+            self.reset((), version, self.confirmed_at)
         self.position = max(self.position or 0, version)
+
+    def restart(self) -> None:
+        """Start over without files, wherever the next connection begins.
+
+        The ``reset`` waits until then: a program looks at the files after a ``reset``, and no change may fall between
+        that look and the new watch.
+        """
+        self.held, self.position, self._is_reset_due = None, None, True
 
     def commit(self, boundary: int, confirmed_at: float = -math.inf) -> None:
         """Note that every event up to a boundary has been added. It was the latest version at ``confirmed_at``."""
@@ -74,6 +85,7 @@ class Feed:
             self.changes.append(Change(file.version, "write", name, content, file.exptime(0), "", is_last, file.size))
         self.transactions += 1
         self.held, self.position, self.boundary, self.confirmed_at = None, version, version, confirmed_at
+        self._is_reset_due = False
 
     def take(self) -> Change:
         """Remove and return the first of the `changes`."""

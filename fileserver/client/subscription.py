@@ -160,7 +160,7 @@ class LegacySubscription(Subscription):
         return self._feed.held is not None
 
     def _begin(self) -> None:
-        self._request(Watch(None, self._prefix), self._on_latest)
+        self._request(Watch(None, self._prefix, with_content=False), self._on_latest)
         self._request(Unwatch(), self._resume)
 
     def _on_latest(self, reply: Item) -> None:
@@ -172,7 +172,7 @@ class LegacySubscription(Subscription):
 
     def _resume(self, _reply: Item) -> None:
         self._is_probing = False
-        self._request(Watch(self._feed.position, self._prefix), self._on_watching)
+        self._request(Watch(self._feed.position, self._prefix, self._with_content), self._on_watching)
         self._reach(self._feed.position or 0)
 
     def _on_watching(self, reply: Item) -> None:

@@ -171,8 +171,8 @@ class Watcher:
     async def _load_files(self, connection: Connection) -> None:
         session, asked_at = self._session, self._session.driver.lease_time()
         if not self._with_content:
-            self.feed.reset((), 0, asked_at)
-            self.feed.position, self.is_loaded = None, True
+            self.feed.restart()
+            self.is_loaded = True
             return
         silence_seconds = min(SILENCE_SECONDS + self._patience_seconds, session.timeout_seconds)
         reply = await connection.request(queries.Dump(self._prefix), silence_seconds, session.timeout_seconds)

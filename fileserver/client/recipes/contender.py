@@ -24,7 +24,7 @@ from fileserver.client.errors import (
     VersionError,
 )
 from fileserver.client.lease import Lease
-from fileserver.client.recipes.election import read_leader
+from fileserver.client.recipes.election import read_lock
 from fileserver.client.recipes.holding import Holding
 from fileserver.client.recipes.queue import Place
 from fileserver.client.watch import Watcher
@@ -35,7 +35,7 @@ REPLY_SECONDS: Final = 3.0
 """How long a request may take even if less time is left to wait. Otherwise ``wait_seconds=0`` could never succeed."""
 _POLL_SECONDS: Final = 0.2
 _REFUSALS_MAX: Final = 3
-_HOLDER_CHARACTERS_MAX: Final = 200
+_HOLDER_BYTES_MAX: Final = 200
 _UNKNOWN_HOLDER: Final = "another client"
 
 Waiters: TypeAlias = dict["Contender", tuple[object, float]]
@@ -179,9 +179,8 @@ class Contender:
 
     async def _is_held(self) -> bool:
         """Return whether somebody holds the lock, and note who. Raises BadRequestError if the file isn't a lock."""
-        holder = await read_leader(self._call, self._terms.name)
-        text = _UNKNOWN_HOLDER if holder is None else holder.value.decode("utf-8", "replace")
-        self._holder = text[:_HOLDER_CHARACTERS_MAX]
+        holder = await read_lock(self._call, self._terms.name, _HOLDER_BYTES_MAX)
+        self._holder = _UNKNOWN_HOLDER if holder is None else holder.value.decode("utf-8", "replace")
         return holder is not None
 
     # Waiting
@@ -211,7 +210,7 @@ class Contender:
         self._close_watch()
         if self._is_stopped:
             return
-        watcher = self._watcher = Watcher(self._session, name, None)
+        watcher = self._watcher = Watcher(self._session, name, None, with_content=False)
         try:
             await watcher.start(self._timeout_seconds())
             self._watched = name

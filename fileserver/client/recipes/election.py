@@ -4,48 +4,67 @@ from __future__ import annotations
 
 import math
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from typing import Final
 
 from fileserver.client.arguments import encode_name
 from fileserver.client.core.messages import Reply, expect
 from fileserver.client.core.session import Session
-from fileserver.client.errors import BadRequestError, NoSuchFileError, NotAppliedError
+from fileserver.client.errors import BadRequestError, GoneError, NoSuchFileError, NotAppliedError
 from fileserver.client.results import Leader
 from fileserver.client.watch import Watcher
-from fileserver.model.answers import Contents
+from fileserver.model.answers import Contents, Excerpt
 from fileserver.model.contents import bytes_of
-from fileserver.model.queries import Read
+from fileserver.model.files import VERSION_MAX
+from fileserver.model.queries import Read, ReadRange
 from fileserver.protocol.requests import Request
 
 _POLL_SECONDS: Final = 0.5
+_USUAL_VALUE_BYTES: Final = 64 * 1024
+
+
+async def read_lock(call: Callable[[Request], Awaitable[Reply]], name: bytes, bytes_max: int) -> Leader | None:
+    """Return who holds a lock, with the start of the value; None if nobody does.
+
+    Raises BadRequestError if the file isn't a lock. Such a file may be huge, so it is never read whole.
+    """
+    try:
+        excerpt = expect(Excerpt, await call(ReadRange(name, 0, bytes_max)))
+    except NoSuchFileError:
+        return None
+    if not excerpt.file.deadline_us:
+        raise BadRequestError(f"{name.decode()} isn't a lock but a file that never expires: use another name")
+    return Leader(bytes_of(excerpt.content), excerpt.file.version)
 
 
 async def read_leader(call: Callable[[Request], Awaitable[Reply]], name: bytes) -> Leader | None:
-    """Return who holds a lock; None if nobody does. Raises BadRequestError if the file isn't a lock."""
-    try:
-        file = expect(Contents, await call(Read(name))).file
-    except NoSuchFileError:
-        return None
-    if not file.deadline_us:
-        raise BadRequestError(f"{name.decode()} isn't a lock but a file that never expires: use another name")
-    return Leader(bytes_of(file.content), file.version)
+    """Return who holds a lock, with the whole value. Otherwise this is like `read_lock`."""
+    leader = await read_lock(call, name, _USUAL_VALUE_BYTES)
+    if leader is not None and len(leader.value) == _USUAL_VALUE_BYTES:
+        return await read_lock(call, name, VERSION_MAX)
+    return leader
 
 
 class Observer:
-    """Follows the leaders of one election."""
+    """Follows the leaders of one election.
+
+    A watch also reports files with longer names, which may be large. So it has no content, and values are read.
+    """
 
     def __init__(self, session: Session, name: bytes | str) -> None:
         self.leader: Leader | None = None
         """The leader that was reported last."""
         self._session: Final = session
         self._name: Final = encode_name(name)
-        self._watcher: Watcher | None = Watcher(session, self._name, None)
+        self._watcher: Watcher | None = Watcher(session, self._name, None, with_content=False)
         self._is_closed: Final = session.driver.event()
         self._has_begun = False
         self._is_reported = False
         self._must_read = False
         self._version = 0
         """Changes up to this version are no news."""
+        self._unread_version = 0
+        """The version of a new leader whose value hasn't been read yet. It outlasts a cancellation or an outage."""
 
     async def start(self) -> None:
         """Begin to follow, unless that has been done. Raises NotAppliedError and BadRequestError."""
@@ -90,6 +109,8 @@ class Observer:
             return self.leader if await self._is_closed.wait(_POLL_SECONDS) else await self._read()
         if self._must_read:
             return await self._read()
+        if self._unread_version:
+            return await self._read_new_leader()
         try:
             change = await self._watcher.wait(math.inf)
         except BadRequestError:  # The watch has moved to a server without a history.
@@ -98,13 +119,23 @@ class Observer:
             return self.leader
         if change is not None and change.name == self._name and change.version > self._version:
             if change.what == "write":
-                return Leader(change.content, change.version)
-            if change.what != "append":
+                self._unread_version = change.version
+            elif change.what == "append":
+                self._must_read = True
+            else:
                 return None
-            self._must_read = True
         elif change is not None and change.what == "reset":
             self._must_read = True
         return self.leader
+
+    async def _read_new_leader(self) -> Leader | None:
+        """Return the leader that the watch has reported; the previous one if the history has forgotten its value."""
+        leader = self.leader
+        with suppress(GoneError, NoSuchFileError):
+            file = expect(Contents, await self._session.call(Read(self._name, self._unread_version))).file
+            leader = Leader(bytes_of(file.content), file.version)
+        self._unread_version = 0
+        return leader
 
     async def _read(self) -> Leader | None:
         leader = await read_leader(self._session.call, self._name)
