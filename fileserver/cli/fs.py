@@ -48,7 +48,7 @@ from fileserver.cli.fs_commands.files.sync import get, put
 from fileserver.cli.fs_commands.files.text_output import NotText, TextOutput
 from fileserver.cli.fs_commands.lock import lock
 from fileserver.cli.terminal import is_terminal
-from fileserver.client.core.transfers import Readable
+from fileserver.client.core.local_file import Readable
 from fileserver.config import Address
 from fileserver.local_cluster.registry import default_servers
 from raftnode.network.tls.files import TlsFiles

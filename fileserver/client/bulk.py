@@ -14,11 +14,12 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from fileserver.client.arguments import ServerList, check_timeout, encode_prefix, parse_servers
 from fileserver.client.core.connection import Connection
+from fileserver.client.core.driver import run
 from fileserver.client.core.failures import AttemptError, NoReplyError
 from fileserver.client.core.messages import encode, expect, successful
 from fileserver.client.core.servers import Auth
 from fileserver.client.core.session import Session
-from fileserver.client.drivers.blocking import BlockingDriver, run
+from fileserver.client.drivers.blocking import BlockingDriver
 from fileserver.client.errors import BadRequestError, NoSuchFileError, NotAppliedError, VersionError
 from fileserver.model import queries
 from fileserver.model.answers import Contents, Done, DumpHead, FilePage, Status

@@ -14,9 +14,10 @@ from types import TracebackType
 from typing import TYPE_CHECKING, Any
 
 from fileserver.client.arguments import Content, ServerList, check_timeout, encode_client, encode_content, parse_servers
+from fileserver.client.core.driver import run
 from fileserver.client.core.servers import Auth
 from fileserver.client.core.session import Session
-from fileserver.client.drivers.blocking import BlockingDriver, blocking, run
+from fileserver.client.drivers.blocking import BlockingDriver, blocking
 from fileserver.client.lock import Contenders, LeaderWatch, Lock
 from fileserver.client.mirror import Mirror
 from fileserver.client.operations import DEFAULT_TIMEOUT_SECONDS, Operations, Scan

@@ -10,9 +10,8 @@ from collections.abc import Iterator
 from types import TracebackType
 
 from fileserver.client.arguments import Content, encode_content, encode_name, whole_number
-from fileserver.client.core.driver import Driver
+from fileserver.client.core.driver import Driver, run
 from fileserver.client.core.session import Session
-from fileserver.client.drivers.blocking import run
 from fileserver.client.errors import LockLostError
 from fileserver.client.recipes.contender import Contender, Terms, Waiters
 from fileserver.client.recipes.election import Observer

@@ -13,9 +13,9 @@ from types import TracebackType
 from typing import Any, Final, TypeVar, overload
 
 from fileserver.client.arguments import check_version
-from fileserver.client.core.driver import Task
+from fileserver.client.core.driver import Task, run
 from fileserver.client.core.session import Session
-from fileserver.client.drivers.blocking import blocking, run
+from fileserver.client.drivers.blocking import blocking
 from fileserver.client.errors import BadRequestError, DeniedError
 from fileserver.client.snapshot import NO_FILES, Snapshot, is_escaped
 from fileserver.client.watch import Watcher

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
 from mmap import mmap
-from typing import Any, Final
+from typing import Any, Final, TypeGuard, cast
 
 from fileserver.client.arguments import (
     Content,
@@ -21,9 +21,10 @@ from fileserver.client.arguments import (
     write_command,
 )
 from fileserver.client.core.call import Call
+from fileserver.client.core.local_file import AsyncReadable, Readable, Writable
 from fileserver.client.core.messages import Reply, expect
 from fileserver.client.core.session import Session
-from fileserver.client.core.transfers import Readable, Writable, download, upload
+from fileserver.client.core.transfers import download, upload
 from fileserver.client.errors import NoSuchFileError, UnsupportedError, VersionError
 from fileserver.client.recipes.election import read_leader
 from fileserver.client.results import File, FileInfo, Leader, ListedFile, LoggedChange, described, logged
@@ -48,8 +49,6 @@ from fileserver.model.queries import (
 DEFAULT_TIMEOUT_SECONDS: Final = 20.0
 """Longer than a server's own request_timeout, because its error says more than a timeout here."""
 PAGE_FILES: Final = 1000
-_IN_MEMORY: Final = (bytes, str, mmap)
-"""Content that is sent whole, although a memory map can also be read. Asking for `Readable` is much slower."""
 
 
 class Operations:
@@ -95,7 +94,7 @@ class Operations:
     async def write(
         self,
         name: bytes | str,
-        content: Content | Readable,
+        content: Content | Readable | AsyncReadable,
         *,
         expires_in_seconds: int = 0,
         attributes: Mapping[str, str] | None = None,
@@ -114,7 +113,7 @@ class Operations:
         self,
         name: bytes | str,
         version: int,
-        content: Content | Readable,
+        content: Content | Readable | AsyncReadable,
         *,
         expires_in_seconds: int = 0,
         attributes: Mapping[str, str] | None = None,
@@ -128,7 +127,7 @@ class Operations:
         return await self._put(cas_command(name, version, _inline(content), expires_in_seconds, attributes), content)
 
     async def append(
-        self, name: bytes | str, content: Content | Readable, *, expires_in_seconds: int | None = None
+        self, name: bytes | str, content: Content | Readable | AsyncReadable, *, expires_in_seconds: int | None = None
     ) -> int:
         """Add to the end of a file, creating it if necessary, and return its version.
 
@@ -263,16 +262,21 @@ class Operations:
         """Send a command whose result is a number."""
         return expect(int, await self._session.call(Proposal((command,))))
 
-    async def _put(self, command: Write | Cas | Append, content: Content | Readable) -> int:
+    async def _put(self, command: Write | Cas | Append, content: Content | Readable | AsyncReadable) -> int:
         """Send a command that has content, and return the file's version."""
-        if isinstance(content, _IN_MEMORY) or not isinstance(content, Readable):
-            return expect(int, await self._session.call(Proposal((command,))))
-        return expect(int, await upload(self._session, command, content))
+        if _is_file(content):
+            return expect(int, await upload(self._session, command, content))
+        return expect(int, await self._session.call(Proposal((command,))))
 
 
-def _inline(content: Content | Readable) -> Content:
+def _is_file(content: object) -> TypeGuard[Readable | AsyncReadable]:
+    """Return whether content is streamed. A memory map can be read too, but is sent whole."""
+    return hasattr(content, "read") and not isinstance(content, mmap)
+
+
+def _inline(content: Content | Readable | AsyncReadable) -> Content:
     """Return the content that a command carries itself: none if it is streamed from a file."""
-    return content if isinstance(content, _IN_MEMORY) or not isinstance(content, Readable) else b""
+    return b"" if _is_file(content) else cast("Content", content)
 
 
 def _listed(reply: Reply) -> Iterator[ListedFile]:

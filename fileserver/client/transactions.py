@@ -16,9 +16,9 @@ from fileserver.client.arguments import (
     touch_command,
     write_command,
 )
+from fileserver.client.core.driver import run
 from fileserver.client.core.messages import expect
 from fileserver.client.core.session import Session
-from fileserver.client.drivers.blocking import run
 from fileserver.model.commands import Check, DeleteAll, Proposal, Rename, RenameAll, TransactionCommand
 
 

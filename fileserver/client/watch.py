@@ -14,10 +14,11 @@ from typing import Final
 
 from fileserver.client.arguments import check_version, encode_prefix
 from fileserver.client.core.connection import Connection
+from fileserver.client.core.driver import run
 from fileserver.client.core.failures import AttemptError, LateReplyError
 from fileserver.client.core.messages import expect
 from fileserver.client.core.session import Session
-from fileserver.client.drivers.blocking import blocking, run
+from fileserver.client.drivers.blocking import blocking
 from fileserver.client.errors import GoneError, NotAppliedError
 from fileserver.client.feed import Feed
 from fileserver.client.results import Change

@@ -17,7 +17,8 @@ from typing import Any
 
 import attrs
 
-from fileserver.client.drivers.blocking import BlockingDriver, run
+from fileserver.client.core.driver import run
+from fileserver.client.drivers.blocking import BlockingDriver
 from fileserver.config import Address, ClusterConfig
 from fileserver.local_cluster import directory as cluster_directory
 from fileserver.local_cluster.certificates import client_files

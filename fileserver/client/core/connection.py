@@ -21,6 +21,7 @@ from fileserver.client.core.failures import (
 from fileserver.client.core.identities import Identities
 from fileserver.client.core.messages import (
     ERRORS,
+    LONG_BYTES,
     Reply,
     encode,
     error_in,
@@ -213,7 +214,7 @@ class Connection:
         assert call.source is not None, "the caller has checked that"
         offset, started_at = 0, self._now()
         while offset < call.source.size_bytes:
-            piece = await call.source.read(offset)
+            piece = await call.source.read_at(offset, LONG_BYTES)
             await self.stream.send((piece,), silence_seconds, self._has_leader)
             self.stream.flow_seconds = self._now() - started_at  # A slow file doesn't use up the timeout.
             offset += len(piece)

@@ -12,6 +12,15 @@ from fileserver.config import Address
 T = TypeVar("T")
 
 
+def run(coroutine: Awaitable[T]) -> T:
+    """Return the result of a coroutine that awaits only a blocking driver, and so never suspends."""
+    try:
+        coroutine.send(None)  # type: ignore[attr-defined]
+    except StopIteration as end:
+        return end.value  # type: ignore[no-any-return]
+    raise AssertionError("the coroutine has awaited something other than its driver")
+
+
 class Channel(Protocol):
     """A connection that carries bytes. Its methods raise OSError, which is a TimeoutError if the time is up."""
 
@@ -59,6 +68,9 @@ class Task(Protocol):
 
 class Driver(Protocol):
     """Runs the core in one kind of program."""
+
+    is_blocking: bool
+    """Whether its coroutines block instead of suspending. Nothing else can be awaited then."""
 
     def now(self) -> float:
         """Return seconds on a steady clock, for timeouts."""

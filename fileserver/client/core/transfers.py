@@ -2,17 +2,14 @@
 
 from __future__ import annotations
 
-import errno
-import io
-from functools import partial
-from typing import Any, Final, Protocol, runtime_checkable
+from typing import Final
 
 from fileserver.client.core.call import Call
-from fileserver.client.core.driver import Driver
+from fileserver.client.core.local_file import AsyncReadable, FileReader, FileWriter, Readable, Writable
 from fileserver.client.core.messages import LONG_BYTES, Reply, expect
 from fileserver.client.core.session import Session
 from fileserver.client.core.uploads import uploading
-from fileserver.client.errors import ProtocolError, VersionError
+from fileserver.client.errors import OutcomeUnknownError, ProtocolError, VersionError
 from fileserver.model.answers import Contents, Excerpt
 from fileserver.model.commands import Append, Cas, Proposal, Write
 from fileserver.model.contents import bytes_of
@@ -22,89 +19,36 @@ from fileserver.model.values import replace
 from fileserver.protocol.reply_parser import Item, Streamed
 
 PIECE_BYTES: Final = 1 << 20
-_TEXT_FILES: Final[type] = io.TextIOBase
 
 
-@runtime_checkable
-class Readable(Protocol):
-    """A file that is open for reading bytes."""
-
-    def read(self, size: int, /) -> bytes:
-        """Return up to ``size`` bytes; none at the end."""
-
-
-class Writable(Protocol):
-    """A file that is open for writing bytes."""
-
-    def write(self, data: bytes, /) -> object:
-        """Write the bytes, or return how many of them were written."""
-
-
-async def upload(session: Session, command: Write | Cas | Append, file: Readable) -> Reply:
+async def upload(session: Session, command: Write | Cas | Append, file: Readable | AsyncReadable) -> Reply:
     """Send a command with the content of a file, from its position to its end."""
-    run_blocking = session.driver.run_blocking
-    piece = await run_blocking(partial(_read, file, LONG_BYTES))
+    reader = FileReader(session.driver, file)
+    piece = await reader.read_next(LONG_BYTES)
     if len(piece) < LONG_BYTES:
         return await session.call(Proposal((replace(command, content=piece),)))
-    if getattr(file, "seekable", bool)():
+    if await reader.measure(len(piece)):
         call = Call(Proposal((command,)))
-        call.source = await run_blocking(partial(_FileSource, session.driver, file, len(piece)))
-        call.is_long = True
-        return await session.perform(call)
+        call.source, call.is_long = reader, True
+        try:
+            return await session.perform(call)
+        except OSError as error:
+            if call.retries.maybe_applied:
+                raise OutcomeUnknownError(f"the change got no reply, and can't be sent again: {error}") from error
+            raise
     async with uploading(session, (command,), None, looks_first=True) as only_attempt:
         while piece:
             await only_attempt.send(piece)
-            piece = await run_blocking(partial(_read, file, PIECE_BYTES))
+            piece = await reader.read_next(PIECE_BYTES)
         try:
             return await only_attempt.commit()
         except VersionError as error:  # Only transactions name the file.
             raise VersionError(error.version) from None
 
 
-class _FileSource:
-    """Content in a file that can be read again for each attempt."""
-
-    def __init__(self, driver: Driver, file: Any, read_bytes: int) -> None:
-        """Find the size, which can block. The first ``read_bytes`` of the content have been read."""
-        self._driver: Final = driver
-        self._file: Final[io.BufferedIOBase] = file
-        self._start: Final = self._file.tell() - read_bytes
-        self._file.seek(0, io.SEEK_END)
-        self.size_bytes = self._file.tell() - self._start
-        if self.size_bytes < read_bytes or self._start < 0:  # A device such as /dev/zero, or a truncated file.
-            raise OSError(errno.EINVAL, "the size of the file can't be determined, so it wasn't sent")
-
-    async def read(self, offset: int) -> bytes:
-        """Return the next piece. Raises OSError."""
-        return await self._driver.run_blocking(partial(self._read_at, offset))
-
-    def _read_at(self, offset: int) -> bytes:
-        if self._file.tell() != self._start + offset:
-            self._file.seek(self._start + offset)
-        if piece := _read(self._file, min(PIECE_BYTES, self.size_bytes - offset)):
-            return piece
-        raise OSError(errno.EIO, f"the file has shrunk to {offset} of {self.size_bytes} bytes while it was being sent")
-
-
-def _read(file: Readable, size_bytes: int) -> bytes:
-    """Read this much, or up to the end. Pipes and sockets return less at a time."""
-    pieces: list[bytes] = []
-    while size_bytes:
-        piece: object = file.read(size_bytes)
-        if not isinstance(piece, bytes | bytearray):
-            raise TypeError(f"reading the file gave {type(piece).__name__}, not bytes: open it with open(path, 'rb')")
-        if not piece:
-            break
-        pieces.append(bytes(piece))
-        size_bytes -= len(piece)
-    return b"".join(pieces)
-
-
 async def download(session: Session, query: Read, file: Writable) -> File:
     """Write a file's content to a file object, and return the rest of what is known about it."""
-    if not hasattr(file, "write") or issubclass(type(file), _TEXT_FILES):
-        raise TypeError(f"expected a file such as open(path, 'wb'), not {type(file).__name__}")
-    sink = _FileSink(session.driver, query, file)
+    sink = _FileSink(query, FileWriter(session.driver, file))
     await session.perform(sink.call)
     await sink.flush()
     assert sink.metadata is not None, "the sink has had the reply"
@@ -114,11 +58,10 @@ async def download(session: Session, query: Read, file: Writable) -> File:
 class _FileSink:
     """Writes content while it arrives. If a server fails, the next attempt asks for the rest of the same version."""
 
-    def __init__(self, driver: Driver, query: Read, file: Writable) -> None:
+    def __init__(self, query: Read, file: FileWriter) -> None:
         self.call: Final = Call(query)
         self.call.sink = self._take
         self.metadata: File | None = None
-        self._driver: Final = driver
         self._name: Final = query.name
         self._file: Final = file
         self._received_bytes = 0
@@ -128,7 +71,7 @@ class _FileSink:
     async def flush(self) -> None:
         """Write what has been received."""
         pieces, self._pieces, self._written_bytes = self._pieces, [], self._received_bytes
-        await self._driver.run_blocking(partial(self._write, pieces))
+        await self._file.write(pieces)
 
     async def _take(self, item: Item) -> None:
         answer = item.item if isinstance(item, Streamed) else item
@@ -146,9 +89,3 @@ class _FileSink:
         self.call.request = ReadRange(self._name, self._received_bytes, left_bytes, self.metadata.version)
         if self._received_bytes - self._written_bytes >= PIECE_BYTES:
             await self.flush()
-
-    def _write(self, pieces: list[bytes]) -> None:
-        for piece in pieces:
-            while piece:  # A file without a buffer may take only a part.
-                count = self._file.write(piece)
-                piece = piece[count:] if isinstance(count, int) else b""

@@ -38,6 +38,8 @@ _asyncio_tasks: Final[set[asyncio.Task[None]]] = set()
 class AnyioDriver(SystemDriver):
     """A `Driver` for the event loop that is running."""
 
+    is_blocking = False
+
     async def sleep(self, seconds: float) -> None:
         await anyio.sleep(seconds)
 

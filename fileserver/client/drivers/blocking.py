@@ -11,7 +11,7 @@ from contextlib import AbstractContextManager, nullcontext
 from functools import wraps
 from typing import Any, Concatenate, Final, ParamSpec, TypeVar
 
-from fileserver.client.core.driver import Channel, Event, Task
+from fileserver.client.core.driver import Channel, Event, Task, run
 from fileserver.client.core.failures import NoConnectionError
 from fileserver.client.drivers.system import RECEIVE_BYTES, SocketChannel, SystemDriver, prepare
 from fileserver.config import Address
@@ -20,15 +20,6 @@ T = TypeVar("T")
 P = ParamSpec("P")
 _WAIT_SECONDS_MAX: Final = 1e6
 """Sockets and locks don't support longer timeouts than a few weeks."""
-
-
-def run(coroutine: Awaitable[T]) -> T:
-    """Return the result of a coroutine that awaits only a `BlockingDriver`."""
-    try:
-        coroutine.send(None)  # type: ignore[attr-defined]
-    except StopIteration as end:
-        return end.value  # type: ignore[no-any-return]
-    raise AssertionError("the coroutine has awaited something other than its driver")
 
 
 def blocking(method: Callable[Concatenate[Any, P], Awaitable[T]]) -> Callable[Concatenate[Any, P], T]:
@@ -43,6 +34,8 @@ def blocking(method: Callable[Concatenate[Any, P], Awaitable[T]]) -> Callable[Co
 
 class BlockingDriver(SystemDriver):
     """A `Driver` with blocking sockets and threads. Greenlets work too, if these are patched."""
+
+    is_blocking = True
 
     async def sleep(self, seconds: float) -> None:
         time.sleep(seconds)  # noqa: ASYNC251 - there is no event loop

@@ -18,9 +18,10 @@ from fileserver.cli.fs_commands.admin.status_table import Row
 from fileserver.cli.fs_commands.connection import administrator, auth_for, tls_for
 from fileserver.cli.fs_commands.errors import explained_errors
 from fileserver.client import ClientError, DeniedError, NotAppliedError, UnreachableError
+from fileserver.client.core.driver import run
 from fileserver.client.core.failures import AttemptError
 from fileserver.client.core.servers import Auth, Servers
-from fileserver.client.drivers.blocking import BlockingDriver, run
+from fileserver.client.drivers.blocking import BlockingDriver
 from fileserver.config import Address
 from fileserver.local_cluster.registry import operator_token_of, running_servers
 from fileserver.model.queries import Stop

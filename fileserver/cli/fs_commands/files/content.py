@@ -17,7 +17,7 @@ import click
 from fileserver.cli.common import PathOption, fail
 from fileserver.cli.terminal import is_terminal, one_line
 from fileserver.client import bulk
-from fileserver.client.core.transfers import Readable
+from fileserver.client.core.local_file import ChangeGuard, Readable
 from fileserver.config import LARGEST_CONTENT_BYTES
 
 _READ_BYTES: Final = 1024 * 1024
@@ -101,12 +101,12 @@ class _Pipe:
 
 
 class _Input:
-    """An open file. If it can't be read, the program ends, and nothing is changed."""
+    """An open file. If it can't be read, or changes meanwhile, the program ends, and nothing is stored."""
 
     def __init__(self, file: BinaryIO, name: str) -> None:
         self._file: Final = file
         self._name: Final = name
-        self._size_bytes = 0  # That of a large regular file.
+        self._guard: Final = ChangeGuard(file)
         self.seek, self.tell, self.seekable = file.seek, file.tell, file.seekable
 
     def content(self) -> bytes | Readable:
@@ -114,7 +114,6 @@ class _Input:
         with suppress(OSError):
             status = os.fstat(self._file.fileno())
             if stat.S_ISREG(status.st_mode) and status.st_size - self.tell() > _READ_BYTES:
-                self._size_bytes = status.st_size
                 return self
         return from_pieces(self._pieces())
 
@@ -131,10 +130,9 @@ class _Input:
         """Return up to ``size`` bytes; none at the end."""
         try:  # Unlike `read`, `read1` returns what has been typed so far, and doesn't ask for more after the end.
             piece: bytes = self._file.read1(size)  # type: ignore[attr-defined]  # all buffered files have it
+            self._guard.check()
         except OSError as error:
             fail(f"{self._name}: {error.strerror}")
-        if not piece and self._size_bytes and self.tell() < self._size_bytes:
-            fail(f"{self._name} has shrunk while it was being read, so nothing was changed")
         return piece
 
     def _pieces(self) -> Iterator[bytes]:

@@ -40,6 +40,7 @@ class Cancelled(BaseException):
 class SimulatedDriver:
     """A :class:`~fileserver.client.core.driver.Driver` on simulated time. Its seed decides all that it does."""
 
+    is_blocking = False
     current: _Task
     """The task that is running."""
 
