@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar
 from fileserver.client.arguments import ServerList, check_timeout, encode_prefix, parse_servers
 from fileserver.client.core.connection import Connection
 from fileserver.client.core.driver import run
-from fileserver.client.core.failures import AttemptError, NoReplyError
+from fileserver.client.core.failures import AttemptError, NoReplyError, RefusedForSpaceError
 from fileserver.client.core.messages import encode, expect, successful
 from fileserver.client.core.servers import Auth
 from fileserver.client.core.session import Session
@@ -76,6 +76,10 @@ class Dump:
 
 class Interrupted(AttemptError, NotAppliedError):
     """A server refused a request, or stopped in the middle of a dump."""
+
+
+class _InterruptedForSpace(Interrupted, RefusedForSpaceError):
+    """A server has no room for a change, which therefore isn't repeated for long."""
 
 
 class BulkClient:
@@ -246,10 +250,12 @@ class _Conversation:
         """Send a command with this content, and return whether it found the version that it requires."""
         proposal = Proposal((command,))
         for piece in chain((encode_line(proposal, size_bytes),), pieces, encode_end(proposal)):
-            if not self._send((piece,)):
-                break
-        else:
-            self._reply_seconds += min(size_bytes, COLLECTED_BYTES_MAX) / _REPLICATED_BYTES_PER_SECOND
+            if not self._stream.channel.is_quiet() or not self._send((piece,)):  # The server has refused it.
+                try:
+                    return self._receive_results((command,))
+                finally:
+                    self._stream.channel.shut_down()  # The next request would be taken for the rest of the content.
+        self._reply_seconds += min(size_bytes, COLLECTED_BYTES_MAX) / _REPLICATED_BYTES_PER_SECOND
         return self._receive_results((command,))
 
     def _receive_results(self, commands: Sequence[Command]) -> bool:
@@ -283,7 +289,8 @@ class _Conversation:
                 item = run(self._stream.receive(self._reply_seconds, whole))
             return successful(item, self._server)
         except AttemptError as error:
-            raise Interrupted(str(error), pause_seconds=error.pause_seconds, redirect=error.redirect) from None
+            kind = _InterruptedForSpace if isinstance(error, RefusedForSpaceError) else Interrupted
+            raise kind(str(error), pause_seconds=error.pause_seconds, redirect=error.redirect) from None
 
 
 def _pages(receive: Callable[[], Item]) -> Iterator[FilePage]:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from copy import copy
 from typing import Any, Final
 
@@ -30,7 +30,7 @@ from fileserver.client.core.messages import (
     needs_disk,
     needs_memory,
 )
-from fileserver.client.core.stream import Stream
+from fileserver.client.core.stream import Stream, joined
 from fileserver.client.errors import (
     BadRequestError,
     ClientError,
@@ -147,7 +147,7 @@ class Connection:
         return call.reply
 
     async def exchange(self, calls: Sequence[Call], silence_seconds: float, reply_seconds: float) -> None:
-        """Send requests together, and give each its reply or error. One that has a source must be sent alone.
+        """Send requests together, and give each its reply or error. A long one must be sent alone.
 
         The server may be silent for ``silence_seconds``. If it still works then, a reply may take up to
         ``reply_seconds``.
@@ -163,9 +163,12 @@ class Connection:
                 call.error = error
                 self._identities.forget(len(sent))
         try:
-            await self.stream.send(pieces, silence_seconds, self._has_leader)
-            if sent and sent[0][0].source is not None:
-                await self._send_content(sent[0][0], silence_seconds)
+            if len(sent) == 1 and sent[0][0].is_long and sent[0][0].is_change:
+                sent[0] = sent[0][0], await self._send_large(*sent[0], pieces, silence_seconds)
+                if sent[0][0].error is not None:
+                    return None
+            else:
+                await self.stream.send(pieces, silence_seconds, self._has_leader)
         except NoReplyError as error:
             return await self._fail_sending(sent, error)
         is_reusable = True
@@ -210,16 +213,47 @@ class Connection:
         call.refusal, call.error = error_in(reply), exception_for(reply, self.server)
         return call.error
 
-    async def _send_content(self, call: Call, silence_seconds: float) -> None:
-        assert call.source is not None, "the caller has checked that"
-        offset, started_at = 0, self._now()
-        while offset < call.source.size_bytes:
-            piece = await call.source.read_at(offset, LONG_BYTES)
-            await self.stream.send((piece,), silence_seconds, self._has_leader)
-            self.stream.flow_seconds = self._now() - started_at  # A slow file doesn't use up the timeout.
-            offset += len(piece)
+    def _refuse_incomplete(self, call: Call, reply: Reply) -> None:
+        if isinstance(refusal := self._refuse(call, reply), AttemptError):
+            refusal.maybe_applied = False  # The server can't execute an incomplete request.
+
+    async def _send_large(self, call: Call, replies: int, pieces: Sequence[bytes], silence_seconds: float) -> int:
+        """Send a change with large content, and return how many of its replies are still to come.
+
+        A server that refuses the change says so at once, and discards what follows. So this looks for replies before
+        each piece, and stops with the call's error set if there is a refusal.
+        """
         assert type(call.request) is Proposal, "only changes have content"
-        await self.stream.send(encode_end(call.request), silence_seconds, self._has_leader)
+        stream, source, started_at = self.stream, call.source, self._now()
+
+        async def send(piece: bytes) -> bool:
+            nonlocal replies
+            if not stream.channel.is_quiet():
+                await stream.fill(silence_seconds)
+            while (reply := stream.reader.next_item()) is not None:
+                replies -= 1
+                if type(reply) in ERRORS:
+                    self._refuse_incomplete(call, reply)
+                    return False
+                if not replies:
+                    call.error = ProtocolError(f"{self.server}: the server replied before it had the whole request")
+                    return False
+            await stream.send((piece,), silence_seconds, self._has_leader)
+            return True
+
+        for piece in _sliced(pieces):
+            if not await send(piece):
+                return 0
+        if source is not None:
+            offset = 0
+            while offset < source.size_bytes:
+                piece = await source.read_at(offset, LONG_BYTES)
+                if not await send(piece):
+                    return 0
+                stream.flow_seconds = self._now() - started_at  # A slow file doesn't use up the timeout.
+                offset += len(piece)
+            await stream.send(encode_end(call.request), silence_seconds, self._has_leader)
+        return replies
 
     async def _fail_sending(self, sent: Sequence[tuple[Call, int]], error: NoReplyError) -> None:
         """Give a single request the server's reason for closing the connection, if there is one."""
@@ -234,8 +268,7 @@ class Connection:
         try:
             for _ in range(replies):
                 if type(reply := await self.stream.receive(_REFUSAL_SECONDS)) in ERRORS:
-                    if isinstance(refusal := self._refuse(call, reply), AttemptError):
-                        refusal.maybe_applied = False  # The server can't execute an incomplete request.
+                    self._refuse_incomplete(call, reply)
                     break
         except NotAServerError as why:
             call.error = why
@@ -325,6 +358,13 @@ class Connection:
         except AttemptError:
             return False
         return True
+
+
+def _sliced(pieces: Iterable[bytes]) -> Iterator[bytes]:
+    """Yield the bytes of a request in pieces that are neither tiny nor larger than `LONG_BYTES`."""
+    for piece in joined(pieces):
+        for start in range(0, len(piece), LONG_BYTES):
+            yield piece[start : start + LONG_BYTES]
 
 
 def _blame(error: Exception, answered: Sequence[tuple[Call, int]]) -> Exception:

@@ -32,6 +32,10 @@ class OutOfSpaceError(AttemptError):
     patience_seconds = 7.0
 
 
+class RefusedForSpaceError(OutOfSpaceError):
+    """A server has had the request, or its beginning, and has no room for it."""
+
+
 class DamagedContentError(AttemptError):
     """The server has no intact copy of a file, and has just asked all the others for one."""
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final, TypeAlias, TypeVar, assert_never, get_args
 
-from fileserver.client.core.failures import AttemptError, DamagedContentError
+from fileserver.client.core.failures import AttemptError, DamagedContentError, RefusedForSpaceError
 from fileserver.client.errors import (
     BadRequestError,
     DeniedError,
@@ -18,6 +18,7 @@ from fileserver.config import Address
 from fileserver.model import errors
 from fileserver.model.commands import DECLARATIONS, Checkpoint, Proposal, content_in
 from fileserver.model.contents import size_of
+from fileserver.model.errors import Reason
 from fileserver.model.queries import Dump, ListFiles
 from fileserver.protocol.encoder import encode_request
 from fileserver.protocol.error_parser import AbortedAt
@@ -30,6 +31,14 @@ Reply: TypeAlias = Item | list[Item]
 
 ERRORS: Final = frozenset((*get_args(errors.Error), AbortedAt))
 LONG_BYTES: Final = 1 << 20
+_FAILURES: Final[dict[Reason, type[AttemptError]]] = {
+    Reason.CONTENT_DAMAGED: DamagedContentError,
+    Reason.DISK_FULL: RefusedForSpaceError,
+    Reason.DISK_EXHAUSTED: RefusedForSpaceError,
+    Reason.MEMORY_FULL: RefusedForSpaceError,
+    Reason.MEMORY_FULL_ELSEWHERE: RefusedForSpaceError,
+}
+"""The refusals that aren't worth retrying until the timeout."""
 _UNKNOWN_REQUEST: Final = ("unknown command", "not a change")
 """How servers begin their reply to a request of a later release, without and with ``once``."""
 
@@ -96,7 +105,9 @@ def exception_for(reply: Reply, server: Address) -> Exception:
 
 def _exception_for(error: errors.Error, name: str, server: Address) -> Exception:
     """``name`` is the file at which a transaction was refused, if any."""
-    text = error.message if isinstance(error, errors.Explained) else ""
+    text, failure = "", AttemptError
+    if isinstance(error, errors.Explained):
+        text, failure = error.message, _FAILURES.get(error.reason, AttemptError)
     if name:
         text = f"{name}: {text}"
     match error:
@@ -113,7 +124,7 @@ def _exception_for(error: errors.Error, name: str, server: Address) -> Exception
         case errors.Denied():
             return DeniedError(text)
         case errors.Busy():
-            return AttemptError(f"{server}: busy: {error.retry_seconds} {text}", pause_seconds=error.retry_seconds)
+            return failure(f"{server}: busy: {error.retry_seconds} {text}", pause_seconds=error.retry_seconds)
         case errors.WatchTooSlow():
             return AttemptError(f"{server}: busy: the watch has fallen behind")
         case errors.Redirect(address):
@@ -121,10 +132,8 @@ def _exception_for(error: errors.Error, name: str, server: Address) -> Exception
                 return AttemptError(f"{server}: redirected to {address}", redirect=Address.parse(address))
             except ValueError as why:
                 return AttemptError(f"{server}: invalid redirect: {why}")
-        case errors.NotApplied() if text == errors.Reason.CONTENT_DAMAGED.value:
-            return DamagedContentError(f"{server}: not applied: {text}")
         case errors.NotApplied():
-            return AttemptError(f"{server}: not applied: {text}")
+            return failure(f"{server}: not applied: {text}")
         case errors.OutcomeUnknown():
             return AttemptError(f"{server}: outcome unknown: {text}", maybe_applied=True)
         case _:

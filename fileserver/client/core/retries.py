@@ -14,7 +14,13 @@ import math
 from collections.abc import Sequence
 
 from fileserver.client.core.driver import Driver
-from fileserver.client.core.failures import AttemptError, BatchCutShortError, LateReplyError, NoConnectionError
+from fileserver.client.core.failures import (
+    AttemptError,
+    BatchCutShortError,
+    LateReplyError,
+    NoConnectionError,
+    RefusedForSpaceError,
+)
 from fileserver.client.errors import (
     BadRequestError,
     ClientError,
@@ -31,6 +37,11 @@ _OVER_SERVERS_LIMIT = ("content is larger than", "the contents of a transaction 
 _PATIENCE_GROWTH = 4.0
 _PAUSE_SECONDS_MIN = 0.05
 _PAUSE_SECONDS_MAX = 1.0
+_REFUSED_UPLOADS_MAX = 2
+"""How often large content is offered to servers that have no room for it. Each attempt may fill their disks.
+
+The second one is for another server with a larger disk, or for a new leader.
+"""
 _LAST_ATTEMPT_SECONDS = 1.0
 _LAST_ATTEMPT_FRACTION = 0.1
 """No attempt begins with less time left than this, or than this fraction of the timeout."""
@@ -56,6 +67,7 @@ class Retries:
     """The server to ask next."""
     _failures = 0
     _late_replies = 0
+    _refused_uploads = 0
     _asked_pause_seconds = math.inf
     """The shortest pause that a server of this round has asked for."""
     _reported: AttemptError = NoConnectionError("")
@@ -129,6 +141,7 @@ class Retries:
             return 0.0
         self._failures += 1
         self._late_replies += isinstance(failure, LateReplyError)
+        self._refused_uploads += self.is_long and isinstance(failure, RefusedForSpaceError)
         if failure.importance >= self._reported.importance:
             self._reported = failure
         self.redirect = failure.redirect
@@ -142,7 +155,8 @@ class Retries:
             self._asked_pause_seconds = math.inf
         next_start = self._driver.now() + pause_seconds
         last_attempt_seconds = min(_LAST_ATTEMPT_SECONDS, _LAST_ATTEMPT_FRACTION * self._timeout_seconds)
-        if self._is_hopeless(next_start) or next_start > self.deadline - last_attempt_seconds:
+        is_late = next_start > self.deadline - last_attempt_seconds
+        if is_late or self._is_hopeless(next_start) or self._refused_uploads >= _REFUSED_UPLOADS_MAX:
             raise self._final_error() from failure
         return pause_seconds
 

@@ -40,7 +40,7 @@ class Stream:
 
     async def send(self, pieces: Sequence[bytes], silence_seconds: float, probe: Probe | None = None) -> None:
         """Send all of the pieces. A server that answers the probe may read nothing for up to `stall_seconds_max`."""
-        for data in pieces if len(pieces) == 1 else _joined(pieces):
+        for data in pieces if len(pieces) == 1 else joined(pieces):
             left: bytes | memoryview = data
             while left:
                 self._heard_at = begun_at = self._now()
@@ -102,7 +102,7 @@ class Stream:
         return min(left_seconds, _LOOK_SECONDS) if self._in_flight else left_seconds
 
 
-def _joined(pieces: Iterable[bytes]) -> Iterator[bytes]:
+def joined(pieces: Iterable[bytes]) -> Iterator[bytes]:
     """Join small pieces, since each system call takes time. Large ones aren't copied."""
     small: list[bytes] = []
     small_bytes = 0

@@ -132,6 +132,9 @@ class _Channel(SocketChannel):
         return await self.when_ready(partial(self._socket.send, data), seconds, is_sending=True)
 
     async def receive(self, seconds: float) -> bytes:
+        if self._unread:
+            data, self._unread = self._unread, b""
+            return data
         try:
             return await self.when_ready(partial(self._socket.recv, RECEIVE_BYTES), seconds)
         except OSError as error:

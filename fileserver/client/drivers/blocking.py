@@ -75,6 +75,9 @@ class _Channel(SocketChannel):
         return self._socket.send(data)
 
     async def receive(self, seconds: float) -> bytes:
+        if self._unread:
+            data, self._unread = self._unread, b""
+            return data
         if seconds != self._socket.gettimeout():
             self._socket.settimeout(_timeout(seconds))
         try:

@@ -58,16 +58,20 @@ class SocketChannel:
         self._socket: Final = connected
         self._server: Final = server
         self._encryption: Final = encryption
+        self._unread = b""
+        """What `is_quiet` has received, since TLS can't peek. It may be an early refusal, so `receive` returns it."""
         self._readable: Final = select.poll() if hasattr(select, "poll") else None  # Eventlet removes it.
         if self._readable is not None:
             self._readable.register(connected, select.POLLIN)
 
     def is_quiet(self) -> bool:
+        if self._unread:
+            return False
         if self._readable is not None and not self._readable.poll(0):  # This saves two system calls.
             return True
         self._socket.settimeout(0)  # What has arrived may concern only TLS.
         try:
-            self._socket.recv(1)  # The end of the connection, or data that nobody asked for.
+            self._unread = self._socket.recv(RECEIVE_BYTES)
         except BlockingIOError:
             return True
         except OSError as error:
