@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import math
 import operator
 import re
 from collections.abc import Iterable, Mapping
+from datetime import timedelta
 from mmap import mmap
-from typing import TypeAlias
+from typing import Final, TypeAlias, cast
 
 from fileserver.client.errors import BadRequestError
 from fileserver.config import Address
@@ -21,7 +23,9 @@ from fileserver.protocol.fields import EXPTIME, VERSION, Field, LineError
 ServerList: TypeAlias = str | Address | Iterable[str | Address]
 """Text can list several addresses, separated by commas or spaces."""
 Content: TypeAlias = bytes | bytearray | memoryview | mmap | str
+Seconds: TypeAlias = float | timedelta
 
+_SECOND: Final = timedelta(seconds=1)
 _is_plain = re.compile(rb"[!-~]{1,%d}" % PATH_BYTES_MAX).fullmatch
 
 
@@ -43,15 +47,24 @@ def _addresses(server: str | Address) -> Iterable[Address]:
     return map(Address.parse, server.replace(",", " ").split())
 
 
-def check_timeout(seconds: float) -> float:
+def check_timeout(seconds: Seconds) -> float:
     """Return the timeout if it is a number; ``math.inf`` is one."""
-    try:
-        is_valid = seconds >= 0
-    except TypeError:
-        raise TypeError(f"timeout_seconds must be a number, not {seconds!r}") from None
-    if not is_valid:
+    if (number := check_wait("timeout_seconds", seconds)) < 0:
         raise ValueError(f"timeout_seconds can't be {seconds!r}")
-    return seconds
+    return number
+
+
+def check_wait(meaning: str, seconds: Seconds) -> float:
+    """Return a time to wait as a number. It may be negative, as the time until a deadline that has passed is."""
+    if isinstance(seconds, timedelta):
+        return seconds.total_seconds()
+    try:
+        is_nan = math.isnan(seconds)
+    except TypeError:
+        raise TypeError(f"{meaning} must be a number or a timedelta, not {seconds!r}") from None
+    if is_nan:
+        raise ValueError(f"{meaning} must be a number, not nan")
+    return float(seconds)
 
 
 def encode_name(name: bytes | str) -> bytes:
@@ -121,9 +134,21 @@ def check_version(version: int) -> int:
     return _not_negative(VERSION, whole_number("the version", version))
 
 
-def check_seconds(seconds: int) -> int:
-    """Return the time until a file expires if it is valid. Rounded down, half a second would be 0, or never."""
-    return _not_negative(EXPTIME, whole_number("expires_in_seconds", seconds))
+def check_seconds(seconds: Seconds) -> int:
+    """Return the time until a file expires if it is valid."""
+    return _not_negative(EXPTIME, seconds if type(seconds) is int else whole_seconds("expires_in_seconds", seconds))
+
+
+def whole_seconds(meaning: str, seconds: Seconds) -> int:
+    """Return seconds as an int. Raises TypeError for a number with a fraction.
+
+    A timedelta, which is often the difference of two dates, is rounded away from 0, because 0 would mean never.
+    """
+    if isinstance(seconds, timedelta):
+        return seconds // _SECOND if seconds < timedelta() else -(-seconds // _SECOND)
+    if isinstance(seconds, float) and seconds.is_integer():
+        return int(seconds)
+    return whole_number(meaning, cast("int", seconds))
 
 
 def whole_number(meaning: str, number: int) -> int:
@@ -146,7 +171,7 @@ def _not_negative(field: Field, number: int) -> int:
 
 
 def write_command(
-    name: bytes | str, content: Content, expires_in_seconds: int, attributes: Mapping[str, str] | None = None
+    name: bytes | str, content: Content, expires_in_seconds: Seconds, attributes: Mapping[str, str] | None = None
 ) -> Write:
     """Return the command that creates or replaces a file."""
     return Write(
@@ -161,7 +186,7 @@ def cas_command(
     name: bytes | str,
     version: int,
     content: Content,
-    expires_in_seconds: int,
+    expires_in_seconds: Seconds,
     attributes: Mapping[str, str] | None = None,
 ) -> Cas:
     """Return the command that replaces a version of a file."""
@@ -175,7 +200,7 @@ def cas_command(
     )
 
 
-def append_command(name: bytes | str, content: Content, expires_in_seconds: int | None) -> Append:
+def append_command(name: bytes | str, content: Content, expires_in_seconds: Seconds | None) -> Append:
     """Return the command that adds to a file. The server fills in the size limit."""
     exptime = KEEP_EXPTIME if expires_in_seconds is None else check_seconds(expires_in_seconds)
     return Append(encode_name(name), encode_content(content), 0, exptime)
@@ -186,7 +211,7 @@ def delete_command(name: bytes | str, version: int | None) -> Delete:
     return Delete(encode_name(name), ANY_VERSION if version is None else check_version(version))
 
 
-def touch_command(name: bytes | str, expires_in_seconds: int) -> Touch:
+def touch_command(name: bytes | str, expires_in_seconds: Seconds) -> Touch:
     """Return the command that sets when a file expires."""
     return Touch(encode_name(name), check_seconds(expires_in_seconds))
 

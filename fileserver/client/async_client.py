@@ -11,7 +11,15 @@ from collections.abc import AsyncIterator
 from types import TracebackType
 from typing import TYPE_CHECKING
 
-from fileserver.client.arguments import Content, ServerList, check_timeout, encode_client, encode_content, parse_servers
+from fileserver.client.arguments import (
+    Content,
+    Seconds,
+    ServerList,
+    check_timeout,
+    encode_client,
+    encode_content,
+    parse_servers,
+)
 from fileserver.client.async_lock import AsyncLeaderWatch, AsyncLock
 from fileserver.client.core.pipelining import PipeliningSession
 from fileserver.client.core.servers import Auth
@@ -40,7 +48,7 @@ class AsyncClient(Operations):
         self,
         servers: ServerList,
         *,
-        timeout_seconds: float = DEFAULT_TIMEOUT_SECONDS,
+        timeout_seconds: Seconds = DEFAULT_TIMEOUT_SECONDS,
         name: bytes | str = b"",
         tls: Tls | None = None,
         auth: Auth | None = None,
@@ -88,12 +96,12 @@ class AsyncClient(Operations):
         """Mirror files as `Client.mirror` does. ``async with`` loads them, and reading needs no ``await``."""
         return AsyncMirror(self._session, prefix)
 
-    def lock(self, name: bytes | str, *, lease_seconds: int = 10, wait_seconds: float | None = None) -> AsyncLock:
+    def lock(self, name: bytes | str, *, lease_seconds: Seconds = 10, wait_seconds: Seconds | None = None) -> AsyncLock:
         """Hold a lock in ``async with``, like `Client.lock`. Losing it cancels the block and raises LockLostError."""
         return AsyncLock(Contenders(self._session, self._waiters, name, None, lease_seconds, wait_seconds))
 
     def election(
-        self, name: bytes | str, value: Content, *, lease_seconds: int = 10, wait_seconds: float | None = None
+        self, name: bytes | str, value: Content, *, lease_seconds: Seconds = 10, wait_seconds: Seconds | None = None
     ) -> AsyncLock:
         """Lead in ``async with``, as `Client.election` does. Losing the lead is like losing a `lock`."""
         content = encode_content(value)

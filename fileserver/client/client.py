@@ -13,7 +13,15 @@ from itertools import chain
 from types import TracebackType
 from typing import TYPE_CHECKING, Any
 
-from fileserver.client.arguments import Content, ServerList, check_timeout, encode_client, encode_content, parse_servers
+from fileserver.client.arguments import (
+    Content,
+    Seconds,
+    ServerList,
+    check_timeout,
+    encode_client,
+    encode_content,
+    parse_servers,
+)
 from fileserver.client.core.driver import run
 from fileserver.client.core.servers import Auth
 from fileserver.client.core.session import Session
@@ -46,7 +54,7 @@ class Client:
         self,
         servers: ServerList,
         *,
-        timeout_seconds: float = DEFAULT_TIMEOUT_SECONDS,
+        timeout_seconds: Seconds = DEFAULT_TIMEOUT_SECONDS,
         name: bytes | str = b"",
         tls: Tls | None = None,
         auth: Auth | None = None,
@@ -142,7 +150,7 @@ class Client:
         """
         return Mirror(self._session, prefix)
 
-    def lock(self, name: bytes | str, *, lease_seconds: int = 10, wait_seconds: float | None = None) -> Lock:
+    def lock(self, name: bytes | str, *, lease_seconds: Seconds = 10, wait_seconds: Seconds | None = None) -> Lock:
         """Return a context manager that holds a lock, which is a file of this name.
 
         The ``with`` statement waits for the lock, or raises LockHeldError after ``wait_seconds``. It gives a
@@ -155,7 +163,7 @@ class Client:
         return Lock(Contenders(self._session, self._waiters, name, None, lease_seconds, wait_seconds))
 
     def election(
-        self, name: bytes | str, value: Content, *, lease_seconds: int = 10, wait_seconds: float | None = None
+        self, name: bytes | str, value: Content, *, lease_seconds: Seconds = 10, wait_seconds: Seconds | None = None
     ) -> Lock:
         """Return a context manager that waits until this candidate leads, and resigns at its end.
 

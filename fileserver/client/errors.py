@@ -18,6 +18,11 @@ class ClientError(Exception):
 class NoSuchFileError(ClientError):
     """There is no such file."""
 
+    def __init__(self, message: str = "there is no such file", name: str = "") -> None:
+        super().__init__(message)
+        self.name = name
+        """The file that is missing."""
+
 
 class VersionError(ClientError):
     """The file has another version."""

@@ -9,7 +9,14 @@ import threading
 from collections.abc import Iterator
 from types import TracebackType
 
-from fileserver.client.arguments import Content, encode_content, encode_name, whole_number
+from fileserver.client.arguments import (
+    Content,
+    Seconds,
+    check_wait,
+    encode_content,
+    encode_name,
+    whole_seconds,
+)
 from fileserver.client.core.driver import Driver, run
 from fileserver.client.core.session import Session
 from fileserver.client.errors import LockLostError
@@ -28,21 +35,19 @@ class Contenders:
         waiters: Waiters,
         name: bytes | str,
         value: Content | None,
-        lease_seconds: int,
-        wait_seconds: float | None,
+        lease_seconds: Seconds,
+        wait_seconds: Seconds | None,
     ) -> None:
         """Without a ``value``, the lock's file names the process that holds it."""
-        if whole_number("lease_seconds", lease_seconds) < 1:
+        self._lease_seconds = whole_seconds("lease_seconds", lease_seconds)
+        if self._lease_seconds < 1:
             raise ValueError(f"lease_seconds must be 1 or more, not {lease_seconds}")
-        if wait_seconds is not None and math.isnan(wait_seconds):
-            raise ValueError("wait_seconds must be a number or None, not nan")
         self.driver = session.driver
         self._session = session
         self._waiters = waiters
         self._name = encode_name(name)
         self._value = None if value is None else encode_content(value)
-        self._lease_seconds = lease_seconds
-        self._wait_seconds = math.inf if wait_seconds is None else wait_seconds
+        self._wait_seconds = math.inf if wait_seconds is None else check_wait("wait_seconds", wait_seconds)
 
     def new(self) -> Contender:
         """Return a contender, whose time to wait begins now."""

@@ -12,7 +12,7 @@ from copy import copy
 from types import TracebackType
 from typing import Any, Final, TypeVar, overload
 
-from fileserver.client.arguments import check_version
+from fileserver.client.arguments import Seconds, check_version, check_wait
 from fileserver.client.core.driver import Task, run
 from fileserver.client.core.session import Session
 from fileserver.client.drivers.blocking import blocking
@@ -85,7 +85,7 @@ class Mirroring:
                 if await self._ended.wait(_CLOSING_SECONDS):
                     await self._task.join()
 
-    async def wait(self, seconds: float = math.inf, *, since: Snapshot | None = None) -> bool:
+    async def wait(self, seconds: Seconds = math.inf, *, since: Snapshot | None = None) -> bool:
         """Wait until any file has changed. Return False if the time is up first, or the mirror is closed.
 
         A change counts if it came after the snapshot ``since``; by default, after the last wait or the first load.
@@ -99,15 +99,15 @@ class Mirroring:
             self._seen = self.snapshot
         return has_changed
 
-    async def wait_for_version(self, version: int, seconds: float = math.inf) -> bool:
+    async def wait_for_version(self, version: int, seconds: Seconds = math.inf) -> bool:
         """Wait until the mirror has all changes up to a version, such as your own write. Otherwise like `wait`."""
         wanted = check_version(version)
         return await self._wait_until(lambda: self.snapshot.version >= wanted, seconds)
 
-    async def _wait_until(self, condition: Callable[[], bool], seconds: float) -> bool:
+    async def _wait_until(self, condition: Callable[[], bool], seconds: Seconds) -> bool:
         if self._task is None:
             raise RuntimeError(_NOT_LOADED)
-        until = self._driver.now() + seconds
+        until = self._driver.now() + check_wait("seconds", seconds)
         while True:
             news = self._news  # Before the condition, which another thread may change.
             if condition():
@@ -294,10 +294,10 @@ class AsyncMirror(_MirrorBase):
         """Stop updating the mirror, and end all waits. It can still be read."""
         await self._core.close()
 
-    async def wait(self, seconds: float = math.inf, *, since: Snapshot | None = None) -> bool:
+    async def wait(self, seconds: Seconds = math.inf, *, since: Snapshot | None = None) -> bool:
         """Wait until any file has changed, as `Mirror.wait` does."""
         return await self._core.wait(seconds, since=since)
 
-    async def wait_for_version(self, version: int, seconds: float = math.inf) -> bool:
+    async def wait_for_version(self, version: int, seconds: Seconds = math.inf) -> bool:
         """Wait until the mirror has all changes up to a version, as `Mirror.wait_for_version` does."""
         return await self._core.wait_for_version(version, seconds)

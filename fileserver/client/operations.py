@@ -9,6 +9,7 @@ from typing import Any, Final, TypeGuard, cast
 
 from fileserver.client.arguments import (
     Content,
+    Seconds,
     append_command,
     cas_command,
     check_version,
@@ -96,7 +97,7 @@ class Operations:
         name: bytes | str,
         content: Content | Readable | AsyncReadable,
         *,
-        expires_in_seconds: int = 0,
+        expires_in_seconds: Seconds = 0,
         attributes: Mapping[str, str] | None = None,
     ) -> int:
         """Create or replace a file and return its version.
@@ -115,7 +116,7 @@ class Operations:
         version: int,
         content: Content | Readable | AsyncReadable,
         *,
-        expires_in_seconds: int = 0,
+        expires_in_seconds: Seconds = 0,
         attributes: Mapping[str, str] | None = None,
     ) -> int:
         """Replace a file if it has the given version, and return the new one. Version 0 means: if there is no file.
@@ -127,7 +128,11 @@ class Operations:
         return await self._put(cas_command(name, version, _inline(content), expires_in_seconds, attributes), content)
 
     async def append(
-        self, name: bytes | str, content: Content | Readable | AsyncReadable, *, expires_in_seconds: int | None = None
+        self,
+        name: bytes | str,
+        content: Content | Readable | AsyncReadable,
+        *,
+        expires_in_seconds: Seconds | None = None,
     ) -> int:
         """Add to the end of a file, creating it if necessary, and return its version.
 
@@ -144,7 +149,7 @@ class Operations:
         """
         await self._session.call(Proposal((delete_command(name, version),)))
 
-    async def touch(self, name: bytes | str, expires_in_seconds: int) -> int:
+    async def touch(self, name: bytes | str, expires_in_seconds: Seconds) -> int:
         """Set when a file expires, 0 for never, and return its version. Raises NoSuchFileError."""
         return await self._change(touch_command(name, expires_in_seconds))
 

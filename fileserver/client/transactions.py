@@ -7,6 +7,7 @@ from types import TracebackType
 
 from fileserver.client.arguments import (
     Content,
+    Seconds,
     append_command,
     cas_command,
     check_version,
@@ -44,7 +45,7 @@ class _Changes:
         name: bytes | str,
         content: Content,
         *,
-        expires_in_seconds: int = 0,
+        expires_in_seconds: Seconds = 0,
         attributes: Mapping[str, str] | None = None,
     ) -> None:
         """Create or replace a file."""
@@ -56,13 +57,13 @@ class _Changes:
         version: int,
         content: Content,
         *,
-        expires_in_seconds: int = 0,
+        expires_in_seconds: Seconds = 0,
         attributes: Mapping[str, str] | None = None,
     ) -> None:
         """Replace a file, and require that it has this version; 0 means that there is none."""
         self._commands.append(cas_command(name, version, content, expires_in_seconds, attributes))
 
-    def append(self, name: bytes | str, content: Content, *, expires_in_seconds: int | None = None) -> None:
+    def append(self, name: bytes | str, content: Content, *, expires_in_seconds: Seconds | None = None) -> None:
         """Add to the end of a file. Without ``expires_in_seconds`` its expiry stays the same."""
         self._commands.append(append_command(name, content, expires_in_seconds))
 
@@ -70,7 +71,7 @@ class _Changes:
         """Delete a file, and require that it exists; with ``version``, that it has this one."""
         self._commands.append(delete_command(name, version))
 
-    def touch(self, name: bytes | str, expires_in_seconds: int) -> None:
+    def touch(self, name: bytes | str, expires_in_seconds: Seconds) -> None:
         """Set when a file expires, 0 for never, and require that it exists."""
         self._commands.append(touch_command(name, expires_in_seconds))
 

@@ -12,7 +12,7 @@ from contextlib import suppress
 from types import TracebackType
 from typing import Final
 
-from fileserver.client.arguments import check_version, encode_prefix
+from fileserver.client.arguments import Seconds, check_version, check_wait, encode_prefix
 from fileserver.client.core.connection import Connection
 from fileserver.client.core.driver import run
 from fileserver.client.core.failures import AttemptError, LateReplyError
@@ -87,19 +87,19 @@ class Watcher:
         self.is_loaded = False
         self._disconnect()
 
-    async def wait(self, seconds: float = math.inf) -> Change | None:
+    async def wait(self, seconds: Seconds = math.inf) -> Change | None:
         """Return the next change; None if there is none within this time, or if the watch was closed.
 
         While no server can be reached, this goes on trying.
         """
         return self.feed.take() if await self._wait_until(lambda: self.feed.changes, seconds) else None
 
-    async def wait_for_transaction(self, seconds: float = math.inf) -> tuple[Change, ...] | None:
+    async def wait_for_transaction(self, seconds: Seconds = math.inf) -> tuple[Change, ...] | None:
         """Return the changes up to the next one that ends a transaction. Otherwise this is like `wait`."""
         return self.feed.take_transaction() if await self._wait_until(lambda: self.feed.transactions, seconds) else None
 
-    async def _wait_until(self, condition: Callable[[], object], seconds: float) -> bool:
-        until, has_time = self._now() + seconds, True
+    async def _wait_until(self, condition: Callable[[], object], seconds: Seconds) -> bool:
+        until, has_time = self._now() + check_wait("seconds", seconds), True
         while has_time and not condition() and not self._is_closed:
             has_time = await self.receive(until)
         return bool(condition()) and not self._is_closed
@@ -254,11 +254,11 @@ class AsyncWatch:
         """End the watch. If a task waits for the next change, it gets none."""
         self._core.close()
 
-    async def wait(self, seconds: float = math.inf) -> Change | None:
+    async def wait(self, seconds: Seconds = math.inf) -> Change | None:
         """Return the next change; None if there is none within this time, or if the watch was closed."""
         return await self._core.wait(seconds)
 
-    async def wait_for_transaction(self, seconds: float = math.inf) -> tuple[Change, ...] | None:
+    async def wait_for_transaction(self, seconds: Seconds = math.inf) -> tuple[Change, ...] | None:
         """Return the changes of the next transaction, as `Watch.wait_for_transaction` does."""
         return await self._core.wait_for_transaction(seconds)
 

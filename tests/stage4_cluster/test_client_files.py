@@ -1,6 +1,7 @@
 """Paths, attributes and folders with all kinds of client, also with servers of the previous release."""
 
 import json
+import pickle
 from concurrent.futures import ThreadPoolExecutor
 from datetime import UTC, datetime, timedelta
 from functools import partial
@@ -199,3 +200,21 @@ def test_fs_describes_a_cluster_as_json(tmp_path):
         listed = fs("--user", "anna", "--token-file", tmp_path / "token", "users", "--json")
         users = {each["name"]: each for each in map(json.loads, listed.stdout.splitlines())}
         assert users["anna"].items() >= {"read": ["a%20b"], "admin": [""], "has_token": True}.items()
+
+
+def test_waits_and_leases_take_a_timedelta(client, top):
+    moment = timedelta(milliseconds=1)
+    with client.watch(top) as changes, client.mirror(top) as mirror:
+        assert (changes.wait(moment), changes.wait_for_transaction(moment), mirror.wait(moment)) == (None, None, False)
+    for lease in 600.0, timedelta(minutes=10):
+        with client.lock(top, lease_seconds=lease, wait_seconds=moment):
+            assert 500 < client.stat(top).expires_in_seconds <= 600
+
+
+def test_the_error_names_the_missing_file(client, top):
+    with pytest.raises(NoSuchFileError) as alone:
+        client.read(f"{top}a b")
+    with pytest.raises(NoSuchFileError) as together, client.transaction() as changes:
+        changes.delete(f"{top}a b")
+    for error in alone.value, together.value, pickle.loads(pickle.dumps(together.value)):
+        assert (error.name, str(error)) == (f"{top}a%20b", f"there is no such file: {top}a%20b")

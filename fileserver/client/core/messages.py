@@ -112,7 +112,7 @@ def _exception_for(error: errors.Error, name: str, server: Address) -> Exception
         text = f"{name}: {text}"
     match error:
         case errors.NotFound():
-            return NoSuchFileError(f"there is no such file: {name}" if name else "there is no such file")
+            return NoSuchFileError(f"there is no such file: {name}", name) if name else NoSuchFileError()
         case errors.WrongVersion():
             return VersionError(error.current, name)
         case errors.Gone():

@@ -209,4 +209,5 @@ def _with_name(error: Exception, request: Request) -> Exception:
     if not isinstance(error, NoSuchFileError) or (isinstance(request, Proposal) and request.is_transaction):
         return error
     name = getattr(request.commands[0] if isinstance(request, Proposal) else request, "name", b"")
-    return NoSuchFileError(f"{error}: {name.decode('utf-8', 'replace')}")
+    text = name.decode("utf-8", "replace")
+    return NoSuchFileError(f"{error}: {text}", text)

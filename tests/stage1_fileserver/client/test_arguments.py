@@ -1,6 +1,7 @@
 """What callers may pass to the client, and what they are told otherwise."""
 
-import datetime
+import math
+from datetime import timedelta
 from functools import partial
 
 import pytest
@@ -82,6 +83,16 @@ async def test_the_size_of_other_buffers_is_counted_in_bytes() -> None:
     assert script.requests == [b"write a 8\r\n12345678\r\n"]
 
 
+@pytest.mark.parametrize("seconds", [60.0, timedelta(minutes=1), timedelta(seconds=59.1)])
+async def test_an_expiry_can_be_a_float_or_a_timedelta(seconds) -> None:
+    script = Script(b"OK 7\r\n", b"OK 7\r\n")
+    async with scripted(script) as servers:
+        with Client(servers, timeout_seconds=seconds) as client:
+            await in_thread(lambda: client.write("a", b"x", expires_in_seconds=seconds))
+            await in_thread(lambda: client.touch("a", seconds))
+    assert script.requests == [b"write a 1 60\r\nx\r\n", b"touch a 60\r\n"]
+
+
 CLIENT = Client(NOBODY)
 
 
@@ -94,9 +105,10 @@ CLIENT = Client(NOBODY)
         (partial(CLIENT.read, None), "a name must be str or bytes, not NoneType"),
         (partial(CLIENT.list, 5), "a name must be str or bytes, not int"),
         (partial(CLIENT.delete, "a", "7"), "the version must be a whole number, not '7'"),
-        # Rounded down, these would mean that the file never expires.
+        # Rounded down, this would mean that the file never expires.
         (partial(CLIENT.write, "a", b"", expires_in_seconds=0.5), "expires_in_seconds must be a whole number, not 0.5"),
-        (partial(CLIENT.touch, "a", datetime.timedelta(hours=1)), "expires_in_seconds must be a whole number"),
+        (partial(CLIENT.touch, "a", math.inf), "expires_in_seconds must be a whole number"),
+        (partial(CLIENT.lock, "a", wait_seconds="5"), "wait_seconds must be a number or a timedelta"),
     ],
 )
 def test_arguments_of_a_wrong_type(call, why: str) -> None:
@@ -111,6 +123,7 @@ def test_arguments_of_a_wrong_type(call, why: str) -> None:
         (partial(CLIENT.cas, "a", -1, b""), "the version is not a whole number"),
         (partial(CLIENT.transaction().check, "a", -1), "the version is not a whole number"),
         (partial(CLIENT.append, "a", b"", expires_in_seconds=-1), "the exptime is not a whole number of seconds"),
+        (partial(CLIENT.touch, "a", timedelta(seconds=-0.5)), "the exptime is not a whole number of seconds"),
     ],
 )
 def test_a_negative_number_does_not_stand_for_any(call, why: str) -> None:
