@@ -8,8 +8,9 @@ async with AsyncClient(["127.0.0.1:8080", "127.0.0.1:8081"]) as client:
 from __future__ import annotations
 
 from collections.abc import AsyncIterator
+from functools import partial
 from types import TracebackType
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from fileserver.client.arguments import (
     Content,
@@ -40,7 +41,7 @@ if TYPE_CHECKING:
 class AsyncClient(Operations):
     """A client of one cluster, with the methods, results and exceptions of `Client`.
 
-    The tasks of one event loop can share it, and their requests are pipelined on a few connections. Any call can be
+    Tasks can share it, and the requests of those in one event loop are pipelined on a few connections. Any call can be
     cancelled; a change may then be made or not.
     """
 
@@ -64,6 +65,7 @@ class AsyncClient(Operations):
         """
         from fileserver.client.drivers.asynchronous import AnyioDriver  # noqa: PLC0415 - blocking programs needn't wait
 
+        self._options: dict[str, Any] = {"timeout_seconds": timeout_seconds, "name": name, "tls": tls, "auth": auth}
         addresses, seconds = parse_servers(servers), check_timeout(timeout_seconds)
         author = encode_client(name) if name else b""
         super().__init__(PipeliningSession(AnyioDriver(tls), addresses, seconds, author, auth))
@@ -76,6 +78,10 @@ class AsyncClient(Operations):
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
         await self.close()
+
+    def __reduce__(self) -> tuple[object, ...]:
+        """Let other processes have a client like this one, with connections of its own."""
+        return partial(type(self), self._session.servers.addresses, **self._options), ()
 
     aclose = Operations.close
     """The name that ``contextlib.aclosing`` and Trio expect."""

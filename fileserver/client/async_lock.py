@@ -7,15 +7,17 @@ outcome of a change that is in flight, and can undo it.
 from __future__ import annotations
 
 import math
+from contextlib import suppress
 from types import TracebackType
 
 from fileserver.client.core.driver import Driver
 from fileserver.client.errors import ClientError, LockLostError
-from fileserver.client.lock import BaseHeldLock, Contenders
+from fileserver.client.lock import BaseHeldLock, Contenders, OpenBlocks
 from fileserver.client.recipes.contender import REPLY_SECONDS, Contender
 from fileserver.client.recipes.election import Observer
 from fileserver.client.recipes.holding import Holding
 from fileserver.client.results import Leader
+from fileserver.client.watch import AsyncFollowing
 
 
 class _Tenure:
@@ -28,6 +30,8 @@ class _Tenure:
         self._cancelled = anyio.get_cancelled_exc_class()
         self._loop_time = anyio.current_time
         self._driver = driver
+        self._home, self._process_id = driver.home(), driver.process_id()
+        self._is_released_elsewhere = False
         self._contender = contender
         self._holding: Holding | None = None
         self._error: Exception | None = None
@@ -35,6 +39,11 @@ class _Tenure:
         self._is_decided = driver.event()
         self._has_ended = driver.event()
         self._task = driver.spawn(self._run, "lock")
+
+    @property
+    def is_at_home(self) -> bool:
+        """Whether the caller runs in the event loop of the background task."""
+        return self._home == self._driver.home()
 
     async def acquire(self) -> Holding:
         """Wait for the lock."""
@@ -49,6 +58,8 @@ class _Tenure:
 
     async def release(self) -> None:
         """Let others have the lock. Raises LockLostError if it was lost before."""
+        if not self.is_at_home:
+            return await self._release_elsewhere()
         self._stop()
         try:
             if self._needs_cleanup():
@@ -57,15 +68,28 @@ class _Tenure:
             await self.abandon()
         if self._error is not None:
             raise self._error
+        return None
 
     async def abandon(self) -> None:
         """Leave the queue or release the lock, even in a cancelled task. If that takes long, let the files expire."""
-        self._stop()
         with self._driver.shield():
+            if not self.is_at_home:
+                with suppress(LockLostError):
+                    await self._release_elsewhere()
+                return
+            self._stop()
             if self._needs_cleanup():
                 await self._has_ended.wait(REPLY_SECONDS)
             self._task.cancel()
             await self._task.join()
+
+    async def _release_elsewhere(self) -> None:
+        """Release the lock without the background task, which this loop can't wake. It ends at its next renewal."""
+        assert self._holding is not None, "only a lock that was acquired can be passed around"
+        is_ours = self._process_id == self._driver.process_id()  # A fork doesn't own the lock.
+        if is_ours and not self._is_released_elsewhere and not self._is_stopped.is_set():
+            self._is_released_elsewhere = True
+            await self._holding.release()
 
     def _stop(self) -> None:
         if self._is_stopped.is_set():
@@ -77,7 +101,8 @@ class _Tenure:
             if self.body.cancel_called:
                 self._holding.lose()
             try:
-                self._holding.check()
+                if not self._is_released_elsewhere:
+                    self._holding.check()
                 self.body.deadline = math.inf
             except LockLostError as error:
                 self._error = self._error or error
@@ -93,11 +118,14 @@ class _Tenure:
                     self._set_deadline()
                     self._is_decided.set()
                     await self._keep(holding)
-                await holding.release()
+                if not self._is_released_elsewhere:
+                    await holding.release()
         except Exception as error:  # noqa: BLE001 - the caller raises it
             self._error = self._error or error
         finally:
-            if self._holding is not None and not self._is_stopped.is_set():  # Nothing renews the lock any more.
+            if self._is_released_elsewhere:
+                self.body.deadline = math.inf
+            elif self._holding is not None and not self._is_stopped.is_set():  # Nothing renews the lock any more.
                 self.body.cancel()
             self._is_decided.set()
             self._has_ended.set()
@@ -106,13 +134,13 @@ class _Tenure:
         try:
             await holding.keep(self._set_deadline)
         except self._cancelled:  # An asyncio program that ends cancels all tasks, so the block is about to end too.
-            if await self._is_stopped.wait(REPLY_SECONDS):
+            if not self._is_released_elsewhere and await self._is_stopped.wait(REPLY_SECONDS):
                 await holding.release()
             raise
 
     def _set_deadline(self) -> None:
         """Let the event loop cancel the body when the lease ends, whatever the renewal is doing then."""
-        if self._holding is not None and not self._is_stopped.is_set():
+        if self._holding is not None and not self._is_stopped.is_set() and not self._is_released_elsewhere:
             self.body.deadline = self._loop_time() + self._holding.seconds_left
 
 
@@ -133,28 +161,24 @@ class AsyncLock:
 
     def __init__(self, contenders: Contenders) -> None:
         self._contenders = contenders
-        self._tenures: dict[int, list[_Tenure]] = {}
-        """The statements that are running, by task. One that has released the lock early can contain another."""
+        self._blocks = OpenBlocks[AsyncHeldLock]()
 
     async def __aenter__(self) -> AsyncHeldLock:
         tenure = _Tenure(self._contenders.driver, self._contenders.new())
-        holding = await tenure.acquire()
-        self._tenures.setdefault(_task_id(), []).append(tenure)
+        held = AsyncHeldLock(await tenure.acquire(), tenure)
+        self._blocks.add(_task_id(), held)
         tenure.body.__enter__()
-        return AsyncHeldLock(holding, tenure)
+        return held
 
     async def __aexit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
-        tenures = self._tenures.pop(_task_id(), None)
-        if not tenures:
-            raise RuntimeError("a lock's block must end in the task that began it, which losing the lock cancels")
-        tenure = tenures.pop()
-        if tenures:
-            self._tenures[_task_id()] = tenures
-        has_failed = True
+        held, is_same_task = self._blocks.end(_task_id())
+        tenure, has_failed = held._tenure, True  # noqa: SLF001 - it is of this module
         try:
-            has_failed = not tenure.body.__exit__(kind, error, trace) and error is not None
+            # Only the task that entered a cancel scope can leave it. Releasing the lock makes the scope harmless.
+            is_swallowed = is_same_task and tenure.is_at_home and tenure.body.__exit__(kind, error, trace)
+            has_failed = error is not None and not is_swallowed
         finally:
             await (tenure.abandon() if has_failed else tenure.release())
 
@@ -165,30 +189,15 @@ def _task_id() -> int:
     return anyio.get_current_task().id
 
 
-class AsyncLeaderWatch:
+class AsyncLeaderWatch(AsyncFollowing):
     """An async iterator over the leaders of an election. It ends when it is closed, which another task may do."""
 
     def __init__(self, observer: Observer) -> None:
+        super().__init__(observer.driver, observer.start, observer.close)
         self._core = observer
-
-    async def __aenter__(self) -> AsyncLeaderWatch:
-        """Begin to watch. Raises NotAppliedError if no server can be reached, and BadRequestError."""
-        await self._core.start()
-        return self
-
-    async def __aexit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
-        await self.close()
-
-    def __aiter__(self) -> AsyncLeaderWatch:
-        return self
+        self._may_begin_late = True  # The first result is the present leader, so nothing is lost.
 
     async def __anext__(self) -> Leader | None:
-        if not await self._core.advance():
+        if not await self._step(self._core.advance):
             raise StopAsyncIteration
         return self._core.leader
-
-    async def close(self) -> None:
-        """End the watch."""
-        self._core.close()

@@ -8,6 +8,7 @@ import socket
 import threading
 from collections.abc import Iterator
 from types import TracebackType
+from typing import Final, Generic, TypeVar
 
 from fileserver.client.arguments import (
     Content,
@@ -24,6 +25,8 @@ from fileserver.client.recipes.contender import Contender, Terms, Waiters
 from fileserver.client.recipes.election import Observer
 from fileserver.client.recipes.holding import Holding
 from fileserver.client.results import Leader
+
+HeldT = TypeVar("HeldT", bound="BaseHeldLock")
 
 
 class Contenders:
@@ -101,24 +104,49 @@ class HeldLock(BaseHeldLock):
         self._is_released = True
 
 
+class OpenBlocks(Generic[HeldT]):
+    """The ``with`` statements of one lock object that haven't ended, by the thread or task that began them."""
+
+    def __init__(self) -> None:
+        self._blocks: Final[list[tuple[int, HeldT]]] = []
+
+    def add(self, owner: int, held: HeldT) -> None:
+        """Note that a block has begun. One that has released the lock early can contain another."""
+        self._blocks.append((owner, held))
+
+    def end(self, owner: int) -> tuple[HeldT, bool]:
+        """Return the lock of the block that is ending, and whether the same owner began it.
+
+        Generators and exit stacks can end a block elsewhere. If it is then unclear which one, take one that no longer
+        holds the lock, so that a block that still runs never loses it.
+        """
+        if not (blocks := self._blocks[::-1]):
+            raise RuntimeError("this lock's block has already ended")
+        block = min(blocks, key=lambda each: (each[0] != owner, each[0] != owner and each[1].is_held))
+        self._blocks.remove(block)
+        return block[1], block[0] == owner
+
+
 class Lock:
     """A lock or a candidacy to use in ``with`` statements, also of several threads."""
 
     def __init__(self, contenders: Contenders) -> None:
         self._contenders = contenders
-        self._held = threading.local()
+        self._blocks = OpenBlocks[HeldLock]()
 
     def __enter__(self) -> HeldLock:
         holding = run(self._contenders.new().acquire())
         assert holding is not None, "nobody else can stop this contender"
-        held = self._held.lock = HeldLock(self._contenders.driver, holding)
+        held = HeldLock(self._contenders.driver, holding)
+        self._blocks.add(threading.get_ident(), held)
         return held
 
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
+        held, _ = self._blocks.end(threading.get_ident())
         try:
-            self._held.lock.release()
+            held.release()
         except LockLostError:
             if error is None:
                 raise

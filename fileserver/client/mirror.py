@@ -50,6 +50,8 @@ class Mirroring:
         self._confirmed_at = -math.inf
         self._seen = self.snapshot
         self._task: Task | None = None
+        self._home: object = None
+        """Where the task runs; None until `start` is called."""
         self._is_closed = False
 
     @property
@@ -59,15 +61,17 @@ class Mirroring:
 
     async def start(self) -> None:
         """Load the files, and begin to follow them. Raises NotAppliedError and BadRequestError."""
-        if self._task is not None or self._is_closed:
+        if self._home is not None or self._is_closed:
             raise RuntimeError("a mirror can be opened only once; call mirror() again for a new one")
         driver = self._driver
+        self._home = driver.home()
         self._news, self._closing, self._ended = driver.event(), driver.event(), driver.event()
         self._watcher.reload()
         try:
             await self._watcher.start()
-        except BadRequestError as error:
+        except BaseException as error:
             if not self._is_unwatchable(error):
+                self._home = None  # The caller may try again.
                 raise
         self._publish()
         self._seen = self.snapshot
@@ -76,6 +80,8 @@ class Mirroring:
     async def close(self) -> None:
         """Stop updating the mirror, and end all waits. It can still be read."""
         self._is_closed = True
+        if self._task is not None and self._home != self._driver.home():
+            return  # The task notices within a second, and closes the connection.
         self._watcher.close()
         if self._task is not None:
             self._closing.set()
@@ -107,6 +113,8 @@ class Mirroring:
     async def _wait_until(self, condition: Callable[[], bool], seconds: Seconds) -> bool:
         if self._task is None:
             raise RuntimeError(_NOT_LOADED)
+        if self._home != self._driver.home():
+            raise RuntimeError("this mirror was opened in another event loop, or before a fork: open a new one here")
         until = self._driver.now() + check_wait("seconds", seconds)
         while True:
             news = self._news  # Before the condition, which another thread may change.
@@ -137,10 +145,13 @@ class Mirroring:
                         self._fail(error)
                 self._watcher.reload()
                 await self._closing.wait(pause_seconds)
-        finally:
+        finally:  # An asyncio program that ends cancels all tasks, so this can come without `close`.
+            self._is_closed = True
+            self._watcher.close()
+            self._announce()
             self._ended.set()
 
-    def _is_unwatchable(self, error: Exception) -> bool:
+    def _is_unwatchable(self, error: BaseException) -> bool:
         """Return whether the files could be loaded, but the cluster keeps no history."""
         return isinstance(error, BadRequestError) and not isinstance(error, DeniedError) and self._watcher.is_loaded
 

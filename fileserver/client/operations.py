@@ -29,6 +29,7 @@ from fileserver.client.core.transfers import download, upload
 from fileserver.client.errors import NoSuchFileError, UnsupportedError, VersionError
 from fileserver.client.recipes.election import read_leader
 from fileserver.client.results import File, FileInfo, Leader, ListedFile, LoggedChange, described, logged
+from fileserver.client.single_reader import SingleReader
 from fileserver.model import files
 from fileserver.model.answers import Contents, Details, EventPage, Excerpt, FilePage, Metadata, Status
 from fileserver.model.commands import Append, Cas, Checkpoint, Command, DeleteAll, Proposal, Rename, RenameAll, Write
@@ -301,13 +302,16 @@ class Scan:
         self._page: Iterator[ListedFile] = iter(())
         self._last_name = b""
         self._has_more = True
+        self._reader: Final = SingleReader(session.driver, "scan")
 
     def __aiter__(self) -> Scan:
         return self
 
     async def __anext__(self) -> ListedFile:
         while (file := next(self._page, None)) is None:
-            if not (page := await self.next_page()):
+            with self._reader:
+                page = await self.next_page()
+            if not page:
                 raise StopAsyncIteration
             self._page = iter(page)
         return file

@@ -30,15 +30,27 @@ class _Changes:
         self.version = 0
         """That of the last change, once all have been made. The others have the versions before it."""
         self._session = session
-        self._commands: list[TransactionCommand] = []
+        self._commands: list[TransactionCommand] | None = None
+        """None outside of the block."""
 
-    async def _commit(self) -> None:
-        if self._commands:
-            self.version = expect(int, await self._session.call(Proposal(tuple(self._commands), is_transaction=True)))
+    def _begin(self) -> None:
+        if self._commands is not None:
+            raise RuntimeError("this transaction has already begun: call transaction() again for another one")
+        self._commands = []
+
+    def _add(self, command: TransactionCommand) -> None:
+        if self._commands is None:
+            raise RuntimeError("this change would never be made: add it inside the transaction's `with` block")
+        self._commands.append(command)
+
+    async def _end(self, error: BaseException | None) -> None:
+        commands, self._commands = self._commands, None
+        if commands and error is None:
+            self.version = expect(int, await self._session.call(Proposal(tuple(commands), is_transaction=True)))
 
     def check(self, name: bytes | str, version: int) -> None:
         """Require that a file has this version; 0 means that there is none."""
-        self._commands.append(Check(encode_name(name), check_version(version)))
+        self._add(Check(encode_name(name), check_version(version)))
 
     def write(
         self,
@@ -49,7 +61,7 @@ class _Changes:
         attributes: Mapping[str, str] | None = None,
     ) -> None:
         """Create or replace a file."""
-        self._commands.append(write_command(name, content, expires_in_seconds, attributes))
+        self._add(write_command(name, content, expires_in_seconds, attributes))
 
     def cas(
         self,
@@ -61,58 +73,58 @@ class _Changes:
         attributes: Mapping[str, str] | None = None,
     ) -> None:
         """Replace a file, and require that it has this version; 0 means that there is none."""
-        self._commands.append(cas_command(name, version, content, expires_in_seconds, attributes))
+        self._add(cas_command(name, version, content, expires_in_seconds, attributes))
 
     def append(self, name: bytes | str, content: Content, *, expires_in_seconds: Seconds | None = None) -> None:
         """Add to the end of a file. Without ``expires_in_seconds`` its expiry stays the same."""
-        self._commands.append(append_command(name, content, expires_in_seconds))
+        self._add(append_command(name, content, expires_in_seconds))
 
     def delete(self, name: bytes | str, version: int | None = None) -> None:
         """Delete a file, and require that it exists; with ``version``, that it has this one."""
-        self._commands.append(delete_command(name, version))
+        self._add(delete_command(name, version))
 
     def touch(self, name: bytes | str, expires_in_seconds: Seconds) -> None:
         """Set when a file expires, 0 for never, and require that it exists."""
-        self._commands.append(touch_command(name, expires_in_seconds))
+        self._add(touch_command(name, expires_in_seconds))
 
     def copy(self, name: bytes | str, target: bytes | str, *, attributes: Mapping[str, str] | None = None) -> None:
         """Copy a file, and require that it exists."""
-        self._commands.append(copy_command(name, target, attributes))
+        self._add(copy_command(name, target, attributes))
 
     def rename(self, name: bytes | str, target: bytes | str) -> None:
         """Rename a file, and require that it exists."""
-        self._commands.append(Rename(encode_name(name), encode_name(target)))
+        self._add(Rename(encode_name(name), encode_name(target)))
 
     def rename_all(self, prefix: bytes | str, target: bytes | str) -> None:
         """Replace a prefix in the names of all files that have it."""
-        self._commands.append(RenameAll(encode_name(prefix), encode_name(target)))
+        self._add(RenameAll(encode_name(prefix), encode_name(target)))
 
     def delete_all(self, prefix: bytes | str) -> None:
         """Delete all files with a prefix."""
-        self._commands.append(DeleteAll(encode_name(prefix)))
+        self._add(DeleteAll(encode_name(prefix)))
 
 
 class Transaction(_Changes):
     """The changes of a ``with`` statement, which are made when it ends without an exception."""
 
     def __enter__(self) -> Transaction:
+        self._begin()
         return self
 
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
-        if error is None:
-            run(self._commit())
+        run(self._end(error))
 
 
 class AsyncTransaction(_Changes):
     """The changes of an ``async with`` statement, which are made when it ends without an exception."""
 
     async def __aenter__(self) -> AsyncTransaction:
+        self._begin()
         return self
 
     async def __aexit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
-        if error is None:
-            await self._commit()
+        await self._end(error)

@@ -7,14 +7,15 @@ server if its own one fails (:mod:`~fileserver.client.subscription`). If it can'
 from __future__ import annotations
 
 import math
-from collections.abc import AsyncIterator, Callable, Iterator
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from contextlib import suppress
+from functools import partial
 from types import TracebackType
-from typing import Final
+from typing import Final, Self, TypeVar
 
 from fileserver.client.arguments import Seconds, check_version, check_wait, encode_prefix
 from fileserver.client.core.connection import Connection
-from fileserver.client.core.driver import run
+from fileserver.client.core.driver import Driver, run
 from fileserver.client.core.failures import AttemptError, LateReplyError
 from fileserver.client.core.messages import expect
 from fileserver.client.core.session import Session
@@ -22,11 +23,13 @@ from fileserver.client.drivers.blocking import blocking
 from fileserver.client.errors import GoneError, NotAppliedError
 from fileserver.client.feed import Feed
 from fileserver.client.results import Change
+from fileserver.client.single_reader import SingleReader
 from fileserver.client.subscription import LegacySubscription, Subscription
 from fileserver.model import queries
 from fileserver.model.answers import DumpHead, FilePage
 from fileserver.model.versions import SUBSCRIPTIONS_SINCE
 
+T = TypeVar("T")
 SILENCE_SECONDS = 3.0
 """How often to find out whether the server still works."""
 _PATIENCE_SECONDS = 1.0
@@ -55,6 +58,7 @@ class Watcher:
         """
         self._subscription: Subscription | None = None
         self._is_closed = False
+        self.driver: Final = session.driver
         self._session: Final = session
         self._now: Final = session.driver.now
         self._prefix: Final = encode_prefix(prefix)
@@ -121,7 +125,7 @@ class Watcher:
             if failure.redirect is not None:
                 self._session.servers.learn_redirect(failure.redirect)
         except NotAppliedError:
-            await self._session.driver.sleep(min(_PAUSE_SECONDS, max(until - self._now(), 0)))
+            await self.driver.sleep(min(_PAUSE_SECONDS, max(until - self._now(), 0)))
             return self._now() < until
         return True
 
@@ -170,7 +174,7 @@ class Watcher:
             await self._receive(subscription, math.inf)
 
     async def _load_files(self, connection: Connection) -> None:
-        session, asked_at = self._session, self._session.driver.lease_time()
+        session, asked_at = self._session, self.driver.lease_time()
         if not self._with_content:
             self.feed.restart()
             self.is_loaded = True
@@ -225,15 +229,22 @@ class Watch(Iterator[Change]):
         return iter(self.wait_for_transaction, None)
 
 
-class AsyncWatch:
-    """An async iterator that waits for the next change. It ends when it is closed, which another task may do."""
+class AsyncFollowing:
+    """What async watches of files and of leaders share: how they begin and end, and that one task waits at a time."""
 
-    def __init__(self, watcher: Watcher) -> None:
-        self._core = watcher
+    def __init__(self, driver: Driver, start: Callable[[], Awaitable[None]], stop: Callable[[], None]) -> None:
+        self._start: Final = start
+        self._stop: Final = stop
+        self._reader: Final = SingleReader(driver, "watch")
+        self._has_begun = False
+        self._may_begin_late = False
 
-    async def __aenter__(self) -> AsyncWatch:
+    async def __aenter__(self) -> Self:
         """Begin to watch. Raises NotAppliedError if no server can be reached, and BadRequestError."""
-        await self._core.start()
+        with self._reader:
+            if not self._has_begun:
+                await self._start()
+                self._has_begun = True
         return self
 
     async def __aexit__(
@@ -241,8 +252,34 @@ class AsyncWatch:
     ) -> None:
         await self.close()
 
-    def __aiter__(self) -> AsyncWatch:
+    def __aiter__(self) -> Self:
+        self._may_begin_late = True
         return self
+
+    def __del__(self) -> None:
+        self._stop()
+
+    async def close(self) -> None:
+        """End the watch. If a task is waiting for it, that task gets nothing more."""
+        self._reader.check_loop()
+        self._stop()
+        self._has_begun = True
+
+    async def _step(self, wait: Callable[[], Awaitable[T]]) -> T:
+        if not self._has_begun:
+            if not self._may_begin_late:  # The caller expects the changes since `watch()`, which are lost.
+                raise RuntimeError("the watch hasn't begun: use it in `async with`")
+            await self.__aenter__()
+        with self._reader:
+            return await wait()
+
+
+class AsyncWatch(AsyncFollowing):
+    """An async iterator that waits for the next change. It ends when it is closed, which another task may do."""
+
+    def __init__(self, watcher: Watcher) -> None:
+        super().__init__(watcher.driver, watcher.start, watcher.close)
+        self._core = watcher
 
     async def __anext__(self) -> Change:
         change = await self.wait()
@@ -250,31 +287,27 @@ class AsyncWatch:
             raise StopAsyncIteration
         return change
 
-    async def close(self) -> None:
-        """End the watch. If a task waits for the next change, it gets none."""
-        self._core.close()
-
     async def wait(self, seconds: Seconds = math.inf) -> Change | None:
         """Return the next change; None if there is none within this time, or if the watch was closed."""
-        return await self._core.wait(seconds)
+        return await self._step(partial(self._core.wait, seconds))
 
     async def wait_for_transaction(self, seconds: Seconds = math.inf) -> tuple[Change, ...] | None:
         """Return the changes of the next transaction, as `Watch.wait_for_transaction` does."""
-        return await self._core.wait_for_transaction(seconds)
+        return await self._step(partial(self._core.wait_for_transaction, seconds))
 
     def transactions(self) -> AsyncIterator[tuple[Change, ...]]:
         """Iterate over whole transactions with ``async for``."""
-        return _Transactions(self._core)
+        return _Transactions(aiter(self))
 
 
 class _Transactions(AsyncIterator[tuple[Change, ...]]):
     """Unlike an async generator, this can continue after a cancellation."""
 
-    def __init__(self, watcher: Watcher) -> None:
-        self._core = watcher
+    def __init__(self, watch: AsyncWatch) -> None:
+        self._watch = watch
 
     async def __anext__(self) -> tuple[Change, ...]:
-        changes = await self._core.wait_for_transaction()
+        changes = await self._watch.wait_for_transaction()
         if changes is None:
             raise StopAsyncIteration
         return changes

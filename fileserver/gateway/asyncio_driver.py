@@ -14,6 +14,10 @@ from fileserver.client.drivers.asynchronous import AnyioDriver
 class AsyncioDriver(AnyioDriver):
     """Enough for a `PipeliningSession`, which keeps its tasks and never cancels one that hasn't begun."""
 
+    def home(self) -> object:
+        """See `Driver`. The gateway has one event loop."""
+        return self
+
     def event(self) -> Event:
         """See `Driver`."""
         return _Event()

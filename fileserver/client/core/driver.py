@@ -81,6 +81,12 @@ class Driver(Protocol):
     def process_id(self) -> int:
         """Return a number that is different after a fork."""
 
+    def home(self) -> object:
+        """Identify where the caller runs: its process, and its event loop if it has one.
+
+        Events and tasks work only in the home in which they were made.
+        """
+
     def random_bytes(self, count: int) -> bytes:
         """Return bytes that no other client gets."""
 

@@ -10,11 +10,12 @@ each other; and a batch with large requests and large replies could fill the buf
 
 from __future__ import annotations
 
+import threading
 from collections import OrderedDict
 from collections.abc import Awaitable, Sequence
 from functools import partial
 from operator import attrgetter
-from typing import Final
+from typing import Final, NamedTuple
 
 from fileserver.client.core.call import Call
 from fileserver.client.core.driver import Driver, Event, Task
@@ -32,7 +33,7 @@ _QUEUED_TOO_LONG: Final = "earlier requests have waited for the servers all this
 
 
 class PipeliningSession(Session):
-    """A session for the tasks of one event loop."""
+    """A session for tasks. Each event loop has its own queues; only idle connections pass from one to another."""
 
     def __init__(
         self,
@@ -43,28 +44,42 @@ class PipeliningSession(Session):
         auth: Auth | None = None,
     ) -> None:
         super().__init__(driver, addresses, timeout_seconds, name, auth)
-        self._queries: Final = _Queue(self, BATCH_COMMANDS_MAX)
-        self._changes: Final = _Queue(self, BATCH_COMMANDS_MAX)
-        self._long: Final = _Queue(self, 1)
-        self._urgent_queries: Final = _Queue(self, BATCH_COMMANDS_MAX)
-        self._urgent_changes: Final = _Queue(self, BATCH_COMMANDS_MAX)
+        self._of_thread: Final = threading.local()
 
     def submit(self, call: Call) -> Awaitable[None]:
         """Make the next attempt at a request, together with others if possible."""
         if call.source is not None or call.sink is not None or not call.needs_leader:
             return super().submit(call)  # The caller's file may be slow, and must not be used after a cancellation.
+        queues = self._queues()
         if call.is_urgent:
-            return (self._urgent_changes if call.is_change else self._urgent_queries).submit(call)
-        return (self._long if call.is_long else self._changes if call.is_change else self._queries).submit(call)
+            return (queues.urgent_changes if call.is_change else queues.urgent_queries).submit(call)
+        return (queues.long if call.is_long else queues.changes if call.is_change else queues.queries).submit(call)
 
     async def close(self) -> None:
-        """Close the idle connections, and those of requests that were cancelled."""
+        """Close the idle connections, and those of this event loop's requests that were cancelled."""
         try:
             with self.driver.shield():
-                for queue in (self._queries, self._changes, self._long, self._urgent_queries, self._urgent_changes):
+                for queue in self._queues():
                     await queue.join_abandoned()
         finally:
             await super().close()
+
+    def _queues(self) -> _Queues:
+        """Return the queues of the running event loop. A request in those of another loop might never be sent."""
+        home, local = self.driver.home(), self._of_thread
+        if getattr(local, "home", None) != home:
+            batched = (_Queue(self, BATCH_COMMANDS_MAX) for _ in range(4))
+            local.home, local.queues = home, _Queues(_Queue(self, 1), *batched)
+        queues: _Queues = local.queues
+        return queues
+
+
+class _Queues(NamedTuple):
+    long: _Queue
+    queries: _Queue
+    changes: _Queue
+    urgent_queries: _Queue
+    urgent_changes: _Queue
 
 
 class _Batch:

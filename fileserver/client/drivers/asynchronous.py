@@ -40,6 +40,13 @@ class AnyioDriver(SystemDriver):
 
     is_blocking = False
 
+    def home(self) -> object:
+        if sniffio.current_async_library() == "trio":
+            import trio  # noqa: PLC0415 - asyncio programs needn't wait for this
+
+            return os.getpid(), trio.lowlevel.current_trio_token()
+        return os.getpid(), asyncio.get_running_loop()
+
     async def sleep(self, seconds: float) -> None:
         await anyio.sleep(seconds)
 

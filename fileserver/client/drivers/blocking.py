@@ -37,6 +37,9 @@ class BlockingDriver(SystemDriver):
 
     is_blocking = True
 
+    def home(self) -> object:
+        return self.process_id()
+
     async def sleep(self, seconds: float) -> None:
         time.sleep(seconds)  # noqa: ASYNC251 - there is no event loop
 

@@ -62,6 +62,7 @@ class Contender:
         self._session: Final = session
         self._driver: Final = session.driver
         self._now: Final = session.driver.lease_time
+        self._home: Final = session.driver.home()
         self._terms: Final = terms
         self._waiters: Final = waiters
         self._until = self._now() + terms.wait_seconds
@@ -240,8 +241,8 @@ class Contender:
         self._waiters[self] = self._line(is_queued=self._place.is_possible), self._place.version or self._now()
 
     def _line(self, is_queued: bool) -> object:
-        """Identify the waiters that take turns to watch. After a fork, those of the parent would never leave."""
-        return self._terms.name, is_queued, self._driver.process_id()
+        """Identify the waiters that take turns to watch. They wake each other, so they need the same home."""
+        return self._terms.name, is_queued, self._home
 
     def _first_in_line(self, line: object) -> Contender | None:
         ranks = {waiter: rank for waiter, (each, rank) in self._waiters.copy().items() if each == line}

@@ -54,6 +54,7 @@ class Observer:
     def __init__(self, session: Session, name: bytes | str) -> None:
         self.leader: Leader | None = None
         """The leader that was reported last."""
+        self.driver: Final = session.driver
         self._session: Final = session
         self._name: Final = encode_name(name)
         self._watcher: Watcher | None = Watcher(session, self._name, None, with_content=False)

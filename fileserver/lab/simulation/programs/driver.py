@@ -101,6 +101,10 @@ class SimulatedDriver:
         """See Driver."""
         return 1
 
+    def home(self) -> object:
+        """See Driver."""
+        return 1
+
     def random_bytes(self, count: int) -> bytes:
         """See Driver."""
         return self.rng.randbytes(count)
