@@ -147,7 +147,7 @@ class Connection:
         return call.reply
 
     async def exchange(self, calls: Sequence[Call], silence_seconds: float, reply_seconds: float) -> None:
-        """Send requests together, and give each its reply or error. A long one must be sent alone.
+        """Send requests together, and give each its reply or error. One that has a source must be sent alone.
 
         The server may be silent for ``silence_seconds``. If it still works then, a reply may take up to
         ``reply_seconds``.
@@ -163,9 +163,9 @@ class Connection:
                 call.error = error
                 self._identities.forget(len(sent))
         try:
-            if len(sent) == 1 and sent[0][0].is_long and sent[0][0].is_change:
-                sent[0] = sent[0][0], await self._send_large(*sent[0], pieces, silence_seconds)
-                if sent[0][0].error is not None:
+            if len(sent) == 1 and ((only := sent[0][0]).source is not None or (only.is_long and only.is_change)):
+                sent[0] = only, await self._send_large(only, sent[0][1], pieces, silence_seconds)
+                if only.error is not None:
                     return None
             else:
                 await self.stream.send(pieces, silence_seconds, self._has_leader)
@@ -247,7 +247,7 @@ class Connection:
         if source is not None:
             offset = 0
             while offset < source.size_bytes:
-                piece = await source.read_at(offset, LONG_BYTES)
+                piece = await source.read(offset)
                 if not await send(piece):
                     return 0
                 stream.flow_seconds = self._now() - started_at  # A slow file doesn't use up the timeout.
