@@ -8,7 +8,7 @@ import re
 from collections.abc import Iterable, Mapping
 from datetime import timedelta
 from mmap import mmap
-from typing import Final, TypeAlias, cast
+from typing import Any, Final, TypeAlias
 
 from fileserver.client.errors import BadRequestError
 from fileserver.config import Address
@@ -146,9 +146,8 @@ def whole_seconds(meaning: str, seconds: Seconds) -> int:
     """
     if isinstance(seconds, timedelta):
         return seconds // _SECOND if seconds < timedelta() else -(-seconds // _SECOND)
-    if isinstance(seconds, float) and seconds.is_integer():
-        return int(seconds)
-    return whole_number(meaning, cast("int", seconds))
+    number: Any = seconds
+    return int(number) if isinstance(number, float) and number.is_integer() else whole_number(meaning, number)
 
 
 def whole_number(meaning: str, number: int) -> int:

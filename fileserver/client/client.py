@@ -7,7 +7,7 @@ with Client(["127.0.0.1:8080", "127.0.0.1:8081"]) as client:
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator, Mapping
 from functools import partial
 from itertools import chain
 from types import TracebackType
@@ -23,15 +23,16 @@ from fileserver.client.arguments import (
     parse_servers,
 )
 from fileserver.client.core.driver import run
+from fileserver.client.core.local_file import Readable, Writable
 from fileserver.client.core.servers import Auth
 from fileserver.client.core.session import Session
-from fileserver.client.drivers.blocking import BlockingDriver, blocking
+from fileserver.client.drivers.blocking import BlockingDriver
 from fileserver.client.lock import Contenders, LeaderWatch, Lock
 from fileserver.client.mirror import Mirror
 from fileserver.client.operations import DEFAULT_TIMEOUT_SECONDS, Operations, Scan
 from fileserver.client.recipes.contender import Waiters
 from fileserver.client.recipes.election import Observer
-from fileserver.client.results import ListedFile
+from fileserver.client.results import File, FileInfo, Leader, ListedFile, LoggedChange
 from fileserver.client.transactions import Transaction
 from fileserver.client.watch import Watch, Watcher
 
@@ -40,6 +41,7 @@ if TYPE_CHECKING:
     from fileserver.client.users import Users
 
 
+# The methods are spelled out, because editors can't follow a decorator that turns async methods into blocking ones.
 class Client:
     """A client of one cluster, given the client addresses of some of its servers.
 
@@ -86,30 +88,174 @@ class Client:
         """Let other processes have a client like this one, with connections of its own."""
         return partial(type(self), self._session.servers.addresses, **self._options), ()
 
-    close = blocking(Operations.close)
-    read = blocking(Operations.read)
-    read_into = blocking(Operations.read_into)
-    stat = blocking(Operations.stat)
-    write = blocking(Operations.write)
-    cas = blocking(Operations.cas)
-    append = blocking(Operations.append)
-    delete = blocking(Operations.delete)
-    touch = blocking(Operations.touch)
-    copy = blocking(Operations.copy)
-    rename = blocking(Operations.rename)
-    rename_all = blocking(Operations.rename_all)
-    delete_all = blocking(Operations.delete_all)
-    info = blocking(Operations.info)
-    dir = blocking(Operations.dir)
-    list = blocking(Operations.list)
-    update = blocking(Operations.update)
-    log = blocking(Operations.log)
-    leader = blocking(Operations.leader)
-    status = blocking(Operations.status)
-    change_members = blocking(Operations.change_members)
-    move_leader = blocking(Operations.move_leader)
-    checkpoint = blocking(Operations.checkpoint)
-    compare = blocking(Operations.compare)
+    def close(self) -> None:
+        """Close all idle connections. A later request opens a new one."""
+        run(self._core.close())
+
+    def read(self, name: bytes | str, *, version: int | None = None) -> File:
+        """Return a file with its content; with ``version``, as that change left it.
+
+        Raises:
+            NoSuchFileError: there is no such file, or that change belongs to another file or deleted this one.
+            GoneError: the cluster no longer remembers that version.
+        """
+        return run(self._core.read(name, version=version))
+
+    def read_into(self, name: bytes | str, file: Writable, *, version: int | None = None) -> File:
+        """Write a file's content to a binary file object, in constant memory, and return the file without it.
+
+        If a server fails in the middle, another one sends the rest of the same version. Raises like `read`; part of the
+        content may have been written by then.
+        """
+        return run(self._core.read_into(name, file, version=version))
+
+    def stat(self, name: bytes | str) -> File:
+        """Return a file without its content. Raises NoSuchFileError."""
+        return run(self._core.stat(name))
+
+    def write(
+        self,
+        name: bytes | str,
+        content: Content | Readable,
+        *,
+        expires_in_seconds: Seconds = 0,
+        attributes: Mapping[str, str] | None = None,
+    ) -> int:
+        """Create or replace a file and return its version.
+
+        Here and in `cas` and `append`, the content can be a binary file object, which is sent in constant memory.
+        """
+        return run(self._core.write(name, content, expires_in_seconds=expires_in_seconds, attributes=attributes))
+
+    def cas(
+        self,
+        name: bytes | str,
+        version: int,
+        content: Content | Readable,
+        *,
+        expires_in_seconds: Seconds = 0,
+        attributes: Mapping[str, str] | None = None,
+    ) -> int:
+        """Replace a file if it has the given version, and return the new one. Version 0 means: if there is no file.
+
+        Raises:
+            VersionError: the file has another version.
+            NoSuchFileError: there is no file, and ``version`` isn't 0.
+        """
+        return run(self._core.cas(name, version, content, expires_in_seconds=expires_in_seconds, attributes=attributes))
+
+    def append(
+        self,
+        name: bytes | str,
+        content: Content | Readable,
+        *,
+        expires_in_seconds: Seconds | None = None,
+    ) -> int:
+        """Add to the end of a file, creating it if necessary, and return its version.
+
+        Without ``expires_in_seconds`` the file's expiry stays the same; 0 means never.
+        """
+        return run(self._core.append(name, content, expires_in_seconds=expires_in_seconds))
+
+    def delete(self, name: bytes | str, version: int | None = None) -> None:
+        """Delete a file; with ``version``, only if the file has it.
+
+        Raises:
+            VersionError: the file has another version.
+            NoSuchFileError: there is no such file.
+        """
+        run(self._core.delete(name, version))
+
+    def touch(self, name: bytes | str, expires_in_seconds: Seconds) -> int:
+        """Set when a file expires, 0 for never, and return its version. Raises NoSuchFileError."""
+        return run(self._core.touch(name, expires_in_seconds))
+
+    def copy(self, name: bytes | str, target: bytes | str, *, attributes: Mapping[str, str] | None = None) -> int:
+        """Create or replace ``target`` with a file's content, and return its version. Raises NoSuchFileError.
+
+        The copy never expires, and has the attributes of the original unless others are given.
+        """
+        return run(self._core.copy(name, target, attributes=attributes))
+
+    def rename(self, name: bytes | str, target: bytes | str) -> int:
+        """Move a file with its date, attributes and expiry, and return its new version. Raises NoSuchFileError.
+
+        A file called ``target`` is replaced.
+        """
+        return run(self._core.rename(name, target))
+
+    def rename_all(self, prefix: bytes | str, target: bytes | str) -> int:
+        """Replace a prefix in the names of up to 5,000 files at one instant, and return their number."""
+        return run(self._core.rename_all(prefix, target))
+
+    def delete_all(self, prefix: bytes | str) -> int:
+        """Delete up to 5,000 files with a prefix at one instant, and return their number."""
+        return run(self._core.delete_all(prefix))
+
+    def info(self, name: bytes | str) -> FileInfo:
+        """Return all that is known about a file except its content. Raises NoSuchFileError."""
+        return run(self._core.info(name))
+
+    def dir(self, prefix: bytes | str = b"", *, recursive: bool = False) -> tuple[FileInfo, ...]:
+        """Return the files and folders in a folder such as ``"photos/"``, at one instant and sorted by path.
+
+        With ``recursive``, return all files below it, and no folders.
+        """
+        return run(self._core.dir(prefix, recursive=recursive))
+
+    def list(self, prefix: bytes | str = b"") -> tuple[ListedFile, ...]:
+        """Return the files whose names start with a prefix, sorted by path."""
+        return run(self._core.list(prefix))
+
+    def update(self, name: bytes | str, function: Callable[[bytes], Content]) -> int:
+        """Replace a file's content with the function's result for it, and return the new version.
+
+        The function gets ``b""`` if there is no such file. It is called again if somebody else changes the file
+        meanwhile. Its expiry and its attributes stay the same, except for ``mtime`` and checksums.
+        """
+        return run(self._core.update(name, function))
+
+    def log(
+        self, prefix: bytes | str = b"", *, since: int | None = None, until: int | None = None
+    ) -> tuple[LoggedChange, ...]:
+        """Return the changes of files whose names start with a prefix, oldest first.
+
+        These are all that the cluster remembers, or those from version ``since`` to ``until``. Raises GoneError if it
+        has forgotten some of those.
+        """
+        return run(self._core.log(prefix, since=since, until=until))
+
+    def leader(self, name: bytes | str) -> Leader | None:
+        """Return who leads in the `election` of this name; None if nobody does."""
+        return run(self._core.leader(name))
+
+    def status(self) -> dict[str, Any]:
+        """Return the status of any one of the servers."""
+        return run(self._core.status())
+
+    def change_members(self, members_index: int, document: str) -> None:
+        """Begin to change the servers of the cluster; `bin/fs members` does this.
+
+        Args:
+            members_index: the value of the present members in the status.
+            document: the new ones as JSON; see :mod:`fileserver.cluster.members`.
+
+        Raises:
+            VersionError: the members have changed meanwhile.
+        """
+        run(self._core.change_members(members_index, document))
+
+    def move_leader(self, server_id: int) -> None:
+        """Begin to let this server lead; `bin/fs leader --to` does this. The status tells when it does."""
+        run(self._core.move_leader(server_id))
+
+    def checkpoint(self, name: str) -> None:
+        """Let all servers hash what they have now; `bin/fs verify` does this. Their status has the digests."""
+        run(self._core.checkpoint(name))
+
+    def compare(self, checkpoint: str, digest: str) -> None:
+        """Tell a server the digest of most servers. If its own is another one, it stops."""
+        run(self._core.compare(checkpoint, digest))
 
     def scan(self, prefix: bytes | str = b"") -> Iterator[ListedFile]:
         """Iterate over the files whose names start with a prefix, by path, fetching a page at a time.

@@ -15,7 +15,6 @@ from typing import Any, Final, TypeVar, overload
 from fileserver.client.arguments import Seconds, check_version, check_wait
 from fileserver.client.core.driver import Task, run
 from fileserver.client.core.session import Session
-from fileserver.client.drivers.blocking import blocking
 from fileserver.client.errors import BadRequestError, DeniedError
 from fileserver.client.snapshot import NO_FILES, Snapshot, is_escaped
 from fileserver.client.watch import Watcher
@@ -92,13 +91,7 @@ class Mirroring:
                     await self._task.join()
 
     async def wait(self, seconds: Seconds = math.inf, *, since: Snapshot | None = None) -> bool:
-        """Wait until any file has changed. Return False if the time is up first, or the mirror is closed.
-
-        A change counts if it came after the snapshot ``since``; by default, after the last wait or the first load.
-
-        Raises:
-            DeniedError: the client has lost its permission. The mirror keeps trying.
-        """
+        """Wait until any file has changed. Return False if the time is up first, or the mirror is closed."""
         seen = self._seen if since is None else since
         has_changed = await self._wait_until(lambda: self.snapshot.has_changed_since(seen), seconds)
         if has_changed and since is None:
@@ -281,9 +274,23 @@ class Mirror(_MirrorBase):
     ) -> None:
         self.close()
 
-    close = blocking(Mirroring.close)
-    wait = blocking(Mirroring.wait)
-    wait_for_version = blocking(Mirroring.wait_for_version)
+    def close(self) -> None:
+        """Stop updating the mirror, and end all waits. It can still be read."""
+        run(self._core.close())
+
+    def wait(self, seconds: Seconds = math.inf, *, since: Snapshot | None = None) -> bool:
+        """Wait until any file has changed. Return False if the time is up first, or the mirror is closed.
+
+        A change counts if it came after the snapshot ``since``; by default, after the last wait or the first load.
+
+        Raises:
+            DeniedError: the client has lost its permission. The mirror keeps trying.
+        """
+        return run(self._core.wait(seconds, since=since))
+
+    def wait_for_version(self, version: int, seconds: Seconds = math.inf) -> bool:
+        """Wait until the mirror has all changes up to a version, such as your own write. Otherwise like `wait`."""
+        return run(self._core.wait_for_version(version, seconds))
 
 
 class AsyncMirror(_MirrorBase):

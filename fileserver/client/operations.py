@@ -22,7 +22,7 @@ from fileserver.client.arguments import (
     write_command,
 )
 from fileserver.client.core.call import Call
-from fileserver.client.core.local_file import AsyncReadable, Readable, Writable
+from fileserver.client.core.local_file import Readable, Writable
 from fileserver.client.core.messages import Reply, expect
 from fileserver.client.core.session import Session
 from fileserver.client.core.transfers import download, upload
@@ -54,11 +54,7 @@ PAGE_FILES: Final = 1000
 
 
 class Operations:
-    """Requests to one cluster.
-
-    All can raise BadRequestError, NotAppliedError and ProtocolError. Those that change a file can also raise
-    OutcomeUnknownError.
-    """
+    """Requests to one cluster. The methods of `Client` have the details, such as the exceptions."""
 
     def __init__(self, session: Session) -> None:
         self._session: Final = session
@@ -68,22 +64,13 @@ class Operations:
         await self._session.close()
 
     async def read(self, name: bytes | str, *, version: int | None = None) -> File:
-        """Return a file with its content; with ``version``, as that change left it.
-
-        Raises:
-            NoSuchFileError: there is no such file, or that change belongs to another file or deleted this one.
-            GoneError: the cluster no longer remembers that version.
-        """
+        """Return a file with its content; with ``version``, as that change left it."""
         query = Read(encode_name(name), None if version is None else check_version(version))
         file = expect(Contents, await self._session.call(query)).file
         return File(file.version, file.size, file.deadline_us // MICROSECONDS, bytes_of(file.content))
 
     async def read_into(self, name: bytes | str, file: Writable, *, version: int | None = None) -> File:
-        """Write a file's content to a binary file object, in constant memory, and return the file without it.
-
-        If a server fails in the middle, another one sends the rest of the same version. Raises like `read`; part of the
-        content may have been written by then.
-        """
+        """Write a file's content to a binary file object, in constant memory, and return the file without it."""
         query = Read(encode_name(name), None if version is None else check_version(version))
         found = await download(self._session, query, file)
         return File(found.version, found.size, found.deadline_us // MICROSECONDS)
@@ -96,15 +83,12 @@ class Operations:
     async def write(
         self,
         name: bytes | str,
-        content: Content | Readable | AsyncReadable,
+        content: Content | Readable,
         *,
         expires_in_seconds: Seconds = 0,
         attributes: Mapping[str, str] | None = None,
     ) -> int:
-        """Create or replace a file and return its version.
-
-        Here and in `cas` and `append`, the content can be a binary file object, which is sent in constant memory.
-        """
+        """Create or replace a file and return its version."""
         if type(content) is bytes:  # The most frequent change saves two calls.
             return expect(
                 int, await self._session.call(Proposal((write_command(name, content, expires_in_seconds, attributes),)))
@@ -115,39 +99,26 @@ class Operations:
         self,
         name: bytes | str,
         version: int,
-        content: Content | Readable | AsyncReadable,
+        content: Content | Readable,
         *,
         expires_in_seconds: Seconds = 0,
         attributes: Mapping[str, str] | None = None,
     ) -> int:
-        """Replace a file if it has the given version, and return the new one. Version 0 means: if there is no file.
-
-        Raises:
-            VersionError: the file has another version.
-            NoSuchFileError: there is no file, and ``version`` isn't 0.
-        """
+        """Replace a file if it has the given version, and return the new one. Version 0 means: if there is no file."""
         return await self._put(cas_command(name, version, _inline(content), expires_in_seconds, attributes), content)
 
     async def append(
         self,
         name: bytes | str,
-        content: Content | Readable | AsyncReadable,
+        content: Content | Readable,
         *,
         expires_in_seconds: Seconds | None = None,
     ) -> int:
-        """Add to the end of a file, creating it if necessary, and return its version.
-
-        Without ``expires_in_seconds`` the file's expiry stays the same; 0 means never.
-        """
+        """Add to the end of a file, creating it if necessary, and return its version."""
         return await self._put(append_command(name, _inline(content), expires_in_seconds), content)
 
     async def delete(self, name: bytes | str, version: int | None = None) -> None:
-        """Delete a file; with ``version``, only if the file has it.
-
-        Raises:
-            VersionError: the file has another version.
-            NoSuchFileError: there is no such file.
-        """
+        """Delete a file; with ``version``, only if the file has it."""
         await self._session.call(Proposal((delete_command(name, version),)))
 
     async def touch(self, name: bytes | str, expires_in_seconds: Seconds) -> int:
@@ -155,17 +126,11 @@ class Operations:
         return await self._change(touch_command(name, expires_in_seconds))
 
     async def copy(self, name: bytes | str, target: bytes | str, *, attributes: Mapping[str, str] | None = None) -> int:
-        """Create or replace ``target`` with a file's content, and return its version. Raises NoSuchFileError.
-
-        The copy never expires, and has the attributes of the original unless others are given.
-        """
+        """Create or replace ``target`` with a file's content, and return its version. Raises NoSuchFileError."""
         return await self._change(copy_command(name, target, attributes))
 
     async def rename(self, name: bytes | str, target: bytes | str) -> int:
-        """Move a file with its date, attributes and expiry, and return its new version. Raises NoSuchFileError.
-
-        A file called ``target`` is replaced.
-        """
+        """Move a file with its date, attributes and expiry, and return its new version. Raises NoSuchFileError."""
         return await self._change(Rename(encode_name(name), encode_name(target)))
 
     async def rename_all(self, prefix: bytes | str, target: bytes | str) -> int:
@@ -182,10 +147,7 @@ class Operations:
         return described(details.name, details.file)
 
     async def dir(self, prefix: bytes | str = b"", *, recursive: bool = False) -> tuple[FileInfo, ...]:
-        """Return the files and folders in a folder such as ``"photos/"``, at one instant and sorted by path.
-
-        With ``recursive``, return all files below it, and no folders.
-        """
+        """Return the files and folders in a folder such as ``"photos/"``, at one instant and sorted by path."""
         query = ListFiles(encode_prefix(prefix), with_details=True, with_folders=not recursive)
         pages = expect(list, await self._session.call(query))
         return tuple(described(name, file) for page in pages for name, file in expect(FilePage, page).files)
@@ -195,11 +157,7 @@ class Operations:
         return tuple(_listed(await self._session.call(ListFiles(encode_prefix(prefix)))))
 
     async def update(self, name: bytes | str, function: Callable[[bytes], Content]) -> int:
-        """Replace a file's content with the function's result for it, and return the new version.
-
-        The function gets ``b""`` if there is no such file. It is called again if somebody else changes the file
-        meanwhile. Its expiry and its attributes stay the same, except for ``mtime`` and checksums.
-        """
+        """Replace a file's content with the function's result for it, and return the new version."""
         while True:
             try:
                 file = await self._read_with_attributes(encode_name(name))
@@ -214,11 +172,7 @@ class Operations:
     async def log(
         self, prefix: bytes | str = b"", *, since: int | None = None, until: int | None = None
     ) -> tuple[LoggedChange, ...]:
-        """Return the changes of files whose names start with a prefix, oldest first.
-
-        These are all that the cluster remembers, or those from version ``since`` to ``until``. Raises GoneError if it
-        has forgotten some of those.
-        """
+        """Return the changes of files whose names start with a prefix, oldest first."""
         pages = expect(
             list,
             await self._session.call(Log(check_version(since or 0), check_version(until or 0), encode_prefix(prefix))),
@@ -234,15 +188,7 @@ class Operations:
         return dict(expect(Status, await self._session.perform(Call(GetStatus(), needs_leader=False))).values)
 
     async def change_members(self, members_index: int, document: str) -> None:
-        """Begin to change the servers of the cluster; `bin/fs members` does this.
-
-        Args:
-            members_index: the value of the present members in the status.
-            document: the new ones as JSON; see :mod:`fileserver.cluster.members`.
-
-        Raises:
-            VersionError: the members have changed meanwhile.
-        """
+        """Begin to change the servers of the cluster; `bin/fs members` does this."""
         await self._session.call(ChangeMembers(members_index, document.encode()))
 
     async def move_leader(self, server_id: int) -> None:
@@ -268,19 +214,19 @@ class Operations:
         """Send a command whose result is a number."""
         return expect(int, await self._session.call(Proposal((command,))))
 
-    async def _put(self, command: Write | Cas | Append, content: Content | Readable | AsyncReadable) -> int:
+    async def _put(self, command: Write | Cas | Append, content: Content | Readable) -> int:
         """Send a command that has content, and return the file's version."""
         if _is_file(content):
             return expect(int, await upload(self._session, command, content))
         return expect(int, await self._session.call(Proposal((command,))))
 
 
-def _is_file(content: object) -> TypeGuard[Readable | AsyncReadable]:
+def _is_file(content: object) -> TypeGuard[Readable]:
     """Return whether content is streamed. A memory map can be read too, but is sent whole."""
     return hasattr(content, "read") and not isinstance(content, mmap)
 
 
-def _inline(content: Content | Readable | AsyncReadable) -> Content:
+def _inline(content: Content | Readable) -> Content:
     """Return the content that a command carries itself: none if it is streamed from a file."""
     return b"" if _is_file(content) else cast("Content", content)
 

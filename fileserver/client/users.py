@@ -12,9 +12,9 @@ from collections.abc import Iterable, Sequence
 import attrs
 
 from fileserver.client.arguments import encode_client, encode_prefix, whole_number
+from fileserver.client.core.driver import run
 from fileserver.client.core.messages import expect
 from fileserver.client.core.session import Session
-from fileserver.client.drivers.blocking import blocking
 from fileserver.client.errors import BadRequestError
 from fileserver.model import answers, users
 from fileserver.model.commands import Proposal, RemoveUser, SetKey, SetQuota, SetUser
@@ -145,16 +145,66 @@ class Users:
     def __init__(self, session: Session) -> None:
         self._core = AsyncUsers(session)
 
-    list = blocking(AsyncUsers.list)
-    add = blocking(AsyncUsers.add)
-    change = blocking(AsyncUsers.change)
-    new_token = blocking(AsyncUsers.new_token)
-    new_key = blocking(AsyncUsers.new_key)
-    remove_key = blocking(AsyncUsers.remove_key)
-    remove = blocking(AsyncUsers.remove)
-    remove_all = blocking(AsyncUsers.remove_all)
-    quotas = blocking(AsyncUsers.quotas)
-    set_quota = blocking(AsyncUsers.set_quota)
+    def list(self) -> Sequence[User]:
+        """Return the users whose permissions the caller could change, and the caller itself."""
+        return run(self._core.list())
+
+    def add(
+        self,
+        name: str,
+        *,
+        read: Prefixes = (),
+        write: Prefixes = (),
+        admin: Prefixes = (),
+        requests_per_second: int = 0,
+        has_token: bool = True,
+    ) -> str:
+        """Add a user and return the token, which can't be retrieved later. Without a token it needs a certificate."""
+        return run(
+            self._core.add(
+                name, read=read, write=write, admin=admin, requests_per_second=requests_per_second, has_token=has_token
+            )
+        )
+
+    def change(
+        self,
+        name: str,
+        *,
+        read: Prefixes = (),
+        write: Prefixes = (),
+        admin: Prefixes = (),
+        requests_per_second: int | None = None,
+    ) -> None:
+        """Replace all permissions if any are given, and the limit if there is one."""
+        run(self._core.change(name, read=read, write=write, admin=admin, requests_per_second=requests_per_second))
+
+    def new_token(self, name: str) -> str:
+        """Replace a user's token and return the new one. Clients that used the old one are signed out."""
+        return run(self._core.new_token(name))
+
+    def new_key(self, name: str) -> str:
+        """Return a new secret key for S3, whose access key is the user's name. The old one stops working at once."""
+        return run(self._core.new_key(name))
+
+    def remove_key(self, name: str) -> None:
+        """Remove a user's secret key for S3, if there is one."""
+        run(self._core.remove_key(name))
+
+    def remove(self, name: str) -> None:
+        """Remove a user."""
+        run(self._core.remove(name))
+
+    def remove_all(self) -> None:
+        """Remove all users, so that everything is allowed to everybody."""
+        run(self._core.remove_all())
+
+    def quotas(self) -> Sequence[Quota]:
+        """Return all quotas."""
+        return run(self._core.quotas())
+
+    def set_quota(self, prefix: bytes | str, *, bytes_max: int = 0, files_max: int = 0) -> None:
+        """Limit all files whose names begin with a prefix. 0 means any number; with both, there is no quota."""
+        run(self._core.set_quota(prefix, bytes_max=bytes_max, files_max=files_max))
 
 
 def _permissions(*levels: Prefixes) -> list[bytes]:

@@ -19,7 +19,6 @@ from fileserver.client.core.driver import Driver, run
 from fileserver.client.core.failures import AttemptError, LateReplyError
 from fileserver.client.core.messages import expect
 from fileserver.client.core.session import Session
-from fileserver.client.drivers.blocking import blocking
 from fileserver.client.errors import GoneError, NotAppliedError
 from fileserver.client.feed import Feed
 from fileserver.client.results import Change
@@ -92,10 +91,7 @@ class Watcher:
         self._disconnect()
 
     async def wait(self, seconds: Seconds = math.inf) -> Change | None:
-        """Return the next change; None if there is none within this time, or if the watch was closed.
-
-        While no server can be reached, this goes on trying.
-        """
+        """Return the next change; None if there is none within this time, or if the watch was closed."""
         return self.feed.take() if await self._wait_until(lambda: self.feed.changes, seconds) else None
 
     async def wait_for_transaction(self, seconds: Seconds = math.inf) -> tuple[Change, ...] | None:
@@ -221,8 +217,16 @@ class Watch(Iterator[Change]):
         """End the watch. If a thread waits for the next change, it gets none."""
         self._core.close()
 
-    wait = blocking(Watcher.wait)
-    wait_for_transaction = blocking(Watcher.wait_for_transaction)
+    def wait(self, seconds: Seconds = math.inf) -> Change | None:
+        """Return the next change; None if there is none within this time, or if the watch was closed.
+
+        While no server can be reached, this goes on trying.
+        """
+        return run(self._core.wait(seconds))
+
+    def wait_for_transaction(self, seconds: Seconds = math.inf) -> tuple[Change, ...] | None:
+        """Return the changes up to the next one that ends a transaction. Otherwise this is like `wait`."""
+        return run(self._core.wait_for_transaction(seconds))
 
     def transactions(self) -> Iterator[tuple[Change, ...]]:
         """Iterate over whole transactions."""

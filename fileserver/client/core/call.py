@@ -19,8 +19,8 @@ class Source(Protocol):
 
     size_bytes: int
 
-    async def read_at(self, offset: int, size_bytes: int) -> bytes:
-        """Return 1 to ``size_bytes`` bytes from this offset on, and none beyond the end."""
+    async def read(self, offset: int) -> bytes:
+        """Return at least one byte from this offset on, and none beyond `size_bytes`."""
 
 
 class Call:

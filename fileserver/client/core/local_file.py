@@ -12,6 +12,7 @@ from functools import partial
 from typing import Any, Final, Protocol, TypeVar
 
 from fileserver.client.core.driver import Driver, run
+from fileserver.client.core.messages import LONG_BYTES
 
 T = TypeVar("T")
 _TEXT_FILES: Final[type] = io.TextIOBase
@@ -20,16 +21,9 @@ _NO_DESCRIPTOR: Final = (AttributeError, OSError, ValueError)
 
 
 class Readable(Protocol):
-    """A file that is open for reading bytes."""
+    """A file that is open for reading bytes. For an `AsyncClient` it can be an async one."""
 
-    def read(self, size: int, /) -> bytes:
-        """Return up to ``size`` bytes; none at the end."""
-
-
-class AsyncReadable(Protocol):
-    """An async file that is open for reading bytes, such as those of anyio, Trio and aiofiles."""
-
-    async def read(self, size: int, /) -> bytes:
+    def read(self, size: int, /) -> bytes | Awaitable[bytes]:
         """Return up to ``size`` bytes; none at the end."""
 
 
@@ -95,7 +89,7 @@ class _LocalFile:
 class FileReader(_LocalFile):
     """Content from a file's position to its end. All methods raise OSError."""
 
-    def __init__(self, driver: Driver, file: Readable | AsyncReadable) -> None:
+    def __init__(self, driver: Driver, file: Readable) -> None:
         super().__init__(driver, file, is_async=inspect.iscoroutinefunction(file.read))
         self.size_bytes = 0
         """Set by `measure`."""
@@ -110,9 +104,9 @@ class FileReader(_LocalFile):
         """Find the size, after the first ``read_bytes``. Return False if the file can be read only once."""
         return await self._perform(partial(self._measure, read_bytes))
 
-    async def read_at(self, offset: int, size_bytes: int) -> bytes:
-        """Read at least one byte of measured content, and none beyond its size."""
-        return await self._perform(partial(self._read_at, offset, min(size_bytes, self.size_bytes - offset)))
+    async def read(self, offset: int) -> bytes:
+        """Read a piece of measured content: at least one byte, and none beyond its size."""
+        return await self._perform(partial(self._read_at, offset, min(LONG_BYTES, self.size_bytes - offset)))
 
     async def _measure(self, read_bytes: int) -> bool:
         if not (hasattr(self._file, "seekable") and await self._call("seekable")):

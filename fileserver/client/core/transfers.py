@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from fileserver.client.core.call import Call
-from fileserver.client.core.local_file import AsyncReadable, FileReader, FileWriter, Readable, Writable
+from fileserver.client.core.local_file import FileReader, FileWriter, Readable, Writable
 from fileserver.client.core.messages import LONG_BYTES, Reply, expect
 from fileserver.client.core.session import Session
 from fileserver.client.core.uploads import uploading
@@ -21,7 +21,7 @@ from fileserver.protocol.reply_parser import Item, Streamed
 PIECE_BYTES: Final = 1 << 20
 
 
-async def upload(session: Session, command: Write | Cas | Append, file: Readable | AsyncReadable) -> Reply:
+async def upload(session: Session, command: Write | Cas | Append, file: Readable) -> Reply:
     """Send a command with the content of a file, from its position to its end."""
     reader = FileReader(session.driver, file)
     piece = await reader.read_next(LONG_BYTES)

@@ -8,8 +8,7 @@ import threading
 import time
 from collections.abc import Awaitable, Callable
 from contextlib import AbstractContextManager, nullcontext
-from functools import wraps
-from typing import Any, Concatenate, Final, ParamSpec, TypeVar
+from typing import Final, TypeVar
 
 from fileserver.client.core.driver import Channel, Event, Task, run
 from fileserver.client.core.failures import NoConnectionError
@@ -17,19 +16,8 @@ from fileserver.client.drivers.system import RECEIVE_BYTES, SocketChannel, Syste
 from fileserver.config import Address
 
 T = TypeVar("T")
-P = ParamSpec("P")
 _WAIT_SECONDS_MAX: Final = 1e6
 """Sockets and locks don't support longer timeouts than a few weeks."""
-
-
-def blocking(method: Callable[Concatenate[Any, P], Awaitable[T]]) -> Callable[Concatenate[Any, P], T]:
-    """Return a blocking method that has the signature and docstring of an async one, and calls it on ``self._core``."""
-
-    @wraps(method)
-    def call(self: Any, /, *arguments: P.args, **options: P.kwargs) -> T:
-        return run(method(self._core, *arguments, **options))
-
-    return call
 
 
 class BlockingDriver(SystemDriver):
