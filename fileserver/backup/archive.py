@@ -8,7 +8,9 @@ into blocks that are protected by checksums::
     ...
     0 | SHA-256 of the whole file up to here
 
-So a changed, missing or misplaced byte is noticed in its block. The last 32 bytes are what
+A file whose content was lost has only a line ``LOST <name>``, as in the reply to ``salvage``.
+
+A changed, missing or misplaced byte is noticed in its block. The last 32 bytes are what
 ``head -c -32 FILE | sha256sum`` shows.
 """
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 import time
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from functools import cache
 
 import attrs
@@ -19,6 +19,7 @@ from fileserver.model.files import (
     MTIME_ATTRIBUTE,
     Attributes,
     File,
+    Name,
     attributes_bytes,
     flags_of,
     with_flags,
@@ -33,6 +34,8 @@ class Copied:
     files: int = 0
     without_attributes: int = 0
     """How many of them have lost attributes, because the target's cluster version has none."""
+    lost: Sequence[Name] = ()
+    """The files that the source can't read."""
 
 
 def copy(source: BulkClient, target: BulkClient, prefix: bytes, progress: Progress) -> Copied:
@@ -62,7 +65,7 @@ def copy(source: BulkClient, target: BulkClient, prefix: bytes, progress: Progre
     progress.start(dump.head.files)
     sender = Sender(target, progress)
     sender.send_all(writes(), dump.pieces)
-    copied.files = sender.count
+    copied.files, copied.lost = sender.count, dump.lost
     return copied
 
 

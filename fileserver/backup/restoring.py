@@ -28,9 +28,11 @@ from fileserver.client.core.replies import ReplyReader
 from fileserver.client.errors import DeniedError, ProtocolError
 from fileserver.model.commands import BeginImport, EndImport, ImportFile, Proposal
 from fileserver.model.contents import PART_BYTES
+from fileserver.model.errors import Error
 from fileserver.model.files import File, Name
 from fileserver.model.settings import ClusterSettings
 from fileserver.model.versions import REAL_FILES_SINCE, RECENT_IMPORTS_SINCE
+from fileserver.protocol.reply_parser import End
 from fileserver.store.imports import SKIPPED_VERSIONS, last_skipped_version
 
 _BUFFER_BYTES: Final = 1024 * 1024
@@ -58,6 +60,8 @@ class Backup:
     checksum: str
     has_details: bool
     """Whether its files have dates and attributes."""
+    lost: tuple[Name, ...] = ()
+    """The files that it lacks, because their content was lost when it was made. They aren't counted in `files`."""
     has_lost_dates: bool = False
     """Whether it was restored into a cluster whose version has no dates."""
 
@@ -66,16 +70,23 @@ def check(file: BinaryIO) -> Backup:
     """Read the whole file. Raises BadBackup if it is damaged or isn't a backup."""
     archive = ArchiveReader(file)
     try:
-        head = _dump_in(archive).head
+        dump = _dump_in(archive)
     except ProtocolError as error:
         raise BadBackup("it has no files") from error
     try:
-        settings = ClusterSettings.parse(head.settings)
+        settings = ClusterSettings.parse(dump.head.settings)
     except ValueError as error:
         raise BadBackup("its users or quotas are malformed") from error
+    try:
+        while not isinstance(item := dump.receive(), End):
+            if isinstance(item, Error):
+                raise BadBackup("its files end with an error")
+    except ProtocolError as error:
+        raise BadBackup("its files are malformed") from error
     while archive.read(_BUFFER_BYTES):
         pass
-    return Backup(head.version, head.files, settings, archive.checksum.hex(), archive.has_details)
+    files, checksum = dump.head.files - len(dump.lost), archive.checksum.hex()
+    return Backup(dump.head.version, files, settings, checksum, archive.has_details, tuple(dump.lost))
 
 
 def restore(client: BulkClient, file: BinaryIO, progress: Progress) -> Backup:

@@ -8,17 +8,17 @@ from fileserver.backup.archive import ArchiveWriter
 from fileserver.backup.progress import Progress
 from fileserver.client.bulk import BulkClient, Dump, Interrupted
 from fileserver.client.core.messages import expect
-from fileserver.model.answers import DumpHead, FilePage
+from fileserver.model.answers import FilePage
 from fileserver.model.contents import loaded_pieces
-from fileserver.protocol.replies import END, encode_dump_head, encode_dumped_files
+from fileserver.protocol.replies import END, encode_dump_head, encode_dumped_files, encode_lost_file
 from fileserver.protocol.reply_parser import End, Item, Streamed
 
 ATTEMPTS: Final = 3
 """How often to begin. If a server stops in the middle, the backup starts again with another one."""
 
 
-def save(client: BulkClient, file: BinaryIO, progress: Progress, *, is_stream: bool = False) -> DumpHead:
-    """Write the backup to an empty file or a stream, and return the head of its dump.
+def save(client: BulkClient, file: BinaryIO, progress: Progress, *, is_stream: bool = False) -> Dump:
+    """Write the backup to an empty file or a stream, and return its dump, which has been read.
 
     A stream can't be rewound, so it gets one attempt. If that fails, the backup lacks its end and can't be restored.
     """
@@ -36,7 +36,7 @@ def save(client: BulkClient, file: BinaryIO, progress: Progress, *, is_stream: b
             file.seek(0)
             file.truncate()
         else:
-            return dump.head
+            return dump
 
 
 def _write(dump: Dump, output: BinaryIO, progress: Progress) -> None:
@@ -61,6 +61,8 @@ def _write(dump: Dump, output: BinaryIO, progress: Progress) -> None:
         for _, file in page.files:
             progress.add(file.size)
         item = dump.receive()
+    for name in dump.lost:
+        write(encode_lost_file(name))
     write(END)
     archive.finish()
 

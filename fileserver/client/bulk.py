@@ -22,13 +22,13 @@ from fileserver.client.core.session import Session
 from fileserver.client.drivers.blocking import BlockingDriver
 from fileserver.client.errors import BadRequestError, NoSuchFileError, NotAppliedError, VersionError
 from fileserver.model import queries
-from fileserver.model.answers import Contents, Done, DumpHead, FilePage, Status
+from fileserver.model.answers import Contents, Done, DumpHead, FilePage, LostFile, Status
 from fileserver.model.commands import BeginImport, Command, EndImport, ImportFile, Proposal, name_in
 from fileserver.model.contents import bytes_of
 from fileserver.model.files import File, Name
 from fileserver.model.names import path_of
 from fileserver.model.values import replace
-from fileserver.model.versions import REAL_FILES_SINCE
+from fileserver.model.versions import REAL_FILES_SINCE, SALVAGE_SINCE
 from fileserver.protocol.encoder import encode_end, encode_line
 from fileserver.protocol.reply_parser import End, Item, Streamed
 from fileserver.protocol.requests import Request
@@ -52,8 +52,19 @@ class Dump:
     def __init__(self, receive: Callable[[], Item]) -> None:
         """Read the head. ``receive`` returns the next item from a server or a backup; its errors are passed on."""
         self.head: Final = expect(DumpHead, receive())
-        self.receive: Final = receive
+        self.lost: Final[list[Name]] = []
+        """The files so far that are left out because no server could read them. The head counts them."""
+        self._receive: Final = receive
         self._left_bytes = 0
+
+    def receive(self) -> Item:
+        """Return the next files, the next piece of content, or the end."""
+        while True:
+            item = self._receive()
+            if type(item) is LostFile:
+                self.lost.append(item.name)
+            elif type(item) is not FilePage or item.files:
+                return item
 
     def __iter__(self) -> Iterator[tuple[Name, File]]:
         """Yield the files in order of name. Content beyond `COLLECTED_BYTES_MAX` is left out; see `pieces`."""
@@ -184,6 +195,7 @@ class _Conversation:
         self._stream = connection.stream
         self._server = connection.server
         self._has_details = connection.status.get("supported_version", 1) >= REAL_FILES_SINCE
+        self._can_salvage = connection.status.get("supported_version", 1) >= SALVAGE_SINCE
         self._timeout_seconds = self._reply_seconds = timeout_seconds
 
     def status(self) -> Mapping[str, Any]:
@@ -232,7 +244,7 @@ class _Conversation:
                 large_file = expect(FilePage, item.item).files[0][0] if isinstance(item, Streamed) else b""
             return item
 
-        self._send(encode(replace(query, with_details=self._has_details)))
+        self._send(encode(replace(query, with_details=self._has_details, skips_lost=self._can_salvage)))
         return Dump(receive)
 
     def listing(self, query: queries.ListFiles) -> Iterator[FilePage]:

@@ -175,6 +175,13 @@ class DumpHead:
 
 
 @value
+class LostFile:
+    """A file of a dump whose content neither the disk nor another server has supplied."""
+
+    name: Name
+
+
+@value
 class EventPage:
     """The next events of a log or watch, oldest first."""
 
@@ -184,5 +191,5 @@ class EventPage:
     """For a watch ``with_commits``: the last versions of the transactions that are complete with this page."""
 
 
-Part: TypeAlias = FilePage | DumpHead | EventPage
+Part: TypeAlias = FilePage | DumpHead | LostFile | EventPage
 """A part of the answer to a stream."""

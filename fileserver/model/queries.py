@@ -170,6 +170,8 @@ class Dump:
     """Whether to include the users and quotas, as a backup does."""
     with_details: bool = False
     """Whether the files have their dates and attributes."""
+    skips_lost: bool = False
+    """Whether a `LostFile` takes the place of a file that can't be read. An empty page is then a sign of life."""
 
 
 @value

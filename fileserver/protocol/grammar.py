@@ -30,6 +30,7 @@ from fileserver.protocol.fields import (
     REQUEST_NUMBER,
     REVISION,
     SERVER_ID,
+    SWITCH,
     UPLOAD,
     USER_OR_ALL,
     VERSION,
@@ -253,6 +254,8 @@ RULES: Final = {rule.word: rule for rule in (
     Rule("parts <name> <upload> <count> [<part>]", queries.ListParts,
          name=NAME, upload=UPLOAD, limit=COUNT, after=PART),
 
+    Rule("salvage [<settings> [<prefix>]]", queries.Dump,
+         with_settings=SWITCH, prefix=WORD, fixed={"with_details": True, "skips_lost": True}),
     Rule("backup", queries.Dump, fixed={"prefix": b"", "with_settings": True, "with_details": False}),
     Rule("export [<prefix>]", queries.Dump, prefix=WORD, fixed={"with_settings": False, "with_details": True}),
     Rule("export-all", queries.Dump, fixed={"prefix": b"", "with_settings": True, "with_details": True}),

@@ -22,6 +22,7 @@ from fileserver.model.answers import (
     FilePage,
     Files,
     Key,
+    LostFile,
     Metadata,
     Part,
     PartList,
@@ -50,7 +51,7 @@ from fileserver.model.errors import (
     invalid,
 )
 from fileserver.model.events import Event, EventKind
-from fileserver.model.files import MICROSECONDS, File, flags_of, remaining_seconds
+from fileserver.model.files import MICROSECONDS, File, Name, flags_of, remaining_seconds
 from fileserver.model.multipart import MultipartUpload
 from fileserver.model.queries import Dump, Log, StreamQuery
 from fileserver.model.users import TOKEN, User
@@ -60,6 +61,7 @@ from fileserver.protocol.help import help_text
 DIR_BYTES_MAX: Final = 512 << 20
 """A listing is collected in memory, where its JSON can take many times as much as the files do."""
 OK: Final = b"OK\r\n"
+CHECKING: Final = b"CHECKING\r\n"
 END: Final = b"END\r\n"
 QUEUED: Final = b"QUEUED\r\n"
 EVENT_WORDS: Final = {kind: kind.name.lower().encode() for kind in EventKind}
@@ -228,9 +230,12 @@ def encode_stream(
                 yield None
             case DumpHead():
                 yield encode_dump_head(part)
+            case LostFile():
+                yield (encode_lost_file(part.name),)
             case FilePage():
-                if is_dump:
-                    yield encode_dumped_files(part, with_details=with_details)
+                if isinstance(query, Dump):
+                    is_checking = query.skips_lost and not part.files
+                    yield (CHECKING,) if is_checking else encode_dumped_files(part, with_details=with_details)
                 else:
                     collected.append(_entry_lines(part) if with_details else encode_listed_files(part))
                     collected_bytes += len(collected[-1])
@@ -253,6 +258,11 @@ def encode_dump_head(head: DumpHead) -> Sequence[bytes]:
     """Return what comes before the files of a dump."""
     settings = _sized(b"SETTINGS", [head.settings]) if head.settings else []
     return [*settings, b"DUMP %d %d\r\n" % (head.version, head.files)]
+
+
+def encode_lost_file(name: Name) -> bytes:
+    """Return the line that takes the place of a file in a dump."""
+    return b"LOST %b\r\n" % name
 
 
 def encode_listed_files(page: FilePage) -> bytes:

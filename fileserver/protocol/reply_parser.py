@@ -8,7 +8,7 @@ reply                                 items
 ``OK``, ``OK <version>``, ``QUEUED``  `Done`, the version, `Queued`
 an error                              an `Error`; `AbortedAt` if it names the file at which a transaction was refused
 ``LIST``, ``DIR``, ``LOG``            a `FilePage` or `EventPage` for the lines that have arrived, and so on; then `End`
-``DUMP``                              `DumpHead`, `FilePage` items and `End`; an error may cut it short
+``DUMP``                              `DumpHead`, `FilePage` and `LostFile` items, and `End`; an error may cut it short
 ``EVENT``, ``CHANGE``                 an `EventPage` with one event
 ``COMMIT``                            an `EventPage` with one commit and no event
 any other                             its answer
@@ -39,6 +39,7 @@ from fileserver.model.answers import (
     Excerpt,
     FilePage,
     Key,
+    LostFile,
     Metadata,
     Part,
     PartList,
@@ -198,6 +199,11 @@ def _dump(buffer: ReplyBuffer, line: bytes) -> _Steps[Item]:
             yield FilePage(arrived, 0)
         elif (line := (yield from _line(buffer))).startswith(b"FILE "):
             yield (yield from _with_content(buffer, _FILE, _FILE.fields(line)))
+        elif line.startswith(b"LOST "):
+            yield LostFile(*_LOST.fields(line))
+        elif line == b"CHECKING":
+            yield FilePage([], 0)
+            continue
         else:
             return _error(line)
         files -= len(arrived) or 1
@@ -421,6 +427,7 @@ _FORMS: Final = {
 _LISTINGS: Final[dict[bytes, Callable[[bytes], Part]]] = {b"LIST": _file_page, b"DIR": _entry_page, b"LOG": _event_page}
 _SIZED: Final = _form(rb"\w+ <size>")
 _DUMP: Final = _form(b"DUMP <n> <n>")
+_LOST: Final = _form(b"LOST <word>")
 _FILE: Final = _form(
     b"FILE <n> <size> <n> <word>[ <n>][ @<n> <json>]",
     lambda *row: FilePage([_dumped_file(row[:-1], row[-1])], 0),

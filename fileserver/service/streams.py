@@ -16,7 +16,8 @@ from functools import partial
 from itertools import islice
 from typing import Final, TypeAlias, assert_never
 
-from fileserver.model.answers import DumpHead, EventPage, FilePage, Part
+from fileserver.model.answers import DumpHead, EventPage, FilePage, LostFile, Part
+from fileserver.model.contents import extents_of
 from fileserver.model.errors import IMPORTING, Busy, Error, Gone, Reason
 from fileserver.model.files import File, Name
 from fileserver.model.queries import Dump, ListFiles, Log, StreamQuery
@@ -164,11 +165,40 @@ class Streams:
             yield DumpHead(store.version, sum(map(store.count, prefixes)), settings)
             while files := view.next_slice(PAGE_ITEMS, PAGE_BYTES):
                 caller.account.cost += ITEM_COST * len(files)
-                yield from self._pages(caller, query, FilePage(files, clock_us))
+                readable = (yield from self._without_lost(caller, files)) if query.skips_lost else files
+                yield from self._pages(caller, query, FilePage(readable, clock_us))
             if view not in self._dumps:
                 yield Busy(Reason.DUMP_TOO_SLOW, retry_seconds=_RETRY_SECONDS)
         finally:
             self._end_dump(view)
+
+    def _without_lost(
+        self, caller: Caller, files: list[tuple[Name, File]]
+    ) -> Generator[Part | None, None, list[tuple[Name, File]]]:
+        """Yield the files whose content can't be read, and return the others.
+
+        All content is tried first, because a file that has begun can only be cut short by closing the connection.
+        """
+        lost = set()
+        outcomes: list[bool] = []
+
+        def loaded(pieces: list[bytes] | None) -> None:
+            outcomes.append(pieces is not None)
+            caller.resume()
+
+        for name, file in files:
+            for extent in () if type(file.content) is bytes else extents_of(file.content):
+                if extent.blob.is_in_memory:
+                    continue
+                self._backend.load(extent, loaded)
+                while not outcomes:
+                    yield None
+                if not outcomes.pop():
+                    lost.add(name)
+                    yield LostFile(name)
+                    break
+                yield FilePage([], 0)  # Reading a large file takes longer than a client waits in silence.
+        return [each for each in files if each[0] not in lost] if lost else files
 
     def _end_dump(self, view: StoreView) -> None:
         view.close()

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import fcntl
+import json
 import os
 import re
 import shutil
@@ -19,7 +20,7 @@ import trio
 
 from fileserver.config import load_config
 from tests.stage4_cluster.conftest import MakeCluster
-from tests.stage4_cluster.harness import QUICK_ELECTIONS, ROOT, Cluster, eventually, noise, run_program
+from tests.stage4_cluster.harness import QUICK_ELECTIONS, ROOT, Cluster, eventually, noise, program_command, run_program
 from tests.stage4_cluster.line_client import connected
 from tests.stage4_cluster.memcached.text_client import memcached_port, set_request, text_client
 from tests.stage4_cluster.scraping import scrape
@@ -310,9 +311,9 @@ async def test_content_that_no_server_has_is_named_and_never_served(make_cluster
     status, said = fs(cluster, "--timeout", 1, "verify")
     assert status == 1
     assert "server 1 can't read file-0" in said
-    status, said = fs(cluster, "--timeout", 1, "backup", str(tmp_path / "backup"))
-    assert status != 0
-    assert "while sending file-0; bin/fs verify" in said
+    status, said = fs(cluster, "backup", str(tmp_path / "backup"))
+    assert status == 5
+    assert "file-0: not saved" in said
     status, said = fs(cluster, "get", "", str(tmp_path / "got"))
     assert status != 0
     assert re.search("file-0: .*the content is damaged", said)
@@ -328,6 +329,48 @@ async def test_content_that_no_server_has_is_named_and_never_served(make_cluster
         await client.write("file-0", FILES["file-0"])
     await until_content(cluster, damaged_files=0, disk_bytes=FILES_BYTES)
     await check_files(cluster, 1, FILES)
+
+
+def kept_beside(backup: Path) -> list[bytes]:
+    return [each.read_bytes() for each in backup.parent.glob(f"{backup.name}.*")]
+
+
+async def test_backups_and_copies_have_all_but_the_lost_files(make_cluster: MakeCluster, tmp_path: Path) -> None:
+    cluster, restored, copied = make_cluster(1, **ON_DISK), make_cluster(1), make_cluster(1)
+    for each in (cluster, restored, copied):
+        await each.start()
+    files = {"a%20lost": noise(1, 200_000), "b": noise(2, 200_000), "c-lost": noise(3, 5 * MIB), "d": b"small"}
+    await write_out_of_the_log(cluster, files)
+    nightly, piped = tmp_path / "nightly", tmp_path / "piped"
+    assert fs(cluster, "backup", str(nightly))[0] == 0
+    complete = nightly.read_bytes()
+    (tmp_path / "last").write_bytes(complete)
+    assert fs(restored, "backup", "--overwrite", str(tmp_path / "last"))[0] == 0
+    assert kept_beside(tmp_path / "last") == [complete], "a cluster that awaits its restore has no files"
+    blobs_of(cluster, 1)[0].unlink()
+    damage(blobs_of(cluster, 1)[-1])  # It has the end of its file, and the server hasn't noticed.
+
+    command = program_command("fs", "--servers", f"127.0.0.1:{cluster.port(1)}", "backup", "-")
+    done = await trio.run_process(command, capture_stdout=True, capture_stderr=True, check=False, cwd=ROOT)
+    assert (done.returncode, re.findall(b"(.*): not saved", done.stderr)) == (5, [b"a lost", b"c-lost"])
+    piped.write_bytes(done.stdout)
+    status, said = fs(restored, "restore", "--check", "--json", str(piped))
+    assert (status, json.loads(said.splitlines()[0])["lost"]) == (0, ["a lost", "c-lost"])
+    status, said = fs(restored, "restore", str(piped))
+    assert (status, re.findall("(.*): not in this backup", said)) == (0, ["a lost", "c-lost"])
+    assert "3 files restored" in said
+    status, said = fs(cluster, "copy", "--to", f"127.0.0.1:{copied.port(1)}")
+    assert (status, re.findall("(.*): not copied", said)) == (5, ["a lost", "c-lost"])
+    for target in (restored, copied):
+        await check_files(target, 1, {name: files[name] for name in "bd"})
+        async with connected(target.port(1)) as client:
+            assert [*await client.list()] == ["b", "d", "filler"]
+
+    for _ in range(2):
+        assert fs(cluster, "backup", "--overwrite", str(nightly))[0] == 5
+        assert kept_beside(nightly) == [complete]
+    assert fs(copied, "backup", str(piped), "--overwrite")[0] == 0
+    assert not kept_beside(piped)
 
 
 async def test_content_that_is_still_in_the_log_needs_no_file(make_cluster: MakeCluster) -> None:

@@ -36,7 +36,7 @@ async def test_a_backup_starts_again_with_the_next_server() -> None:
     async with scripted(Script(STOPPED), Script(WHOLE)) as servers:
         with BulkClient(servers, 10) as client:
             dump = await in_thread(lambda: save(client, file, progress))
-    assert (dump.version, progress.files, progress.size_bytes) == (2, 1, 3)
+    assert (dump.head.version, progress.files, progress.size_bytes) == (2, 1, 3)
     assert BufferedReader(ArchiveReader(BytesIO(file.getvalue()))).read() == WHOLE
 
 

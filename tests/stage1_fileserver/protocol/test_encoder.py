@@ -39,6 +39,7 @@ _VALUES: dict[fields.Field, st.SearchStrategy[Any]] = {
     fields.VERSION_OR_ANY: _NUMBERS | st.just(commands.ANY_VERSION),
     fields.VERSION_OR_NOW: _NUMBERS | st.none(),
     fields.NUMBYTES: st.binary(max_size=20),
+    fields.SWITCH: st.booleans(),
 }
 
 

@@ -174,6 +174,13 @@ def test_exports(files: list[tuple[bytes, File]], flags: int, cuts: Iterable[int
     assert rows(parse(split(stream(Dump(with_details=True), head, FilePage(files, 0)), cuts))) == [head, *files, End()]
 
 
+@given(CUTS)
+def test_a_dump_with_a_lost_file(cuts: Iterable[int]) -> None:
+    page = FilePage([(b"b", File(1, 0, 1, b"x", (), 7))], 0)
+    parts = [DumpHead(9, 2), FilePage([], 0), answers.LostFile(b"a"), page]
+    assert parse(split(stream(Dump(with_details=True, skips_lost=True), *parts), cuts)) == [*parts, End()]
+
+
 def test_the_longest_description_of_a_file() -> None:
     keys = ["".join(pair) for pair in product(map(chr, range(128)), repeat=2)]
     keys.sort(key=lambda key: -len(json.dumps(key)))

@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import signal
 import sys
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, nullcontext
 from pathlib import Path
 from typing import BinaryIO, Final
@@ -21,11 +21,14 @@ from fileserver.backup.restoring import restore as load
 from fileserver.backup.saving import save
 from fileserver.cli.common import AddressList, PathOption, discard_output, ended_as_by_interrupt, fail
 from fileserver.cli.fs_commands.connection import administrator, bulk_client
-from fileserver.cli.fs_commands.errors import EXIT_UNWRITABLE, explained_errors
+from fileserver.cli.fs_commands.errors import EXIT_STATUS, EXIT_UNWRITABLE, explained_errors
 from fileserver.cli.fs_commands.json_output import JSON, print_json
 from fileserver.cli.terminal import is_terminal, one_line
 from fileserver.client import BadRequestError, NotAppliedError, OutcomeUnknownError, UnreachableError
+from fileserver.client.bulk import Dump
 from fileserver.config import Address
+from fileserver.model.files import Name
+from fileserver.model.names import path_of
 from fileserver.model.settings import ClusterSettings
 from raftnode.network.tls.files import TlsFiles
 
@@ -95,6 +98,8 @@ def backup(context: click.Context, file: str, overwrite: bool) -> None:
     The cluster keeps running. The backup has everything as it was at one moment, with versions, dates,
     attributes and expiry. If the cluster has users, only an admin of all files can make one.
 
+    Files whose content is lost on all running servers are named and left out. The exit status is then 5.
+
     FILE can be a pipe, or - for standard output. The summary then goes to standard error.
     """
     is_stream = file in _STANDARD_OUTPUT or Path(file).is_fifo()
@@ -110,7 +115,10 @@ def backup(context: click.Context, file: str, overwrite: bool) -> None:
             bulk_client(context) as client,
             _output_stream(file) if is_stream else new_file(Path(file), replace=overwrite) as output,
         ):
-            head = save(client, output, bar, is_stream=is_stream)
+            dump = save(client, output, bar, is_stream=is_stream)
+            head = dump.head
+            if not is_stream and (dump.lost or not head.files):
+                _keep_if_it_has_more(Path(file), dump)
     except FileExistsError as error:
         fail(f"{error}: choose another name, or use --overwrite" if os.path.isfile(file) else str(error))
     except OSError as error:
@@ -118,9 +126,45 @@ def backup(context: click.Context, file: str, overwrite: bool) -> None:
             discard_output()
         fail(f"{name}: {error.strerror}", EXIT_UNWRITABLE)
     settings = _counted(ClusterSettings.parse(head.settings))
-    size = f"{_count(head.files, 'file')} ({bar.size_bytes:,} bytes){settings}"
+    size = f"{_count(head.files - len(dump.lost), 'file')} ({bar.size_bytes:,} bytes){settings}"
     summary = sys.stderr if is_stream else sys.stdout
     print(one_line(f"{name}: {size} at version {head.version}", summary), file=summary)
+    _fail_if_lost(dump.lost, "saved")
+
+
+def _keep_if_it_has_more(earlier: Path, dump: Dump) -> None:
+    """Rename a backup that is about to be replaced, if it may have the last copy of files.
+
+    That is so if files have been lost since, or if the cluster has none, as a new one has before its restore.
+    """
+    try:
+        with earlier.open("rb") as file:
+            old = check_backup(file)
+        if {*old.lost}.issuperset(dump.lost) and (dump.head.files or not old.files):
+            return
+    except FileNotFoundError:
+        return
+    except BadBackup:
+        pass  # A newer release may be able to read it.
+    kept = earlier.rename(earlier.with_name(f"{earlier.name}.before-{dump.head.version}"))
+    _warn(f"the earlier backup may have files that this one lacks, so it is kept as {kept}")
+
+
+def _fail_if_lost(lost: Sequence[Name], done: str) -> None:
+    """Name the files that no server could read, and end with the status for a command that is partly done."""
+    for name in lost:
+        _warn(f"{_path(name)}: not {done}, because its content is damaged and no running server has another copy")
+    if lost:
+        advice = "start the servers that are down, or write the lost files again from an earlier backup"
+        fail(f"{_count(len(lost), 'file')} couldn't be {done}: {advice}", EXIT_STATUS[OutcomeUnknownError])
+
+
+def _path(name: Name) -> str:
+    return path_of(name).decode(errors="replace")
+
+
+def _warn(text: str) -> None:
+    print(one_line(text, sys.stderr), file=sys.stderr)
 
 
 @contextmanager
@@ -170,13 +214,17 @@ def restore(context: click.Context, file: str, check: bool, as_json: bool) -> No
         fail("this cluster isn't new: a backup can only be restored to a cluster in which nothing was ever changed")
     except OSError as error:
         fail(f"{name}: {error.strerror}")
+    for lost in restored.lost:
+        _warn(f"{_path(lost)}: not in this backup, because its content was lost when the backup was made")
     if as_json:
         users, quotas = len(restored.settings.users), len(restored.settings.quotas)
-        print_json(version=restored.version, files=restored.files, users=users, quotas=quotas)
+        missing = {"lost": [*map(_path, restored.lost)]} if restored.lost else {}
+        print_json(version=restored.version, files=restored.files, users=users, quotas=quotas, **missing)
         return
     done = "in a good backup" if check else "restored"
     what = f"{_count(restored.files, 'file')}{_counted(restored.settings)}"
     note = "" if restored.settings.users else "; the backup has no users"
+    note += f"; it lacks {_count(len(restored.lost), 'lost file')}" if restored.lost else ""
     print(f"{what} {done}, as they were at version {restored.version}{note}")
     if restored.has_lost_dates:
         print(f"their dates weren't restored, which needs cluster version 2: next time, {_UPGRADE}", file=sys.stderr)
@@ -243,8 +291,10 @@ def copy(context: click.Context, prefix: str, targets: tuple[Address, ...], to_c
         bulk_client(context, targets, None if to_ca is None else TlsFiles(ca=to_ca)) as target,
     ):
         copied = copy_files(source, target, os.fsencode(prefix), bar)
-    expired = f"; {bar.expected - copied.files:,} expired in the meantime" if copied.files < bar.expected else ""
+    expired_count = bar.expected - copied.files - len(copied.lost)
+    expired = f"; {expired_count:,} expired in the meantime" if expired_count > 0 else ""
     print(f"{_count(copied.files, 'file')} copied{expired}")
     if copied.without_attributes:
         what = f"the attributes of {_count(copied.without_attributes, 'file')} weren't copied"
         print(f"{what}: start all servers of the other cluster with 0.3.0 or later, and copy again", file=sys.stderr)
+    _fail_if_lost(copied.lost, "copied")
