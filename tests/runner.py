@@ -1,7 +1,7 @@
 """The program behind ``bin/test``: lint, types, the tests, and the coverage of the pure modules.
 
-Every step runs, even if an earlier one failed, so one run shows everything that is wrong. Naming a part, such as
-``bin/test stage2``, runs only the tests of that part.
+Every step runs, even if an earlier one failed, so one run shows everything that is wrong. ``bin/test all`` adds the
+evidence. Naming a part, such as ``bin/test stage2``, runs only the tests of that part.
 """
 
 from __future__ import annotations
@@ -29,7 +29,8 @@ PARTS = {
     "stage6": "tests/stage6_speed",
     "simulation": "tests/simulation",
 }
-STEPS = ("quick", "lint", "types", "tests", "evidence")
+STEPS = ("quick", "lint", "types", "tests", "evidence", "all")
+DEFAULT = ("lint", "types", "tests")
 QUICK = (
     *(f"tests/stage4_cluster/test_{name}.py" for name in ("failures", "protocol_everywhere", "transactions")),
     PARTS["stage1"],
@@ -85,7 +86,12 @@ def main(arguments: list[str] | None = None) -> int:
     options, pytest_options = parse(sys.argv[1:] if arguments is None else arguments)
     os.chdir(ROOT)
     os.environ.pop("PYTHONDONTWRITEBYTECODE", None)  # The tests start hundreds of processes with the same modules.
-    wanted = options.what or ["lint", "types", "tests"]
+    return run_all(steps_for(options, pytest_options), options.step_minutes * 60)
+
+
+def steps_for(options: argparse.Namespace, pytest_options: list[str]) -> list[tuple[str, list[str]]]:
+    """Return the title and the command of each step that the command line asks for."""
+    wanted = [*DEFAULT, "evidence"] if "all" in options.what else options.what or DEFAULT
     steps: list[tuple[str, list[str]]] = []
     if "lint" in wanted or "quick" in wanted:
         steps.append(("ruff check", ["ruff", "check", "."]))
@@ -100,14 +106,15 @@ def main(arguments: list[str] | None = None) -> int:
         steps.append(("pytest", pytest(options.workers, *paths, *pytest_options)))
     if "evidence" in wanted:
         steps += evidence_steps(options.workers, pytest_options)
-    return run_all(steps, options.step_minutes * 60)
+    return steps
 
 
 def test_steps(workers: int, pytest_options: list[str]) -> list[tuple[str, list[str]]]:
     """Return the steps of ``bin/test tests``."""
     # The files that take longest come first, so that no worker is idle at the end.
     folders = [PARTS[part] for part in ("stage4", "browser", "project", "stage6", "stage3", "stage2", "stage1")]
-    others = ["--no-loadscope-reorder", *folders, "tests/test_layering.py", *ignored((*ALONE, INSTALLATION))]
+    top_level = sorted(map(str, Path("tests").glob("test_*.py")))
+    others = ["--no-loadscope-reorder", *folders, *top_level, *ignored((*ALONE, INSTALLATION))]
     if pytest_options:  # They may select a few tests, whose coverage says nothing.
         return [("pytest", pytest(workers, *others, *pytest_options))]
     settings = tomllib.loads(Path("pyproject.toml").read_text(encoding="utf-8"))
@@ -150,7 +157,8 @@ def parse(arguments: list[str]) -> tuple[argparse.Namespace, list[str]]:
     parser = argparse.ArgumentParser(
         prog="bin/test",
         description="Run ruff, mypy --strict and the tests, or only the named parts. "
-        "quick runs ruff and the most important tests in under two minutes.",
+        "quick runs ruff and the most important tests in under two minutes. "
+        "tests leaves out the long-running evidence, and all runs everything.",
         epilog="Options after -- go to pytest, as in: bin/test stage1 -- -k parser -x",
     )
     parser.add_argument(

@@ -3,7 +3,7 @@
 :func:`~fileserver.server.server.serve` constructs all parts of a server and runs them. Start reading there. ``alone``
 runs a server without a cluster. The modules of each line may import those of the lines before it:
 
-* ``shutdown``, ``malloc_arenas``, ``programs``: signals, memory allocation, and starting other programs
+* ``shutdown``, ``programs``: signals, and starting other programs
 * ``line_writer``, ``server_log``, ``audit_log``: the server's log and the audit log
 * ``ports``, ``tls``, ``exposure``: listening, the TLS settings of each port, and warnings about open ports
 * ``directory``: the server's files, apart from log and snapshots
