@@ -6,7 +6,7 @@ Start reading at :func:`~fileserver.gateway.app.make_app`, which lists the route
 * ``line_client``, ``asyncio_channel``, ``asyncio_driver``, ``private_connections``, ``server_status``: talk to
   the server
 * ``request_guard``, ``authentication``: decide whether a request is allowed, and who sends it
-* ``arguments``, ``preconditions``, ``uploads``: read requests
+* ``arguments``, ``preconditions``, ``uploads``, ``digests``, ``kept_attributes``: read requests
 * ``content_responses``, ``content_types``, ``problems``: build responses
 * ``routes``: a module for each group of paths
 * ``s3``: the S3 port

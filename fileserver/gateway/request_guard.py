@@ -20,7 +20,15 @@ from fileserver.gateway.server_status import ask_status
 from fileserver.server.http.origins import Origins
 
 _LEARN_AGAIN_SECONDS: Final = 1.0
-_EXPOSED: Final = ("ETag", "Expires-In", "Retry-After", "File-Count", "Content-Disposition", "Content-Range")
+_EXPOSED: Final = (
+    "ETag",
+    "Expires-In",
+    "Retry-After",
+    "File-Count",
+    "File-Mode",
+    "Content-Disposition",
+    "Content-Range",
+)
 _METHODS: Final = (*ALL_METHODS, "MOVE", "COPY")
 _OTHER_HOST: Final = "Destination has the host of another cluster or an unknown proxy; send only /files/<path>"
 

@@ -9,6 +9,7 @@ from http import HTTPStatus
 import attrs
 from starlette.requests import Request
 
+from fileserver.gateway.digests import verified
 from fileserver.gateway.line_client import CHUNK_BYTES, Upload
 from fileserver.gateway.problems import Problem
 
@@ -33,7 +34,7 @@ async def receive(request: Request, limits: Limits, present_bytes: int = 0) -> U
     too_large = Problem(
         HTTPStatus.REQUEST_ENTITY_TOO_LARGE, f"the file would become larger than {size_max} bytes, which is the limit"
     )
-    content = arriving(request, limits.silence_seconds)
+    content = verified(arriving(request, limits.silence_seconds), request.headers)
     if "content-range" in request.headers:  # RFC 9110, 14.5. Otherwise a part would replace the whole file.
         raise Problem(HTTPStatus.BAD_REQUEST, "a part of a file can't be written; leave out Content-Range")
     if "transfer-encoding" not in request.headers:

@@ -9,13 +9,14 @@ from typing import Final
 from starlette.requests import Request
 from starlette.responses import Response
 
-from fileserver.gateway import content_types
+from fileserver.gateway import content_types, kept_attributes
 from fileserver.gateway.arguments import author, checked_name, parameters
 from fileserver.gateway.content_responses import content_response
 from fileserver.gateway.line_client import LineConnection
 from fileserver.gateway.problems import Problem
+from fileserver.gateway.routes.files import delete_file, existing_file, look
 from fileserver.model.answers import Contents
-from fileserver.model.commands import Delete, Write
+from fileserver.model.commands import Cas, Write
 from fileserver.model.queries import Read
 
 _HEADERS: Final = {"Cache-Control": "no-store", **content_types.HEADERS}
@@ -34,7 +35,13 @@ async def set_value(request: Request, server: LineConnection) -> Response:
     if "val" not in given:
         raise Problem(HTTPStatus.BAD_REQUEST, "the parameter val is missing")
     server.introduce(author(request))
-    await server.change(Write(name, given["val"]))
+    before = await look(request, server, name)
+    attributes = kept_attributes.after_replacing(name, before.attributes, (), request.headers)
+    if before.required is None:
+        await server.change(Write(name, given["val"], 0, attributes))
+    else:
+        with existing_file():
+            await server.change(Cas(name, given["val"], before.required, 0, attributes))
     return Response("set value", headers=_HEADERS, media_type="text/plain")
 
 
@@ -46,7 +53,5 @@ async def get_value(request: Request, server: LineConnection) -> Response:
 
 async def delete_value(request: Request, server: LineConnection) -> Response:
     """Delete a file."""
-    name = _key(parameters(request, "key"))
-    server.introduce(author(request))
-    await server.change(Delete(name))
+    await delete_file(request, server, _key(parameters(request, "key")))
     return Response("deleted", headers=_HEADERS, media_type="text/plain")

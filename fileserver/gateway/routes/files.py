@@ -10,19 +10,19 @@ import attrs
 from starlette.requests import Request
 from starlette.responses import Response
 
-from fileserver.gateway import content_types, uploads
+from fileserver.gateway import content_types, kept_attributes, uploads
 from fileserver.gateway.arguments import author, expires_in, file_and_parameters, number
 from fileserver.gateway.content_responses import add_type, content_response, headers_of
 from fileserver.gateway.line_client import LineConnection, Refused, Upload
 from fileserver.gateway.preconditions import Preconditions, has_conditions, requested_range
 from fileserver.gateway.problems import Problem
 from fileserver.gateway.server_status import ClusterVersion
-from fileserver.model.answers import Details, Excerpt, Metadata
+from fileserver.model.answers import Details, Excerpt
 from fileserver.model.commands import ANY_VERSION, KEEP_EXPTIME, Append, Cas, Check, Delete, Touch, Write
 from fileserver.model.contents import bytes_of
 from fileserver.model.errors import Gone, NotFound, WrongVersion
 from fileserver.model.files import VERSION_MAX, Attributes
-from fileserver.model.queries import Info, ReadRange, Stat
+from fileserver.model.queries import Info, ReadRange
 from fileserver.model.versions import REAL_FILES_SINCE
 
 
@@ -80,23 +80,21 @@ class Before:
     size: int
     required: int | None
     """Which version the change has to find; see :meth:`Preconditions.required_version`."""
+    attributes: Attributes = ()
 
 
 async def look(request: Request, server: LineConnection, name: bytes, *, may_create: bool = True) -> Before:
     """Look at a file that is to be changed. Raises Problem if the request's conditions aren't met."""
     conditions = Preconditions.parse(request.headers)
     try:
-        if conditions.unmodified_since is None:
-            file = (await server.ask(Stat(name), Metadata)).file
-        else:
-            file = (await server.ask(Info(name), Details)).file
+        file = (await server.ask(Info(name), Details)).file
     except Refused as refusal:
         if not (may_create and isinstance(refusal.error, NotFound)):
             raise
         conditions.check(None)
         return Before(None, 0, conditions.required_version(None))
     conditions.check(file)
-    return Before(file.version, file.size, conditions.required_version(file))
+    return Before(file.version, file.size, conditions.required_version(file), file.attributes)
 
 
 def _changed(version: int, *, existed: bool) -> Response:
@@ -110,12 +108,13 @@ async def write(request: Request, server: LineConnection, limits: uploads.Limits
     server.introduce(author(request))
     before = await look(request, server, name)
     attributes = content_types.attributes_for(request.headers.get("content-type"))
+    attributes = kept_attributes.after_replacing(name, before.attributes, attributes, request.headers)
     if attributes and not await cluster.has_reached(REAL_FILES_SINCE, server):
         attributes = ()  # During a rolling upgrade, the file is stored as the last release would store it.
     upload = await uploads.receive(request, limits)
     existed = before.version is not None
     if before.required is not None:
-        with _existing_file():
+        with existing_file():
             version = await server.change(Cas(name, upload.content, before.required, seconds, attributes), upload)
     elif upload.chunks is None:
         return await _create_or_replace(server, name, upload.content, seconds, attributes, exists=existed)
@@ -175,12 +174,12 @@ async def _conditionally(
     """Make a change if the file has the required version, and return the result."""
     if required is None:
         return await server.change(command, upload)
-    with _existing_file():
+    with existing_file():
         return await server.commit((Check(command.name, required), command), upload)
 
 
 @contextmanager
-def _existing_file() -> Iterator[None]:
+def existing_file() -> Iterator[None]:
     """Say that a condition isn't met if the file has been deleted since it was checked."""
     try:
         yield
@@ -193,9 +192,15 @@ def _existing_file() -> Iterator[None]:
 async def delete(request: Request, server: LineConnection) -> Response:
     """Answer a DELETE."""
     name, _ = file_and_parameters(request)
+    attributes = await delete_file(request, server, name)
+    return Response(status_code=HTTPStatus.NO_CONTENT, headers=kept_attributes.mode_headers(name, attributes))
+
+
+async def delete_file(request: Request, server: LineConnection, name: bytes) -> Attributes:
+    """Delete a file if the request's conditions are met. If there are any, return the attributes that it had."""
     server.introduce(author(request))
-    required = None
+    before = Before(None, 0, None)
     if has_conditions(request.headers):
-        required = (await look(request, server, name, may_create=False)).required
-    await server.change(Delete(name, ANY_VERSION if required is None else required))
-    return Response(status_code=HTTPStatus.NO_CONTENT)
+        before = await look(request, server, name, may_create=False)
+    await server.change(Delete(name, ANY_VERSION if before.required is None else before.required))
+    return before.attributes

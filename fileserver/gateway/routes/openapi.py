@@ -8,6 +8,7 @@ from __future__ import annotations
 from typing import Any, Final, TypeAlias
 
 from fileserver import __version__
+from fileserver.gateway.kept_attributes import MODE_PATTERN
 from fileserver.model.files import MAX_EXPTIME_SECONDS, PATH_BYTES_MAX
 from fileserver.model.users import USER_BYTES_MAX
 
@@ -134,6 +135,15 @@ _PARAMETERS: Final[Json] = {
     ),
     "append": _parameter("query", "append", "Needs no value.", _TEXT, required=True, allowEmptyValue=True),
     "Expires-In": _parameter("header", "Expires-In", "Seconds until the file expires; 0: never.", _SECONDS),
+    "Keep-Attributes": _parameter(
+        "header",
+        "Keep-Attributes",
+        "Keep all that don't describe the content.",
+        {"type": "string", "enum": ["true", "false"]},
+    ),
+    "File-Mode": _parameter(
+        "header", "File-Mode", "The attribute mode.", {"type": "string", "pattern": f"^{MODE_PATTERN}$"}
+    ),
     "Client-Name": _parameter(
         "header",
         "Client-Name",
@@ -244,7 +254,7 @@ _PATHS: Final[Json] = {
             "Create or replace a file",
             _WRITTEN,
             *("408", "412", "413", "504", "507"),
-            parameters=(*_CONDITIONS, "Expires-In", "expires_in", "Client-Name"),
+            parameters=(*_CONDITIONS, "Expires-In", "expires_in", "Keep-Attributes", "File-Mode", "Client-Name"),
             **_BODY,
         ),
         "post": _operation(

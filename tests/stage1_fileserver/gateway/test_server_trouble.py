@@ -192,7 +192,8 @@ def test_a_file_that_changes_between_the_steps_of_a_request() -> None:
     with scripted(replying(first, gone, second, second)) as web:
         answer = web("GET", "/files/x", If_None_Match='"0"')
         assert (answer.status, answer.etag, answer.body) == (200, '"5"', b"two")
-    with scripted(replying(b"OK\r\nSTAT 5 3 0\r\n", NOT_FOUND)) as web:
+    info = b'{"name":"x","path":"x","version":5,"size":3,"expires_in":null,"modified":null,"attributes":{}}'
+    with scripted(replying(b"OK\r\nINFO %d\r\n%b\r\n" % (len(info), info), NOT_FOUND)) as web:
         answer = web("PUT", "/files/x", b"three", If_Match='"5"')
         assert (answer.status, answer.etag) == (412, None)
 

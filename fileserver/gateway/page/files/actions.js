@@ -58,10 +58,10 @@ export async function deleteFile({ files, settings }, { path, version, size: byt
   await attempt(async () => {
     const before = isLarge ? null : await files.read(path);
     if (before !== null && before.version !== version) throw new Conflict(before.version);
-    await files.remove(path, version);
+    const mode = await files.remove(path, version);
     settings.dropDraft(path);
     if (currentAddress().path === path) location.hash = folderAddress(folderOf(path));
-    const undo = () => attempt(() => files.write(path, before.bytes, null, before.expiresAtMs));
+    const undo = () => attempt(() => files.write(path, before.bytes, null, before.expiresAtMs, mode));
     notify(`Deleted ${shownPath(path)}`, { action: before && { text: "Undo", run: undo } });
   });
 }

@@ -22,7 +22,9 @@ export async function deleteEntries(page, entries) {
   const text = `${plural(countFiles(all), "file")} with ${size(bytes)} will be deleted.`;
   if (!(await confirmDeletion(title, folder ? null : someOf(entries.map(({ path }) => path)), text))) return;
   if (currentAddress().path === folder) location.hash = folderAddress(parentOf(folder));
-  const { done, left } = await forEach(all, "Deleted", ({ path, version }) => files.remove(path, version));
+  const { done, left } = await forEach(all, "Deleted", async (file) => {
+    file.mode = await files.remove(file.path, file.version);
+  });
   const action = history.keepsHistory && done.length > 0 && { text: "Undo", run: () => restore(page, done) };
   notify(`Deleted ${plural(countFiles(done), "file")}${folder ? ` in ${shownPath(folder)}` : ""}`, { action });
   complain("Not deleted, because somebody has just changed them", left);
@@ -81,7 +83,7 @@ async function restore({ files }, deleted) {
     const version = file.version ?? (await files.replacedVersion(file.path));
     const before = version === null ? null : await files.readBlob(file.path, version);
     if (before === null) lost.push(file);
-    else await files.write(file.path, before, null);
+    else await files.write(file.path, before, null, null, file.mode);
   });
   complain("Not restored, because there are new files with these names", left);
   complain("Not restored, because the history no longer has their content", lost);

@@ -99,12 +99,13 @@ export class Files {
    *
    * @param {BodyInit} content
    * @param {number|null} expiresAtMs when the file expires; null for never
+   * @param {string|null} mode what `remove` has returned; a file that exists keeps its mode and other attributes
    * @throws {Conflict}
    */
-  async write(path, content, version, expiresAtMs = null) {
+  async write(path, content, version, expiresAtMs = null, mode = null) {
     const answer = await this.#servers.request(fileTarget(path), {
       method: "PUT",
-      headers: this.headers(version, expiresAtMs),
+      headers: { ...this.headers(version, expiresAtMs), "Keep-Attributes": "true", ...(mode && { "File-Mode": mode }) },
       body: new Blob([content]), // A string would get the type text/plain, which the server keeps.
       accept: [404, 412],
     });
@@ -138,7 +139,7 @@ export class Files {
     return answer.ok ? answer.body : null;
   }
 
-  /** Delete a file if it still has this version. @throws {Conflict} */
+  /** Delete a file if it still has this version, and return its mode or null. @throws {Conflict} */
   async remove(path, version) {
     const answer = await this.#servers.request(fileTarget(path), {
       method: "DELETE",
@@ -146,6 +147,7 @@ export class Files {
       accept: [404, 412],
     });
     if (answer.status === 412) throw new Conflict(versionOf(answer));
+    return answer.headers.get("File-Mode");
   }
 
   /** Give a file another path, or a folder if both end in "/". @throws {Conflict} something has that path already */

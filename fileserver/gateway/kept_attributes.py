@@ -1,0 +1,47 @@
+"""The attributes that a file keeps when HTTP replaces its content, so that a private file stays private."""
+
+from __future__ import annotations
+
+import re
+import stat
+from http import HTTPStatus
+from typing import Final
+
+from starlette.datastructures import Headers
+
+from fileserver.gateway.problems import Problem
+from fileserver.model.files import ATTRIBUTES_BYTES_MAX, CHECKSUM_PREFIX, MTIME_ATTRIBUTE, Attributes, attributes_bytes
+from fileserver.sync.metadata import MODE_ATTRIBUTE, format_mode, parse_mode
+
+MODE_HEADER: Final = "File-Mode"
+MODE_PATTERN: Final = "0[0-7]{3,6}"
+KEEP_HEADER: Final = "Keep-Attributes"
+
+
+def mode_headers(name: bytes, attributes: Attributes) -> dict[str, str]:
+    """Return the header with which a PUT gives a file this mode again; nothing if it has none."""
+    mode = _mode_in(name, attributes)
+    return {} if mode is None else {MODE_HEADER: format_mode(mode)}
+
+
+def after_replacing(name: bytes, old: Attributes, new: Attributes, headers: Headers) -> Attributes:
+    """Return the ``new`` attributes of a file, with what stays of its ``old`` ones. Raises Problem."""
+    keeps_all, kept = headers.get(KEEP_HEADER, "false"), {}
+    if keeps_all not in ("true", "false"):
+        raise Problem(HTTPStatus.BAD_REQUEST, f"{KEEP_HEADER} must be true or false; it is {keeps_all!r}")
+    if keeps_all == "true":
+        kept = {key: text for key, text in old if key != MTIME_ATTRIBUTE and not key.startswith(CHECKSUM_PREFIX)}
+    elif (mode := _mode_in(name, old)) is not None and not stat.S_ISLNK(mode):  # A link becomes a regular file.
+        kept[MODE_ATTRIBUTE] = dict(old)[MODE_ATTRIBUTE]
+    if (text := headers.get(MODE_HEADER)) is not None:
+        if not re.fullmatch(MODE_PATTERN, text) or (mode := _mode_in(name, ((MODE_ATTRIBUTE, text),))) is None:
+            raise Problem(HTTPStatus.BAD_REQUEST, f"{MODE_HEADER} must be a mode such as 0600; it is {text!r}")
+        kept[MODE_ATTRIBUTE] = format_mode(mode)
+    attributes = tuple(sorted((kept | dict(new)).items()))
+    if attributes_bytes(attributes) > ATTRIBUTES_BYTES_MAX:
+        raise Problem(HTTPStatus.BAD_REQUEST, f"the file's attributes would be too large; leave out {KEEP_HEADER}")
+    return attributes
+
+
+def _mode_in(name: bytes, attributes: Attributes) -> int | None:
+    return parse_mode(dict(attributes).get(MODE_ATTRIBUTE, ""), is_folder=name.endswith(b"/"))
