@@ -106,6 +106,15 @@ class GetKey:
 
 
 @value
+class MayWrite:
+    """Ask whether the client may change a file. The answer is `Done`, or that it is denied."""
+
+    name: Name
+    is_prefix: bool = False
+    """Whether any name that begins like this will do."""
+
+
+@value
 class ListQuotas:
     """Ask for the `Quotas` of the files that the client may read."""
 
@@ -217,6 +226,7 @@ SimpleQuery: TypeAlias = (
     | SignIn
     | ListUsers
     | GetKey
+    | MayWrite
     | ListQuotas
     | GetStatus
     | AdminQuery

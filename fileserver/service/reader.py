@@ -39,6 +39,7 @@ from fileserver.model.queries import (
     ListQuotas,
     ListUploads,
     ListUsers,
+    MayWrite,
     MoveLeader,
     Read,
     ReadEntry,
@@ -106,6 +107,8 @@ class Reader:
                 return self._list_users(caller)
             case GetKey():
                 return self._get_key(query.name)
+            case MayWrite():
+                return self._may_write(caller, query)
             case ListQuotas():
                 return self._list_quotas(caller)
             case GetStatus():
@@ -245,6 +248,11 @@ class Reader:
             return DONE
         user = users.get(name)
         return Key(user.key_credential, user.key) if user is not None and user.key else NOT_FOUND
+
+    def _may_write(self, caller: Caller, query: MayWrite) -> Done | Error:
+        name, writable = query.name, self._access.rights(caller).write
+        is_allowed = name.startswith(writable) or (query.is_prefix and any(each.startswith(name) for each in writable))
+        return DONE if is_allowed else self._access.deny(caller, "change", name)
 
     def _list_quotas(self, caller: Caller) -> Quotas | Error:
         if self._store.unfinished_import is not None:

@@ -20,6 +20,7 @@ from fileserver.model.errors import Reason
 
 _logger: Final = logging.getLogger(__name__)
 _REPLAYED_BYTES_MAX: Final = 1 << 20
+_SIGNED_IN_QUERY: Final = ("content-md5", "content-range", "content-digest")
 
 
 def make_application(config: ClusterConfig, connect: Connect) -> Application:
@@ -29,10 +30,10 @@ def make_application(config: ClusterConfig, connect: Connect) -> Application:
     async def execute(request: Request, *, fresh: bool) -> Response:
         sender = await authenticator.authenticate(request, fresh=fresh)
         query = _parse_query(request.raw_query) if request.raw_query else {}
-        for name in ("content-md5", "Content-MD5") if query else ():  # Signers move it there in presigned URLs.
-            if name in query:
-                request.headers.setdefault("content-md5", query[name])
-        call = S3Call(request, sender, config, Location.parse(request.raw_path), query)
+        for name, value in query.items():  # Signers move headers there in presigned URLs.
+            if name.lower() in _SIGNED_IN_QUERY:
+                request.headers.setdefault(name.lower(), value)
+        call = S3Call(request, sender, config, Location.parse(request.resource), query)
         return await handler_for(call)(call)
 
     async def execute_with_current_rights(request: Request) -> Response:
@@ -54,15 +55,15 @@ def make_application(config: ClusterConfig, connect: Connect) -> Application:
         try:
             response = await execute_with_current_rights(request)
         except S3Error as error:
-            return error_response(error, request.raw_path)
+            return error_response(error, request.resource)
         except RedirectedError as error:
-            return error_response(_redirect(error, request, config), request.raw_path)
+            return error_response(_redirect(error, request, config), request.resource)
         except ClientError as error:
-            return error_response(translated(error), request.raw_path)
+            return error_response(translated(error), request.resource)
         except Exception:
             _logger.exception("an S3 request has failed")
             bug = S3Error("InternalError", f"The outcome is unknown: {Reason.BUG.value}.")
-            return error_response(bug, request.raw_path)
+            return error_response(bug, request.resource)
         response.headers["x-amz-request-id"] = new_request_id()
         return response
 
@@ -74,7 +75,7 @@ def _redirect(error: RedirectedError, request: Request, config: ClusterConfig) -
     endpoint = next((each.s3 for each in config.servers if each.client == error.leader), None)
     if endpoint is None:
         return translated(error)
-    target = (request.raw_path + b"?" * bool(request.raw_query) + request.raw_query).decode("latin-1")
+    target = (request.resource + b"?" * bool(request.raw_query) + request.raw_query).decode("latin-1")
     headers = {
         "Location": f"{'https' if request.is_encrypted else 'http'}://{endpoint}{target}",
         "x-amz-bucket-region": REGION,  # Without it, boto3 asks for the region in an endless loop.

@@ -61,7 +61,10 @@ class Authenticator:
         Call this in the task that handles the request, and again with ``fresh`` if the server denies something.
         Raises S3Error and ClientError.
         """
+        request.is_from_stranger = True
         if not is_signed(request):
+            if not request.has_arrived:
+                await self._look_up(ANYONE)  # How much the sender may send depends on whether there are users.
             session = self._sessions.for_request(Identity(request.address, request.certified_user))
             sender = Sender(session, request.certified_user.decode("utf-8", "replace"))
         elif fresh:
@@ -71,6 +74,7 @@ class Authenticator:
                 sender = self._verify(request)
             except S3Error:
                 sender = await self._verify_afresh(request)
+        request.is_from_stranger = self._has_users and not sender.user
         if request.raw_query:
             request.headers = headers_in_query(request) | request.headers
         return sender

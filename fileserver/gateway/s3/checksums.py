@@ -14,6 +14,7 @@ import anycrc
 from fileserver.gateway.s3.errors import S3Error
 
 HEADER_PREFIX: Final = "x-amz-checksum-"
+_EMPTY_MD5: Final = b64encode(hashlib.md5(usedforsecurity=False).digest()).decode()
 _SETTINGS: Final = ("algorithm", "mode", "type")
 """Headers with the same prefix that aren't checksums."""
 
@@ -73,6 +74,12 @@ def checksum_in(headers: Mapping[str, str]) -> tuple[str, str] | None:
     if len(found) > 1:
         raise S3Error("InvalidRequest", f"Send only one {HEADER_PREFIX} header.")
     return found[0] if found else None
+
+
+def refuse_for_copy(headers: Mapping[str, str]) -> None:
+    """Raise S3Error if a request for a copy has a checksum, other than the MD5 of its own empty body."""
+    if checksum_in(headers) is not None or headers.get("content-md5", _EMPTY_MD5) != _EMPTY_MD5:
+        raise S3Error("NotImplemented", "A copy can't be verified with a checksum. Use x-amz-copy-source-if-match.")
 
 
 def combine(algorithm: str, parts: Iterable[tuple[bytes, int]]) -> bytes:

@@ -62,6 +62,7 @@ class _Body:
     pieces: list[bytes] = attrs.field(factory=list)
     size_bytes: int = 0
     """Of the pieces together."""
+    trailers: dict[str, str] = attrs.field(factory=dict)
 
 
 class Connection(asyncio.Protocol):
@@ -250,7 +251,9 @@ class Connection(asyncio.Protocol):
             self._address,
             self._certified_user,
             self._is_encrypted,
+            body.trailers,
         )
+        self._fields = []  # Any further ones are trailers.
         persistence = ("" if is_current else "keep-alive") if parser.should_keep_alive() else "close"
         self._requests.append((request, body, persistence))
         self._wake()
@@ -273,6 +276,8 @@ class Connection(asyncio.Protocol):
 
     def on_message_complete(self) -> None:
         """See httptools."""
+        if self._fields and not self._is_in_head:
+            self._body.trailers.update(_headers_of(self._fields))
         self._body.is_complete = True
         if self._reader:
             self._wake()
@@ -309,7 +314,7 @@ class Connection(asyncio.Protocol):
                     response = error_response(self._failure)
                     shared.counts.add("other", response.status, monotonic_ns())
                     self._write(_head(response, "close") + cast("bytes", response.body))
-                    await self._linger()
+                    await self._linger(LINGER_SECONDS)
                 elif self._has_eof:
                     break
                 else:
@@ -360,7 +365,7 @@ class Connection(asyncio.Protocol):
         return data
 
     async def _answer(self, request: Request, body: _Body, persistence: str) -> None:
-        began_ns = monotonic_ns()
+        began_ns, request.has_arrived = monotonic_ns(), body.is_complete
         response = await self._shared.application(request)
         self._shared.counts.add(request.method, response.status, began_ns)
         content = response.body
@@ -383,7 +388,7 @@ class Connection(asyncio.Protocol):
         while not self._is_writable:
             await self._change()
         if self._is_last and (not body.is_complete or len(self._requests) > 1):
-            await self._linger()
+            await self._linger(LINGER_SECONDS if request.is_from_stranger else REQUEST_SECONDS)
 
     async def _skip(self, body: _Body) -> None:
         """Discard a small body that the application hasn't read, so that the connection can carry another request."""
@@ -415,7 +420,7 @@ class Connection(asyncio.Protocol):
         else:
             self._transport.write(data)
 
-    async def _linger(self) -> None:
+    async def _linger(self, seconds: float) -> None:
         """Discard input until the client closes the connection, or for a limited time.
 
         Many clients read no response before they have sent everything, and closing the socket could destroy it.
@@ -427,7 +432,7 @@ class Connection(asyncio.Protocol):
                 self._transport.write_eof()
         self._deadline = math.inf
         with suppress(TimeoutError):
-            async with asyncio.timeout(REQUEST_SECONDS if self._requests else LINGER_SECONDS):
+            async with asyncio.timeout(seconds):
                 while not self._has_eof:
                     await self._change()
 

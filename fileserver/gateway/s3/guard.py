@@ -18,15 +18,23 @@ from fileserver.server.http.origins import Origins
 
 _find_signature: Final = re.compile(rb"(?:^|&)(?:X-Amz-)?Signature=").search
 _FOREIGN: Final = "web pages can't use the S3 port, except to link to a presigned URL"
-_PATH_STYLE: Final = "If the name begins with a bucket, make the client use path-style addresses"
+_PATH_STYLE: Final = "If the name begins with a bucket, add only the rest, or make the client use path-style addresses"
+_BAD_BUCKET: Final = "A bucket in the host name can have only letters, digits, dots, hyphens and underscores."
+_is_bucket: Final = re.compile(r"[-\w.]+", re.ASCII).fullmatch
 
 
 def guarded(application: Application, config: ClusterConfig) -> Application:
-    """Return an application that passes on only the requests that may be served."""
-    host_refusal = lru_cache(maxsize=64)(Origins(config).host_refusal)
+    """Return an application that passes on only the requests that may be served, with the bucket in their host."""
+    origins = Origins(config)
+    host_refusal, bucket_in = lru_cache(maxsize=64)(origins.host_refusal), lru_cache(maxsize=64)(origins.bucket_in)
 
     async def answer(request: Request) -> Response:
-        if why := host_refusal(request.headers.get("host", "")):
+        host = request.headers.get("host", "")
+        if bucket := bucket_in(host):
+            if not _is_bucket(bucket):
+                return error_response(S3Error("InvalidBucketName", _BAD_BUCKET, BucketName=bucket))
+            request.bucket_in_host = bucket
+        elif why := host_refusal(host):
             return error_response(S3Error("AccessDenied", f"{why}. {_PATH_STYLE}"))
         if _is_foreign(request):
             return error_response(S3Error("AccessDenied", _FOREIGN))

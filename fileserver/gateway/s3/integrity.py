@@ -14,6 +14,8 @@ from fileserver.gateway.s3.signatures import CONTENT_SHA256, UNSIGNED_PAYLOAD, C
 
 _SIGNED_CHUNKS: Final = ("STREAMING-AWS4-HMAC-SHA256-PAYLOAD", "STREAMING-AWS4-HMAC-SHA256-PAYLOAD-TRAILER")
 _UNSIGNED_CHUNKS: Final = "STREAMING-UNSIGNED-PAYLOAD-TRAILER"
+_SIGNIFICANT: Final = ("x-amz-", "content-", "if-", "digest", "repr-digest")
+"""The beginnings of trailers that may be a checksum or a condition. These are verified or refused."""
 _MD5_BYTES: Final = 16
 _is_sha256: Final = re.compile(r"[0-9a-fA-F]{64}").fullmatch
 _is_size: Final = re.compile(r"[0-9]{1,20}").fullmatch
@@ -40,7 +42,9 @@ class BodyVerifier:
         self._stated_md5: Final = headers.get("content-md5")
         if self._stated_md5 is not None and len(checksums.from_base64(self._stated_md5)) != _MD5_BYTES:
             raise S3Error("InvalidDigest", f"Content-MD5 must be {_MD5_BYTES} bytes in Base64.")
-        self._trailer: Final = headers.get("x-amz-trailer", "").strip().lower()
+        self._trailer: Final = _announced_trailer(headers)
+        if self._trailer and not with_checksum:
+            raise S3Error("InvalidRequest", "Send the checksum of the object in a header, not in a trailer.")
         self._algorithm, self._stated_digest = self._stated_checksum(headers) if with_checksum else ("", b"")
         self._checksum = checksums.ALGORITHMS[self._algorithm]() if self._algorithm else None
         self._is_stated: Final = bool(self._algorithm)
@@ -72,13 +76,18 @@ class BodyVerifier:
             if each is not None:
                 each.update(content)
 
-    def finish(self) -> tuple[bytes, tuple[str, str] | None]:
+    def finish(self, http_trailers: Mapping[str, str] | None = None) -> tuple[bytes, tuple[str, str] | None]:
         """Check the whole body. Return its MD5, and the algorithm and value of its checksum if it has one."""
         trailers = {} if self._decoder is None else self._decoder.finish()
+        for name, value in http_trailers.items() if http_trailers else ():
+            if name.startswith(_SIGNIFICANT) and trailers.setdefault(name, value) != value:
+                raise S3Error("MalformedTrailerError", f"The trailer {name} was sent twice, with different values.")
         if self.stated_size not in (None, self.size):
             raise self._wrong_size()
         if [*trailers] != ([self._trailer] if self._trailer else []):
-            raise S3Error("MalformedTrailerError", "The body must end with the trailer that x-amz-trailer names.")
+            raise S3Error(
+                "MalformedTrailerError", "The body must end with the trailer that x-amz-trailer names, and no other."
+            )
         if self._sha256 is not None and (actual := self._sha256.digest().hex()) != self._stated_sha256.lower():
             raise S3Error(
                 "XAmzContentSHA256Mismatch",
@@ -137,8 +146,16 @@ class BodyVerifier:
         return S3Error("IncompleteBody", f"The content doesn't have the {self.stated_size} bytes that were announced.")
 
 
+def _announced_trailer(headers: Mapping[str, str]) -> str:
+    """Return the trailer with the checksum, as Amazon's header or HTTP's own names it; empty if there is none."""
+    if "x-amz-trailer" in headers or "trailer" not in headers:
+        return headers.get("x-amz-trailer", "").strip().lower()
+    names = (each.strip() for each in headers["trailer"].lower().split(","))
+    return next((each for each in names if each.startswith(checksums.HEADER_PREFIX)), "")
+
+
 def _stated_size(headers: Mapping[str, str], *, is_chunked: bool) -> int | None:
-    name = "x-amz-decoded-content-length" if is_chunked else "content-length"
+    name = "x-amz-decoded-content-length" if is_chunked or "content-length" not in headers else "content-length"
     text = headers.get(name)
     if text is not None and not _is_size(text):
         raise S3Error("InvalidArgument", f"{name} must be a whole number.", ArgumentName=name, ArgumentValue=text)

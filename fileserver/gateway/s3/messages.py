@@ -28,6 +28,19 @@ class Request:
     certified_user: bytes = b""
     """Whom the client's certificate names; empty if nobody."""
     is_encrypted: bool = False
+    trailers: dict[str, str] = attrs.field(factory=dict)
+    """The fields after the last chunk of HTTP's own chunked encoding, like `headers`. Known at the end of the body."""
+    has_arrived: bool = True
+    """Whether the whole body was there when the application was called."""
+    bucket_in_host: str = ""
+    """Empty if the bucket is in the path."""
+    is_from_stranger: bool = False
+    """Whether the cluster has users, and the sender hasn't proved to be one."""
+
+    @property
+    def resource(self) -> bytes:
+        """`raw_path` as it would be with the bucket in the path."""
+        return b"/%b%b" % (self.bucket_in_host.encode(), self.raw_path) if self.bucket_in_host else self.raw_path
 
 
 @attrs.define(slots=True, weakref_slot=False)

@@ -1,5 +1,7 @@
 """Receives and verifies a request's body. Nothing is changed before all of it has been verified.
 
+No body is waited for unless its sender has the permission for the change.
+
 Small content is collected in memory, so it shares connections with other requests and can be sent again. Large content
 is passed on while it arrives and is hashed in a thread, in a transaction that is committed only if it is right.
 """
@@ -21,6 +23,7 @@ from fileserver.gateway.s3.integrity import BodyVerifier
 from fileserver.gateway.s3.messages import Request
 from fileserver.model.commands import Cas, Check, Command, Proposal, PutPart, Write
 from fileserver.model.files import Attributes, Name
+from fileserver.model.queries import MayWrite
 from fileserver.model.values import replace
 
 _INLINE_BYTES_MAX: Final = 64 * 1024
@@ -39,6 +42,8 @@ class _Budget:
 
 
 _MEMORY: Final = _Budget(128 << 20)
+_MEMORY_OF_STRANGERS: Final = _Budget(16 << 20)
+"""For requests without credentials in a cluster with users, so that these can't block the users' uploads."""
 
 
 class Payload:
@@ -49,10 +54,12 @@ class Payload:
     checksum: tuple[str, str] | None
     """The algorithm in lower case and the value in Base64, if there is a checksum. Known together with `md5`."""
 
-    def __init__(self, request: Request, sender: Sender, verifier: BodyVerifier) -> None:
+    def __init__(self, request: Request, sender: Sender, verifier: BodyVerifier, permission: MayWrite) -> None:
         self.verifier: Final = verifier
         self._request: Final = request
         self._session: Final = sender.session
+        self._permission: Final = permission
+        self._budget: Final = _MEMORY_OF_STRANGERS if request.is_from_stranger else _MEMORY
         self._body = bytearray()  # What has been collected, and neither verified nor passed on.
         self._content: bytes | None = None
         self._is_streamed = False
@@ -66,6 +73,7 @@ class Payload:
 
     async def read_all(self) -> bytes:
         """Return the content. Use this only where the verifier's limit is small."""
+        await self._require_permission()
         await self._collect(math.inf)
         return await self._verified()
 
@@ -80,12 +88,18 @@ class Payload:
             why = "The object was changed during the upload. Nothing was changed by this request; try again."
             raise S3Error("ConditionalRequestConflict", why)
         if self._content is None:
+            await self._require_permission()
             if (self.verifier.stated_size or 0) > _COLLECTED_BYTES_MAX or not await self._collect(_COLLECTED_BYTES_MAX):
                 await self._stream(command, describe, checks)
                 return
             self._content = await self._verified()
         complete = replace(command, content=self._content, attributes=describe())
         await self._session.call(Proposal((*checks, complete), is_transaction=bool(checks)))
+
+    async def _require_permission(self) -> None:
+        """Raise DeniedError before the body takes memory, or is invited with 100 Continue."""
+        if not self._request.has_arrived:
+            await self._session.call(self._permission)
 
     async def _collect(self, size_max: float) -> bool:
         """Receive the body until it ends or is longer than ``size_max``. Return whether it has ended."""
@@ -104,7 +118,7 @@ class Payload:
     async def _verified(self) -> bytes:
         feed, body = self.verifier.feed, self._take_body()
         content = await asyncio.to_thread(feed, body) if len(body) > _INLINE_BYTES_MAX else feed(body)
-        self.md5, self.checksum = self.verifier.finish()
+        self.md5, self.checksum = self.verifier.finish(self._request.trailers)
         return content
 
     async def _stream(
@@ -115,7 +129,7 @@ class Payload:
         self._is_streamed = True
         async with uploading(self._session, (*checks, command), self.verifier.stated_size) as upload:
             await self._pass_on(upload)
-            self.md5, self.checksum = self.verifier.finish()
+            self.md5, self.checksum = self.verifier.finish(self._request.trailers)
             await upload.commit(describe())
 
     async def _pass_on(self, upload: Upload) -> None:
@@ -154,16 +168,18 @@ class Payload:
                 raise
 
     def _use_memory(self, size_bytes: int) -> None:
-        _MEMORY.used_bytes += size_bytes - self._memory_bytes
+        self._budget.used_bytes += size_bytes - self._memory_bytes
         self._memory_bytes = size_bytes
-        if _MEMORY.used_bytes > _MEMORY.bytes_max and size_bytes > _INLINE_BYTES_MAX:
+        if self._budget.used_bytes > self._budget.bytes_max and size_bytes > _INLINE_BYTES_MAX:
             raise S3Error("SlowDown", "This server is receiving too many uploads. Try again later.")
 
 
-def received(request: Request, sender: Sender, size_max: int, *, with_checksum: bool = True) -> Payload:
+def received(
+    request: Request, sender: Sender, size_max: int, permission: MayWrite, *, with_checksum: bool = True
+) -> Payload:
     """Check the headers that describe a request's body, and return the body. Raises S3Error.
 
     Without ``with_checksum``, a checksum in the headers isn't that of the body, as in CompleteMultipartUpload.
     """
     verifier = BodyVerifier(request.headers, sender.chunks, size_max, with_checksum=with_checksum)
-    return Payload(request, sender, verifier)
+    return Payload(request, sender, verifier, permission)

@@ -136,7 +136,7 @@ class SignatureV2:
             for name, value in sorted(query)
             if _V2_SIGNED_PARAMETERS.fullmatch(name)
         ]
-        path, suffix = request.raw_path.decode("latin-1"), f"?{'&'.join(signed)}" if signed else ""
+        path, suffix = request.resource.decode("latin-1"), f"?{'&'.join(signed)}" if signed else ""
         text = ""
         for resource in (f"{path}/", path) if path.count("/") == 1 else (path,):  # Some sign a bucket as /bucket/.
             text = "\n".join((*lines, resource + suffix))

@@ -64,6 +64,17 @@ class Origins:
             return None
         return f"this cluster has no host {name!r}; if it is one of yours, add it to http_hosts in the configuration"
 
+    def bucket_in(self, host: str) -> str:
+        """Return what precedes ``localhost`` or one of ``http_hosts`` in a ``Host`` header; empty if there is nothing.
+
+        Buckets can have dots, so the longest of these names counts. ``*`` is none: it can't say where a bucket ends.
+        """
+        name = _host_name(host)
+        if name in self._hosts or _is_ip_address(name):
+            return ""
+        endings = [f".{each}" for each in (*self._aliases, "localhost") if each != "*" and name.endswith(f".{each}")]
+        return name.removesuffix(max(endings, key=len)) if endings else ""
+
     def refusal(self, method: str, path: str, headers: Mapping[str, str]) -> str | None:
         """Return why a request must be refused, and what to do about it; None if it is fine."""
         host = headers.get("host", "")

@@ -78,6 +78,7 @@ REQUESTS = {
     b"parts": b"parts other id 5",
     b"export": b"export other",
     b"export-all": b"export-all",
+    b"may-write": b"may-write other 1",
     b"salvage": b"salvage 0 other",
     b"list": b"list other",
     b"page": b"page 5 a other",

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import asyncio
 import re
+import time
 from contextlib import suppress
 from typing import Final
 
@@ -15,6 +17,7 @@ from fileserver.gateway.s3.api.metadata import xml_date
 from fileserver.gateway.s3.errors import S3Error
 from fileserver.gateway.s3.messages import Response
 from fileserver.model.commands import Cas, CheckPrefix, Delete
+from fileserver.model.files import Name
 from fileserver.model.names import name_of
 from fileserver.model.queries import ListFiles
 
@@ -35,16 +38,10 @@ async def list_buckets(call: S3Call) -> Response:
         page = await list_page(call, "", prefix, "/", after, _BUCKETS_MAX)
         folders += [each for each in page.prefixes if each != "/"]
         after, is_truncated = page.last, page.is_truncated
-    markers = await call.lookup_all([name_of(each.encode()) for each in folders[:count]])
+    dates = await asyncio.gather(*(_creation_date_us(call, name_of(each.encode())) for each in folders[:count]))
     buckets = (
-        xml.element(
-            "Bucket",
-            xml.field("Name", folder.removesuffix("/")),
-            xml.field(
-                "CreationDate", xml_date(0 if marker is None or isinstance(marker, DeniedError) else marker.modified_us)
-            ),
-        )
-        for folder, marker in zip(folders, markers, strict=False)
+        xml.element("Bucket", xml.field("Name", folder.removesuffix("/")), xml.field("CreationDate", xml_date(date_us)))
+        for folder, date_us in zip(folders, dates, strict=False)
     )
     return xml_response(
         "ListAllMyBucketsResult",
@@ -53,6 +50,15 @@ async def list_buckets(call: S3Call) -> Response:
         xml.field("ContinuationToken", token_for(folders[count - 1]) if len(folders) > count else None),
         xml.field("Prefix", query.get("prefix")),
     )
+
+
+async def _creation_date_us(call: S3Call, marker: Name) -> int:
+    """Return the date of a bucket's marker, or else that of the first file that the user can see in it."""
+    with suppress(DeniedError):
+        if (file := await call.lookup(marker)) is not None:
+            return file.modified_us
+    files = await call.files(ListFiles(marker, limit=1, with_details=True))
+    return files[0][1].modified_us if files else time.time_ns() // 1000
 
 
 async def create_bucket(call: S3Call) -> Response:

@@ -22,7 +22,7 @@ from fileserver.model.answers import Details, FilePage
 from fileserver.model.commands import Command, Proposal
 from fileserver.model.files import PATH_BYTES_MAX, File, Name
 from fileserver.model.names import name_of
-from fileserver.model.queries import Info, ListFiles, Stat
+from fileserver.model.queries import Info, ListFiles, MayWrite, Stat
 
 OWNER_ID: Final = "quintet"
 """Files have no owners, so everything belongs to the cluster."""
@@ -167,11 +167,14 @@ class S3Call:
         headers = self.request.headers
         if "content-length" not in headers and "transfer-encoding" not in headers:
             raise S3Error("MissingContentLength", "Send Content-Length, even if the content is empty.")
-        return received(self.request, self.sender, self.config.max_file_bytes)
+        return received(self.request, self.sender, self.config.max_file_bytes, MayWrite(self.target.name))
 
     async def document(self, root: str, *, with_checksum: bool = True) -> Element | None:
         """Receive the body as XML; None if it is empty. ``with_checksum`` is as for `received`."""
-        with received(self.request, self.sender, _DOCUMENT_BYTES_MAX, with_checksum=with_checksum) as payload:
+        permission = MayWrite(self.target.name, is_prefix=not self.target.key)
+        with received(
+            self.request, self.sender, _DOCUMENT_BYTES_MAX, permission, with_checksum=with_checksum
+        ) as payload:
             body = await payload.read_all()
         try:
             return xml.parse(body, root) if body else None

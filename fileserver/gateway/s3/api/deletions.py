@@ -1,4 +1,4 @@
-"""DeleteObject and DeleteObjects."""
+"""DeleteObject and DeleteObjects. A bucket that loses its last file gets a marker, so that it stays."""
 
 from __future__ import annotations
 
@@ -10,18 +10,26 @@ from xml.etree.ElementTree import Element
 
 import attrs
 
-from fileserver.client.errors import ClientError, DeniedError, NoSuchFileError, VersionError
+from fileserver.client.errors import (
+    BadRequestError,
+    ClientError,
+    DeniedError,
+    NoSuchFileError,
+    NotAppliedError,
+    VersionError,
+)
 from fileserver.gateway.s3 import xml
 from fileserver.gateway.s3.api.call import Location, S3Call, check_version_id, number, xml_response
 from fileserver.gateway.s3.api.conditions import Conditions, attempts, failed, required_date
 from fileserver.gateway.s3.errors import S3Error, translated
 from fileserver.gateway.s3.messages import Response
-from fileserver.model.commands import ANY_VERSION, Check, Delete, Proposal
+from fileserver.model.commands import ANY_VERSION, TRANSACTION_COMMANDS_MAX, Cas, Check, CheckPrefix, Delete
 from fileserver.model.files import MICROSECONDS, VERSION_MAX, File
 
 IF_SIZE: Final = "x-amz-if-match-size"
 IF_DATE: Final = "x-amz-if-match-last-modified-time"
 _OBJECTS_MAX: Final = 1000
+_NO_MARKER: Final = (DeniedError, BadRequestError, NotAppliedError)
 
 
 @attrs.define(slots=True)
@@ -85,7 +93,7 @@ async def delete_object(call: S3Call) -> Response:
             raise deletion.error
         try:
             if isinstance(command, Delete):
-                await call.sender.session.call(Proposal((command,)))
+                await _commit(call, [command])
         except VersionError:
             continue
         except NoSuchFileError:
@@ -136,8 +144,36 @@ async def _delete_together(call: S3Call, deletions: Sequence[_Deletion]) -> None
             if isinstance(commands[-1], Delete):
                 files[name] = None  # The request may name it again.
         with suppress(NoSuchFileError, VersionError):
-            await call.commit(*commands)
+            await _commit(call, commands)
             return
+
+
+async def _commit(call: S3Call, commands: Sequence[Check | Delete]) -> None:
+    """Execute the commands at one instant, and keep the bucket. After a VersionError, try again.
+
+    If the permissions, a quota or a full disk don't allow a marker, the objects are deleted all the same.
+    """
+    marker = call.target.marker
+    has_files, create = CheckPrefix(marker, has_files=True), Cas(marker, b"", 0)
+    if any(isinstance(each, Delete) for each in commands):
+        if len(commands) + 2 > TRANSACTION_COMMANDS_MAX:  # There is no room for more, so the marker comes first.
+            with suppress(NoSuchFileError, VersionError, *_NO_MARKER):
+                await call.commit(has_files, create)
+        else:
+            try:
+                await call.commit(*commands, has_files)
+                return
+            except NoSuchFileError as error:
+                if str(error).partition(": ")[2].encode() != marker:
+                    raise
+            except DeniedError:
+                raise
+            except BadRequestError:
+                pass  # Cluster version 1 can't check prefixes.
+            with suppress(*_NO_MARKER):
+                await call.commit(*commands, CheckPrefix(marker, has_files=False), create)
+                return
+    await call.commit(*commands)
 
 
 async def _delete_alone(call: S3Call, deletion: _Deletion) -> None:

@@ -21,6 +21,7 @@ from fileserver.gateway.s3.checksums import ALGORITHMS
 from fileserver.gateway.s3.errors import S3Error
 from fileserver.model.files import CHECKSUM_PREFIX, FLAGS_ATTRIBUTE, MICROSECONDS, Attributes, File
 from fileserver.model.multipart import PARTS_MAX
+from fileserver.sync.metadata import MODE_ATTRIBUTE
 
 ETAG_ATTRIBUTE: Final = f"{CHECKSUM_PREFIX}etag"
 """The ETag without its quotation marks."""
@@ -112,10 +113,17 @@ def headers_for(attributes: Attributes) -> dict[str, str]:
     return headers
 
 
-def content_attributes(attributes: Attributes) -> dict[str, str]:
-    """Return the attributes that stay when an object's metadata is replaced. The parts' checksums might not fit."""
+def lasting_attributes(attributes: Attributes) -> dict[str, str]:
+    """Return the attributes that stay when an object's metadata is replaced. The parts' checksums might not fit.
+
+    The mode stays, because a private file would otherwise be downloaded as one that everybody can read.
+    """
     dropped = (_RCLONE_MD5_ATTRIBUTE, PART_CHECKSUMS_PREFIX)
-    return {key: text for key, text in attributes if key.startswith(CHECKSUM_PREFIX) and not key.startswith(dropped)}
+    return {
+        key: text
+        for key, text in attributes
+        if key == MODE_ATTRIBUTE or (key.startswith(CHECKSUM_PREFIX) and not key.startswith(dropped))
+    }
 
 
 def etag_of(file: File) -> str:

@@ -210,8 +210,7 @@ def _wrong_algorithm(scheme: Scheme, algorithm: str) -> S3Error:
 async def copy_part(call: S3Call) -> Response:
     """Answer UploadPartCopy. The content is read for its checksums, but the part shares that of its source."""
     part_number = number("partNumber", call.query["partNumber"], 1, PARTS_MAX)
-    if checksums.checksum_in(call.request.headers) is not None:
-        raise S3Error("NotImplemented", "A copy can't be verified with a checksum. Use x-amz-copy-source-if-match.")
+    checksums.refuse_for_copy(call.request.headers)
     upload, size_max = await find_upload(call), call.config.max_file_bytes
     for _ in attempts():
         source, file = await copy_source(call)
@@ -275,9 +274,10 @@ async def complete_upload(call: S3Call) -> Response:
             raise
         attributes = file.attributes
     origin = f"{'https' if call.request.is_encrypted else 'http'}://{call.request.headers.get('host', '')}"
+    path = target.key if call.request.bucket_in_host else f"{target.bucket}/{target.key}"
     return xml_response(
         "CompleteMultipartUploadResult",
-        xml.field("Location", f"{origin}/{quote(target.bucket)}/{quote(target.key)}"),
+        xml.field("Location", f"{origin}/{quote(path)}"),
         xml.field("Bucket", target.bucket),
         xml.field("Key", target.key),
         xml.field("ETag", f'"{_combined_etag(choices)}"'),

@@ -62,8 +62,7 @@ async def copy_object(call: S3Call) -> Response:
         raise invalid_argument(_DIRECTIVE, headers[_DIRECTIVE], "The metadata directive must be COPY or REPLACE.")
     replacement = metadata.attributes_from(headers) if directive == "REPLACE" else None
     algorithm = checksums.algorithm_named(named) if (named := headers.get("x-amz-checksum-algorithm")) else None
-    if checksums.checksum_in(headers) is not None:
-        raise S3Error("NotImplemented", "A copy can't be verified with a checksum. Use x-amz-copy-source-if-match.")
+    checksums.refuse_for_copy(headers)
 
     async def copy(checks: Checks) -> File:
         source, file = await copy_source(call)
@@ -71,7 +70,7 @@ async def copy_object(call: S3Call) -> Response:
             raise S3Error("InvalidRequest", f"To copy an object to itself, change its metadata: {_DIRECTIVE}: REPLACE.")
         values = dict(with_flags(0, file.attributes))
         if replacement is not None:
-            values = metadata.content_attributes(file.attributes) | replacement
+            values = metadata.lasting_attributes(file.attributes) | replacement
         if algorithm is not None:
             for each in checksums.ALGORITHMS:
                 values.pop(CHECKSUM_PREFIX + each, None)

@@ -84,8 +84,11 @@ _HARMLESS_PARAMETERS: Final = (
 )
 _METHODS: Final = ("GET", "HEAD", "PUT", "POST", "DELETE")
 _GUARDED_HEADERS: Final = (
+    "content-digest",
     "content-range",
+    "digest",
     "if-",
+    "repr-digest",
     "x-amz-acl",
     "x-amz-bucket-",
     "x-amz-copy-source-if-",

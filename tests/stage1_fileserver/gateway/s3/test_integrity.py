@@ -9,6 +9,7 @@ from datetime import UTC, datetime
 import pytest
 
 from fileserver.gateway.s3 import checksums
+from fileserver.gateway.s3.checksums import refuse_for_copy
 from fileserver.gateway.s3.errors import S3Error
 from fileserver.gateway.s3.integrity import BodyVerifier
 from fileserver.gateway.s3.messages import Request
@@ -185,3 +186,22 @@ def test_the_crcs_of_parts_combine_to_that_of_the_whole(algorithm: str) -> None:
         crc.update(content)
         parts.append((crc.digest(), len(content)))
     assert checksums.combine(algorithm, parts).hex() == CHECK_VALUES[algorithm]
+
+
+def test_trailers_of_http_itself_count_like_those_of_aws_chunked():
+    name, value = "x-amz-checksum-crc32", b64encode(bytes.fromhex(CHECK_VALUES["crc32"])).decode()
+    verifier = BodyVerifier({"trailer": f"Took, {name}"}, None, 10)
+    verifier.feed(DIGITS)
+    assert verifier.finish({"took": "1", name: value}) == (MD5, ("crc32", value))
+    verifier = BodyVerifier(TRAILED, None, 10)
+    verifier.feed(CHUNKS + f"{name}:{value}\r\n\r\n".encode())
+    with pytest.raises(S3Error, match="sent twice"):
+        verifier.finish({name: "AAAAAA=="})
+
+
+def test_a_checksum_that_would_not_be_verified_is_refused():
+    with pytest.raises(S3Error, match="not in a trailer"):
+        BodyVerifier(TRAILED, None, 10, with_checksum=False)
+    refuse_for_copy({"content-md5": "1B2M2Y8AsgTpgAmY7PhCfg=="})
+    with pytest.raises(S3Error, match="NotImplemented"):
+        refuse_for_copy({"content-md5": b64encode(MD5).decode()})
