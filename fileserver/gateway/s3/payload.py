@@ -161,7 +161,7 @@ class Payload:
         try:
             await self._session.call(Proposal((*checks, Cas(name, b"", _UNREACHED_VERSION)), is_transaction=True))
         except NoSuchFileError as error:
-            if str(error).partition(": ")[2].encode() != name or required:
+            if error.name.encode() != name or required:
                 raise
         except VersionError as error:
             if required not in (None, error.version):

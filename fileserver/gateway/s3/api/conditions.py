@@ -126,7 +126,7 @@ async def write_conditionally(call: S3Call, write: Callable[[Checks], Awaitable[
         try:
             return await write(checks)
         except NoSuchFileError as error:
-            if str(error).partition(": ")[2].encode() == target.marker:
+            if error.name.encode() == target.marker:
                 raise target.no_such_bucket() from None
         except VersionError as error:
             if conditions == _ONLY_IF_NEW and error.name.encode() == target.name:

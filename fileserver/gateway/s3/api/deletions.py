@@ -164,7 +164,7 @@ async def _commit(call: S3Call, commands: Sequence[Check | Delete]) -> None:
                 await call.commit(*commands, has_files)
                 return
             except NoSuchFileError as error:
-                if str(error).partition(": ")[2].encode() != marker:
+                if error.name.encode() != marker:
                     raise
             except DeniedError:
                 raise
