@@ -17,6 +17,8 @@ from click.core import ParameterSource
 from click.shell_completion import ShellComplete, split_arg_string
 
 from fileserver.cli.fs_commands.connection import connected
+from fileserver.cli.fs_commands.spelling import with_spaces
+from fileserver.cli.terminal import visible
 from fileserver.client import FileInfo
 from fileserver.client.arguments import encode_prefix
 from fileserver.model.names import name_of, stem_of
@@ -116,17 +118,29 @@ def _bash_quoting(line: str, incomplete: str, word: str) -> Callable[[str], str]
     kept = _split(before)[-1]
     skipped = len(kept) if incomplete.startswith(kept) else 0
     is_quoted = len(_split(f"{before}x y")) == len(_split(before))
-    if is_quoted and before.endswith("'"):
-        return lambda candidate: candidate[skipped:].replace("'", r"'\''")
-    special = r'[\\"$`]' if is_quoted else r"[^\w%+,./:=@\x80-\U0010ffff-]"
-    return lambda candidate: re.sub(special, r"\\\g<0>", candidate[skipped:])
+    if not is_quoted:
+        return lambda candidate: re.sub(r"[^\w%+,./:=@\x80-\U0010ffff-]", r"\\\g<0>", candidate[skipped:])
+    return lambda candidate: _within_quotes(candidate[skipped:], "'" if before.endswith("'") else '"')
+
+
+def _within_quotes(text: str, quote: str) -> str:
+    """Return text as it has to follow an opening quote in bash."""
+    if quote == "'":
+        text = text.replace("'", r"'\''")
+    else:
+        # In double quotes, a backslash keeps ! from expanding the history, but stays in the word. So leave the quotes.
+        text = re.sub("!(?=.)", r'"\\!"', re.sub(r'[\\"$`]', r"\\\g<0>", text))
+    # Readline takes a quote at either end of the text for the opening or the closing one.
+    return quote * text.startswith(quote) + text + quote * text.endswith(quote)
 
 
 def complete_name(context: click.Context, _parameter: click.Parameter, incomplete: str) -> list[str]:
-    """Return the names of the files and folders that begin with a word, keeping white space as it was typed."""
+    """Return the names of the files and folders that begin with a word, with spaces as in a terminal."""
     prefix = encode_prefix(os.fsencode(incomplete))
-    names = (incomplete + each.name.removeprefix(prefix).decode() for each in _entries(context, prefix))
-    return [*filter(str.isprintable, names)]
+    # The word stays as it was typed. With a character in its place, a space that follows it isn't at the start.
+    rests = (with_spaces("-" + each.name.removeprefix(prefix).decode())[1:] for each in _entries(context, prefix))
+    names = (incomplete + rest for rest in rests)
+    return [name for name in names if visible(name) == name]
 
 
 def complete_path(context: click.Context, _parameter: click.Parameter, incomplete: str) -> list[str]:

@@ -30,7 +30,7 @@ echo ' was run'
 @pytest.fixture(scope="module", autouse=True)
 def files(alone):
     with Client([alone]) as client:
-        for name in "docs/it's $a:b,c", "docs/sub/x", "my file", "other":
+        for name in "docs/it's $a:b,c", "docs/sub/x", "my file", "other", "x/!a!b!", "y/'q\"":
             client.write(name, "")
 
 
@@ -69,10 +69,17 @@ def test_tab_completes_commands_and_names(shell, alone, tmp_path, pytestconfig):
         "QUINTET_SERVERS": str(alone),
     }
     expected = {
-        "reve\tdo\ti\tend": "<revert><docs/it's%20$a:b,c><end>",
+        "reve\tdo\ti\tend": "<revert><docs/it's $a:b,c><end>",
         "rm my\\ \t": "<rm><my file>",
         "restore mon\t": "<restore><monday.backup>",
     }
+    if shell == "bash":  # The other shells do their own quoting.
+        expected |= {
+            'read "x/\t': "<read><x/!a!b!>",
+            'stat x/"\t': "<stat><x/!a!b!>",
+            'read "y/\t': """<read><y/'q">""",
+            "stat y/'\t": """<stat><y/'q">""",
+        }
     lines = [f"bin/fs --timeout 60 {keys}" for keys in expected]
     shown = type_lines(shell, tmp_path, environment, SHELLS[shell][1], lines)
     for arguments in expected.values():
@@ -82,13 +89,13 @@ def test_tab_completes_commands_and_names(shell, alone, tmp_path, pytestconfig):
 @pytest.mark.parametrize(
     ("line", "word", "candidates"),
     [
-        ("ls ", "", ["docs/", "my%20file", "other"]),
+        ("ls ", "", ["docs/", r"my\ file", "other", "x/", "y/"]),
         ("mv other docs/s", "docs/s", ["docs/sub/"]),
         ("get my", "my", [r"my\ file"]),
         ("rm --dr", "--dr", ["--dry-run"]),
-        ("read docs/i", "docs/i", [r"docs/it\'s%20\$a:b,c"]),
-        ("read 'docs/i", "docs/i", [r"docs/it'\''s%20$a:b,c"]),
-        ('read "docs/i', "docs/i", [r"docs/it's%20\$a:b,c"]),
+        ("read docs/i", "docs/i", [r"docs/it\'s\ \$a:b,c"]),
+        ("read 'docs/i", "docs/i", [r"docs/it'\''s $a:b,c"]),
+        ('read "docs/i', "docs/i", [r"docs/it's \$a:b,c"]),
         (r"read docs/it\'s%20\$a:", "", ["b,c"]),
         ("read nothing", "nothing", []),
     ],
