@@ -23,6 +23,8 @@ from fileserver.server.programs import as_typed
 
 EXIT_UNUSABLE: Final = 2
 """The exit status for a wrong option, a wrong configuration, or a port in use."""
+DEFAULT_PORT: Final = 8080
+"""The client port of the first server."""
 _STANDARD_ERROR: Final = 2
 CONTEXT_SETTINGS: Final = {"help_option_names": ["-h", "--help"], "max_content_width": 100}
 
@@ -132,12 +134,17 @@ def explain(error: OSError) -> str:
     return f"{error.filename}: {error.strerror}" if error.filename else str(error.strerror or error)
 
 
-def fail(message: str, status: int = EXIT_UNUSABLE) -> NoReturn:
-    """End the program with one line on standard error."""
+def warn(message: str) -> None:
+    """Print one line on standard error, if that is possible."""
     try:
         click.echo(one_line(message, sys.stderr), err=True)
     except OSError:  # The exiting interpreter would try to write it again, and change the exit status.
         os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stderr.fileno())
+
+
+def fail(message: str, status: int = EXIT_UNUSABLE) -> NoReturn:
+    """End the program with one line on standard error."""
+    warn(message)
     sys.exit(status)
 
 
@@ -227,7 +234,7 @@ class PathOption(click.Path):
 
 
 class AddressList(click.ParamType[tuple[Address, ...]]):
-    """Addresses ``host:port``, separated by commas, or by spaces as `bin/start_cluster` prints them."""
+    """Addresses ``host[:port]``, separated by commas, or by spaces as `bin/start_cluster` prints them."""
 
     name = "host:port,..."
 
@@ -236,6 +243,12 @@ class AddressList(click.ParamType[tuple[Address, ...]]):
         if isinstance(value, tuple):
             return value
         try:
-            return tuple(map(Address.parse, value.replace(",", " ").split()))
+            return tuple(Address.parse(_with_port(each)) for each in value.replace(",", " ").split())
         except ValueError as error:
             self.fail(str(error), param, ctx)
+
+
+def _with_port(address: str) -> str:
+    """Add the default port to a host. A bare number is more likely a port than a host, so it stays an error."""
+    is_host = address.endswith("]") or not (":" in address or address.isdigit())
+    return f"{address}:{DEFAULT_PORT}" if is_host else address

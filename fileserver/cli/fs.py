@@ -21,12 +21,12 @@ from fileserver import client as library
 from fileserver.cli.common import (
     CONTEXT_SETTINGS,
     AddressList,
-    FiniteRange,
     PathOption,
     PlainNumber,
     ProgramGroup,
     discard_output,
     fail,
+    warn,
 )
 from fileserver.cli.fs_commands.admin import status_table
 from fileserver.cli.fs_commands.admin.backup import backup, copy, restore
@@ -43,18 +43,21 @@ from fileserver.cli.fs_commands.files.content import takes_content
 from fileserver.cli.fs_commands.files.file_command import FileCommand
 from fileserver.cli.fs_commands.files.history import explaining_absence, log, revert
 from fileserver.cli.fs_commands.files.listing import info, list_files, ls, stat
-from fileserver.cli.fs_commands.files.organizing import cp, mv, rm
+from fileserver.cli.fs_commands.files.organizing import cp, mkdir, mv, rm
 from fileserver.cli.fs_commands.files.sync import get, put
 from fileserver.cli.fs_commands.files.text_output import NotText, TextOutput
+from fileserver.cli.fs_commands.files.usage import du
 from fileserver.cli.fs_commands.lock import lock
+from fileserver.cli.fs_commands.spelling import find_name, shown
 from fileserver.cli.terminal import is_terminal
+from fileserver.cli.units import Duration, WholeDuration
 from fileserver.client.core.local_file import Readable
 from fileserver.config import Address
 from fileserver.local_cluster.registry import default_servers
 from raftnode.network.tls.files import TlsFiles
 
 SECTIONS: Final = {
-    "Files and folders": ("ls", "put", "get", "cp", "mv", "rm", "info"),
+    "Files and folders": ("ls", "cat", "put", "get", "cp", "mv", "rm", "mkdir", "du", "info"),
     "Single files, for scripts": ("read", "write", "append", "cas", "delete", "touch", "stat", "list", "lock"),
     "History": ("log", "revert"),
     "Backups": ("backup", "restore", "copy"),
@@ -128,25 +131,27 @@ def _file_option(name: str, meaning: str) -> Callable[[Callable[..., Any]], Call
     cls=FileClient,
     context_settings=CONTEXT_SETTINGS,
     epilog="Exit status: 0 success; 1 no such file; 2 wrong usage, a malformed request, or no permission; 3 the file "
-    "has another version, or another client has the lock; 4 no server executed the request, and nothing was changed; 5 "
-    "the outcome is unknown, or only a part is done; 6 the request was executed, but its output can't be written.",
+    "has another version, another client has the lock, or the folder exists; 4 no server executed the request, and "
+    "nothing was changed; 5 the outcome is unknown, or only a part is done; 6 the request was executed, but its output "
+    "can't be written.",
 )
 @click.option(
     "--servers",
     type=AddressList(),
     envvar="QUINTET_SERVERS",
     default=default_servers,
-    metavar="HOST:PORT,...",
-    help="Servers to try in this order, separated by commas or spaces. Default: the environment variable "
-    "QUINTET_SERVERS, or else the cluster that has a server on this machine. QUINTET_DIR names the directory of a "
-    "server that isn't found.",
+    metavar="HOST[:PORT],...",
+    help="Servers to try in this order, separated by commas or spaces; PORT is 8080 if left out. Default: the "
+    "environment variable QUINTET_SERVERS, or else the cluster that has a server on this machine. QUINTET_DIR names "
+    "the directory of a server that isn't found.",
 )
 @click.option(
     "--timeout",
-    type=FiniteRange(min=0.1),
+    type=Duration(min=0.1),
+    metavar="TIME",
     default=library.DEFAULT_TIMEOUT_SECONDS,
     show_default=True,
-    help="Give up after this many seconds without progress.",
+    help="Give up after this time without progress: seconds, or such as 2m.",
 )
 @_file_option(
     "ca",
@@ -184,29 +189,56 @@ def main(
 
 
 NAME = click.argument("name", shell_complete=complete_name)
+FORCE = click.option("--force", is_flag=True, help="Print to a terminal even if the content isn't text.")
 EXPIRES = click.option(
     "--expires",
-    type=PlainNumber(),
+    type=WholeDuration(min=0),
     default=0,
-    metavar="SECONDS",
-    help="Time to live; 0 means forever (the default).",
+    metavar="TIME",
+    help="Time to live, in seconds or such as 1h; 0 means forever (the default).",
 )
 
 
 @main.command()
 @NAME
 @click.option("--version", type=PlainNumber(), help="Print the file as it was at this version (see log).")
-@click.option("--force", is_flag=True, help="Print to a terminal even if the content isn't text.")
+@FORCE
 @click.pass_context
 def read(context: click.Context, name: str, version: int | None, force: bool) -> None:
     """Print a file's content unchanged.
 
     On a terminal it is printed only if it is text, because control characters can disturb the terminal.
     """
-    encoded, text = os.fsencode(name), TextOutput(sys.stdout.buffer) if is_terminal(sys.stdout) and not force else None
+    with connected(context) as client:
+        _print_file(client, name, version, force)
+
+
+@main.command()
+@click.argument("names", nargs=-1, required=True, metavar="NAME...", shell_complete=complete_name)
+@FORCE
+@click.pass_context
+def cat(context: click.Context, names: tuple[str, ...], force: bool) -> None:
+    """Print the content of files, one after the other.
+
+    Each is printed as by read. A missing file is reported, and the others are still printed.
+    """
+    exit_status = 0
+    with connected(context) as client:
+        for name in names:
+            try:
+                _print_file(client, name, None, force)
+            except library.NoSuchFileError as error:
+                warn(shown(str(error), sys.stderr))
+                exit_status = EXIT_STATUS[library.NoSuchFileError]
+    sys.exit(exit_status)
+
+
+def _print_file(client: library.Client, name: str, version: int | None, force: bool) -> None:
+    found = find_name(client, name)
+    text = TextOutput(sys.stdout.buffer) if is_terminal(sys.stdout) and not force else None
     try:
-        with connected(context) as client, explaining_absence(client, encoded, version):
-            client.read_into(encoded, text or sys.stdout.buffer, version=version)
+        with explaining_absence(client, found, version):
+            client.read_into(found, text or sys.stdout.buffer, version=version)
         if text is not None:
             text.finish()
     except NotText:
@@ -245,9 +277,9 @@ def cas(context: click.Context, name: str, version: int, content: bytes | Readab
 @takes_content
 @click.option(
     "--expires",
-    type=PlainNumber(),
-    metavar="SECONDS",
-    help="Time to live; 0 means forever. Default: unchanged.",
+    type=WholeDuration(min=0),
+    metavar="TIME",
+    help="Time to live, in seconds or such as 1h; 0 means forever. Default: unchanged.",
 )
 @click.pass_context
 def append(context: click.Context, name: str, content: bytes | Readable, expires: int | None) -> None:
@@ -263,20 +295,20 @@ def append(context: click.Context, name: str, content: bytes | Readable, expires
 def delete(context: click.Context, name: str, version: int | None) -> None:
     """Delete a file; with VERSION, only if it has that version."""
     with connected(context) as client:
-        client.delete(os.fsencode(name), version)
+        client.delete(find_name(client, name, destroys=True), version)
 
 
 @main.command()
 @NAME
-@click.argument("seconds", type=PlainNumber())
+@click.argument("seconds", type=WholeDuration(min=0))
 @click.pass_context
 def touch(context: click.Context, name: str, seconds: int) -> None:
     """Let a file expire in SECONDS from now.
 
-    0 means never. The content and the version don't change.
+    SECONDS can also be a duration such as 1h, and 0 means never. The content and the version don't change.
     """
     with connected(context) as client:
-        print(client.touch(os.fsencode(name), seconds))
+        print(client.touch(find_name(client, name, destroys=True), seconds))
 
 
 @main.command(cls=click.Command)
@@ -312,7 +344,7 @@ def status(context: click.Context, as_json: bool) -> None:
 
 for command in (certificates, stop, members, leader, verify, log, revert, lock, backup, restore, copy, users, quota):
     main.add_command(command)
-for command in (ls, list_files, info, stat, put, get, mv, cp, rm, completion, complete):
+for command in (ls, list_files, info, stat, put, get, mv, cp, rm, mkdir, du, completion, complete):
     main.add_command(command)
 
 if __name__ == "__main__":

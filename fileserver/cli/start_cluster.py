@@ -10,7 +10,7 @@ from typing import Final
 import click
 import trio
 
-from fileserver.cli.common import CONTEXT_SETTINGS, PathOption, Program, fail
+from fileserver.cli.common import CONTEXT_SETTINGS, DEFAULT_PORT, PathOption, Program, fail
 from fileserver.config import ClusterConfig, ConfigError, local_cluster
 from fileserver.local_cluster.directory import Request, Unusable, prepare, prepare_resizing
 from fileserver.local_cluster.supervisor import supervise
@@ -20,7 +20,6 @@ from fileserver.server.line_writer import LineWriter
 
 DEFAULT_NODES: Final = 5
 DEFAULT_HOST: Final = "127.0.0.1"
-DEFAULT_PORT: Final = 8080
 
 
 @click.command(cls=Program, context_settings=CONTEXT_SETTINGS)

@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Final
 
 from fileserver import client as library
 from fileserver.cli.common import fail
+from fileserver.cli.fs_commands.spelling import shown
 from fileserver.server.programs import as_typed
 from raftnode.network.tls.files import CertificateError
 
@@ -39,4 +41,5 @@ def explained_errors() -> Iterator[None]:
     except CertificateError as error:
         fail(f"--{error.key}: {error}")
     except library.ClientError as error:
-        fail(str(error), next(EXIT_STATUS[kind] for kind in type(error).__mro__ if kind in EXIT_STATUS))
+        status = next(EXIT_STATUS[kind] for kind in type(error).__mro__ if kind in EXIT_STATUS)
+        fail(shown(str(error), sys.stderr), status)

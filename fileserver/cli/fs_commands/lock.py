@@ -15,10 +15,11 @@ from typing import Final
 
 import click
 
-from fileserver.cli.common import FiniteRange, fail, handled_signals
+from fileserver.cli.common import fail, handled_signals
 from fileserver.cli.fs_commands import lock_guard as guard
 from fileserver.cli.fs_commands.connection import connected
 from fileserver.cli.terminal import is_terminal
+from fileserver.cli.units import Duration, WholeDuration
 from fileserver.client import HeldLock, LockLostError
 
 VERSION_VARIABLE: Final = b"QUINTET_LOCK_VERSION"
@@ -33,14 +34,14 @@ _KILLED: Final = 128
 @click.argument("name")
 @click.argument("command", nargs=-1, required=True, type=click.UNPROCESSED)
 @click.option(
-    "--wait", type=FiniteRange(min=0), metavar="SECONDS", help="Wait no longer for the lock. Default: forever."
+    "--wait", type=Duration(min=0), metavar="TIME", help="Wait no longer: seconds, or such as 5m. Default: forever."
 )
 @click.option(
     "--lease",
-    type=click.IntRange(1, _LEASE_SECONDS_MAX),
+    type=WholeDuration(1, _LEASE_SECONDS_MAX),
     default=10,
-    metavar="SECONDS",
-    help="Let others have the lock this long after its last renewal. Default: 10.",
+    metavar="TIME",
+    help="Let others have the lock this long after its last renewal. Default: 10s.",
 )
 @click.pass_context
 def lock(context: click.Context, name: str, command: Sequence[str], wait: float | None, lease: int) -> None:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import re
 import sys
 from collections.abc import Callable
 from functools import wraps
@@ -12,18 +11,19 @@ from typing import Any
 import attrs
 import click
 
-from fileserver.cli.common import PlainNumber, fail
+from fileserver.cli.common import PlainNumber, fail, warn
 from fileserver.cli.fs_commands.completion import complete_name
 from fileserver.cli.fs_commands.connection import administrator, connected
 from fileserver.cli.fs_commands.json_output import JSON, print_json
+from fileserver.cli.fs_commands.spelling import shown
 from fileserver.cli.terminal import is_terminal, visible
+from fileserver.cli.units import Size
 from fileserver.client import BadRequestError, Client
 from fileserver.client.arguments import encode_prefix
 from fileserver.model.users import ANYONE
 from fileserver.server.programs import as_typed
 
 _ANYONE = ANYONE.decode()
-_UNITS = {"": 1, "K": 1 << 10, "M": 1 << 20, "G": 1 << 30, "T": 1 << 40}
 
 
 def _prefixes(level: str, meaning: str) -> Any:
@@ -52,6 +52,9 @@ def _permissions(command: Callable[..., None]) -> Any:
         if requests is not None:
             permissions["requests_per_second"] = requests
         command(*arguments, permissions=permissions, **others)
+        for level, prefixes in (("--read", read), ("--write", write), ("--admin", admin)):
+            for prefix in prefixes:
+                _warn_unless_folder(level, prefix)
 
     described: Any = with_permissions
     for option in (
@@ -71,6 +74,19 @@ def _permissions(command: Callable[..., None]) -> Any:
 
 def _encoded(prefixes: tuple[str, ...]) -> list[bytes]:
     return [os.fsencode(prefix) for prefix in prefixes]
+
+
+def _warn_unless_folder(subject: str, prefix: str) -> None:
+    """Warn of a prefix that was probably meant as a folder. One that ends in a separator is deliberate."""
+    if prefix.endswith("*"):
+        folder = prefix.rstrip("*") or "''"
+        warn(f"warning: in {subject} {prefix} the * is no wildcard but part of the name; for all files, use {folder}")
+    elif prefix and not prefix.endswith(("/", "-", "_", ".", ":")):
+        warn(f"warning: {subject} {prefix} also covers names such as {prefix}2/; for only the folder, use {prefix}/")
+
+
+def _shown_prefix(prefix: bytes) -> str:
+    return visible(shown(prefix.decode("utf-8", "replace"))) or "''"
 
 
 @click.group(invoke_without_command=True)
@@ -96,7 +112,7 @@ def users(context: click.Context, as_json: bool) -> None:
                 continue
             for level, prefixes in (("read", user.read), ("write", user.write), ("admin", user.admin)):
                 for prefix in prefixes:
-                    print(user.name, level, visible(prefix.decode("utf-8", "replace")) or "''")
+                    print(user.name, level, _shown_prefix(prefix))
             if user.requests_per_second:
                 print(user.name, "requests", user.requests_per_second)
 
@@ -175,23 +191,15 @@ def remove(context: click.Context, name: str | None, all_users: bool) -> None:
             client.users.remove(name)
 
 
-def _bytes(text: str | None) -> int:
-    """Return the number of bytes in a text such as 500M."""
-    match = re.fullmatch(r"([0-9]{1,12})([KMGT]?)", text or "0", re.IGNORECASE)
-    if match is None:
-        fail(f"--bytes: {text!r} isn't a size such as 500M: digits, and K, M, G, T or nothing")
-    return int(match[1]) * _UNITS[match[2].upper()]
-
-
 @click.command()
 @click.argument("prefix", required=False, shell_complete=complete_name)
-@click.option("--bytes", "size", metavar="SIZE", help="At most this much content, such as 500M; 0: any amount.")
+@click.option("--bytes", "size", type=Size(), help="At most this much content, such as 10GiB; 0: any amount.")
 @click.option("--files", type=PlainNumber(), metavar="N", help="At most this many files; 0: any number.")
 @click.option("--none", "is_none", is_flag=True, help="Remove the quota.")
 @JSON
 @click.pass_context
 def quota(
-    context: click.Context, prefix: str | None, size: str | None, files: int | None, is_none: bool, as_json: bool
+    context: click.Context, prefix: str | None, size: int | None, files: int | None, is_none: bool, as_json: bool
 ) -> None:
     """Limit what all files whose names begin with PREFIX take together, or list all quotas.
 
@@ -205,19 +213,19 @@ def quota(
                 if as_json:
                     print_json(**attrs.asdict(each))
                     continue
-                name = visible(each.prefix.decode("utf-8", "replace")) or "''"
-                print(name, each.used_bytes, each.bytes_max, each.used_files, each.files_max)
+                print(_shown_prefix(each.prefix), each.used_bytes, each.bytes_max, each.used_files, each.files_max)
         elif is_none:
             client.users.set_quota(os.fsencode(prefix))
         elif size is None and files is None:
             raise click.UsageError("say what the quota is, with --bytes or --files, or remove it with --none")
         else:
             _change_quota(client, encode_prefix(os.fsencode(prefix)), size, files)
+            _warn_unless_folder("the quota for", prefix)
 
 
-def _change_quota(client: Client, prefix: bytes, size: str | None, files: int | None) -> None:
+def _change_quota(client: Client, prefix: bytes, size: int | None, files: int | None) -> None:
     old = next((each for each in client.users.quotas() if each.prefix == prefix), None)
-    bytes_max = _bytes(size) if size is not None else old.bytes_max if old else 0
+    bytes_max = size if size is not None else old.bytes_max if old else 0
     files_max = files if files is not None else old.files_max if old else 0
     if not (bytes_max or files_max):
         raise BadRequestError("a quota needs a limit; remove it with --none")

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -15,6 +14,7 @@ from fileserver.cli.fs_commands.connection import bulk_client, connected
 from fileserver.cli.fs_commands.files.content import from_pieces
 from fileserver.cli.fs_commands.files.listing import describe
 from fileserver.cli.fs_commands.json_output import JSON, print_json
+from fileserver.cli.fs_commands.spelling import find_name, shown
 from fileserver.cli.terminal import is_terminal, visible
 from fileserver.client import Client, FileInfo, LoggedChange, NoSuchFileError
 from fileserver.client.arguments import encode_name
@@ -47,10 +47,10 @@ def log(
     were written, how many seconds ago, and by which client (-: unknown). On a terminal there are headings, and the name
     comes last.
     """
-    encoded = os.fsencode(prefix)
     if is_terminal(sys.stdout) and not as_json:
         click.secho(_HEADINGS, bold=True)
     with connected(context) as client:
+        encoded = find_name(client, prefix) if prefix else b""
         news = client.watch(encoded, with_content=False) if follow else None
         last_version = (since or 0) - 1
         for change in client.log(encoded, since=since):
@@ -85,7 +85,7 @@ def _show(change: LoggedChange, author: str | None, as_json: bool) -> None:
     elif is_terminal(sys.stdout):
         print(
             f"{version:>12}  {age_seconds:>11,}  {what:<6}  {size_bytes:>13,}  {visible(client):<12}  "
-            f"{visible(change.text_name)}"
+            f"{visible(shown(change.text_name))}"
         )
     else:
         line = f"{version} {what} {change.text_name} {size_bytes} {age_seconds} {client}\n"
@@ -103,8 +103,8 @@ def revert(context: click.Context, name: str, version: int) -> None:
     the same moment, that change is kept, and the exit status is 3. Its expiry and its attributes stay the same,
     except for mtime and checksums.
     """
-    encoded = os.fsencode(name)
     with connected(context) as client, bulk_client(context) as reader:
+        encoded = find_name(client, name)
         try:
             current = describe(client, encoded)
         except NoSuchFileError:

@@ -2,59 +2,104 @@
 
 from __future__ import annotations
 
-import os
 import sys
 from collections.abc import Sequence
 from contextlib import suppress
+from typing import Final
 
+import attrs
 import click
 
 from fileserver.cli.fs_commands.completion import complete_name
 from fileserver.cli.fs_commands.connection import bulk_client, connected
-from fileserver.cli.fs_commands.errors import explained_errors
 from fileserver.cli.fs_commands.files.file_command import FileCommand
 from fileserver.cli.fs_commands.json_output import JSON, fields_of, print_json
+from fileserver.cli.fs_commands.spelling import find_name, folders_above, shown, with_slash
 from fileserver.cli.terminal import is_terminal, one_line, visible
-from fileserver.client import Client, FileInfo, NoSuchFileError, UnsupportedError
-from fileserver.client.arguments import encode_name, encode_prefix
+from fileserver.cli.units import short_size
+from fileserver.client import Client, DeniedError, FileInfo, NoSuchFileError, UnsupportedError
+from fileserver.client.arguments import encode_name
 from fileserver.client.bulk import BulkClient
 from fileserver.client.results import described
+from fileserver.model.names import is_too_long
 from fileserver.protocol.replies import encode_listed_files
+from fileserver.sync.metadata import shown_mode
+
+HUMAN_READABLE: Final = click.option(
+    "-h", "--human-readable", "is_short", is_flag=True, help="Show sizes such as 1.5M, in powers of 1,024."
+)
 
 
 @click.command(cls=FileCommand)
 @click.argument("folder", default="", shell_complete=complete_name)
-@click.option("-l", "is_long", is_flag=True, help="Also show the size in bytes and the local time of the last change.")
+@click.option("-l", "is_long", is_flag=True, help="Also show the size and the local time, and on a terminal the mode.")
+@click.option("-R", "--recursive", is_flag=True, help="Also list everything below the folders.")
+@click.option("-a", "-1", is_flag=True, hidden=True, expose_value=False)  # Habits that ask for what happens anyway.
+@HUMAN_READABLE
 @JSON
 @click.pass_context
-def ls(context: click.Context, folder: str, is_long: bool, as_json: bool) -> None:
+def ls(context: click.Context, folder: str, is_long: bool, recursive: bool, is_short: bool, as_json: bool) -> None:
     """List the files and folders in a folder.
 
-    Without FOLDER, list the top level. Folders end in /. For everything below a folder, use list.
+    Without FOLDER, list the top level. Folders end in /.
     """
+    shows_modes = is_long and is_terminal(sys.stdout) and not as_json
     with connected(context) as client:
-        prefix, entries = _entries(client, encode_prefix(os.fsencode(folder)))
-    width = max((len(str(each.size_bytes)) for each in entries), default=0)
-    for entry in entries:
+        prefix, entries = _entries(client, find_name(client, folder) if folder else b"", recursive)
+        if shows_modes and not recursive:
+            entries = [_with_attributes(client, each) for each in entries]
+    sizes = ["-" if each.is_folder else (short_size if is_short else str)(each.size_bytes) for each in entries]
+    width = max(map(len, sizes), default=0)
+    for entry, size in zip(entries, sizes, strict=True):
         if as_json:
             print_json(**fields_of(entry))
             continue
-        line = entry.name.removeprefix(prefix).decode()
+        line = shown(entry.name.removeprefix(prefix).decode())
         if is_long:
             modified = f"{entry.modified.astimezone():%Y-%m-%d %H:%M:%S}" if entry.modified else "-"
-            line = f"{'-' if entry.is_folder else entry.size_bytes:>{width}}  {modified:<19}  {line}"
-        print_line(line)
+            line = f"{size:>{width}}  {modified:<19}  {line}"
+        print_line(f"{_mode(entry):<10}  {line}" if shows_modes else line)
 
 
-def _entries(client: Client, name: bytes) -> tuple[bytes, Sequence[FileInfo]]:
+def _entries(client: Client, name: bytes, recursive: bool) -> tuple[bytes, Sequence[FileInfo]]:
     """Return the prefix of a folder and its entries, or else no prefix and the file of this name."""
-    prefix = name and name.removesuffix(b"/") + b"/"
-    if (entries := client.dir(prefix)) or not name:
-        return prefix, [each for each in entries if each.name != prefix]  # That file stands for the folder itself.
+    prefix = name and with_slash(name)
+    if (entries := () if is_too_long(prefix) else client.dir(prefix, recursive=recursive)) or not name:
+        below = [each for each in entries if each.name != prefix]  # That file stands for the folder itself.
+        return prefix, _with_folders(prefix, below) if recursive else below
     with suppress(NoSuchFileError):
         return b"", [client.info(name)]
-    hint = "; ls without a name lists the top level" if name in {b"/", b"."} else ""
-    raise NoSuchFileError(f"there is no such file or folder: {name.decode()}{hint}")
+    raise no_such_entry(name)
+
+
+def no_such_entry(name: bytes) -> NoSuchFileError:
+    """Return the error for a name that is neither a file nor a folder."""
+    hint = "; leave out the name for the top level" if name in {b"/", b".", b"./"} else ""
+    return NoSuchFileError(f"there is no such file or folder: {name.decode()}{hint}")
+
+
+def _with_folders(prefix: bytes, files: Sequence[FileInfo]) -> list[FileInfo]:
+    """Return the files below a prefix, with an entry for each folder ahead of its files."""
+    entries: dict[bytes, FileInfo] = {}
+    for file in files:
+        for relative in folders_above(file.name[len(prefix) :]):
+            name = prefix + relative
+            if name not in entries:  # A folder's own file is the first one in it.
+                entries[name] = FileInfo(name, 0, 0, 0, None, file.attributes if file.name == name else {})
+        entries.setdefault(file.name, file)
+    return [*entries.values()]
+
+
+def _with_attributes(client: Client, entry: FileInfo) -> FileInfo:
+    """Give a folder the attributes of its own file, which the listing of its parent lacks."""
+    if entry.is_folder:
+        with suppress(NoSuchFileError, DeniedError):
+            return attrs.evolve(entry, attributes=client.info(entry.name).attributes)
+    return entry
+
+
+def _mode(entry: FileInfo) -> str:
+    return shown_mode(entry.attributes, is_folder=entry.is_folder) or ("d" if entry.is_folder else "-")
 
 
 def print_line(text: str) -> None:
@@ -72,11 +117,12 @@ def list_files(context: click.Context, prefix: str, as_json: bool) -> None:
     Each file has a line with its name, its version, its size in bytes, and the seconds until it expires (0: never). On
     a terminal there are headings, and the name comes last.
     """
-    with explained_errors(), bulk_client(context) as client:
+    with connected(context) as finder, bulk_client(context) as client:
+        found = find_name(finder, prefix) if prefix else b""
         if as_json:
-            _list_as_json(client, os.fsencode(prefix))
+            _list_as_json(client, found)
             return
-        pages = client.listing(os.fsencode(prefix))
+        pages = client.listing(found)
         if not is_terminal(sys.stdout):
             for page in pages:
                 sys.stdout.buffer.write(encode_listed_files(page))
@@ -85,7 +131,8 @@ def list_files(context: click.Context, prefix: str, as_json: bool) -> None:
         click.secho(f"{'version':>12}  {'bytes':>13}  {'expires':>10}  name", bold=True)
         for name, file in (each for page in pages for each in page.files):
             expires = f"in {file.exptime(0)} s" if file.deadline_us else "never"
-            print(f"{file.version:>12}  {file.size:>13,}  {expires:>10}  {visible(name.decode('utf-8', 'replace'))}")
+            path = visible(shown(name.decode("utf-8", "replace")))
+            print(f"{file.version:>12}  {file.size:>13,}  {expires:>10}  {path}")
 
 
 def _list_as_json(client: BulkClient, prefix: bytes) -> None:
@@ -105,7 +152,7 @@ def _list_as_json(client: BulkClient, prefix: bytes) -> None:
 def info(context: click.Context, name: str, as_json: bool) -> None:
     """Describe a file, with its date and attributes."""
     with connected(context) as client:
-        file = describe(client, os.fsencode(name))
+        file = describe(client, find_name(client, name))
     if as_json:
         print_json(**fields_of(file))
         return
@@ -133,9 +180,9 @@ def stat(context: click.Context, name: str, as_json: bool) -> None:
     """
     with connected(context) as client:
         if as_json:
-            print_json(**fields_of(describe(client, os.fsencode(name))))
+            print_json(**fields_of(describe(client, find_name(client, name))))
         else:
-            file = client.stat(os.fsencode(name))
+            file = client.stat(find_name(client, name))
             print(file.version, file.size_bytes, file.expires_in_seconds)
 
 

@@ -1,4 +1,4 @@
-"""The commands of ``bin/fs`` that move, copy and delete files and folders: ``mv``, ``cp`` and ``rm``.
+"""The commands of ``bin/fs`` that organize files and folders: ``mv``, ``cp``, ``rm``, ``mkdir``.
 
 Each first lists all that it will do, so that it can refuse an impossible request before anything is changed.
 """
@@ -6,26 +6,34 @@ Each first lists all that it will do, so that it can refuse an impossible reques
 from __future__ import annotations
 
 import os
+import shlex
 import sys
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Container, Iterator, Sequence
 from contextlib import suppress
-from typing import Final, Literal, NamedTuple, TypeAlias
+from typing import Final, Literal, NamedTuple, NoReturn, TypeAlias
 
 import click
 
-from fileserver.cli.common import fail
+from fileserver.cli.common import fail, warn
 from fileserver.cli.fs_commands.completion import complete_name
 from fileserver.cli.fs_commands.connection import connected
 from fileserver.cli.fs_commands.errors import EXIT_STATUS
 from fileserver.cli.fs_commands.files.listing import print_line
-from fileserver.cli.fs_commands.files.targets import refuse_local_target
+from fileserver.cli.fs_commands.files.targets import command_line, refuse_local_target
 from fileserver.cli.fs_commands.json_output import print_json
-from fileserver.cli.terminal import one_line
-from fileserver.client import BadRequestError, Client, ClientError, DeniedError, NoSuchFileError, OutcomeUnknownError
-from fileserver.client.arguments import encode_name
+from fileserver.cli.fs_commands.spelling import find_name, folders_above, is_file, is_folder, shown, with_slash
+from fileserver.client import (
+    BadRequestError,
+    Client,
+    ClientError,
+    DeniedError,
+    NoSuchFileError,
+    OutcomeUnknownError,
+    VersionError,
+)
 from fileserver.model.commands import BY_PREFIX_FILES_MAX
 from fileserver.model.files import PATH_BYTES_MAX
-from fileserver.model.names import is_too_long
+from fileserver.model.names import is_too_long, path_of
 
 _PART_FILES: Final = 500
 """The files in one transaction."""
@@ -81,7 +89,9 @@ def mv(context: click.Context, sources: Sequence[str], target: str, dry_run: boo
     refuse_local_target(context, sources, target)
     with connected(context) as client:
         job = _Job(client, "move", dry_run, as_json)
-        job.run(_aimed(client, job.select(sources, _file, _folder), sources, target))
+        selections = _aimed(client, job.select(sources, _file, _folder), sources, target)
+        _check_clashes(context, client, selections, leaving={name for each in selections for name in each.names})
+        job.run(selections)
 
 
 @click.command(epilog=_TARGETS)
@@ -102,7 +112,9 @@ def cp(
     refuse_local_target(context, sources, target)
     with connected(context) as client:
         job = _Job(client, "copy", dry_run, as_json)
-        job.run(_aimed(client, job.select(sources, *_finders(recursive)), sources, target))
+        selections = _aimed(client, job.select(sources, *_finders(recursive)), sources, target)
+        _check_clashes(context, client, selections)
+        job.run(selections)
 
 
 @click.command()
@@ -125,6 +137,34 @@ def rm(
         job.run(job.select(names, *_finders(recursive), may_be_missing=force))
 
 
+@click.command()
+@click.argument("folders", nargs=-1, required=True, metavar="FOLDER...", shell_complete=complete_name)
+@click.option("-p", "--parents", "may_exist", is_flag=True, help="Accept a folder that exists.")
+@click.pass_context
+def mkdir(context: click.Context, folders: Sequence[str], may_exist: bool) -> None:
+    """Make empty folders.
+
+    A folder needn't be made before files are put into it. One that was made stays when its last file is deleted.
+    """
+    for folder in folders:
+        refuse_local_target(context, (), folder)
+    exit_status = 0
+    with connected(context) as client:
+        prefixes = [with_slash(_name(client, each, destroys=True)) for each in folders]
+        _check_clashes(context, client, [_Selection(each, [each], each) for each in prefixes])
+        for prefix in prefixes:
+            is_new = not is_folder(client, prefix)
+            try:
+                if is_new or may_exist:
+                    client.cas(prefix, 0, b"")  # An existing folder keeps its mode.
+            except VersionError:
+                is_new = False
+            if not is_new and not may_exist:
+                warn(f"the folder {shown(prefix.decode(), sys.stderr)} exists: add -p to accept that")
+                exit_status = EXIT_STATUS[VersionError]
+    sys.exit(exit_status)
+
+
 # What the arguments stand for
 
 Finder: TypeAlias = Callable[[Client, bytes], _Selection | None]
@@ -142,54 +182,46 @@ def _file(client: Client, name: bytes) -> _Selection | None:
     except NoSuchFileError:
         return None
     except DeniedError:  # A permission for conf/ doesn't include conf.
-        if _is_folder(client, name):
+        if is_folder(client, name):
             return None
         raise
     return _Selection(name, [name])
 
 
 def _folder(client: Client, name: bytes) -> _Selection | None:
-    prefix = _with_slash(name)
+    prefix = with_slash(name)
     names = [] if is_too_long(prefix) else [each.name for each in client.list(prefix)]
     return _Selection(prefix, names) if names else None
 
 
 def _refuse_folder(client: Client, name: bytes) -> None:
-    if _is_folder(client, name):
+    if is_folder(client, name):
         raise BadRequestError(f"{name.decode()} is a folder: add -r to include all its files")
 
 
-def _is_folder(client: Client, name: bytes) -> bool:
-    prefix = _with_slash(name)
-    return not is_too_long(prefix) and next(client.scan(prefix), None) is not None
-
-
-def _with_slash(name: bytes) -> bytes:
-    return name.removesuffix(b"/") + b"/"
-
-
-def _name(argument: str) -> bytes:
+def _name(client: Client, argument: str, *, destroys: bool) -> bytes:
     if not argument:
         raise BadRequestError("a name is empty, which would stand for all files: name a file or a folder")
     try:
-        return encode_name(os.fsencode(argument).decode())
+        os.fsencode(argument).decode()
     except UnicodeDecodeError:
         raise BadRequestError("a name is not valid UTF-8") from None
+    return find_name(client, argument, destroys=destroys)
 
 
 def _aimed(client: Client, selections: Sequence[_Selection], sources: Sequence[str], target: str) -> list[_Selection]:
     """Give each selection its target. Raises BadRequestError if a file would be lost."""
-    name = _name(target)
+    name = _name(client, target, destroys=True)
     aimed = []
     for each in selections:
         if len(sources) > 1:
             goes_inside = True
         elif each.is_folder:  # As in rsync, a slash means the contents. So an interrupted command can be repeated.
-            goes_inside = not sources[0].endswith("/") and _is_folder(client, name)
+            goes_inside = not sources[0].endswith("/") and is_folder(client, name)
         else:
-            goes_inside = name.endswith(b"/") or (not _file(client, name) and _is_folder(client, name))
-        new = _with_slash(name) + each.prefix.removesuffix(b"/").rpartition(b"/")[2] if goes_inside else name
-        aimed.append(each._replace(target=_with_slash(new) if each.is_folder else new))
+            goes_inside = name.endswith(b"/") or (not _file(client, name) and is_folder(client, name))
+        new = with_slash(name) + each.prefix.removesuffix(b"/").rpartition(b"/")[2] if goes_inside else name
+        aimed.append(each._replace(target=with_slash(new) if each.is_folder else new))
     _check_overlap(aimed)
     return aimed
 
@@ -216,6 +248,39 @@ def _check_overlap(selections: Sequence[_Selection]) -> None:
             raise BadRequestError(f"the new path of {name.decode()} would be longer than {PATH_BYTES_MAX} bytes")
 
 
+def _check_clashes(
+    context: click.Context, client: Client, selections: Sequence[_Selection], leaving: Container[bytes] = ()
+) -> None:
+    """End the program if a new file would get the name of a folder, or a new folder that of a file.
+
+    The cluster allows that, but no local directory could hold both. Files that are ``leaving`` are in nobody's way.
+    """
+    names: set[bytes] = set()
+    for above in {folder for each in selections for folder in folders_above(each.target)} - {b"/"}:
+        with suppress(DeniedError):  # A permission for conf/ doesn't include conf.
+            if not is_folder(client, above) and is_file(client, above[:-1]):
+                names.add(above[:-1])
+    for each in selections:
+        with suppress(DeniedError):
+            if each.is_folder and each.names != [each.prefix]:  # An empty folder brings nothing that could clash.
+                names.update(file.name for file in client.scan(each.target))
+            elif not each.is_folder and is_folder(client, each.target) and not is_file(client, each.target):
+                names.update(file.name for file in client.scan(with_slash(each.target)))
+    files = {name for name in names if name not in leaving}
+    folders = {folder for name in files for folder in folders_above(name)}
+    for _, new in (pair for each in selections for pair in each.pairs()):
+        if new not in files and new + b"/" in folders:
+            _refuse_clash(context, f"{new.decode()} is a folder, which a file can't replace", "-r", f"{new.decode()}/")
+        for file in (folder[:-1] for folder in folders_above(new) if folder not in folders):
+            if file in files:
+                _refuse_clash(context, f"{file.decode()} is a file, so it can't be a folder too", file.decode())
+
+
+def _refuse_clash(context: click.Context, why: str, *to_remove: str) -> NoReturn:
+    command = command_line(context, "rm", *(shown(each, sys.stderr) for each in to_remove))
+    fail(f"{shown(why, sys.stderr)}: choose another name, or first delete it with {command}")
+
+
 # Making the changes
 
 
@@ -235,7 +300,7 @@ class _Job:
         """Return what the first successful finder finds for each argument. Report missing ones, and go on."""
         self._may_be_missing = may_be_missing
         selections = []
-        for name in [*map(_name, arguments)]:
+        for name in [_name(self._client, each, destroys=self._action == "delete") for each in arguments]:
             if found := next(filter(None, (find(self._client, name) for find in finders)), None):
                 selections.append(found)
             else:
@@ -266,7 +331,7 @@ class _Job:
                 self._report_missing(selection.prefix)
         elif self._action == "copy" or len(pairs) > BY_PREFIX_FILES_MAX:
             if len(pairs) > BY_PREFIX_FILES_MAX:
-                _warn(f"{selection.prefix.decode()} has {len(pairs):,} files: they are done in parts, not all at once")
+                warn(f"{selection.prefix.decode()} has {len(pairs):,} files: they are done in parts, not all at once")
             for start in range(0, len(pairs), _PART_FILES):
                 self._change(pairs[start : start + _PART_FILES])
         else:
@@ -298,13 +363,17 @@ class _Job:
             if self._as_json:
                 print_json(action=self._action, **names)
             else:
-                print_line(f"{self._action} {b' '.join(names.values()).decode()}")
+                print_line(f"{self._action} {_shown_names([*names.values()])}")
 
     def _report_missing(self, name: bytes) -> None:
         if not self._may_be_missing:
-            _warn(f"there is no such file or folder: {name.decode()}")
+            is_local = self._action != "delete" and os.path.lexists(path_of(name))
+            hint = "; to upload the local one, use put" if is_local else ""
+            warn(f"there is no such file or folder: {shown(name.decode(), sys.stderr)}{hint}")
             self._exit_status = EXIT_STATUS[NoSuchFileError]
 
 
-def _warn(message: str) -> None:
-    click.echo(one_line(message, sys.stderr), err=True)
+def _shown_names(names: Sequence[bytes]) -> str:
+    """Return names in one line. On a terminal they can contain spaces, so they are quoted there."""
+    texts = [name.decode() for name in names]
+    return " ".join(text if shown(text) == text else shlex.quote(shown(text)) for text in texts)

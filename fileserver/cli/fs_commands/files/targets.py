@@ -24,7 +24,7 @@ _odd_folder: Final = re.compile(rf"{_ROOT}|(?:.*?/)??(?:\.\.?(?:/|$)|/)", re.DOT
 
 
 def refuse_local_target(context: click.Context, sources: Sequence[str], target: str) -> None:
-    """End the program if the target of ``put``, ``cp`` or ``mv`` looks like a local path or a URL.
+    """End the program if the target of ``put``, ``cp``, ``mv`` or ``mkdir`` looks like a local path or a URL.
 
     The target is accepted if the cluster already has the odd folder, since some programs begin all names with ``/``.
     """
@@ -41,7 +41,7 @@ def refuse_local_target(context: click.Context, sources: Sequence[str], target: 
         advice.append(f"use {command_line(context, context.command.name or '', *flags, *sources, plain)}")
     else:
         advice.append("give the whole new path")
-    if not is_upload and not is_url:
+    if sources and not is_upload and not is_url:
         advice.append(f"to download, use {command_line(context, 'get', *sources, target)}")
     why = "is a URL" if is_url else "looks like a local path, and the cluster has no current folder or root"
     fail(f"the target {target} {why}: {'; '.join(advice)}")

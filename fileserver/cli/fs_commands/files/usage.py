@@ -1,0 +1,76 @@
+"""``bin/fs du``: how much content folders hold."""
+
+from __future__ import annotations
+
+import sys
+from collections import Counter
+from collections.abc import Sequence
+
+import click
+
+from fileserver.cli.common import PlainNumber, warn
+from fileserver.cli.fs_commands.completion import complete_name
+from fileserver.cli.fs_commands.connection import bulk_client, connected
+from fileserver.cli.fs_commands.errors import EXIT_STATUS
+from fileserver.cli.fs_commands.files.file_command import FileCommand
+from fileserver.cli.fs_commands.files.listing import HUMAN_READABLE, no_such_entry, print_line
+from fileserver.cli.fs_commands.json_output import JSON, print_json
+from fileserver.cli.fs_commands.spelling import find_name, folders_above, is_file, is_folder, shown, with_slash
+from fileserver.cli.units import short_size
+from fileserver.client import NoSuchFileError
+from fileserver.client.bulk import BulkClient
+from fileserver.model.names import AFTER_ALL_PATHS, path_of
+
+
+@click.command(cls=FileCommand)
+@click.argument("folders", nargs=-1, metavar="[FOLDER]...", shell_complete=complete_name)
+@click.option("-s", "--summarize", is_flag=True, help="Show only the total of each FOLDER.")
+@click.option("-d", "--max-depth", type=PlainNumber(), metavar="N", help="Show only N levels of folders below FOLDER.")
+@HUMAN_READABLE
+@JSON
+@click.pass_context
+def du(
+    context: click.Context,
+    folders: Sequence[str],
+    summarize: bool,
+    max_depth: int | None,
+    is_short: bool,
+    as_json: bool,
+) -> None:
+    """Show the size of a folder and of each folder below it.
+
+    A line has the bytes of all files below a folder, a tab, and the folder. The total comes last. Without FOLDER, it is
+    that of the whole cluster, whose name is ''. As for quotas, a copy counts although it shares the original's content.
+    """
+
+    def show(name: bytes, size_bytes: int, files: int) -> None:
+        if as_json:
+            print_json(name=name, path=path_of(name), size=size_bytes, files=files)
+        else:
+            sys.stdout.buffer.write(f"{short_size(size_bytes) if is_short else size_bytes}\t".encode())
+            print_line(shown(name.decode()) or "''")
+
+    exit_status = 0
+    with connected(context) as client, bulk_client(context) as lister:
+        for argument in folders or [""]:
+            name = find_name(client, argument) if argument else b""
+            if not name or is_folder(client, name):
+                for row in _add_up(lister, name and with_slash(name), 0 if summarize else max_depth):
+                    show(*row)
+            elif is_file(client, name):
+                show(name, client.stat(name).size_bytes, 1)
+            else:
+                warn(shown(str(no_such_entry(name)), sys.stderr))
+                exit_status = EXIT_STATUS[NoSuchFileError]
+    sys.exit(exit_status)
+
+
+def _add_up(lister: BulkClient, prefix: bytes, max_depth: int | None) -> list[tuple[bytes, int, int]]:
+    """Return each folder with its bytes and files at one instant. A folder comes after those that it contains."""
+    sizes, files = Counter({prefix: 0}), Counter[bytes]()
+    for name, file in (each for page in lister.listing(prefix) for each in page.files):
+        for relative in b"", *folders_above(name[len(prefix) :])[:max_depth]:
+            sizes[prefix + relative] += file.size
+            files[prefix + relative] += not name.endswith(b"/")
+    ordered = sorted(sizes, key=lambda folder: path_of(folder) + AFTER_ALL_PATHS)
+    return [(folder, sizes[folder], files[folder]) for folder in ordered]

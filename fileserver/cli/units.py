@@ -1,0 +1,95 @@
+"""Durations and sizes as people type and read them, such as ``1h30m`` and ``10GiB``."""
+
+from __future__ import annotations
+
+import math
+import re
+from fractions import Fraction
+from typing import Any, Final, NoReturn
+
+import click
+
+from fileserver.cli.common import FiniteRange, fail
+
+_NUMBER: Final = r"[0-9]{1,20}(?:\.[0-9]{1,20})?"
+_MILLISECONDS: Final = {
+    "ms": 1,
+    "s": 1000,
+    "min": 60_000,
+    "m": 60_000,
+    "h": 3_600_000,
+    "d": 86_400_000,
+    "w": 604_800_000,
+}
+_TERM: Final = re.compile(rf"({_NUMBER}) ?({'|'.join(_MILLISECONDS)}) ?")
+_SIZE: Final = re.compile(rf"({_NUMBER}) ?(?:([KMGTP])(iB?|B)?|B)?", re.IGNORECASE | re.ASCII)
+_PREFIXES: Final = "KMGTP"
+_EXAMPLES: Final = "such as 90s, 15m, 1h30m or 7d"
+
+
+def _seconds_in(text: str) -> Fraction | None:
+    """Return a duration in seconds; None unless it has units."""
+    if not text or _TERM.sub("", text):
+        return None
+    return sum((Fraction(number) * _MILLISECONDS[unit] / 1000 for number, unit in _TERM.findall(text)), Fraction())
+
+
+class Duration(FiniteRange):
+    """Seconds, or a duration with units."""
+
+    name = "duration"
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> float:
+        """Return the seconds; see click."""
+        if isinstance(value, str) and (seconds := _seconds_in(value)) is not None:
+            value = float(seconds)
+        return super().convert(value, param, ctx)
+
+
+class WholeDuration(click.IntRange):
+    """A duration of whole seconds. Fractions are refused, because an expiry that is rounded to 0 would mean never."""
+
+    name = "duration"
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> int:
+        """Return the seconds; see click."""
+        if isinstance(value, str):
+            seconds = _seconds_in(f"{value}s" if re.fullmatch(_NUMBER, value) else value)
+            if seconds is None or seconds.denominator != 1:
+                self.fail(f"{value!r} is not a whole number of seconds, or a duration {_EXAMPLES}.", param, ctx)
+            value = int(seconds)
+        return int(super().convert(value, param, ctx))
+
+
+class Size(click.ParamType[int]):
+    """A number of bytes. As in GNU's programs, K and KiB are 1,024 bytes, and KB is 1,000."""
+
+    name = "size"
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> int:
+        """Return the bytes, rounded up; see click."""
+        if isinstance(value, int):
+            return value
+        if (match := _SIZE.fullmatch(value)) is None:
+            self.fail(f"{value!r} isn't a size such as 500M, 10GiB or 1.5TB", param, ctx)
+        number, prefix, suffix = match.groups("")
+        base = 1000 if suffix.upper() == "B" else 1024
+        unit_bytes: int = base ** (_PREFIXES.index(prefix.upper()) + 1) if prefix else 1
+        return math.ceil(Fraction(number) * unit_bytes)
+
+    def fail(self, message: str, param: click.Parameter | None = None, ctx: click.Context | None = None) -> NoReturn:
+        """End the program with one line, without click's hint to read the help."""
+        fail(f"{param.opts[0]}: {message}" if param is not None else message)
+
+
+def short_size(size_bytes: int) -> str:
+    """Return a size as ``ls -h`` does, rounded up: 512, 1.5K, 20M. `Size` accepts the result."""
+    if size_bytes < 1024:
+        return str(size_bytes)
+    for power, prefix in enumerate(_PREFIXES, 1):
+        size = Fraction(size_bytes, 1024**power)
+        if (tenths := math.ceil(10 * size)) < 100:
+            return f"{tenths / 10}{prefix}"
+        if size <= 1023:
+            return f"{math.ceil(size)}{prefix}"
+    return str(size_bytes)

@@ -1,0 +1,201 @@
+"""What people see in a terminal and type into ``bin/fs``: paths, sizes, durations, and the habits of a shell."""
+
+import re
+import shlex
+
+import click
+import pytest
+
+from fileserver.cli.common import AddressList
+from fileserver.client import Address, name_of
+from tests.project.cli.test_fs_folders import client, fill, lines, objects  # noqa: F401 - `client` is a fixture
+from tests.project.running import on_terminal, one_line
+
+# The tests use the imported fixture.
+# ruff: noqa: F811
+
+
+@pytest.fixture
+def screen(alone):
+    """Run ``bin/fs`` on a terminal, and return the lines that it shows."""
+    return lambda *words: on_terminal(80, "fs", "--servers", str(alone), *words).stdout.decode().splitlines()
+
+
+SHOWN = {
+    "my notes.txt": "my notes.txt",
+    "my%20notes.txt": "my%2520notes.txt",
+    "at 9\u202fAM": "at 9\u202fAM",
+    "100%": "100%",
+    "red\x1b[31m\nline": "red%1B[31m%0Aline",
+    "end ": "end%20",
+    "\u202egnp.exe": "\\u202egnp.exe",
+}
+
+
+def test_a_terminal_shows_paths_that_every_command_finds(fs, client, screen):
+    for path in SHOWN:
+        client.write(name_of(f"t/{path}"), path)
+    assert screen("ls", "t") == [SHOWN[path] for path in sorted(SHOWN)]
+    assert lines(fs("ls", "t")) == [name_of(path) for path in sorted(SHOWN)]
+    for path, shown in SHOWN.items():
+        assert fs("cat", f"t/{shown}").stdout.decode() == path
+        for command in ("info",), ("stat",), ("ls",), ("list",), ("du",), ("log", "--name"):
+            assert objects(fs(*command, f"t/{shown}", "--json"))[-1]["path"] == f"t/{path}"
+    for shown in SHOWN.values():
+        assert lines(fs("rm", f"t/{shown}")) == []
+    assert not client.list("t/")
+
+
+@pytest.mark.usefixtures("client")
+def test_other_commands_show_paths_too(screen):
+    assert screen("list", "g h")[-1].endswith("  g h")
+    assert screen("log", "--name", "g h")[-1].endswith("  g h")
+    assert screen("mv", "-n", "g h", "n") == ["move 'g h' n"]
+
+
+def test_a_path_is_found_if_it_is_no_name_but_never_deleted(fs, client):
+    assert fs("read", "g%20h").stdout == b"g h"
+    assert lines(fs("rm", "g%20h")) == []
+    assert fs("read", "g%20h").stdout == b"g%20h"
+    assert [fs(command, "g%20h").returncode for command in ("rm", "delete")] == [1, 1]
+    assert client.read("g%2520h").content == b"g%20h"
+
+
+@pytest.mark.usefixtures("client")
+def test_cat_goes_on_after_a_missing_file(fs):
+    done = fs("cat", "f", "none", "a/x")
+    assert (done.returncode, done.stdout, done.stderr) == (1, b"fa/x", b"there is no such file: none\n")
+
+
+def test_ls_recursively(fs, client):
+    client.write("a/b-c", "")
+    assert lines(fs("ls", "-R", "a")) == ["b-c", "b/", "b/b/", "b/b/x", "b/x", "e/", "x"]
+    assert lines(fs("ls", "-R", "a/e")) == []
+    assert lines(fs("ls", "-R", "f")) == ["f"]
+    listed = objects(fs("ls", "-R", "--json"))
+    assert [each for each in listed if "/" not in each["path"][:-1]] == objects(fs("ls", "--json"))
+
+
+def test_ls_shows_modes_on_a_terminal(fs, client, screen):
+    for name, mode in {"m/d/": "040700", "m/link": "0120777", "m/s3fs": "33152", "m/x": "0100755"}.items():
+        client.write(name, "", attributes={"mode": mode})
+    client.write("m/plain/file", "")
+    modes = ["drwx------", "lrwxrwxrwx", "d", "-rw-------", "-rwxr-xr-x"]
+    assert [line.split()[0] for line in screen("ls", "-l", "m")] == modes
+    assert [line.split()[0] for line in screen("ls", "-lR", "m")] == [*modes[:3], "-", *modes[3:]]
+    assert re.fullmatch(r"0  \S+ \S+  x", lines(fs("ls", "-l", "m"))[-1])
+
+
+def test_short_sizes(fs, client):
+    sizes = {1023: "1023", 1024: "1.0K", 1025: "1.1K", 10_239: "10K", 20_000: "20K", (1 << 20) - 1: "1.0M"}
+    for number, size in enumerate(sizes):
+        client.write(f"s/{number}", bytes(size))
+    assert [line.split()[0] for line in lines(fs("ls", "-lah", "s"))] == [*sizes.values()]
+    assert lines(fs("du", "-h", "s")) == ["1.1M\ts/"]
+
+
+def test_du(fs, client):
+    assert lines(fs("du", "a")) == ["7\ta/b/b/", "12\ta/b/", "0\ta/e/", "15\ta/"]
+    assert lines(fs("du", "-d1")) == ["15\ta/", "4\ta2/", "3\td/", "31\t''"]
+    fill(client, "a b/", 1001)
+    assert objects(fs("du", "-s", "--json", "a/", "a b", "f")) == [
+        {"name": "a/", "path": "a/", "size": 15, "files": 3},
+        {"name": "a%20b/", "path": "a b/", "size": 0, "files": 1001},
+        {"name": "f", "path": "f", "size": 1, "files": 1},
+    ]
+    done = fs("du", "g", "d")
+    assert (done.returncode, done.stdout, done.stderr) == (1, b"3\td/\n", b"there is no such file or folder: g\n")
+
+
+def test_mkdir(fs, client):
+    assert lines(fs("mkdir", "n/deep er", "m/")) == []
+    assert lines(fs("ls", "-R", "n")) == ["deep%20er/"]
+    done = fs("mkdir", "d", "o")
+    assert (done.returncode, one_line(done)) == (3, "the folder d/ exists: add -p to accept that")
+    version = client.write("m/", "", attributes={"mode": "040700"})
+    assert lines(fs("mkdir", "-p", "m", "d")) == []
+    client.delete("d/y")
+    assert {"d/", "m/", "o/"} < {*lines(fs("ls"))}
+    assert client.stat("m/").version == version
+
+
+@pytest.mark.parametrize(
+    ("command", "advice"),
+    [
+        ("cp -r a f", "fs rm f"),
+        ("mv a/x f/", "fs rm f"),
+        ("cp a/x d/y f", "fs rm f"),
+        ("cp f a/x/y/z", "fs rm a/x"),
+        ("mv c/b a", "fs rm -r a/b/"),
+        ("cp -r c/ a", "fs rm -r a/b/"),
+        ("mv a/ c", "fs rm c/b"),
+        ("mkdir n f/sub", "fs rm f"),
+        ("mkdir ./n", "fs mkdir n"),
+    ],
+)
+def test_no_file_is_put_next_to_a_folder_of_its_name(fs, client, command, advice):
+    client.write("c/b", "")
+    before = client.list()
+    done = fs(*shlex.split(command))
+    assert (done.returncode, one_line(done).endswith(advice)) == (2, True), done.stderr
+    assert client.list() == before
+
+
+def test_a_file_and_a_folder_that_share_a_name_can_still_be_used(fs, client):
+    client.write("d", "file")
+    for command in "cp f d/", "cp f d", "mv f f/inside":
+        assert lines(fs(*command.split())) == []
+
+
+@pytest.mark.usefixtures("client")
+def test_a_local_source_gets_a_hint(fs):
+    done = fs("cp", __file__, "d/")
+    assert (done.returncode, one_line(done).endswith("to upload the local one, use put")) == (1, True)
+
+
+@pytest.mark.parametrize(("typed", "seconds"), [("1h", 3600), ("1h30m", 5400), ("1.5d", 129_600), ("600.0", 600)])
+def test_durations(fs, client, typed, seconds):
+    for command in ("write", "f", "x", "--expires"), ("append", "d/y", "x", "--expires"), ("touch", "a/x"):
+        assert fs("--timeout", "1m", *command, typed).returncode == 0
+        assert seconds - 100 < client.stat(command[1]).expires_in_seconds <= seconds
+
+
+@pytest.mark.parametrize("typed", ["0.5", "500ms", "1M", "1h30", "h", "-1h"])
+def test_an_unclear_expiry_is_refused(fs, typed):
+    done = fs("write", "never", "x", f"--expires={typed}")
+    assert (done.returncode, b"a duration such as" in done.stderr) == (2, True)
+
+
+def test_a_lock_takes_durations(fs, client):
+    client.write("held", "somebody", expires_in_seconds=600)
+    assert fs("lock", "--wait", "1ms", "--lease", "2m", "held", "true").returncode == 3
+
+
+@pytest.mark.parametrize(
+    ("typed", "size"), [("10GiB", 10 << 30), ("10g", 10 << 30), ("10 GB", 10**10), ("1.5Ki", 1536), ("500B", 500)]
+)
+def test_sizes(fs, client, typed, size):
+    assert lines(fs("quota", "q/", "--bytes", typed)) == []
+    assert [each.bytes_max for each in client.users.quotas()] == [size]
+    fs("quota", "q/", "--none")
+
+
+def test_a_prefix_that_is_no_folder_gets_a_warning(fs):
+    done = fs("quota", "shop", "--files", "1")
+    assert done.returncode == 0
+    assert one_line(done).endswith("shop also covers names such as shop2/; for only the folder, use shop/")
+    assert lines(fs("quota", "shop", "--none")) == []
+    token = fs(*shlex.split("users add anna --admin '' --write shop --read 'a/*' --read log- --read b/"))
+    warnings = [line for line in token.stderr.decode().splitlines() if line.startswith("warning: ")]
+    assert ["no wildcard" in warnings[0], "--write shop also covers" in warnings[1], len(warnings)] == [True, True, 2]
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setenv("QUINTET_TOKEN", token.stdout.decode())
+        assert lines(fs("--user", "anna", "users", "remove", "--all")) == []
+
+
+def test_a_server_without_a_port_has_the_usual_one():
+    """This only parses, since port 8080 belongs to somebody else."""
+    hosts = "files.example", "10.0.0.1", "::1"
+    assert AddressList().convert("files.example,10.0.0.1 [::1]", None, None) == tuple(Address(h, 8080) for h in hosts)
+    with pytest.raises(click.BadParameter, match="not host:port"):
+        AddressList().convert("8081", None, None)
