@@ -23,6 +23,10 @@ class Attachments(Protocol):
     """What a node needs from an application that has attachments."""
 
     @property
+    def created_bytes(self) -> int:
+        """The size of all attachments that entries have created since the start."""
+
+    @property
     def is_behind(self) -> bool:
         """Whether applied entries create attachments faster than they are saved."""
 

@@ -44,6 +44,7 @@ class BlobStore:
         self.damage_count = 0
         """How many damaged or missing files have been found since the start."""
         self.repair_count = 0
+        self.created_bytes = 0
         self.cache_bytes_max = options.memory_bytes
         """A further limit for the cache, which is lowered while the machine is short of memory."""
         self.progress: FetchProgress | None = None
@@ -100,14 +101,14 @@ class BlobStore:
             self.writer.look_again()
 
     def _cache_limit_bytes(self) -> int:
-        table = self._store.table
-        uncached_bytes = table.content_bytes - table.large_bytes + self.writer.unsaved_bytes
+        uncached_bytes = self._store.table.resident_bytes + self.writer.unsaved_bytes
         return min(self._options.memory_bytes - uncached_bytes, self.cache_bytes_max)
 
     def _sealed(self, blob: Blob) -> None:
         if not self._node.disk_space.is_full:
             self.writer.distrust(blob.id)  # A file from before a restart may be damaged, and the log's copy will go.
         self.writer.add(blob)
+        self.created_bytes += blob.id.size
         if self._store.is_migrating:
             self._node.request_snapshot()  # The last one has all this content.
             self.has_migrated.set()

@@ -12,7 +12,7 @@ class BlobOptions:
     memory_bytes: int
     """How much memory the content of all files may take. What small files leave of it is the cache."""
     unsaved_bytes_max: int = 64 << 20
-    """With more than this waiting to be written, the log and fetching slow down."""
+    """With more than this waiting to be written, the log and fetching slow down. With twice as much, applying waits."""
     written_at_once_bytes: int = 16 << 20
     """More than a follower gets between two saves of its log, so that slowing down is enough."""
     scrubbed_bytes_per_second: int = 16 << 20

@@ -1,7 +1,7 @@
 """Frees the space of deleted content on a server that has fallen behind because its disk is full.
 
-Such a server can't save the entries that delete the content, nor fetch the blobs of a snapshot. So it asks the leader
-which of its blobs are gone. It answers no read until it has applied the changes that freed them.
+Such a server can't save or apply the entries that delete the content, nor fetch the blobs of a snapshot. So it asks
+the leader which of its blobs are gone. It answers no read until it has applied the changes that freed them.
 """
 
 from __future__ import annotations
@@ -38,7 +38,8 @@ class Sweeper:
         node, runtime = self._node, self._runtime
         while True:
             begun_us = runtime.now_us()
-            if node.disk_space.is_full and node.raft.known_commit_index > node.raft.log.last_index:
+            is_behind = node.is_applying_paused or node.raft.known_commit_index > node.raft.log.last_index
+            if node.disk_space.is_full and is_behind:
                 await self._sweep()
             await runtime.sleep(max(PAUSE_FACTOR * (runtime.now_us() - begun_us), PAUSE_US_MIN))
 

@@ -153,6 +153,7 @@ class BlobWriter:
     def _count_unsaved(self, growth_bytes: int) -> None:
         self.unsaved_bytes += growth_bytes
         self.is_behind = self.unsaved_bytes > self._options.unsaved_bytes_max
+        self._node.set_saturated(self.unsaved_bytes > 2 * self._options.unsaved_bytes_max)
 
     def _dequeue(self, blob_id: BlobId) -> None:
         if blob_id in self.unsaved:

@@ -106,7 +106,7 @@ def _content_of(blobs: BlobStore) -> Mapping[str, int]:
 
 def _failure(node: Node, store: Store, blobs: BlobStore) -> Explained | None:
     """Return what keeps this server from serving, if it knows of anything."""
-    if node.disk_space.is_left_behind:
+    if node.is_left_behind:
         return NotApplied(Reason.LEFT_BEHIND)
     if node.catching_up.look():
         if (progress := blobs.progress) is not None:

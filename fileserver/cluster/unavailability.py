@@ -17,7 +17,7 @@ SURELY_TOO_LONG: Final = 2
 
 def unavailability(node: Node, now_us: int, timeout_us: int) -> NotApplied | None:
     """Return why this server can't answer any request in time; None if it probably can."""
-    if node.disk_space.is_left_behind:
+    if node.is_left_behind:
         return NotApplied(Reason.LEFT_BEHIND)
     left_us = node.catching_up.left_us(now_us)
     if left_us <= SURELY_TOO_LONG * timeout_us:

@@ -2,7 +2,8 @@
 
 **When.** A snapshot is made after a certain amount of log was applied: `LOG_GROWTH` times the size of the last
 snapshot, so that the cost of snapshots stays proportional to the changes (thesis 5.1.2). There is a minimum, and a
-maximum, since a starting server has to load the log that follows its snapshot.
+maximum, since a starting server has to load the log that follows its snapshot. It also creates that log's attachments
+again, which may be far larger than their compressed entries, so the same amount of them leads to a snapshot too.
 
 **What is kept.** On disk, the log reaches back to the previous snapshot, so that a server can start even if its newest
 snapshot is damaged. Followers that are a little behind get entries that the snapshot covers, and those further behind
@@ -109,6 +110,7 @@ class SnapshotKeeper:
         """The size of all entries applied since the start, up to the counted index."""
         self._covered_bytes = 0
         """How many of these bytes the last snapshot covers."""
+        self._covered_attachment_bytes = 0
         self._is_requested = False
         """Whether to make a snapshot although none is due; for example because the newest one is damaged."""
         self._sent_whole: set[tuple[int, int, int]] = set()
@@ -127,7 +129,10 @@ class SnapshotKeeper:
 
     @property
     def _is_due(self) -> bool:
-        return self._applied_bytes - self._covered_bytes >= self._due_log_bytes
+        attachments, due_bytes = self.attachments, self._due_log_bytes
+        return self._applied_bytes - self._covered_bytes >= due_bytes or (
+            attachments is not None and attachments.created_bytes - self._covered_attachment_bytes >= due_bytes
+        )
 
     def check(self) -> None:
         """Make a snapshot if it is due, and limit the log's memory. Call this after applying entries."""
@@ -211,6 +216,7 @@ class SnapshotKeeper:
     async def _make(self) -> None:
         """Make a snapshot, and then shorten the log. Raises DiskFull, DiskFailed."""
         covered_bytes = self._applied_bytes
+        attachment_bytes = 0 if self.attachments is None else self.attachments.created_bytes
         self._storage.snapshots.needed = frozenset(
             (snapshot.last_included_index, snapshot.last_included_term)
             for follower in self._followers_to_keep_for()
@@ -224,7 +230,7 @@ class SnapshotKeeper:
         self._set_due(meta)
         first_index_kept = self._first_index_kept(meta.index, previous_index)
         self._step(SnapshotTaken(meta.index, meta.term, meta.size_bytes, first_index_kept))
-        self._covered_bytes = covered_bytes
+        self._covered_bytes, self._covered_attachment_bytes = covered_bytes, attachment_bytes
         if previous_index < meta.index:  # Otherwise the new snapshot has replaced a damaged one.
             await self._runtime.run_blocking(self._storage.compact, min(previous_index + 1, first_index_kept))
         self._say("snapshot made", index=meta.index, bytes=meta.size_bytes)

@@ -67,7 +67,7 @@ from statemachine.state.disk import Restored, SnapshotMeta
 APPLY_SLICE_US: Final = 4_000
 """How long entries are applied before the node looks at messages again."""
 APPLY_COUNT: Final = 64
-"""How many entries are applied between two looks at the clock."""
+"""How many entries are fetched from the log at once."""
 
 
 class Sender(Protocol):
@@ -174,6 +174,7 @@ class Node:
             runtime,
         )
         self._attachments: Attachments | None = None
+        self._is_saturated = False
         self._entry_reader = EntryReader(storage, self._step, runtime)
         self.disk_space: Final = DiskSpace(self.raft, storage, self._step, log, self._snapshots.free_disk, runtime)
         self._followed: tuple[int | None, int] = (None, 0)
@@ -193,6 +194,26 @@ class Node:
     def attach(self, attachments: Attachments) -> None:
         """Let snapshots refer to data outside of them. Call this before the first turn."""
         self._attachments = self._saver.attachments = self._snapshots.attachments = attachments
+
+    def set_saturated(self, is_saturated: bool) -> None:
+        """Note whether so many attachments are unsaved that applying further entries has to wait.
+
+        Slowing down the log isn't enough: entries may be compressed, or may have been saved before a restart.
+        """
+        if self._is_saturated and not is_saturated:
+            self.wake()
+        self._is_saturated = is_saturated
+
+    @property
+    def is_applying_paused(self) -> bool:
+        """Whether committed entries have to wait. A leader with a full disk goes on, since only deletes make room."""
+        return self._is_saturated and not (self.raft.is_leader and self.disk_space.is_full)
+
+    @property
+    def is_left_behind(self) -> bool:
+        """Whether this server can't save or apply what the others have committed, because its disk is full."""
+        is_paused = self.is_applying_paused and self.replica.applied_index < self.raft.commit_index
+        return self.disk_space.is_left_behind or (is_paused and self.disk_space.is_full)
 
     def send(self, to: int, message: ApplicationMessage) -> bool:
         """Send a message to the attachments of another server; return False if it was dropped."""
@@ -472,7 +493,7 @@ class Node:
             self._saver.overtake(replica.applied_index)
         if self._snapshots.installing:
             return False
-        has_news = replica.applied_index < raft.commit_index
+        has_news = replica.applied_index < raft.commit_index and not (self._is_saturated and self.is_applying_paused)
         if has_news:
             now_us = self._now_us()
             self._apply_entries(now_us)
@@ -493,10 +514,10 @@ class Node:
                 outcome = replica.apply(index, entry)
                 if outcome is not None:
                     self._proposer.applied(outcome, now_us)
-                elif replica.is_halfway:
+                if self._now_us() >= until_us or (self._is_saturated and self.is_applying_paused):
+                    return
+                if replica.is_halfway:
                     break
-            if self._now_us() >= until_us:
-                return
 
     # Sending
 

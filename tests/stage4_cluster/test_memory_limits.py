@@ -3,16 +3,23 @@
 from __future__ import annotations
 
 import resource
+import sys
+from pathlib import Path
 
 import pytest
 import trio
 
 from tests.stage4_cluster.conftest import MakeCluster
-from tests.stage4_cluster.harness import QUICK_ELECTIONS, eventually, noise
+from tests.stage4_cluster.harness import QUICK_ELECTIONS, eventually, noise, program_command, program_environment
 from tests.stage4_cluster.line_client import change, connected
 
 MIB = 1 << 20
 LITTLE_BYTES = 60 * MIB
+PRINT_PEAK_KIB = """
+import resource, subprocess, sys
+subprocess.run(sys.argv[1:], check=True)
+print(resource.getrusage(resource.RUSAGE_CHILDREN).ru_maxrss)
+"""
 
 
 @pytest.mark.parametrize("limits_leader", [True, False])
@@ -84,3 +91,36 @@ async def test_the_cache_shrinks_and_grows_with_the_free_memory(make_cluster: Ma
             return await has_cached(len(content))
 
         await eventually("the cache grows again", is_cached_again, poll=0.3)
+
+
+def peak_bytes(pid: int) -> int:
+    return int(Path(f"/proc/{pid}/status").read_text().partition("VmHWM:")[2].split()[0]) * 1024
+
+
+async def test_a_short_log_of_zeros_is_replayed_in_bounded_memory(make_cluster: MakeCluster) -> None:
+    """No snapshot is due, as in the data of release 0.3.0."""
+    cluster = make_cluster(1, snapshot_log_bytes=1 << 40, content_memory_bytes=MIB, **QUICK_ELECTIONS)
+    await cluster.start()
+    async with connected(cluster.port(1)) as client:
+        for number in range(6):
+            await client.write(f"zeros/{number}", bytes(64 * MIB))
+    cluster.kill(1)
+    command = [sys.executable, "-c", PRINT_PEAK_KIB, *program_command("fileserver", "check", cluster.place(1))]
+    done = await trio.run_process(command, capture_stdout=True, env=program_environment())
+    assert int(done.stdout.split()[-1]) * 1024 < 150 * MIB
+    await cluster.start()
+    async with connected(cluster.port(1)) as client:
+        assert await client.stat("zeros/5")
+    assert peak_bytes(cluster.pid(1)) < 280 * MIB
+
+
+async def test_content_that_compresses_well_leads_to_snapshots(make_cluster: MakeCluster) -> None:
+    cluster = make_cluster(1, snapshot_log_bytes=4 * MIB, **QUICK_ELECTIONS)
+    await cluster.start()
+    async with connected(cluster.port(1)) as client:
+        await client.write("zeros", bytes(8 * MIB))
+
+    async def has_snapshot() -> bool:
+        return "snapshot made" in cluster.log(1)
+
+    await eventually("a snapshot is made", has_snapshot)

@@ -7,6 +7,7 @@ from pathlib import Path
 import attrs
 
 from fileserver.blobs.directory import BlobDirectory
+from fileserver.model.blobs import BlobId
 from fileserver.server.directory.content_check import Damage, find_damage
 from fileserver.server.directory.quarantine import require_sound
 from fileserver.server.directory.replay import replay
@@ -76,8 +77,9 @@ def check(directory: Path) -> Contents | None:
         snapshot, is_stale = choose_snapshot(log, snapshots)
         first_index = 1 if snapshot is None else snapshot.index + 1
         runs = () if is_stale else log.runs_from(first_index)
-        files, replica = replay(store, snapshot, runs)
-        damaged_content = find_damage(BlobDirectory(filesystem, directory, DiskHealth()), files)
+        in_log: set[BlobId] = set()
+        files, replica = replay(store, snapshot, runs, lambda blob: in_log.add(blob.id))
+        damaged_content = find_damage(BlobDirectory(filesystem, directory, DiskHealth()), files, in_log)
     finally:
         if lock is not None:
             filesystem.close(lock)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Container, Iterator
 from pathlib import Path
 
 import attrs
@@ -29,7 +29,7 @@ class Damage:
     """The files and multipart uploads that have content in it."""
 
 
-def find_damage(directory: BlobDirectory, store: Store) -> list[Damage]:
+def find_damage(directory: BlobDirectory, store: Store, in_log: Container[BlobId]) -> list[Damage]:
     """Read every blob that the files and multipart uploads of a replayed store need. Raises OSError, DiskFailed.
 
     Those that only the history has are left out: a server with a shorter history has rightly removed them.
@@ -40,8 +40,8 @@ def find_damage(directory: BlobDirectory, store: Store) -> list[Damage]:
         for extent in extents_of(content):
             blob = extent.blob
             if blob.id not in found:
-                needs_no_file = blob.is_in_memory and blob.id not in existing
-                found[blob.id] = None if needs_no_file else _check(directory, blob)
+                needs_no_file = blob.id in in_log and blob.id not in existing
+                found[blob.id] = None if needs_no_file else _check(directory, blob, is_in_log=blob.id in in_log)
             if (damage := found[blob.id]) is not None:
                 damage.paths[path_of(name).decode(errors="replace") + suffix] = None
     return [*filter(None, found.values())]
@@ -58,9 +58,9 @@ def _contents(store: Store) -> Iterator[tuple[bytes, str, Content]]:
             yield upload.name, " (unfinished upload)", part.content
 
 
-def _check(directory: BlobDirectory, blob: Blob) -> Damage | None:
+def _check(directory: BlobDirectory, blob: Blob, *, is_in_log: bool) -> Damage | None:
     try:
         directory.read(blob.id, blob.id.block_numbers)
     except BlobDamaged as error:
-        return Damage(directory.path_of(blob.id), str(error), is_in_log=blob.is_in_memory)
+        return Damage(directory.path_of(blob.id), str(error), is_in_log)
     return None

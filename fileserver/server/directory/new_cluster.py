@@ -10,6 +10,7 @@ complete, and replaces the log then. So a crash leaves either the old cluster's 
 
 from __future__ import annotations
 
+from collections.abc import Callable, Collection
 from pathlib import Path
 from typing import Final
 
@@ -19,6 +20,7 @@ from fileserver.blobs.directory import BlobDirectory
 from fileserver.blobs.file_format import BlobDamaged
 from fileserver.cluster.members import configuration_of
 from fileserver.config import ServerConfig
+from fileserver.model.blobs import Blob, BlobId
 from fileserver.model.contents import loaded_pieces
 from fileserver.server.directory import identity, members_file
 from fileserver.server.directory.members_file import Members
@@ -56,14 +58,15 @@ def make_new_cluster(filesystem: FileSystem, directory: Path, server: ServerConf
     """
     owner = find_owner(filesystem, directory, filesystem.list_directory(directory))
     assert owner is not None, "the caller has checked the files"
-    storage, recovered, store, replica = _open(filesystem, directory, owner)
+    in_log: set[BlobId] = set()
+    storage, recovered, store, replica = _open(filesystem, directory, owner, lambda blob: in_log.add(blob.id))
     try:
         snapshot_term = 0 if recovered.snapshot is None else recovered.snapshot.term
         index, term = replica.applied_index + 1, max(recovered.hard_state.current_term, snapshot_term) + 1
         members = configuration_of([server])
         replica.begin_new_cluster(index, members, int.from_bytes(filesystem.random_bytes(8), "little") & _ID_MAX | 1)
         store.skip_versions(date_us)
-        _save_blobs(storage, store)
+        _save_blobs(storage, recovered, {*filter(store.sealer.table.get, in_log)})
         writer = storage.snapshots.create(index, term)
         for chunk in replica.snapshot():
             writer.append(chunk)
@@ -76,15 +79,19 @@ def make_new_cluster(filesystem: FileSystem, directory: Path, server: ServerConf
     return NewCluster(store.files, store.version, replica.cluster_id, Members(members, index))
 
 
-def _save_blobs(storage: Storage, store: Store) -> None:
-    """Write the blobs that replaying the log has created. The others have their files already."""
-    directory, table = BlobDirectory(storage.filesystem, storage.directory, storage.health), store.sealer.table
-    for blob in map(table.get, table.ids()):
-        if blob is not None and blob.is_in_memory:
+def _save_blobs(storage: Storage, recovered: Recovered, needed: Collection[BlobId]) -> None:
+    """Replay the log again, to write the blobs that it creates and that are still needed at its end."""
+    directory = BlobDirectory(storage.filesystem, storage.directory, storage.health)
+
+    def save(blob: Blob) -> None:
+        if blob.id in needed:
             try:
                 directory.write(blob.id, loaded_pieces((blob.whole(),)))
             except BlobDamaged as error:
                 raise StorageError(f"{directory.path_of(blob.id)} was damaged in this machine's memory") from error
+
+    if needed:
+        replay(storage.snapshots, recovered.snapshot, recovered.runs, save)
     directory.flush()
 
 
@@ -94,13 +101,15 @@ def record(directory: Path, cluster: NewCluster) -> None:
     members_file.write(directory, cluster.members)
 
 
-def _open(filesystem: FileSystem, directory: Path, owner: StorageIdentity) -> tuple[Storage, Recovered, Store, Replica]:
+def _open(
+    filesystem: FileSystem, directory: Path, owner: StorageIdentity, on_sealed: Callable[[Blob], None]
+) -> tuple[Storage, Recovered, Store, Replica]:
     """Open the directory, and rebuild the state from its newest intact snapshot and the log."""
     damaged: list[Path] = []
     while True:
         storage, recovered = Storage.open(directory, owner, filesystem, damaged)
         try:
-            return storage, recovered, *replay(storage.snapshots, recovered.snapshot, recovered.runs)
+            return storage, recovered, *replay(storage.snapshots, recovered.snapshot, recovered.runs, on_sealed)
         except SnapshotCorrupt as error:
             storage.close()
             if error.path in damaged:

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 
 from fileserver.cluster.machine import SUPPORTED, StoreMachine
+from fileserver.model.blobs import Blob
 from fileserver.store.store import Store
 from raftnode.disk_tasks.snapshot_keeper import load_at_start
 from raftnode.sessions.replica import Replica
@@ -15,15 +16,20 @@ from statemachine.interface.events import EntriesRun
 
 
 def replay(
-    snapshots: SnapshotStore, snapshot: SnapshotMeta | None, runs: Iterable[EntriesRun]
+    snapshots: SnapshotStore,
+    snapshot: SnapshotMeta | None,
+    runs: Iterable[EntriesRun],
+    on_sealed: Callable[[Blob], None],
 ) -> tuple[Store, Replica]:
     """Apply all entries, also those at the end that may not be committed.
+
+    A short log can create more blobs than fit into memory. So only ``on_sealed`` gets to see their bytes.
 
     Raises:
         StorageError: the snapshot is damaged, or something has contents that this version doesn't know.
     """
     try:
-        return _replay(snapshots, snapshot, runs)
+        return _replay(snapshots, snapshot, runs, on_sealed)
     except ReleaseTooOld as error:
         raise WrongDirectory(str(error)) from error
     except ValueError as error:
@@ -31,9 +37,17 @@ def replay(
 
 
 def _replay(
-    snapshots: SnapshotStore, snapshot: SnapshotMeta | None, runs: Iterable[EntriesRun]
+    snapshots: SnapshotStore,
+    snapshot: SnapshotMeta | None,
+    runs: Iterable[EntriesRun],
+    on_sealed: Callable[[Blob], None],
 ) -> tuple[Store, Replica]:
+    def evict(blob: Blob) -> None:
+        on_sealed(blob)
+        blob.blocks = {}
+
     store = Store()
+    store.sealer.table.on_sealed = evict
     replica = Replica(StoreMachine(store), SUPPORTED.number)
     if snapshot is not None:
         load_at_start(replica, snapshots, snapshot)
