@@ -118,6 +118,8 @@ class ClusterBackend:
         self._overhead_bytes = 0
         """How much each change of the last batch took in the log in addition to its content."""
         self._changes: dict[ChangeBatch, _Changes] = {}
+        self._pending_content_bytes = 0
+        """The memory that their content takes. In the log, it may be compressed to next to nothing."""
         self._bulk_progress_us = 0
         """When a step of an upload was last applied."""
         self._queries: dict[QueryBatch, _Queries] = {}
@@ -191,6 +193,7 @@ class ClusterBackend:
         payload = batch.encode(self.store.cluster_version, max(self._date_us(), 1))  # 0 would mean no date.
         submission = Submission(payload, partial(self._applied, batch), lane)
         self._changes[batch] = _Changes(submission, since_us)
+        self._pending_content_bytes += batch.content_bytes
         return submission
 
     def _applied(self, batch: ChangeBatch, results: Sequence[Result]) -> None:
@@ -204,7 +207,8 @@ class ClusterBackend:
 
     def _finish(self, batch: ChangeBatch) -> Submission:
         changes = self._changes.pop(batch)
-        if changes.submission.lane is Lane.SMALL:
+        self._pending_content_bytes -= batch.content_bytes
+        if changes.submission.lane is not Lane.BULK:
             self.answer_times.changes.add(len(batch.proposals), self._now_us() - changes.since_us)
         return changes.submission
 
@@ -227,6 +231,14 @@ class ClusterBackend:
     def submit_bulk(self, batch: ChangeBatch) -> None:
         """Submit a step of an upload in the session's bulk lane."""
         self._node.submit(self._submission(batch, Lane.BULK, self._now_us()))
+
+    def submit_slow(self, batch: ChangeBatch) -> None:
+        """Submit changes as an entry of their own, in the session's slow lane."""
+        self._node.submit(self._submission(batch, Lane.SLOW, self._now_us()))
+
+    def has_room(self, size_bytes: int) -> bool:
+        """Return False if this server's disk is known to be too small for more content."""
+        return self.disk.has_room(size_bytes)
 
     def load(self, extent: Extent, done: Callable[[list[bytes] | None], None]) -> None:
         """Get content from the blobs. It arrives between turns, so ask for one that sends it."""
@@ -312,7 +324,11 @@ class ClusterBackend:
             return NotApplied(Reason.SUSPENDED)
         if node.refuses_changes:
             return self._refusal_on_full_disks()
-        if node.submissions.pending_bytes > PENDING_BYTES_MAX or len(node.submissions) > PENDING_BATCHES_MAX:
+        if (
+            node.submissions.pending_bytes > PENDING_BYTES_MAX
+            or self._pending_content_bytes > PENDING_BYTES_MAX
+            or len(node.submissions) > PENDING_BATCHES_MAX
+        ):
             return Busy(Reason.OVERLOADED)
         memory_full = NotApplied(Reason.MEMORY_FULL_ELSEWHERE) if node.disk_space.refuses_growth else None
         return self._redirect() or self._unavailable or self.memory.refusal or memory_full

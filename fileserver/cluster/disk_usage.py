@@ -1,4 +1,4 @@
-"""How much space a server's disk has, for monitoring."""
+"""How much space a server's disk has, for monitoring and for refusing uploads that can't fit."""
 
 from __future__ import annotations
 
@@ -19,11 +19,22 @@ class DiskUsage:
 
     size_bytes: int | None = attrs.field(default=None, init=False)
     free_bytes: int | None = attrs.field(default=None, init=False)
+    _directory: Path | None = attrs.field(default=None, init=False)
 
     async def watch(self, directory: Path) -> None:
         """Look regularly until cancelled, in a thread: a disk that hangs mustn't stop the server's event loop."""
+        self._directory = directory
         while True:
-            with suppress(OSError):
-                usage = await trio.to_thread.run_sync(shutil.disk_usage, directory, abandon_on_cancel=True)
-                self.size_bytes, self.free_bytes = usage.total, usage.free
+            await trio.to_thread.run_sync(self._look, abandon_on_cancel=True)
             await trio.sleep(CHECK_SECONDS)
+
+    def has_room(self, size_bytes: int) -> bool:
+        """Return whether so many bytes may fit. Look again before saying no, since files may have just been deleted."""
+        if self.free_bytes is not None and size_bytes > self.free_bytes:
+            self._look()
+        return self.free_bytes is None or size_bytes <= self.free_bytes
+
+    def _look(self) -> None:
+        assert self._directory is not None, "the disk is being watched"
+        with suppress(OSError):
+            self.size_bytes, _, self.free_bytes = shutil.disk_usage(self._directory)

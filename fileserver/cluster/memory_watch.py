@@ -8,7 +8,8 @@ need as much memory to start again, and its clients would go on filling the next
 memory left, clients of the cluster can only read, delete and touch files.
 
 Memory of deleted files mostly stays with the process, which uses it again. So changes are accepted, however little the
-machine has left, while the files take clearly less than they once did.
+machine has left, while the files take clearly less than they once did. That is only an estimate, so it holds only as
+long as the free memory doesn't keep falling.
 """
 
 from __future__ import annotations
@@ -37,6 +38,8 @@ FILE_BYTES: Final = 500
 """The approximate overhead of a file."""
 REUSABLE_FRACTION: Final = 15 / 16
 """The part of the most memory that files have taken which can surely be used again."""
+TOLERATED_FRACTION: Final = 7 / 8
+"""If the free memory falls to this part of what it was at the last refusal, memory evidently isn't being reused."""
 CACHE_GROWTH_FRACTION: Final = 8
 """The cache may take an eighth of the spare memory between two checks."""
 CACHE_SHRINK_BYTES_MAX: Final = 256 << 20
@@ -63,6 +66,8 @@ class MemoryWatch:
     """How much has to stay free."""
     _most_bytes: int = attrs.field(default=0, init=False)
     """The most memory that the files have taken."""
+    _trusted_free_bytes: int | None = attrs.field(default=None, init=False)
+    """The free memory at the last refusal; None unless memory has been short since."""
     _most_cached_bytes: int = attrs.field(default=0, init=False)
     """The largest size of the cache since memory was last returned to the system."""
 
@@ -111,7 +116,11 @@ class MemoryWatch:
         self.free_bytes, self.reserve_bytes = memory.free_bytes + cached_bytes, reserve_bytes
         self._most_bytes = max(self._most_bytes, files_bytes)
         is_short = self.free_bytes < reserve_bytes
+        if self.free_bytes < TOLERATED_FRACTION * (self._trusted_free_bytes or reserve_bytes):
+            self._most_bytes = files_bytes
         is_full = is_short and files_bytes > REUSABLE_FRACTION * self._most_bytes
+        if is_full or not is_short:
+            self._trusted_free_bytes = max(self.free_bytes, 1) if is_full else None
         if is_full != (self.refusal is not None):
             _log.warning("memory is short" if is_full else "there is memory again", extra={"free": memory.free_bytes})
             self.refusal = NotApplied(Reason.MEMORY_FULL) if is_full else None
@@ -139,4 +148,4 @@ def resident_bytes(store: Store, *, has_disk: bool) -> int:
     if not has_disk or store.cluster_version < BLOBS_SINCE:
         return overhead_bytes + store.bytes + multipart.content_bytes
     small_parts_bytes = min(multipart.content_bytes, multipart.entries * PART_BYTES)
-    return overhead_bytes + store.bytes - store.table.large_bytes + small_parts_bytes
+    return overhead_bytes + store.table.resident_bytes + small_parts_bytes

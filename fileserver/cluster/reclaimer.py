@@ -1,7 +1,8 @@
 """Frees the space of deleted files while disks are full, and that of old snapshots after an upgrade.
 
 The history, the log and the snapshots keep deleted content until later changes push it out, and a cluster with full
-disks makes none. So after a delete, the history forgets its content, and the log is shortened.
+disks makes none. So after a delete, the history forgets its large content, and the log is shortened. Earlier versions
+of small files stay. Only where small files themselves are deleted to make room does the history forget those files too.
 """
 
 from __future__ import annotations
@@ -11,7 +12,7 @@ from typing import Final
 
 import attrs
 
-from fileserver.model.commands import DECLARATIONS, ForgetContent, Proposal
+from fileserver.model.commands import DECLARATIONS, Command, ForgetContent, ForgetDeleted, Proposal
 from fileserver.model.events import EventKind
 from fileserver.store.files.history import GRACE_US
 from fileserver.store.formats.batches import encode_batch
@@ -23,6 +24,9 @@ from raftnode.sessions.submissions import Submission
 LOOK_US: Final = 250_000
 FORGOTTEN_AT_ONCE: Final = 10_000
 """How many changes one command forgets, which takes about 10 ms."""
+SMALL_BYTES_MIN: Final = 1 << 20
+"""Deleting less small content than this makes no room worth losing it for."""
+_SEARCHED_AT_ONCE: Final = 1000
 SNAPSHOTS: Final = 2
 """The log reaches back to the snapshot before the newest, so it takes two to shorten it."""
 SNAPSHOT_US_MAX: Final = 10_000_000
@@ -87,8 +91,11 @@ class Reclaimer:
     async def _reclaim(self, version: int) -> None:
         self._say("dropping deleted content from the history", why="the disk was full", version=version)
         history = self._store.history
-        for step in range(history.first_with_content + FORGOTTEN_AT_ONCE, version, FORGOTTEN_AT_ONCE):
-            await self._forget(step)
+        if history.separates_large:
+            await self._forget_small_files(version)
+        else:
+            for step in range(history.first_with_content + FORGOTTEN_AT_ONCE, version, FORGOTTEN_AT_ONCE):
+                await self._forget(step)
         for _ in range(SNAPSHOTS):
             index = await self._forget(version)
             self._node.request_snapshot()
@@ -98,10 +105,25 @@ class Reclaimer:
                     return  # After further deletes, the next attempt is more likely to find room.
                 await self._runtime.sleep(LOOK_US)
 
+    async def _forget_small_files(self, last_version: int) -> None:
+        """Drop what the last series of deletes has removed, if that frees more than all large content does."""
+        first_version, small_bytes = last_version + 1, 0
+        while first_version > self._store.history.first_with_content and self._may_have_deleted(first_version - 1):
+            first_version -= 1
+            small_bytes += self._store.history.deleted_bytes(first_version)
+            if first_version % _SEARCHED_AT_ONCE == 0:
+                await self._runtime.sleep(0)
+        if small_bytes >= max(self._store.history.large_bytes, SMALL_BYTES_MIN):
+            for start in range(first_version, last_version + 1, _SEARCHED_AT_ONCE):
+                await self._execute(ForgetDeleted(start, min(start + _SEARCHED_AT_ONCE - 1, last_version)))
+
     async def _forget(self, last_version: int) -> int:
         """Drop content from the history. Even if there is none, return a new index, which a new snapshot needs."""
+        return await self._execute(ForgetContent(last_version))
+
+    async def _execute(self, command: Command) -> int:
         is_applied = self._runtime.signal()
-        batch = encode_batch([Proposal((ForgetContent(last_version),))], self._store.cluster_version)
+        batch = encode_batch([Proposal((command,))], self._store.cluster_version)
         self._node.submit(Submission(batch, lambda _results: is_applied.set()))
         await is_applied.wait()
         return self._node.replica.applied_index

@@ -17,7 +17,7 @@ from fileserver.frontends.conversation import (
     discard,
 )
 from fileserver.frontends.transactions import Transaction
-from fileserver.model.answers import Answer, Done, EventPage, Part, Watching
+from fileserver.model.answers import Answer, Details, Done, EventPage, Part, Watching
 from fileserver.model.commands import Check, Proposal, Result
 from fileserver.model.contents import PART_BYTES
 from fileserver.model.errors import IMPORTING, Error, WatchTooSlow, invalid
@@ -68,7 +68,8 @@ from fileserver.protocol.requests import (
     Unwatch,
 )
 from fileserver.service.scheduler import QUERY_COST
-from fileserver.service.service import Service, cost_of
+from fileserver.service.service import Service
+from fileserver.service.uploads import NO_ROOM
 from fileserver.service.watches import Subscription
 
 _READS: Final = frozenset({Read, Stat, Info, ReadRange, ReadEntry, ListFiles, Log})
@@ -88,6 +89,7 @@ class LineConversation(Conversation[Request]):
 
     __slots__ = (
         "_counts_each",
+        "_is_answered",
         "_is_counted",
         "_max_file_bytes",
         "_owed",
@@ -103,6 +105,7 @@ class LineConversation(Conversation[Request]):
         self._transaction: Transaction | None = None
         self._owed: Sequence[bytes] = ()  # For each transaction in flight, the replies before that to its commit.
         self._watch: Subscription | None = None
+        self._is_answered = False  # The request whose content is arriving was refused in advance.
         self._was_collected = False  # The last long reply was built in memory.
         self._is_counted = False  # The current HTTP request has been counted against the user's limit.
         self._counts_each = False  # The gateway sends only the first request of each S3 request here.
@@ -124,6 +127,8 @@ class LineConversation(Conversation[Request]):
             self._reply_at_once(_WATCHING)
         elif self.upload is not None and type(request) is Proposal:
             self._propose_upload(self.upload, request)
+        elif self._is_answered and type(request) is Proposal:
+            self._is_answered = False
         elif type(request) is Proposal and type(request.commands[0]) is not Check:
             self._begin_changes(request, budget)
         elif type(request) in _READS:
@@ -137,6 +142,10 @@ class LineConversation(Conversation[Request]):
         elif self._watch is None and isinstance(request, Proposal):
             upload = self._open_upload(request)
             upload.add_commands(request.commands, size)
+            if upload.lacks_room:  # A client that reads while it sends can save itself the rest.
+                self._close_upload()
+                self._reply_at_once(self._refuse(NO_ROOM))
+                self._is_answered = True
         else:
             upload = None
         return discard if upload is None else upload.add
@@ -149,11 +158,11 @@ class LineConversation(Conversation[Request]):
             return
         group = [first]
         if requests:
-            budget -= cost_of(first)
+            budget -= service.cost_of(first)
             for each in requests:
                 if type(each) is not Proposal or type(each.commands[0]) is Check:
                     break
-                budget -= cost_of(each)
+                budget -= service.cost_of(each)
                 if budget < 0 or (is_restricted and self._refusal(each)):
                     break
                 group.append(each)
@@ -252,7 +261,7 @@ class LineConversation(Conversation[Request]):
         start = 0
         while start < len(requests) and (found := self._transaction_at(start)) is not None:
             proposal, queued = found
-            budget -= cost_of(proposal)
+            budget -= service.cost_of(proposal)
             if (group and budget < 0) or (is_restricted and self._refusal(proposal)):
                 break
             group.append(proposal)
@@ -351,6 +360,8 @@ class LineConversation(Conversation[Request]):
         answer = self._service.answer(self, query)
         if answer is None:
             return None
+        if type(answer) is Details and not self.is_relayed:  # Only the gateway's conditions need the date of a rename.
+            answer = Details(answer.name, answer.file, answer.clock_us)
         if type(query) is Stop and type(answer) is Done:
             self.stops_server = True
             self._close_after(OK)

@@ -13,7 +13,7 @@ import attrs
 
 from fileserver.model.contents import Content
 from fileserver.model.events import Event
-from fileserver.model.files import File, Name
+from fileserver.model.files import DATE_US_MAX, File, Name
 from fileserver.model.multipart import MultipartUpload
 from fileserver.model.quotas import Quota
 from fileserver.model.users import User
@@ -61,6 +61,12 @@ class Details:
     name: Name
     file: File
     clock_us: int
+    renamed_us: int = 0
+    """When the file got its name, if that was by a rename."""
+
+    def renamed_us_of(self, earlier: File) -> int:
+        """Return `renamed_us` for a file that was read a moment ago. If it is outdated, no date is recent enough."""
+        return self.renamed_us if earlier.version == self.file.version else DATE_US_MAX
 
 
 @value

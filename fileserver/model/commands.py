@@ -33,6 +33,8 @@ BY_PREFIX_FILES_MAX: Final = 5000
 """The most files that one proposal can rename or delete by prefix. The server does nothing else meanwhile."""
 PREFIXES_MAX: Final = 10
 """The most commands of one proposal that work on a prefix."""
+STEPS_MAX: Final = 500_000
+"""Limits how many pieces of files one proposal can go through, and how many names it can search."""
 
 
 class Declaration(NamedTuple):
@@ -110,7 +112,7 @@ class Append:
     exptime: Exptime = KEEP_EXPTIME
 
 
-@command(5, "touch", needs_memory=False)
+@command(5, "touch", needs_memory=False, needs_disk=False)
 class Touch:
     """Change when a file expires. The result is its version, which stays the same."""
 
@@ -274,7 +276,7 @@ class Increment:
     exptime: Exptime = KEEP_EXPTIME
 
 
-@command(10, "gat", needs_memory=False)
+@command(10, "gat", needs_memory=False, needs_disk=False)
 class Fetch:
     """Change a file's expiry and flags. The result is the `File` with its new expiry and its old flags."""
 
@@ -381,8 +383,19 @@ class ReportDigest:
 
 @command(40, "forget content", since=2)
 class ForgetContent:
-    """Drop the content of the changes up to a version from the history, and what they have replaced or deleted."""
+    """Drop the large content from the history that the changes up to a version have replaced or deleted.
 
+    In cluster version 2, drop all content of these changes.
+    """
+
+    last_version: int
+
+
+@command(36, "forget content", since=3)
+class ForgetDeleted:
+    """Drop the small content from the history that the deletions among some changes have removed."""
+
+    first_version: int
     last_version: int
 
 
@@ -463,6 +476,7 @@ Command: TypeAlias = (
     | Checkpoint
     | ReportDigest
     | ForgetContent
+    | ForgetDeleted
     | StagePiece
     | SealUpload
     | DropUpload

@@ -23,6 +23,8 @@ from fileserver.model.blobs import BLOCK_BYTES, Extent
 
 PART_BYTES: Final = BLOCK_BYTES
 """The maximum length of a loose piece. Longer content is *large*."""
+_PIECE_BYTES: Final = 64
+"""What an extent takes with its place in a rope."""
 
 Piece: TypeAlias = bytes | Extent
 Rope: TypeAlias = tuple[Piece, ...]
@@ -72,6 +74,12 @@ def size_of(content: Content) -> int:
     return len(content) if isinstance(content, bytes) else sum(map(len, content))
 
 
+def memory_of(rope: Rope) -> int:
+    """Estimate the memory that a rope takes beside its blobs. Loose pieces between extents are short and rare."""
+    ends = (rope[0], rope[-1]) if len(rope) > 1 else rope
+    return _PIECE_BYTES * len(rope) + sum(len(piece) for piece in ends if isinstance(piece, bytes))
+
+
 def cut(content: bytes) -> tuple[bytes, ...]:
     """Cut ``bytes`` of any length into pieces; at least one, which may be empty."""
     return tuple(content[start : start + PART_BYTES] for start in range(0, len(content), PART_BYTES)) or (b"",)
@@ -90,7 +98,7 @@ def part_of(content: Content, start: int, end: int) -> Content:
             break
         size = len(piece)
         if start < size:
-            add_piece(pieces, piece[max(start, 0) : end])
+            add_piece(pieces, piece if start <= 0 and size <= end else piece[max(start, 0) : end])
         start -= size
         end -= size
     return content_of(pieces)

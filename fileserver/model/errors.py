@@ -23,6 +23,8 @@ class Reason(Enum):
     OVER_QUOTA = "the quota for such files is used up; delete some, or ask an admin for more"
     TOO_MANY_FILES = "more than {} files would be renamed or deleted at once: do it in parts, with longer prefixes"
     TOO_MANY_PREFIXES = "a transaction can rename or delete at most {} prefixes"
+    TOO_MUCH_WORK = "this transaction would hold up the servers for too long: split it into smaller ones"
+    TOO_MANY_PIECES = "the file would consist of more than {} pieces: copy longer ranges, or upload the bytes"
     EMPTY_PREFIX = "the prefix is empty, which would affect all files: name a folder"
     PATH_TOO_LONG = "a new path would be longer than {} bytes: choose a shorter prefix"
     NO_UPLOAD = "there is no such upload: it may have been completed or aborted, or have expired"

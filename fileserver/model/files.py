@@ -41,6 +41,8 @@ CHECKSUM_PREFIX: Final = "checksum-"
 """Attributes whose keys begin like this describe the content, and are removed when part of it changes."""
 MTIME_ATTRIBUTE: Final = "mtime"
 """When the local file that was uploaded had been modified, in seconds since 1970. It is removed like a checksum."""
+RENAMED_ATTRIBUTE: Final = ""
+"""When a file got its name by a rename, in microseconds since 1970. Clients can neither set nor see this key."""
 
 
 class File(NamedTuple):
@@ -88,7 +90,27 @@ def with_flags(flags: int, attributes: Attributes = ()) -> Attributes:
 
 def after_edit(attributes: Attributes) -> Attributes:
     """Return the attributes that are still true after a change to part of the content."""
-    return tuple(pair for pair in attributes if not pair[0].startswith(CHECKSUM_PREFIX) and pair[0] != MTIME_ATTRIBUTE)
+    outdated = MTIME_ATTRIBUTE, RENAMED_ATTRIBUTE
+    return tuple(pair for pair in attributes if not pair[0].startswith(CHECKSUM_PREFIX) and pair[0] not in outdated)
+
+
+def renamed_us_of(attributes: Attributes) -> int:
+    """Return when a file was renamed; 0 if it hasn't been since its content was written."""
+    return int(attributes[0][1]) if attributes and attributes[0][0] == RENAMED_ATTRIBUTE else 0
+
+
+def with_renamed_us(renamed_us: int, attributes: Attributes) -> Attributes:
+    """Return the attributes with the date of the rename replaced; 0 removes it."""
+    others = attributes[1:] if renamed_us_of(attributes) else attributes
+    return ((RENAMED_ATTRIBUTE, str(renamed_us)), *others) if renamed_us else others
+
+
+def is_changed_since(seconds: int, modified_us: int, renamed_us: int) -> bool:
+    """Return whether a path may have had other content at a date, given in seconds since 1970.
+
+    A rename brings old content to a path. A client that gives the date of that very content has it already.
+    """
+    return seconds != modified_us // MICROSECONDS and seconds < max(modified_us, renamed_us) // MICROSECONDS
 
 
 def attributes_bytes(attributes: Attributes) -> int:

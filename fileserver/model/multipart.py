@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Final, NamedTuple
 
-from fileserver.model.contents import Content
+from fileserver.model.contents import PART_BYTES, Content
 from fileserver.model.files import Attributes, Name
 
 PARTS_MAX: Final = 10_000
@@ -60,3 +60,11 @@ class MultipartUpload(NamedTuple):
         """Return the upload with a part added or replaced."""
         size = self.size + part.size - (self.parts[number].size if number in self.parts else 0)
         return self._replace(revision=part.revision, size=size, parts={**self.parts, number: part})
+
+
+def pieces_max(size: int) -> int:
+    """Return of how many pieces an upload of this size may consist. Only copies of tiny ranges can exceed that.
+
+    Each part can have two short pieces, and appends make up to two for each `PART_BYTES`.
+    """
+    return 3 * PARTS_MAX + 2 * size // PART_BYTES

@@ -12,7 +12,8 @@ version  what is new
          where transactions end, for `subscribe`, and keeps replaced content; dates, attributes and long names;
          `Copy`, `Rename`, `RenameAll`, `DeleteAll`, `CheckPrefix` and `SetKey`; multipart uploads; blobs;
          `ForgetContent`
-3        everything that release 0.4.0 adds
+3        the history has a budget for large content, to which `ForgetContent` is limited; `ForgetDeleted`; limits for
+         the pieces of a file and the work of a proposal; renamed files have the date of the rename as well
 =======  ==========================================================================================================
 """
 
@@ -35,3 +36,7 @@ SALVAGE_SINCE: Final = 3
 """Servers that support this version can leave lost files out of a dump, whichever version is in use."""
 RECENT_IMPORTS_SINCE: Final = 2
 """An import accepts files with any version below the store's, as a backup of a recently restored cluster has them."""
+SEPARATE_LARGE_SINCE: Final = 3
+"""Large content doesn't displace small content from the history, and copies and renames aren't charged for theirs."""
+BOUNDED_WORK_SINCE: Final = 3
+RENAME_DATES_SINCE: Final = 3

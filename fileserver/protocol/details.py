@@ -1,4 +1,4 @@
-"""A file's date and attributes in JSON, in both directions. Nothing here shows memcached's flags."""
+"""A file's date and attributes in JSON, in both directions. The attributes that servers set are left out."""
 
 from __future__ import annotations
 
@@ -13,6 +13,7 @@ from fileserver.model.files import (
     FLAGS_ATTRIBUTE,
     FOLDER,
     MICROSECONDS,
+    RENAMED_ATTRIBUTE,
     Attributes,
     File,
     Name,
@@ -22,6 +23,7 @@ from fileserver.model.names import path_of
 
 JSON_BYTES_MAX: Final = 100_000
 """Enough for the longest name and the most attributes, with all their escapes."""
+_HIDDEN: Final = frozenset((FLAGS_ATTRIBUTE, RENAMED_ATTRIBUTE))
 _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 _MICROSECOND: Final = timedelta(microseconds=1)
 _encode_json: Final = json.JSONEncoder(ensure_ascii=False).encode
@@ -49,7 +51,7 @@ def format_date(date_us: int) -> str | None:
 
 def encode_attributes(attributes: Attributes) -> bytes:
     """Return a JSON object in one line."""
-    return _to_json({key: text for key, text in attributes if key != FLAGS_ATTRIBUTE}).encode() if attributes else b"{}"
+    return _to_json({key: text for key, text in attributes if key not in _HIDDEN}).encode() if attributes else b"{}"
 
 
 def parse_attributes(encoded: bytes) -> Attributes:
@@ -67,7 +69,7 @@ def attributes_of(values: Any) -> Attributes:
     """Return a dictionary as attributes. Raises ValueError, which explains the problem."""
     if not isinstance(values, dict) or not all(isinstance(each, str) for pair in values.items() for each in pair):
         raise ValueError("the attributes must be an object whose keys and values are strings")
-    if "" in values or FLAGS_ATTRIBUTE in values:
+    if not _HIDDEN.isdisjoint(values):
         raise ValueError(f"the key of an attribute can't be empty or {FLAGS_ATTRIBUTE}")
     attributes = tuple(sorted(values.items()))
     try:
@@ -79,17 +81,18 @@ def attributes_of(values: Any) -> Attributes:
     return attributes
 
 
-def encode_entry(name: Name, file: File, clock_us: int) -> bytes:
+def encode_entry(name: Name, file: File, clock_us: int, renamed_us: int = 0) -> bytes:
     """Return a file or `FOLDER` as a JSON object in one line."""
     path = path_of(name)
     names = _to_json(name.decode("utf-8", "replace")), _to_json(path.decode("utf-8", "replace"))
     if not file.version:
         return f'{{"name": {names[0]}, "path": {names[1]}, "folder": true}}'.encode()
     modified = format_date(file.modified_us)
+    renamed = f'"renamed": "{format_date(renamed_us)}", ' if renamed_us else ""
     return (
         f'{{"name": {names[0]}, "path": {names[1]}, "version": {file.version}, "size": {file.size}, '
         f'"expires_in": {file.exptime(clock_us) or "null"}, "modified": {_to_json(modified) if modified else "null"}, '
-        '"attributes": '
+        f'{renamed}"attributes": '
     ).encode() + b"%b}" % encode_attributes(file.attributes)
 
 
@@ -106,6 +109,14 @@ def parse_entry(line: bytes) -> tuple[Name, File]:
         return name, File(int(values["version"]), deadline_us, int(values["size"]), b"", attributes, modified_us)
     except (KeyError, TypeError, AttributeError, OverflowError, RecursionError) as error:
         raise ValueError(f"not the description of a file: {error}") from error
+
+
+def parse_renamed_us(line: bytes) -> int:
+    """Return the date of the rename in a line that `parse_entry` accepts; 0 if there is none. Raises ValueError."""
+    try:
+        return _microseconds(date) if b'"renamed"' in line and (date := json.loads(line).get("renamed")) else 0
+    except (TypeError, OverflowError) as error:
+        raise ValueError(f"not the date of a rename: {error}") from error
 
 
 @lru_cache(maxsize=256)

@@ -156,8 +156,8 @@ def _encode_other_answer(  # noqa: C901 - one case for each answer
     match answer:
         case Metadata(file, clock_us):
             return b"STAT %d %d %d\r\n" % (file.version, file.size, file.exptime(clock_us))
-        case Details(name, file, clock_us):
-            return b"".join(_sized(b"INFO", [encode_entry(name, file, clock_us)]))
+        case Details(name, file, clock_us, renamed_us):
+            return b"".join(_sized(b"INFO", [encode_entry(name, file, clock_us, renamed_us)]))
         case Excerpt(file, clock_us, content, with_details):
             numbers = file.version, size_of(content), file.exptime(clock_us), file.size
             details = _details(file) if with_details else b""

@@ -58,7 +58,7 @@ from fileserver.model.multipart import MultipartUpload, UploadedPart
 from fileserver.model.quotas import Quota
 from fileserver.model.users import LEVELS, REQUESTS, TOKEN, User
 from fileserver.model.values import value
-from fileserver.protocol.details import parse_attributes, parse_entry
+from fileserver.protocol.details import parse_attributes, parse_entry, parse_renamed_us
 from fileserver.protocol.error_parser import AbortedAt, parse_error
 from fileserver.protocol.replies import EVENT_WORDS, NO_SETTINGS, NOBODY
 from fileserver.protocol.reply_buffer import LINE_BYTES_MAX, MalformedReplyError, ReplyBuffer, malformed
@@ -311,7 +311,10 @@ def _entry_page(lines: bytes) -> FilePage:
 
 
 def _details(_size: bytes, content: bytes) -> Details:
-    return Details(*_entry_page(content).files[0], 0)
+    try:
+        return Details(*parse_entry(content), 0, parse_renamed_us(content))
+    except ValueError as error:
+        raise MalformedReplyError(str(error)) from error
 
 
 def _metadata(version: bytes, size: bytes, exptime: bytes) -> Metadata:

@@ -86,7 +86,11 @@ class AloneBackend:
         self._batches.append(batch)
         self._wake()
 
-    submit_bulk = submit
+    submit_bulk = submit_slow = submit
+
+    def has_room(self, size_bytes: int) -> bool:
+        """Return True: there is no disk, and the memory watch refuses changes in time."""
+        return True
 
     def synchronize(self, batch: QueryBatch) -> None:
         """Answer the queries at once."""

@@ -41,6 +41,12 @@ class Backend(Protocol):
     def submit_bulk(self, batch: ChangeBatch) -> None:
         """Execute a step of an upload, after all earlier steps. Other batches may overtake it."""
 
+    def submit_slow(self, batch: ChangeBatch) -> None:
+        """Execute proposals that may take long to apply, apart from any others. Other batches may overtake them."""
+
+    def has_room(self, size_bytes: int) -> bool:
+        """Return False if so much more large content is known not to fit."""
+
     def synchronize(self, batch: QueryBatch) -> None:
         """Complete the batch when its barrier has passed."""
 

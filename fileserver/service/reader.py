@@ -26,7 +26,7 @@ from fileserver.model.answers import (
 from fileserver.model.contents import part_of
 from fileserver.model.errors import IMPORTING, NO_UPLOAD, NOT_FOUND, Error, Gone, Invalid, Reason
 from fileserver.model.events import Event
-from fileserver.model.files import Name
+from fileserver.model.files import Name, renamed_us_of
 from fileserver.model.multipart import LISTED_MAX
 from fileserver.model.queries import (
     AdminQuery,
@@ -125,7 +125,7 @@ class Reader:
         changes = history.next_version - history.first_with_content
         if isinstance(query, Info) and query.is_replaced:
             return changes // _NAMES_SEARCHED_PER_COST
-        if isinstance(query, Read | ReadRange) and 0 < (query.version or 0) < history.first_with_content:
+        if isinstance(query, Read | ReadRange) and query.version and not history.has_content(query.version):
             file = self._store.lookup(query.name)
             if file is None or file.version != query.version:
                 return changes // _VERSIONS_SEARCHED_PER_COST
@@ -158,7 +158,9 @@ class Reader:
 
     def _describe(self, caller: Caller, name: Name) -> Details | Error | None:
         found = self._read(caller, name, None, "info")
-        return Details(name, self._store.dated(found.file), found.clock_us) if isinstance(found, Contents) else found
+        if not isinstance(found, Contents):
+            return found
+        return Details(name, self._store.dated(found.file), found.clock_us, renamed_us_of(found.file.attributes))
 
     def _read_many(self, caller: Caller, names: tuple[Name, ...]) -> Files | Error | None:
         store = self._store
@@ -229,7 +231,8 @@ class Reader:
             return NOT_FOUND
         if version < history.first_with_content:
             return Gone(history.first_with_content)
-        return next(history.changes(version, version + 1))
+        event = next(history.changes(version, version + 1))
+        return Gone(version + 1) if event.content is None else event
 
     # Administration
 

@@ -8,8 +8,22 @@ from functools import partial
 from typing import Final
 
 from fileserver.model.blobs import BLOB_BYTES_MAX, Extent
-from fileserver.model.commands import BY_PREFIX_FILES_MAX, DECLARATIONS, DeleteAll, Proposal, RenameAll, Result, Write
-from fileserver.model.contents import PART_BYTES
+from fileserver.model.commands import (
+    BY_PREFIX_FILES_MAX,
+    DECLARATIONS,
+    Append,
+    Command,
+    CompleteUpload,
+    CopyPart,
+    DeleteAll,
+    Extend,
+    Prepend,
+    Proposal,
+    RenameAll,
+    Result,
+    Write,
+)
+from fileserver.model.contents import PART_BYTES, pieces_of
 from fileserver.model.errors import Busy, Error, NotApplied, Reason
 from fileserver.model.files import SHORT_NAME_BYTES_MAX
 from fileserver.model.queries import AdminQuery, Compare, GetStatus, Query, SignIn, Stop
@@ -29,19 +43,10 @@ from fileserver.service.watches import Watches
 
 _MEMORY_REASONS: Final = (Reason.MEMORY_FULL, Reason.MEMORY_FULL_ELSEWHERE)
 _BY_PREFIX: Final = (RenameAll, DeleteAll)
-
-
-def cost_of(proposal: Proposal) -> int:
-    """Return what a proposal costs in a group. One that needs an upload or works on a prefix exceeds every budget."""
-    size = proposal.content_bytes
-    if size > PART_BYTES:
-        return BUDGET_MAX + 1
-    for each in proposal.commands:
-        if type(each) is not Write or each.attributes or len(each.name) > SHORT_NAME_BYTES_MAX:  # Spare plain writes.
-            if isinstance(each, _BY_PREFIX):
-                return BUDGET_MAX + 1
-            size += metadata_bytes_in(each)
-    return CHANGE_COST + size // REPLICATED_BYTES_PER_COST
+_SLOW: Final = (*_BY_PREFIX, CopyPart, CompleteUpload)
+"""How many files or pieces these commands touch is only known when they are applied."""
+_ON_PIECES: Final = (Append, Extend, Prepend, CopyPart)
+_PIECES_PER_COST: Final = 5
 
 
 class Service:
@@ -157,13 +162,34 @@ class Service:
             return refusal if isinstance(refusal, Busy) else None
         return refusal
 
+    def cost_of(self, proposal: Proposal) -> int:
+        """Return what a proposal costs in a group. One that needs an upload or may be slow exceeds every budget."""
+        size, cost = proposal.content_bytes, CHANGE_COST
+        if size > PART_BYTES:
+            return BUDGET_MAX + 1
+        for each in proposal.commands:
+            if type(each) is not Write or each.attributes or len(each.name) > SHORT_NAME_BYTES_MAX:
+                if isinstance(each, _SLOW):
+                    return BUDGET_MAX + 1
+                size += metadata_bytes_in(each)
+                cost += self._work_of(each)
+        return cost + size // REPLICATED_BYTES_PER_COST
+
+    def _work_of(self, command: Command) -> int:
+        """Estimate the cost of going through the files of a prefix, or the pieces of a file."""
+        if isinstance(command, _BY_PREFIX):
+            return CHANGE_COST * min(self.store.count(command.name), BY_PREFIX_FILES_MAX)
+        if isinstance(command, _ON_PIECES) and (file := self.store.lookup(command.name)):
+            return len(pieces_of(file.content)) // _PIECES_PER_COST
+        return 0
+
     def count_request(self, caller: Caller) -> Error | None:
         """Count a request against its user's limit, or return that the limit is reached."""
         return self.access.count_request(caller, self.clock_us())
 
     def propose(self, caller: Caller, proposals: Sequence[Proposal]) -> None:
         """Execute proposals in order. One whose content is larger than `PART_BYTES` must be the only one."""
-        author, size, commands, metadata_bytes = caller.author, 0, 0, 0
+        author, size, commands, metadata_bytes, work, is_slow = caller.author, 0, 0, 0, 0, False
         for proposal in proposals:
             proposal.author = author
             size += proposal.content_bytes
@@ -171,14 +197,20 @@ class Service:
             for each in proposal.commands:
                 if type(each) is not Write or each.attributes or len(each.name) > SHORT_NAME_BYTES_MAX:
                     metadata_bytes += metadata_bytes_in(each)
-                    if isinstance(each, _BY_PREFIX):
-                        caller.account.cost += CHANGE_COST * min(self.store.count(each.name), BY_PREFIX_FILES_MAX)
+                    work += self._work_of(each)
+                    is_slow = is_slow or isinstance(each, _SLOW)
         if size > PART_BYTES and len(proposals) == 1:
+            caller.account.cost += work
             self.uploads.open(caller, is_transaction=proposals[0].is_transaction).propose(proposals[0])
+            return
+        size += metadata_bytes
+        caller.account.cost += commands * CHANGE_COST + size // REPLICATED_BYTES_PER_COST + work
+        if is_slow or work > BUDGET_MAX:
+            batch = self._new_batch()
+            batch.add(caller, proposals, commands, size)
+            self._backend.submit_slow(batch)
         else:
-            size += metadata_bytes
             self._changes.add(caller, proposals, commands, size)
-            caller.account.cost += commands * CHANGE_COST + size // REPLICATED_BYTES_PER_COST
 
     def synchronize(self, caller: Caller, count: int) -> None:
         """Wait until the store has every acknowledged change, for ``count`` queries about files, users or quotas."""

@@ -49,6 +49,7 @@ PIECES_QUEUED_MAX: Final = 8
 UNCHECKED_BYTES_MAX: Final = BLOB_BYTES_MAX
 """Uploads up to this size are staged even if they are likely to be refused."""
 
+NO_ROOM: Final = NotApplied(Reason.DISK_FULL)
 _NO_PIECE: Final = QueuedPiece(b"", is_last=True)
 
 
@@ -132,11 +133,18 @@ class Transfer:
         """How much to `add` next so that it needn't be copied."""
         return self._queue.missing_bytes
 
+    @property
+    def lacks_room(self) -> bool:
+        """Whether the proposal will be refused because the content doesn't fit on the disks."""
+        return self._error == NO_ROOM
+
     def add_commands(self, commands: Sequence[Command], announced_bytes: int = 0) -> None:
         """Take the proposal's commands so far, with the content of the new ones.
 
         The last command is about to get ``announced_bytes`` more.
         """
+        if announced_bytes > UNCHECKED_BYTES_MAX and not self._uploads.backend.has_room(announced_bytes):
+            self.give_up(NO_ROOM)  # Trying would fill the disk, and stop everybody else's changes.
         if not self._is_over:
             self._queue.add_commands(commands, announced_bytes)
             self._update()

@@ -1,7 +1,7 @@
 """Delivers events to clients that watch, in order, as this server's replica applies them.
 
 A watch is a position in the history. Its connection fetches the events from there on whenever it has room, so a client
-that reads slowly holds up nobody. If it falls so far behind that the history lacks what comes next, the watch ends.
+that reads slowly holds up nobody. If the history lacks what comes next, or its content, the watch ends.
 
 All watches of one prefix share a :class:`_Topic`, which knows its latest events. Each new event is looked up in an
 index of the topics. So the work grows with the events that are sent: thousands of watches that wait for other files
@@ -68,6 +68,8 @@ class Subscription:
     with_commits: bool
     readable: tuple[Name, ...]
     """The prefixes that the client was allowed to read when the watch began."""
+    began_at: int = 0
+    """The store's version when the watch began."""
     open_commit: int = 0
     """The last version of the transaction that it is in the middle of; 0 if there is none."""
     awaited: int | None = None
@@ -114,8 +116,14 @@ class Watches:
         oldest = self._oldest(query.with_content)
         if after + 1 < oldest or (query.with_commits and after > store.version):
             return Gone(oldest)
+        if query.with_content:
+            events = store.history.changes(after + 1, after + 1 + PAGE_ITEMS)
+            first = next((event for event in events if event.name.startswith(readable)), None)
+            if first is not None and first.content is None:
+                return Gone(first.version + 1)
         topic = self._join(query.prefix)
         watch = Subscription(caller, deliver, query.with_content, topic, after + 1, after, query.with_commits, readable)
+        watch.began_at = store.version
         if query.with_commits and (end := self._end_of(after)) > after:
             watch.open_commit = end
         self.resume(watch)
@@ -174,6 +182,12 @@ class Watches:
             if isinstance(prefixes, Error):
                 return prefixes
             for event in candidates:
+                if watch.with_content and event.content is None and event.name.startswith(prefixes):
+                    if events:
+                        break
+                    # A client that continues after the first error gets the second, and doesn't try for ever.
+                    is_new = event.version > watch.began_at
+                    return WatchTooSlow(watch.last_sent) if is_new else Gone(event.version + 1)
                 watch.next_version = event.version + 1
                 if event.name.startswith(prefixes):
                     if watch.with_commits and event.version > watch.open_commit:

@@ -6,6 +6,7 @@ Theory of operation
     `Changes.commit` checks the quotas against their net effect, and then updates the table and the history.
 
     So permissions, quotas and history follow from what a command does, and a refused proposal has nothing to undo.
+    The same goes for dropping outdated checksums, and for the limit on the work of a proposal.
 """
 
 from __future__ import annotations
@@ -13,15 +14,16 @@ from __future__ import annotations
 from collections.abc import Iterator
 from heapq import merge
 from itertools import islice
-from typing import TypeAlias
+from typing import Final, NamedTuple, TypeAlias
 
-from fileserver.model.commands import BY_PREFIX_FILES_MAX, PREFIXES_MAX
-from fileserver.model.contents import Content, join_contents, size_of
+from fileserver.model.commands import BY_PREFIX_FILES_MAX, PREFIXES_MAX, STEPS_MAX
+from fileserver.model.contents import Content, join_contents, pieces_of, size_of
 from fileserver.model.errors import DENIED, IMPORTING, NO_UPLOAD, OVER_QUOTA, UPLOAD_LOST, Invalid, Reason
 from fileserver.model.events import EventKind
-from fileserver.model.files import Attributes, Exptime, File, Name, after_edit, deadline_after
-from fileserver.model.multipart import ABANDONED_SECONDS, MultipartUpload, UploadedPart
+from fileserver.model.files import Attributes, Exptime, File, Name, after_edit, deadline_after, with_renamed_us
+from fileserver.model.multipart import ABANDONED_SECONDS, MultipartUpload, UploadedPart, pieces_max
 from fileserver.model.users import Rights
+from fileserver.model.versions import BOUNDED_WORK_SINCE, RENAME_DATES_SINCE
 from fileserver.store.checkpoint import CheckpointState
 from fileserver.store.multipart_table import UploadChange, growth_of
 from fileserver.store.refused import Refused
@@ -29,8 +31,18 @@ from fileserver.store.state import State
 from fileserver.store.uploads import Uploads
 from fileserver.store.users import UserTable
 
+_STEPS_PER_NAME: Final = 3
 _Effect: TypeAlias = tuple[EventKind | None, Name, File | None, File | None]
 """The kind of a change, the name, and the file before and after. The kind is None if the file keeps its version."""
+
+
+class _Source(NamedTuple):
+    """The file whose content a copy or a rename shares."""
+
+    name: Name
+    file: File
+    is_moved: bool
+    """Whether the same command replaces or removes that file."""
 
 
 class Changes:
@@ -43,7 +55,9 @@ class Changes:
         "_overlay",
         "_selected",
         "_selections",
+        "_sources",
         "_state",
+        "_steps",
         "_upload_change",
         "_version",
         "rights",
@@ -58,7 +72,8 @@ class Changes:
         self._is_upload_lost = is_upload_lost
         self._version = state.version
         self._overlay: dict[Name, File | None] = {}
-        self._selections = self._selected = 0
+        self._selections = self._selected = self._steps = 0
+        self._sources: dict[int, _Source] = {}  # By the new version.
         self._effects: list[_Effect] = []
         self._upload_change: UploadChange | None = None
 
@@ -90,6 +105,7 @@ class Changes:
         first = self._state.table.get(prefix)  # Such as a folder's marker, which saves the search.
         if first is not None and prefix not in overlay:
             return first
+        self._spend(_STEPS_PER_NAME * len(overlay))  # The search may skip each deleted file, and look at each new one.
         for name in self._state.table.names_with(prefix):
             if file := self._lookup(name):
                 return file
@@ -109,22 +125,43 @@ class Changes:
             raise Refused(Invalid(Reason.TOO_MANY_FILES, (BY_PREFIX_FILES_MAX,)))
         return files
 
-    def put(self, name: Name, content: Content, deadline_us: int, attributes: Attributes) -> File:
-        """Create or replace a file, and return it."""
-        old, content = self.open(name), self._state.sealer.seal(content)
+    def write(self, name: Name, content: Content, deadline_us: int, attributes: Attributes) -> File:
+        """Create or replace a file, and return it. The attributes must be those that came with this content."""
+        old = self.open(name)
+        if type(content) is tuple:
+            self._spend(len(content))
+            content = self._state.sealer.seal(content)
         new = File(self._version + 1, deadline_us, size_of(content), content, attributes, self._state.date_us)
         self._add(EventKind.WRITE, name, old, new)
         return new
 
-    def link(self, name: Name, file: File) -> File:
-        """Create or replace a file with all that another one has except its version, and return it."""
+    def put(self, name: Name, content: Content, deadline_us: int, attributes: Attributes) -> File:
+        """Give a file edited content, and return it. Attributes that described the old content are dropped."""
+        return self.write(name, content, deadline_us, after_edit(attributes))
+
+    def copy(self, name: Name, file: File, target: Name, attributes: Attributes) -> File:
+        """Create or replace a file with the content of another, and return it. It never expires."""
+        copy = File(0, 0, file.size, file.content, with_renamed_us(0, attributes), self._state.date_us)
+        return self._link(_Source(name, file, is_moved=target == name), target, copy)
+
+    def move(self, name: Name, file: File, target: Name) -> File:
+        """Give a file another name, and return it. The command has to delete or replace the file under its old name."""
+        state = self._state
+        renamed_us = state.date_us if state.cluster_version >= RENAME_DATES_SINCE else 0
+        moved = file._replace(attributes=with_renamed_us(renamed_us, file.attributes))
+        return self._link(_Source(name, file, is_moved=True), target, moved)
+
+    def _link(self, source: _Source, target: Name, file: File) -> File:
         new = File(self._version + 1, *file[1:])
-        self._add(EventKind.WRITE, name, self.open(name), new)
+        self._add(EventKind.WRITE, target, self.open(target), new)
+        if self._state.history.separates_large:
+            self._sources[new.version] = source
         return new
 
     def append(self, name: Name, content: Content, deadline_us: int, attributes: Attributes) -> File:
-        """Add content to the end of a file, or create it, and return it."""
+        """Add content to the end of a file, or create it, and return it. Attributes are dropped as by `put`."""
         old = self.open(name)
+        self._spend(len(pieces_of(old.content)) if old else 0)
         whole = self._state.sealer.seal(join_contents(old.content if old else b"", content))
         size = (old.size if old else 0) + size_of(content)
         new = File(self._version + 1, deadline_us, size, whole, after_edit(attributes), self._state.date_us)
@@ -156,6 +193,12 @@ class Changes:
         if kind is not None:
             self._version += 1
 
+    def _spend(self, steps: int) -> None:
+        """Count names or pieces that a command is about to go through. One command may go through any file."""
+        self._steps += steps
+        if self._steps > max(steps, STEPS_MAX) and self._state.cluster_version >= BOUNDED_WORK_SINCE:
+            raise Refused(Invalid(Reason.TOO_MUCH_WORK))
+
     def _authorize(self, name: Name, prefixes: tuple[Name, ...]) -> None:
         if not name.startswith(prefixes):
             raise Refused(DENIED)
@@ -184,19 +227,51 @@ class Changes:
             state.change_upload(self._upload_change)
         if self._version > state.version + 1 and history.transactions is not None:
             history.transactions.add(state.version + 1, self._version)
-        for kind, name, old, new in self._effects:
-            if old is not None and kind is not None and kind is not EventKind.APPEND:
-                history.add_replaced(old)
-            if new is None:
-                table.remove(name)
-                history.add_removal(EventKind.DELETE, name, state.clock_us, self._client)
+        if self._sources:
+            self._record_with_links()
+        else:
+            for effect in self._effects:
+                self._record(effect)
+
+    def _record_with_links(self) -> None:
+        """Apply the effects, and let the history know which content they only share or move."""
+        moved = {(name, file.version): file for name, file, is_moved in self._sources.values() if is_moved}
+        runs: dict[tuple[Name, int], int] = {}
+
+        def run_of(name: Name, version: int) -> int:
+            # A rename by prefix may replace a file before or after it has written its content elsewhere.
+            if (name, version) in moved and (name, version) not in runs:
+                runs[name, version] = self._state.history.detach(name, moved[name, version])
+            return runs.get((name, version), 0)
+
+        for effect in self._effects:
+            kind, name, old, new = effect
+            source = self._sources.get(new.version) if new is not None and kind is not None else None
+            old_run = run_of(name, old.version) if old is not None and kind is not None else 0
+            if source is None:
+                self._record(effect, old_run)
             else:
-                table.put(name, new)
-                if kind is EventKind.WRITE:
-                    history.add_write(name, new, state.clock_us, self._client)
-                elif kind is EventKind.APPEND:
-                    history.add_append(name, new, old.size if old else 0, state.clock_us, self._client)
-            state.version += kind is not None
+                self._record(effect, old_run, run_of(source.name, source.file.version) if source.is_moved else 0)
+
+    def _record(self, effect: _Effect, old_run: int = 0, new_run: int | None = None) -> None:
+        """Apply an effect to the table and the history. ``new_run`` is None unless the content is shared."""
+        kind, name, old, new = effect
+        state = self._state
+        history = state.history
+        if old is not None and kind is not None and kind is not EventKind.APPEND:
+            history.add_replaced(name, old, old_run)
+        if new is None:
+            state.table.remove(name)
+            history.add_removal(EventKind.DELETE, name, state.clock_us, self._client)
+        else:
+            state.table.put(name, new)
+            if new_run is not None:
+                history.add_link(name, new, state.clock_us, self._client, new_run)
+            elif kind is EventKind.WRITE:
+                history.add_write(name, new, state.clock_us, self._client)
+            elif kind is EventKind.APPEND:
+                history.add_append(name, new, old.size if old else 0, state.clock_us, self._client)
+        state.version += kind is not None
 
     # Multipart uploads. A proposal can change one, which bounds its work.
 
@@ -224,6 +299,12 @@ class Changes:
         self._upload_change = upload, new
         return new
 
+    def limit_pieces(self, upload: MultipartUpload) -> None:
+        """Refuse an upload that is too fragmented for its size. Each copy could double its pieces."""
+        pieces = sum(len(pieces_of(part.content)) for part in upload.parts.values())
+        if pieces > pieces_max(upload.size) and self._state.cluster_version >= BOUNDED_WORK_SINCE:
+            raise Refused(Invalid(Reason.TOO_MANY_PIECES, (pieces_max(upload.size),)))
+
     def end_upload(self, upload: MultipartUpload) -> None:
         """Remove an open upload."""
         self._upload_change = upload, None
@@ -248,6 +329,10 @@ class Changes:
         """Drop content from the history at once. Only servers propose this, so it needs no permission."""
         state = self._state
         state.history.trim(state.clock_us, min(last_version, state.version))
+
+    def forget_deleted(self, first_version: int, last_version: int) -> None:
+        """Drop deleted content from the history at once. Only servers propose this."""
+        self._state.history.forget_deleted(first_version, last_version)
 
     @property
     def users(self) -> UserTable:

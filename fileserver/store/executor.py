@@ -13,11 +13,12 @@ Theory of operation
 
 from __future__ import annotations
 
+from bisect import bisect_right
 from collections.abc import Sequence
 from itertools import accumulate, repeat
 
 from fileserver.model.commands import Aborted, Command, Proposal, Result, Upload
-from fileserver.model.contents import Content, part_of, size_of
+from fileserver.model.contents import Content, part_of, pieces_of, size_of
 from fileserver.model.errors import DENIED, IMPORTING, UPLOAD_LOST
 from fileserver.model.files import File, deadline_after
 from fileserver.model.users import ANONYMOUS, NO_RIGHTS, NOT_SIGNED_IN, Author, Rights
@@ -87,8 +88,15 @@ def _with_content(commands: Sequence[Command], upload: Upload, content: Content 
         return (replace(commands[0], content=content),)
     if size_of(content) != sum(upload.sizes):
         return None
+    pieces = pieces_of(content)
+    starts = [0, *accumulate(map(len, pieces))]
+
+    def share(start: int, end: int) -> Content:
+        first = bisect_right(starts, start) - 1  # Searching from the beginning each time would be quadratic.
+        return part_of(pieces[first : bisect_right(starts, end)], start - starts[first], end - starts[first])
+
     return tuple(
-        replace(command, content=part_of(content, end - size, end)) if size else command
+        replace(command, content=share(end - size, end)) if size else command
         for command, size, end in zip(commands, upload.sizes, accumulate(upload.sizes), strict=True)
     )
 

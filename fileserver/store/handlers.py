@@ -32,6 +32,7 @@ from fileserver.model.commands import (
     Fetch,
     Flush,
     ForgetContent,
+    ForgetDeleted,
     ImportFile,
     Increment,
     Prepend,
@@ -66,7 +67,6 @@ from fileserver.model.files import (
     Attributes,
     Exptime,
     File,
-    after_edit,
     attributes_bytes,
     deadline_after,
     flags_of,
@@ -171,6 +171,8 @@ def handle(command: Command, changes: Changes) -> int | File:  # noqa: C901, PLR
             _report_digest(command, changes.checkpoint)
         case ForgetContent():
             changes.forget_content(command.last_version)
+        case ForgetDeleted():
+            changes.forget_deleted(command.first_version, command.last_version)
         case _:
             assert_never(command)
     return 0
@@ -211,7 +213,8 @@ def _new_deadline_us(file: File | None, exptime: Exptime, changes: Changes) -> i
 
 
 def _write(command: Write | Cas, changes: Changes) -> int:
-    return changes.put(command.name, command.content, changes.deadline_us(command.exptime), command.attributes).version
+    deadline_us = changes.deadline_us(command.exptime)
+    return changes.write(command.name, command.content, deadline_us, command.attributes).version
 
 
 def _append(command: Append, changes: Changes) -> int:
@@ -225,7 +228,7 @@ def _copy(command: Copy, changes: Changes) -> int:
     changes.open(command.target)
     file = _require_version(changes.read(command.name), ANY_VERSION)
     attributes = file.attributes if command.keeps_attributes else command.attributes
-    return changes.put(command.target, file.content, 0, attributes).version
+    return changes.copy(command.name, file, command.target, attributes).version
 
 
 def _rename(command: Rename, changes: Changes) -> int:
@@ -233,7 +236,7 @@ def _rename(command: Rename, changes: Changes) -> int:
     file = _require_version(changes.open(command.name), ANY_VERSION)
     if command.target == command.name:
         return file.version
-    version = changes.link(command.target, file).version
+    version = changes.move(command.name, file, command.target).version
     changes.delete(command.name)
     return version
 
@@ -246,12 +249,12 @@ def _rename_all(command: RenameAll, changes: Changes) -> int:
     files = changes.select(command.name)
     if files and not command.merges and (existing := next(changes.scan(command.target), None)):
         raise Refused(WrongVersion(existing[1].version))
-    targets = {command.target + name[len(command.name) :]: file for name, file in files}
+    targets = {command.target + name[len(command.name) :]: (name, file) for name, file in files}
     if any(map(is_too_long, targets)):
         raise Refused(Invalid(Reason.PATH_TOO_LONG, (PATH_BYTES_MAX,)))
     if command.target != command.name:
-        for name, file in targets.items():
-            changes.link(name, file)
+        for target, (name, file) in targets.items():
+            changes.move(name, file, target)
         for name, _ in files:
             if name not in targets:
                 changes.delete(name)
@@ -267,6 +270,8 @@ def _put_part(command: PutPart | CopyPart, upload: MultipartUpload, content: Con
     upload = changes.put_part(upload, command.number, content, command.attributes)
     if upload.size > 2 * command.size_max:  # Not all parts have to be used, but a hopeless upload should fail early.
         raise Refused(TOO_LARGE)
+    if isinstance(command, CopyPart):
+        changes.limit_pieces(upload)
     return upload.revision
 
 
@@ -290,7 +295,7 @@ def _complete_upload(command: CompleteUpload, changes: Changes) -> int:
     if sum(part.size for part in parts) > command.size_max:
         raise Refused(TOO_LARGE)
     content = join_all(part.content for part in parts)
-    return changes.put(command.name, content, 0, command.attributes or upload.attributes).version
+    return changes.write(command.name, content, 0, command.attributes or upload.attributes).version
 
 
 # memcached
@@ -311,7 +316,7 @@ def _prepend(command: Prepend, changes: Changes) -> int:
     file = _require_version(changes.open(command.name), command.if_version)
     _require_room(file, command.content, command.size_max)
     content = join_contents(command.content, file.content)
-    attributes = after_edit(_new_flags(file, command.keep_flags, 0))
+    attributes = _new_flags(file, command.keep_flags, 0)
     return changes.put(command.name, content, file.deadline_us, attributes).version
 
 
@@ -322,7 +327,7 @@ def _increment(command: Increment, changes: Changes) -> File:
         raise Refused(Invalid(Reason.NOT_A_NUMBER))
     content = b"%d" % (max(0, number + amount) % _NUMBERS)
     deadline_us = _new_deadline_us(file, command.exptime, changes)
-    return changes.put(command.name, content, deadline_us, after_edit(file.attributes))
+    return changes.put(command.name, content, deadline_us, file.attributes)
 
 
 def _number(content: Content) -> int | None:

@@ -37,11 +37,11 @@ from fileserver.model.contents import PART_BYTES
 from fileserver.model.events import EventKind
 from fileserver.model.files import File, Name
 from fileserver.model.quotas import Quota
-from fileserver.model.versions import BLOBS_SINCE, REAL_FILES_SINCE, SUBSCRIPTIONS_SINCE
+from fileserver.model.versions import BLOBS_SINCE, REAL_FILES_SINCE, SEPARATE_LARGE_SINCE, SUBSCRIPTIONS_SINCE
 from fileserver.store.blob_table import Sealer
 from fileserver.store.executor import execute_batch
 from fileserver.store.files.history import History
-from fileserver.store.files.stored_file import size_in
+from fileserver.store.files.stored_file import NO_FILE, size_in
 from fileserver.store.files.views import StoreView
 from fileserver.store.formats.batches import Payload, decode_batch
 from fileserver.store.formats.snapshot import StoreRestore, StoreSnapshot
@@ -116,7 +116,7 @@ class Store(State):
 
     def _expire(self, files: int) -> None:
         for name, file in self.table.expire(files):
-            self.history.add_replaced(file)
+            self.history.add_replaced(name, file)
             self.history.add_removal(EventKind.EXPIRE, name, file.deadline_us)
         self.version += files
         self.history.trim(self.clock_us)
@@ -128,6 +128,8 @@ class Store(State):
             self.history.record_transactions()
         if cluster_version >= REAL_FILES_SINCE:
             self.history.keep_replaced()
+        if cluster_version >= SEPARATE_LARGE_SINCE:
+            self.history.separate_large(lambda name: self.table.files.get(name, NO_FILE)[0])
         if cluster_version >= BLOBS_SINCE and not self.sealer.next_number:
             self.sealer.next_number = 1
             self._migration = self._seal_large_files() if self.table.large_bytes else None
@@ -179,12 +181,7 @@ class Store(State):
     def find_version(self, names: Iterable[Name]) -> Callable[[int], File | None]:
         """Return a function that finds a version among these files, or else in the history."""
         current = {file.version: file for name in names if (file := self.lookup(name))}
-
-        def find(version: int) -> File | None:
-            is_in_history = self.history.first_with_content <= version <= self.version
-            return current.get(version) or (self.history.file(version) if is_in_history else None)
-
-        return find
+        return lambda version: current.get(version) or self.history.file(version)
 
     def view(self, prefix: Name | tuple[Name, ...] = b"", start: Name = b"") -> StoreView:
         """Open a view of the files whose names start with ``prefix``, from the name ``start`` on, as they are now.

@@ -1,8 +1,8 @@
 """This server's own batches, from being submitted until their results are known (thesis 6.3).
 
 A batch gets its sequence number when it is first proposed. From then on it is sent again, to this leader or the next,
-until this server's replica has applied it. Small batches and the pieces of large files share the session but have a
-window each, so that a small change never queues behind a large file.
+until this server's replica has applied it. The lanes share the session but have a window each, so that a small
+change never queues behind a large file, or behind a series of slow changes.
 
 A session ends only by an entry in the log, and batches of an ended session are never applied later. So whatever wasn't
 applied by then can safely go out again under the next session.
@@ -31,9 +31,11 @@ class Lane(enum.IntEnum):
     SMALL = 1
     BULK = 2
     """For the pieces of large files."""
+    SLOW = 3
+    """For batches that may take long to apply. Only one is in flight, so other changes pass between them."""
 
 
-WINDOW_BYTES: Final = {Lane.SMALL: 16 << 20, Lane.BULK: 1 << 20}
+WINDOW_BYTES: Final = {Lane.SMALL: 16 << 20, Lane.BULK: 1 << 20, Lane.SLOW: 1}
 """How much may be proposed and not yet applied."""
 
 

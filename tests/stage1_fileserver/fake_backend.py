@@ -50,6 +50,11 @@ class ManualBackend:
     def submit(self, batch: ChangeBatch) -> None:
         self.batches.append(batch)
 
+    submit_slow = submit
+
+    def has_room(self, size_bytes: int) -> bool:
+        return True
+
     def submit_bulk(self, batch: ChangeBatch) -> None:
         self.bulk.append(batch)
 

@@ -11,6 +11,8 @@ from typing import Final
 import trio
 
 _SIZE_FIELDS: Final = {
+    b"LOG": 1,
+    b"PARTS": 1,
     b"ENTRY": 3,
     b"USERS": 1,
     b"INFO": 1,

@@ -77,6 +77,9 @@ async def test_deletes_make_room(mount: Mount, make_cluster: MakeCluster, file_b
     """All deleted content fits into the history, and the log is too short for a snapshot."""
     cluster = on_small_disks(mount, make_cluster(3, **QUICK_ELECTIONS), 56 * MIB)
     await cluster.start()
+    async with connected(cluster.port(1)) as client:
+        good = await client.write("state", b"good")
+        await client.write("state", b"bad")
     names = await fill(cluster, file_bytes)
     assert len(names) * file_bytes >= 10 * MIB
     if restarts:
@@ -93,6 +96,7 @@ async def test_deletes_make_room(mount: Mount, make_cluster: MakeCluster, file_b
     await cluster.start()
     async with connected(cluster.port(3)) as client:
         assert [*await client.list("f/")] == names[:1]
+        assert (await client.ask(b"read state %d\r\n" % good)).endswith(b"\r\ngood\r\n")
         assert (await client.read(names[0])).content == noise(0, file_bytes)
     assert not any("content is damaged" in cluster.log(server_id) for server_id in cluster.ids)
 
@@ -126,7 +130,7 @@ async def test_a_server_that_was_left_behind_notices_deletes(mount: Mount, make_
     assert (await scrape(cluster, 3)).value("quintet_content_damage_total") == 0
 
 
-async def test_only_deletes_are_accepted(mount: Mount, make_cluster: MakeCluster) -> None:
+async def test_only_deletes_and_renewals_are_accepted(mount: Mount, make_cluster: MakeCluster) -> None:
     cluster = on_small_disks(mount, make_cluster(3, **QUICK_ELECTIONS), 4 * MIB)
     await cluster.start()
     port = cluster.port(await cluster.follower())
@@ -135,12 +139,12 @@ async def test_only_deletes_are_accepted(mount: Mount, make_cluster: MakeCluster
             await client.write(name, b"x")
         assert (await client.ask(b"upload-begin kept id\r\n")).startswith(b"OK")
         await until_read_only(cluster)
-        for request in (change("write", "new", b""), b"touch kept 100\r\n", b"copy kept new\r\n"):
+        for request in (change("write", "new", b""), b"copy kept new\r\n"):
             assert (await client.ask(request)).startswith(NO_ROOM)
         await client.send(b"begin\r\ndelete kept\r\n%bcommit\r\n" % change("write", "new", b""))
         assert (await client.replies(4))[-1].startswith(NO_ROOM)
 
-        for request in (b"delete line\r\n", b"delete-all all/\r\n", b"upload-abort kept id\r\n"):
+        for request in (b"delete line\r\n", b"delete-all all/\r\n", b"upload-abort kept id\r\n", b"touch kept 100\r\n"):
             assert (await client.ask(request)).startswith(b"OK")
         await client.send(b"begin\r\ncheck new 0\r\ndelete together\r\ncommit\r\n")
         assert (await client.replies(4))[-1].startswith(b"OK ")
@@ -149,6 +153,35 @@ async def test_only_deletes_are_accepted(mount: Mount, make_cluster: MakeCluster
         done = run_program("fs", "--servers", f"127.0.0.1:{port}", "delete", "program")
         assert done.returncode == 0, done.stderr
         assert {*await client.list()} - {"filler"} == {"kept"}
+
+
+async def test_locks_are_renewed(mount: Mount, make_cluster: MakeCluster) -> None:
+    cluster = on_small_disks(mount, make_cluster(1, **QUICK_ELECTIONS), 4 * MIB)
+    await cluster.start()
+    async with connected(cluster.port(1)) as client, connected(cluster.port(1) + 200) as memcached:
+        version = await client.write("lock", b"holder", 60)
+        await until_read_only(cluster)
+        for _ in range(1000):
+            await client.send(b"begin\r\ncheck lock %d\r\ntouch lock 600\r\ncommit\r\n" % version)
+            assert (await client.replies(4))[-1].startswith(b"OK ")
+        assert await memcached.ask(b"touch lock 900\r\n") == b"TOUCHED\r\n"
+
+
+async def test_a_file_that_cannot_fit_is_refused_before_it_is_sent(mount: Mount, make_cluster: MakeCluster) -> None:
+    cluster = on_small_disks(mount, make_cluster(1, **QUICK_ELECTIONS), 16 * MIB)
+    await cluster.start()
+    port, content = cluster.port(1), bytes(20 * MIB)
+    async with connected(port) as client, connected(port + 200) as memcached:
+        assert (await client.ask(b"write large %d\r\n" % len(content))).startswith(NO_ROOM)
+        await client.send(content + b"\r\n")
+        assert await client.write("small", b"x") == 1
+        await client.send(b"begin\r\n%bcommit\r\n" % change("write", "large", content))
+        assert (await client.replies(3))[-1].startswith(NO_ROOM)
+        assert (await memcached.ask(b"set large 0 0 %d\r\n%b\r\n" % (len(content), content))).startswith(
+            b"SERVER_ERROR"
+        )
+        assert Web(port + 100, port)("PUT", "/files/large", content).status == 503
+    assert "the disk is full" not in cluster.log(1)
 
 
 async def test_s3_accepts_only_deletes(

@@ -24,7 +24,7 @@ from fileserver.model.queries import ReadMany
 from fileserver.model.values import replace
 from fileserver.service.piece_queue import FileCommand
 from fileserver.service.scheduler import ITEM_COST, QUERY_COST
-from fileserver.service.service import Service, cost_of
+from fileserver.service.service import Service
 from fileserver.service.uploads import Transfer
 
 _STEPS: Final = (Change, Lookup)
@@ -121,12 +121,12 @@ class MemcachedConversation(Conversation[Call]):
             return
         group = [first]
         if calls and not first.has_steps:
-            budget -= sum(map(cost_of, proposals))
+            budget -= sum(map(service.cost_of, proposals))
             for each in calls:
                 if type(each) is not Change or each.has_steps or may_be_sign_in(service, self, each):
                     break
                 for proposal in each.proposals:
-                    budget -= cost_of(proposal)
+                    budget -= service.cost_of(proposal)
                 if budget < 0 or (is_restricted and self._refusal(each.proposals[0])):
                     break
                 group.append(each)

@@ -20,7 +20,7 @@ from zlib import crc32
 import attrs
 from sortedcontainers import SortedList
 
-from fileserver.model.contents import PART_BYTES, Content
+from fileserver.model.contents import PART_BYTES, Content, memory_of, pieces_of
 from fileserver.model.files import FLAGS_ATTRIBUTE, FLAGS_MAX, NAME_BYTES_MAX, Attributes, File, Name
 from fileserver.model.quotas import Quota
 from fileserver.store.files.path_index import PathIndex
@@ -54,6 +54,10 @@ def _if_large(size: int) -> int:
     return size if size > PART_BYTES else 0
 
 
+def _memory_if_large(size: int, content: Content) -> int:
+    return memory_of(pieces_of(content)) if size > PART_BYTES else 0
+
+
 @lru_cache(maxsize=256)
 def _shared_key(key: str) -> str:
     return key
@@ -84,6 +88,8 @@ class FileTable:
     content_bytes: int = attrs.field(default=0, init=False)
     large_bytes: int = attrs.field(default=0, init=False)
     """The part of ``content_bytes`` that is in large files."""
+    rope_bytes: int = attrs.field(default=0, init=False)
+    """The memory that large files take beside their blobs, above all for what was last appended."""
     digest: int = attrs.field(default=0, init=False)
 
     def __attrs_post_init__(self) -> None:
@@ -112,6 +118,11 @@ class FileTable:
         """Count the files whose names start with ``prefix``."""
         return int(self.names.bisect_right(prefix + _LAST_SUFFIX) - self.names.bisect_left(prefix))
 
+    @property
+    def resident_bytes(self) -> int:
+        """How much content stays in memory even if all blobs are evicted."""
+        return self.content_bytes - self.large_bytes + self.rope_bytes
+
     def has_versions(self, names: Sequence[Name], versions: Sequence[int]) -> bool:
         """Return whether these are different files, and each has its version; 0 means that it doesn't exist."""
         current = [self.files.get(name, NO_FILE)[0] for name in names]
@@ -128,7 +139,7 @@ class FileTable:
         if old is NO_FILE:
             self.by_path.add(name)
             self.names.add(name)
-        old_version, old_deadline_us, old_size, _, old_attributes, _ = old
+        old_version, old_deadline_us, old_size, old_content, old_attributes, _ = old
         version, deadline_us, size, content, attributes, modified_us = file
         if old_deadline_us or deadline_us:
             if old_deadline_us:
@@ -142,6 +153,7 @@ class FileTable:
         self.content_bytes += size - old_size
         if size > PART_BYTES or old_size > PART_BYTES:
             self.large_bytes += _if_large(size) - _if_large(old_size)
+            self.rope_bytes += _memory_if_large(size, content) - _memory_if_large(old_size, old_content)
         self.digest += version - old_version
         if attributes == old_attributes:
             attributes = old_attributes
@@ -175,6 +187,7 @@ class FileTable:
                     self.content_bytes += size - old_size
                     if old_size > PART_BYTES:
                         self.large_bytes -= old_size
+                        self.rope_bytes -= _memory_if_large(old_size, old_content)
                     if self.quotas.by_prefix:
                         self.quotas.add(name, size - old_size, 0)
             else:
@@ -186,7 +199,9 @@ class FileTable:
     def seal(self, name: Name, seal: Callable[[Content], Content]) -> None:
         """Replace a file's content by equal content."""
         version, deadline_us, size, content, attributes, modified_us = self.files[name]
-        self.files[name] = version, deadline_us, size, seal(content), attributes, modified_us
+        sealed = seal(content)
+        self.files[name] = version, deadline_us, size, sealed, attributes, modified_us
+        self.rope_bytes += _memory_if_large(size, sealed) - _memory_if_large(size, content)
 
     def remove(self, name: Name) -> None:
         """Remove a file, which must exist."""
@@ -264,7 +279,8 @@ class FileTable:
     ) -> None:
         """Add files from a snapshot, without their attributes. Call `finish_loading` after the last of them."""
         self.content_bytes += sum(sizes)
-        self.large_bytes += _if_large(max(sizes, default=0))  # A chunk has at most one large file.
+        self.large_bytes += _if_large(sizes[0])  # Only the first file of a chunk can be large.
+        self.rope_bytes += _memory_if_large(sizes[0], contents[0])
         self.digest += fingerprint(sum(versions), sum(deadlines))
         if any(deadlines):
             expiring = zip(deadlines, versions, names, strict=True)

@@ -3,35 +3,44 @@
 Theory of operation
     Every version is one change, so the history is a row without gaps, and a version tells a change's place in it.
 
-    The history shares contents with the files. A written content is one ``bytes`` object or rope in both. Appends to a
-    file make a *run*: the run has the file's latest content, and each append knows which part of it is its own. So a
-    log file that grows line by line is kept once, not once per line, and what it looked like after any of these appends
-    is a beginning of it.
+    The history shares content with the files. Small content that a change has written is one ``bytes`` object in both.
+    All other content is in *runs*. A run has the latest content of a file, and each change knows which part of it is
+    its own. Appends extend the run, a rename passes it on, and a write or a removal ends it. So a log file that grows
+    line by line is kept once, and what it looked like after any of these changes is a prefix of it.
 
     Most changes are plain writes that come in batches. They are kept by batch, as a :data:`WritesRow`, which costs
     next to nothing. Every other change is a row of its own.
 
-    Old contents go when all of them together take more than the limit, and old changes with them, except that the last
-    `changes_min` are always known. The contents of a run that a file no longer has are counted as a whole, those
-    of a current run only as far as it was appended. This follows from the log alone, so it is the same on every server.
+    There are two budgets, each of `limit_bytes`, so that large content never displaces small content:
 
-    What a change has replaced stays as long as that change's own content (:mod:`fileserver.store.files.replaced`). It
-    may exceed the content of the changes, much of which it shares, by the limit. Beyond that, changes go too, but only
-    after `GRACE_US`: otherwise watchers would miss the deletion of a large file.
+    * Changes and their small content. The oldest changes go first, except that the last `changes_min` are always
+      known. A run counts as far as it was appended while a file has its content, and as a whole once it has ended.
+    * Large content that no file has any more. The run that has ended first goes first, and its changes stay.
+
+    Content that exceeds a budget by itself isn't kept at all. All of this follows from the log alone, so it is the same
+    on every server.
+
+    What a change has replaced stays as long as that change (:mod:`fileserver.store.files.replaced`), unless it is large
+    and its run goes earlier. Small replaced content may exceed the content of the changes, much of which it shares, by
+    the limit. Beyond that, changes go too, but only after `GRACE_US`: otherwise watchers would miss a large deletion.
+
+    Before `separate_large`, which comes with cluster version 3, only appends make runs, and all content is small.
 
 Invariants
-    ``first_version <= first_with_content``. The changes from ``first_version`` on are kept, and from
-    ``first_with_content`` on also their contents. Both are the first versions of rows.
+    ``first_version <= first_with_content``. The changes from ``first_version`` on are kept. None before
+    ``first_with_content`` has its content; a later one lacks it only for the reasons above, or after `forget_deleted`.
+    Both are the first versions of rows. No run outlasts the last change that refers to it.
 """
 
 from __future__ import annotations
 
 from bisect import bisect_right
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from itertools import islice
 from typing import Final, NamedTuple, TypeAlias
 
 import attrs
+from sortedcontainers import SortedList
 
 from fileserver.model.contents import PART_BYTES, Content, part_of, size_of
 from fileserver.model.events import Event, EventKind
@@ -56,36 +65,50 @@ _KINDS: Final = {int(kind): kind for kind in EventKind}
 ChangeRow: TypeAlias = tuple[int, Name, Content | int | None, int, int, int, int, bytes]
 """Kind, name, content, start, end, deadline, clock, client.
 
-The content of an append is the number of its run, and its own part is from start to end. It is None when it is gone.
+The content may be the number of a run, of which the change's own part is from start to end. It is None when it is gone.
 Rows are plain tuples for the same reason as :data:`fileserver.store.files.stored_file.StoredFile`.
 """
 WritesRow: TypeAlias = tuple[
-    tuple[Name, ...], tuple[Content, ...] | None, tuple[int, ...], int, tuple[int, ...], tuple[bytes, ...]
+    tuple[Name, ...], tuple[Content | None, ...] | None, tuple[int, ...], int, tuple[int, ...], tuple[bytes, ...]
 ]
 """Names, content, sizes, clock, deadlines and clients of consecutive writes. The last two may be empty if all are."""
 Row: TypeAlias = ChangeRow | WritesRow
 
 
 class Run(NamedTuple):
-    """Appends to one file, without another change in between."""
+    """Successive versions of a file, whose content is a prefix of that of the last one."""
 
     content: Content
     start: int
-    """Where the oldest append begins whose content is kept."""
+    """Where the oldest append begins that is charged."""
     end: int
     last_version: int
-    is_current: bool
-    """Whether the file still has this content."""
-
-    @property
-    def cost(self) -> int:
-        """What it takes in addition to the files."""
-        return self.end - self.start if self.is_current else self.end
+    """The last change that refers to the run."""
+    name: Name | None
+    """The file that has this content; None if the run has ended."""
 
 
-def _extra_bytes(name: Name) -> int:
-    """Return what a name takes beyond `CHANGE_BYTES`. Those in a `WritesRow` are short."""
-    return max(len(name) - SHORT_NAME_BYTES_MAX, 0)
+def _cost_of(row: ChangeRow) -> int:
+    """Return what a change takes, without its run. Names in a `WritesRow` are short, and part of `CHANGE_BYTES`."""
+    _, name, content, start, end, _, _, _ = row
+    own_bytes = 0 if content is None or isinstance(content, int) else end - start
+    return CHANGE_BYTES + max(len(name) - SHORT_NAME_BYTES_MAX, 0) + own_bytes
+
+
+def _writes_in(row: WritesRow, first_version: int, start: int = 0, end: int = WRITES_MAX) -> Iterator[Event]:
+    """Yield the changes of a row from the offset ``start`` to before ``end``."""
+    names, contents, sizes, clock_us, deadlines, clients = row
+    for offset in range(start, min(end, len(names))):
+        yield Event(
+            first_version + offset,
+            EventKind.WRITE,
+            names[offset],
+            sizes[offset],
+            deadlines[offset] if deadlines else 0,
+            clock_us,
+            clients[offset] if clients else b"",
+            None if contents is None else contents[offset],
+        )
 
 
 @attrs.define(eq=False, repr=False)
@@ -93,7 +116,7 @@ class History:
     """The changes of one store. The attributes are for reading only."""
 
     limit_bytes: int = HISTORY_BYTES_DEFAULT
-    """How much memory the contents may take; 0 to keep no history."""
+    """How much small content is kept, and also how much large content; 0 to keep no history."""
     changes_min: int = CHANGES_MIN
     """How many of the last changes are known in any case."""
     first_version: int = attrs.field(default=1, init=False)
@@ -101,15 +124,24 @@ class History:
     first_with_content: int = attrs.field(default=1, init=False)
     next_version: int = attrs.field(default=1, init=False)
     kept_bytes: int = attrs.field(default=0, init=False)
+    """What the changes and their small content take."""
+    large_bytes: int = attrs.field(default=0, init=False)
+    """What the ended runs with large content take."""
+    separates_large: bool = attrs.field(default=False, init=False)
     rows: list[Row] = attrs.field(factory=list, init=False)
     _starts: list[int] = attrs.field(factory=list, init=False)
     """The first version of each row."""
     _gone: int = attrs.field(default=0, init=False)
     """How many of the first rows have no content any more."""
     runs: dict[int, Run] = attrs.field(factory=dict, init=False)
-    """By the version of the first append."""
+    """By number. Rows may have the numbers of runs that are gone, so none is used twice."""
+    last_run: int = attrs.field(default=0, init=False)
     run_of: dict[Name, int] = attrs.field(factory=dict, init=False)
     """The current run of each file that has one."""
+    _ended_large: SortedList = attrs.field(factory=SortedList, init=False)
+    """The last version and the number of each ended run with large content."""
+    replaced_runs: dict[int, tuple[int, int]] = attrs.field(factory=dict, init=False)
+    """By change: the run and the size of what it has replaced, if `replaced` has only the version."""
     transactions: TransactionSpans | None = attrs.field(default=None, init=False)
     """None until `record_transactions`."""
     replaced: ReplacedContent | None = attrs.field(default=None, init=False)
@@ -124,7 +156,9 @@ class History:
         self._gone = 0
         self.runs.clear()
         self.run_of.clear()
-        self.kept_bytes = 0
+        self._ended_large.clear()
+        self.replaced_runs.clear()
+        self.kept_bytes = self.large_bytes = 0
         self.replaced = self.replaced and ReplacedContent()
         self.first_version = self.first_with_content = self.next_version = version
         self._trim_transactions()
@@ -139,11 +173,41 @@ class History:
         """Keep replaced content from now on, unless that is done already."""
         self.replaced = self.replaced or ReplacedContent()
 
-    def add_replaced(self, old: StoredFile) -> None:
-        """Note that the next change replaces or removes a file."""
+    def separate_large(self, version_of: Callable[[Name], int]) -> None:
+        """Give large content its own budget, unless it has one. ``version_of`` returns 0 if there is no such file."""
+        if self.separates_large:
+            return
+        runs = self.runs.copy()
+        for number in runs:
+            self._set_run(number, None)
+        self.separates_large = True
+        for number, run in runs.items():
+            self._set_run(number, run)
+        for place, row in enumerate(islice(self.rows, self._gone, None), self._gone):
+            if len(row) != WRITES_FIELDS and isinstance(row[2], tuple):
+                version, name, size = self._starts[place], row[1], row[4]
+                owner = name if version_of(name) == version else None
+                number = self._new_run(Run(row[2], size, size, version, owner))
+                self.rows[place] = (*row[:2], number, *row[3:])
+                self.kept_bytes -= size
+        for change, version, content in self.replaced.take_large() if self.replaced else ():
+            size = size_of(content)
+            number = self._run_with(version) or self._new_run(Run(content, size, size, change, None))
+            self._set_run(number, self.runs[number]._replace(last_version=change))
+            self.replaced_runs[change] = number, size
+
+    def add_replaced(self, name: Name, old: StoredFile, run: int = 0) -> None:
+        """Note that the next change replaces or removes a file. ``run`` is from `detach`, if its content has moved."""
         version, _, size, content, _, _ = old
-        if self.replaced is not None and self.limit_bytes:
-            self.replaced.add(self.next_version, (version,), (content,), size)
+        if self.replaced is None or not self.limit_bytes or not (run or self._fits(size)):
+            return
+        if not run and self._is_large(content):
+            run = self._run_for(name, content, size)
+        if run:
+            self._set_run(run, self.runs[run]._replace(last_version=self.next_version))
+            self.replaced_runs[self.next_version] = run, size
+            content, size = b"", 0
+        self.replaced.add(self.next_version, (version,), (content,), size)
 
     def add_writes(
         self, row: WritesRow, old_versions: Sequence[int], old_contents: Sequence[Content], growth_bytes: int
@@ -158,6 +222,11 @@ class History:
                 growth_bytes = sum(sizes[half]) - sum(map(size_of, old_contents[half]))
                 self.add_writes(row, old_versions[half], old_contents[half], growth_bytes)
             return
+        charged_bytes, old_bytes = size + CHANGE_BYTES * count, size - growth_bytes
+        may_not_fit = charged_bytes + old_bytes > self.limit_bytes > 0
+        if self.separates_large and (may_not_fit or tuple in map(type, old_contents)):
+            self._add_one_by_one(row, old_versions, old_contents)
+            return
         if self.run_of:
             for name in self.run_of.keys() & names:
                 self._end_run(name)
@@ -165,32 +234,56 @@ class History:
         if self.limit_bytes:  # Every batch passes through here, so `_add` is inlined.
             self.rows.append(row)
             self._starts.append(version)
-            self.kept_bytes += size + CHANGE_BYTES * count
+            self.kept_bytes += charged_bytes
             if self.replaced is not None:
-                self.replaced.add(version, old_versions, tuple(old_contents), size - growth_bytes)
+                self.replaced.add(version, old_versions, tuple(old_contents), old_bytes)
+
+    def _add_one_by_one(self, row: WritesRow, old_versions: Sequence[int], old_contents: Sequence[Content]) -> None:
+        for event, old_version, old in zip(_writes_in(row, 0), old_versions, old_contents, strict=True):
+            assert event.content is not None, "the writes are new"
+            if old_version:
+                self.add_replaced(event.name, File(old_version, 0, size_of(old), old))
+            file = File(self.next_version, event.deadline_us, event.size, event.content)
+            self.add_write(event.name, file, event.clock_us, event.client)
 
     def add_write(self, name: Name, file: File, clock_us: int, client: bytes) -> None:
         """Add a change that has given a file new content."""
+        content = file.content if self._fits(file.size) else None
+        if content is not None and self._is_large(content):
+            self.add_link(name, file, clock_us, client)
+            return
         self._end_run(name)
-        row = (int(EventKind.WRITE), name, file.content, 0, file.size, file.deadline_us, clock_us, client)
-        self._add(row, file.size + _extra_bytes(name))
+        self._add((int(EventKind.WRITE), name, content, 0, file.size, file.deadline_us, clock_us, client))
+
+    def add_link(self, name: Name, file: File, clock_us: int, client: bytes, run: int = 0) -> None:
+        """Add a write whose content costs nothing while the file has it. ``run`` is from `detach`, for a move."""
+        self._end_run(name)
+        if self.limit_bytes:
+            run = self.run_of[name] = run or self._run_for(name, file.content, file.size)
+            self._set_run(run, self.runs[run]._replace(last_version=self.next_version, name=name))
+        self._add((int(EventKind.WRITE), name, run, 0, file.size, file.deadline_us, clock_us, client))
+
+    def detach(self, name: Name, file: File) -> int:
+        """Take the run from a file whose content moves to another version, and return it for `add_link`."""
+        if not self.limit_bytes:
+            return 0
+        self._run_for(name, file.content, file.size)
+        return self.run_of.pop(name)
 
     def add_append(self, name: Name, file: File, start: int, clock_us: int, client: bytes) -> None:
         """Add an append that has led to this file, whose size was ``start`` before."""
-        if not self.limit_bytes:
-            self.next_version += 1
-            return
-        number = self.run_of.setdefault(name, self.next_version)
-        run = self.runs.get(number)
-        run_start = start if run is None else run.start
-        self.runs[number] = Run(file.content, run_start, file.size, self.next_version, is_current=True)
-        row = (int(EventKind.APPEND), name, number, start, file.size, file.deadline_us, clock_us, client)
-        self._add(row, file.size - start + _extra_bytes(name))
+        number = None
+        if self.limit_bytes and self._fits(file.size - start):
+            number = self._run_for(name, file.content, start)
+            self._set_run(number, Run(file.content, self.runs[number].start, file.size, self.next_version, name))
+        elif (run := self.run_of.get(name)) is not None:
+            self._set_run(run, self.runs[run]._replace(content=file.content, start=file.size, end=file.size))
+        self._add((int(EventKind.APPEND), name, number, start, file.size, file.deadline_us, clock_us, client))
 
     def add_removal(self, kind: EventKind, name: Name, clock_us: int, client: bytes = b"") -> None:
         """Add a deletion or an expiry."""
         self._end_run(name)
-        self._add((int(kind), name, b"", 0, 0, 0, clock_us, client), _extra_bytes(name))
+        self._add((int(kind), name, b"", 0, 0, 0, clock_us, client))
 
     def share_content(self, name: Name, version: int, content: Content) -> None:
         """Share the content of a file with this version again, after it was replaced by equal content."""
@@ -201,21 +294,74 @@ class History:
         elif row is not None and len(row) != WRITES_FIELDS and isinstance(row[2], tuple):
             self.rows[place] = (*row[:2], content, *row[3:])
 
-    def _add(self, row: ChangeRow, size: int) -> None:
+    def _add(self, row: ChangeRow) -> None:
         if self.limit_bytes:
             self.rows.append(row)
             self._starts.append(self.next_version)
-            self.kept_bytes += size + CHANGE_BYTES
+            self.kept_bytes += _cost_of(row)
         self.next_version += 1
+
+    def _fits(self, size: int) -> bool:
+        """Return whether content can be kept without displacing everything else, and then itself."""
+        return size + CHANGE_BYTES <= self.limit_bytes or not self.separates_large
+
+    def _is_large(self, content: Content) -> bool:
+        """Return whether content counts as large. A short extent does, because it keeps its whole blob."""
+        return self.separates_large and type(content) is tuple
+
+    # Runs
+
+    def _run_for(self, name: Name, content: Content, size: int) -> int:
+        """Return the current run of a file, and begin one if it has none."""
+        return self.run_of.get(name) or self._new_run(Run(content, size, size, self.next_version, name))
+
+    def _new_run(self, run: Run) -> int:
+        self.load_run(max(self.last_run + 1, self.next_version), run)
+        return self.last_run
+
+    def _run_with(self, version: int) -> int:
+        """Return the run that has the content of a change; 0 if there is none."""
+        if version < self.first_with_content:
+            return 0
+        row = self.rows[bisect_right(self._starts, version) - 1]
+        return row[2] if len(row) != WRITES_FIELDS and isinstance(row[2], int) and row[2] in self.runs else 0
 
     def _end_run(self, name: Name) -> None:
         number = self.run_of.pop(name, None)
         if number is not None:
-            self._replace_run(number, self.runs[number]._replace(is_current=False))
+            run = self.runs[number]
+            self._set_run(number, run._replace(name=None) if self._fits(run.end) else None)
 
-    def _replace_run(self, number: int, run: Run) -> None:
-        self.kept_bytes += run.cost - self.runs[number].cost
-        self.runs[number] = run
+    def _set_run(self, number: int, run: Run | None) -> None:
+        """Add, replace or remove a run, and keep the totals."""
+        if (old := self.runs.get(number)) is not None:
+            self._count_run(number, old, -1)
+        if run is None:
+            del self.runs[number]
+        else:
+            self.runs[number] = run
+            self._count_run(number, run, 1)
+
+    def _count_run(self, number: int, run: Run, sign: int) -> None:
+        if not self._is_large(run.content):
+            self.kept_bytes += sign * (run.end if run.name is None else run.end - run.start)
+        elif run.name is None:
+            self.large_bytes += sign * run.end
+            (self._ended_large.add if sign > 0 else self._ended_large.remove)((run.last_version, number))
+
+    def _release_run(self, number: int, version: int, end: int = 0) -> None:
+        """Note that a change has left, which referred to a run and had its content up to ``end``."""
+        run = self.runs.get(number)
+        if run is None:
+            return
+        if run.last_version > version:
+            self._set_run(number, run._replace(start=max(run.start, end)))
+        else:
+            self._set_run(number, None)
+            if run.name is not None:
+                del self.run_of[run.name]
+
+    # Forgetting
 
     def next_trim_us(self) -> int | None:
         """Return when `trim` has to be called even if nothing changes; None if never."""
@@ -225,14 +371,19 @@ class History:
         return (row[3] if len(row) == WRITES_FIELDS else row[6]) + GRACE_US
 
     def trim(self, clock_us: int, last_version: int = 0) -> None:
-        """Drop what exceeds the limits at this time, and all content up to a version. Call this after every batch."""
+        """Drop what exceeds the limits at this time. Call this after every batch.
+
+        Large content that was replaced or removed up to ``last_version`` goes in any case.
+        """
         if not self.limit_bytes:
             self.restart(self.next_version)  # A snapshot may have brought changes from before, or from another server.
             return
+        while self.large_bytes and (self.large_bytes > self.limit_bytes or self._ended_large[0][0] <= last_version):
+            self._set_run(self._ended_large[0][1], None)
         rows, replaced = self.rows, self.replaced
         while (
             self.kept_bytes > self.limit_bytes
-            or self.first_with_content <= last_version
+            or (self.first_with_content <= last_version and not self.separates_large)
             or (
                 replaced is not None
                 and replaced.size_bytes > self.limit_bytes  # This saves a call for most batches.
@@ -268,20 +419,37 @@ class History:
         return self._starts[row] if row < len(self._starts) else self.next_version
 
     def _drop_content(self, place: int, row: ChangeRow) -> None:
-        what, name, content, start, end, *others = row
-        self.kept_bytes -= CHANGE_BYTES + _extra_bytes(name)
-        if isinstance(content, int):
-            run = self.runs[content]
-            if run.last_version > self._starts[place]:
-                self._replace_run(content, run._replace(start=end))
-            else:
-                self.kept_bytes -= run.cost
-                del self.runs[content]
-                if run.is_current:
-                    del self.run_of[name]
-        else:
-            self.kept_bytes -= end - start
-        self.rows[place] = (what, name, None, start, end, *others)  # type: ignore[assignment]  # same fields
+        version = self._starts[place]
+        self.kept_bytes -= _cost_of(row)
+        if isinstance(row[2], int):
+            self._release_run(row[2], version, row[4])
+        if version in self.replaced_runs:
+            self._release_run(self.replaced_runs.pop(version)[0], version)
+        self.rows[place] = (*row[:2], None, *row[3:])
+
+    def deleted_bytes(self, change: int) -> int:
+        """Return the size of the small content that is kept because a change has replaced or removed it."""
+        return self.replaced.size_of(change) if self.replaced else 0
+
+    def forget_deleted(self, first_version: int, last_version: int) -> None:
+        """Drop the small content that the deletions among these changes have removed."""
+        for event in self.changes(max(first_version, self.first_with_content), last_version + 1):
+            if event.kind is EventKind.DELETE and self.replaced and self.deleted_bytes(event.version):
+                version = self.replaced.take(event.version)
+                self.replaced_runs[event.version] = 0, 0  # No run has this number.
+                if number := self._run_with(version):
+                    self._set_run(number, None)
+                elif version >= self.first_with_content:
+                    self._forget_write(version)
+
+    def _forget_write(self, version: int) -> None:
+        place = bisect_right(self._starts, version) - 1
+        row, offset = self.rows[place], version - self._starts[place]
+        if len(row) != WRITES_FIELDS:
+            self.rows[place] = emptied = (*row[:2], None, *row[3:])
+            self.kept_bytes += _cost_of(emptied) - _cost_of(row)
+        elif row[1] is not None:  # The row stays charged as a whole.
+            self.rows[place] = (row[0], (*row[1][:offset], None, *row[1][offset + 1 :]), *row[2:])
 
     # Reading
 
@@ -292,51 +460,55 @@ class History:
             if version >= end:
                 return
             if len(row) == WRITES_FIELDS:
-                names, contents, sizes, clock_us, deadlines, clients = row
-                for offset in range(max(start - version, 0), min(end - version, len(names))):
-                    yield Event(
-                        version + offset,
-                        EventKind.WRITE,
-                        names[offset],
-                        sizes[offset],
-                        deadlines[offset] if deadlines else 0,
-                        clock_us,
-                        clients[offset] if clients else b"",
-                        None if contents is None else contents[offset],
-                    )
+                yield from _writes_in(row, version, max(start - version, 0), end - version)
             elif version >= start:
                 kind, name, content, begin, until, deadline_us, clock_us, client = row
                 if isinstance(content, int):
-                    content = part_of(self.runs[content].content, begin, until)
+                    content = self._part_of_run(content, begin, until)
                 yield Event(version, _KINDS[kind], name, until - begin, deadline_us, clock_us, client, content)
 
-    def file(self, version: int) -> File | None:
-        """Return a file as a change from `first_with_content` on left it, without attributes; None if it removed it."""
-        row = self.rows[bisect_right(self._starts, version) - 1]
-        if len(row) != WRITES_FIELDS and isinstance(row[2], int):
-            return File(version, row[5], row[4], part_of(self.runs[row[2]].content, 0, row[4]))
-        (event,) = self.changes(version, version + 1)
-        if event.kind in (EventKind.DELETE, EventKind.EXPIRE):
+    def _part_of_run(self, number: int, start: int, end: int) -> Content | None:
+        run = self.runs.get(number)
+        if run is None:
             return None
-        assert event.content is not None, "its content is kept"
-        return File(version, event.deadline_us, event.size, event.content)
+        return run.content if end - start == run.end else part_of(run.content, start, end)
+
+    def has_content(self, version: int) -> bool:
+        """Return whether the content of a change is kept."""
+        if not self.first_with_content <= version < self.next_version:
+            return False
+        place = bisect_right(self._starts, version) - 1
+        row = self.rows[place]
+        if len(row) == WRITES_FIELDS:
+            return row[1] is not None and row[1][version - self._starts[place]] is not None
+        return row[2] in self.runs if isinstance(row[2], int) else row[2] is not None
+
+    def file(self, version: int) -> File | None:
+        """Return a file as a change left it, without attributes; None if that isn't kept, or if it removed the file."""
+        content = self.content(version)
+        if content is None:
+            return None
+        return File(version, next(self.changes(version, version + 1)).deadline_us, size_of(content), content)
 
     def content(self, version: int) -> Content | None:
-        """Return the content of a file as a change left it; None if that isn't kept, or if it removed the file."""
+        """Return the content of what `file` returns."""
         if not self.first_with_content <= version < self.next_version:
             return None
         place = bisect_right(self._starts, version) - 1
         row = self.rows[place]
-        if len(row) == WRITES_FIELDS and row[1] is not None:
-            return row[1][version - self._starts[place]]
-        file = self.file(version)
-        return None if file is None else file.content
+        if len(row) == WRITES_FIELDS:
+            return None if row[1] is None else row[1][version - self._starts[place]]
+        if isinstance(row[2], int):
+            return self._part_of_run(row[2], 0, row[4])
+        return row[2] if row[0] == EventKind.WRITE else None
 
     def replaced_file(self, name: Name, version: int) -> File | None:
-        """Return a version from before `first_with_content` if a later change has replaced it, without attributes."""
-        if self.replaced is not None and 0 < version < self.first_with_content:
-            for change, content in self.replaced.find(version):
-                if next(self.changes(change, change + 1)).name == name:
+        """Return a version whose own change lacks its content, if a later one has replaced it; without attributes."""
+        if self.replaced is not None and 0 < version < self.next_version and not self.has_content(version):
+            for change, own in self.replaced.find(version):
+                run, size = self.replaced_runs.get(change, (None, 0))
+                content = own if run is None else self._part_of_run(run, 0, size)
+                if content is not None and next(self.changes(change, change + 1)).name == name:
                     return File(version, 0, size_of(content), content)
         return None
 
@@ -347,7 +519,7 @@ class History:
                 if name in row[0] if len(row) == WRITES_FIELDS else name == row[1]:
                     offset = row[0].index(name) if len(row) == WRITES_FIELDS else 0
                     version = self.replaced.replaced_by(self._starts[place] + offset)
-                    return version if version < self.first_with_content else 0
+                    return version if version < self.first_with_content and self.replaced_file(name, version) else 0
         return 0
 
     # Snapshots
@@ -358,7 +530,9 @@ class History:
         copy.begin_loading(self.next_version, self.first_version, self.first_with_content)
         copy.rows, copy._starts, copy._gone = self.rows.copy(), self._starts.copy(), self._gone
         copy.runs, copy.run_of = self.runs.copy(), self.run_of.copy()
-        copy.kept_bytes = self.kept_bytes
+        copy.replaced_runs, copy._ended_large = self.replaced_runs.copy(), self._ended_large.copy()
+        copy.kept_bytes, copy.large_bytes = self.kept_bytes, self.large_bytes
+        copy.separates_large, copy.last_run = self.separates_large, self.last_run
         copy.transactions = self.transactions and self.transactions.copy()
         copy.replaced = self.replaced and self.replaced.copy()
         return copy
@@ -371,13 +545,12 @@ class History:
         """Set the versions of a history whose changes come from a snapshot."""
         self.next_version, self.first_version, self.first_with_content = next_version, first_version, first_with_content
 
-    def load_run(self, number: int, run: Run, name: Name | None) -> None:
-        """Add a run; with the name of the file that still has its content."""
-        if name is not None:
-            run = run._replace(is_current=True)
-            self.run_of[name] = number
-        self.runs[number] = run
-        self.kept_bytes += run.cost
+    def load_run(self, number: int, run: Run) -> None:
+        """Add a run."""
+        self.last_run = max(self.last_run, number)
+        if run.name is not None:
+            self.run_of[run.name] = number
+        self._set_run(number, run)
 
     def load_row(self, row: Row) -> None:
         """Add the next row. Its run is there already if it needs one."""
@@ -390,13 +563,14 @@ class History:
         if len(row) == WRITES_FIELDS:
             if row[1] is not None:
                 self.kept_bytes += sum(row[2]) + CHANGE_BYTES * len(row[2])
-        elif row[2] is not None:
-            self.kept_bytes += CHANGE_BYTES + _extra_bytes(row[1]) + (0 if isinstance(row[2], int) else row[4] - row[3])
+        elif version >= self.first_with_content:
+            self.kept_bytes += _cost_of(row)
         self._gone += version < self.first_with_content
 
     def check_loaded(self) -> None:
         """Raise ValueError unless all changes are there, with their runs."""
         numbers = {row[2] for row in self.rows if len(row) != WRITES_FIELDS and isinstance(row[2], int)}
         changes = sum(len(row[0]) if len(row) == WRITES_FIELDS else 1 for row in self.rows)
-        if changes != self.next_version - self.first_version or not numbers <= self.runs.keys():
+        has_runs = max(numbers, default=0) <= self.last_run if self.separates_large else numbers <= self.runs.keys()
+        if changes != self.next_version - self.first_version or not has_runs:
             raise ValueError("the history is incomplete")

@@ -20,7 +20,7 @@ from typing import Final, TypeAlias
 
 import attrs
 
-from fileserver.model.contents import Content
+from fileserver.model.contents import Content, size_of
 
 Group: TypeAlias = tuple[int, tuple[Content, ...], int]
 """The version of the first change, the content that each change has replaced, and the sum of its sizes."""
@@ -83,8 +83,38 @@ class ReplacedContent:
         while (offset := self._versions.find(pattern, offset + 1)) >= 0:
             if offset % _VERSION_BYTES == 0:
                 change = self._first_packed + offset // _VERSION_BYTES
-                first, contents, _ = self._groups[bisect_right(self._groups, change, key=itemgetter(0)) - 1]
+                first, contents, _ = self._groups[self._place_of(change)]
                 yield change, contents[change - first]
+
+    def _place_of(self, change: int) -> int:
+        return bisect_right(self._groups, change, key=itemgetter(0)) - 1
+
+    def size_of(self, change: int) -> int:
+        """Return the size of what a change has replaced."""
+        if not self.replaced_by(change):
+            return 0
+        first, contents, _ = self._groups[self._place_of(change)]
+        return size_of(contents[change - first])
+
+    def take(self, change: int) -> int:
+        """Drop the content that a change has replaced, and return its version, which stays."""
+        place, taken_bytes = self._place_of(change), self.size_of(change)
+        first, contents, size = self._groups[place]
+        emptied = (*contents[: change - first], b"", *contents[change - first + 1 :])
+        self._groups[place] = first, emptied, size - taken_bytes
+        self.size_bytes -= taken_bytes
+        return self.replaced_by(change)
+
+    def take_large(self) -> list[tuple[int, int, Content]]:
+        """Drop all ropes, and return each with the change that has replaced it and its version."""
+        ropes = [
+            (change, content)
+            for first, contents, _ in self._groups
+            if tuple in map(type, contents)
+            for change, content in enumerate(contents, first)
+            if isinstance(content, tuple)
+        ]
+        return [(change, self.take(change), content) for change, content in ropes]
 
     def replaced_by(self, change: int) -> int:
         """Return the version that a change has replaced; 0 if none is kept."""

@@ -20,6 +20,7 @@ from fileserver.model.files import (
     FLAGS_MAX,
     MAX_EXPTIME_SECONDS,
     NAME_BYTES_MAX,
+    RENAMED_ATTRIBUTE,
     attributes_bytes,
 )
 
@@ -27,6 +28,7 @@ _INT_LIMIT: Final = 1 << 63
 _IN_TRANSACTIONS: Final = frozenset(get_args(TransactionCommand))
 _TAKE_UPLOADS: Final = {cls for cls in DECLARATIONS if "content" in attrs.fields_dict(cls)} - {SetUser, StagePiece}
 _match_flags: Final = re.compile("[1-9][0-9]{0,10}").fullmatch
+_match_date: Final = re.compile("[1-9][0-9]{0,17}").fullmatch
 
 
 def _is_int(field: Any) -> bool:
@@ -43,19 +45,22 @@ def _is_short(field: Any) -> bool:
 
 
 def are_attributes(field: Any) -> bool:
-    """Return whether a value consists of pairs of strings in order of key, and has valid flags or none."""
+    """Return whether a value consists of pairs of strings in order of key, and those that servers set are valid."""
     return (
         type(field) is tuple
         and all(type(pair) is tuple and [*map(type, pair)] == [str, str] for pair in field)
         and all(left[0] < right[0] for left, right in pairwise(field))
         and all(_match_flags(text) and int(text) <= FLAGS_MAX for key, text in field if key == FLAGS_ATTRIBUTE)
+        and all(_match_date(text) for key, text in field[:1] if key == RENAMED_ATTRIBUTE)
     )
 
 
 def _are_new_attributes(field: Any) -> bool:
     if field == ():
         return True
-    return are_attributes(field) and attributes_bytes(field) <= ATTRIBUTES_BYTES_MAX
+    return (
+        are_attributes(field) and field[0][0] != RENAMED_ATTRIBUTE and attributes_bytes(field) <= ATTRIBUTES_BYTES_MAX
+    )
 
 
 _CHECKS: Final[Mapping[object, Callable[[Any], bool]]] = {

@@ -5,13 +5,15 @@ Theory of operation
 
     ===========  =====================================================================================================
     ``HISTORY``  next version, first version, first version with content, number of runs; since cluster version 2
-                 also the number of transactions and the size of the replaced content
+                 also the number of transactions and the size of the replaced content; since version 3 also the
+                 number of the last run, and how many changes have replaced content that is in a run
     ``RUN``      number, start, end, last version; then the name of the file if it still has this content. Otherwise the
                  content is in the pieces before
     ``CHANGES``  rows of the history (:data:`fileserver.store.files.history.Row`). A row of writes lacks its deadlines
                  and clients if both are empty
     ``WRITES``   the same, if any row of writes has all six fields; since cluster version 2
     ``SPANS``    the first and last versions of transactions, in turn
+    ``IN_RUNS``  for each change whose replaced content is in a run: its version, the run and the size, in turn
     ===========  =====================================================================================================
 
     ``REPLACED`` comes last (:mod:`fileserver.store.files.replaced`). Each row has the version of a change, the versions
@@ -24,8 +26,8 @@ Theory of operation
 from __future__ import annotations
 
 from collections.abc import Callable, Container, Iterator, Sequence
-from itertools import count, pairwise
-from typing import Any, Final, cast
+from itertools import chain, count, islice, pairwise
+from typing import Any, Final, NamedTuple, cast
 
 import cbor2
 
@@ -39,6 +41,7 @@ from fileserver.store.formats.snapshot_chunks import (
     CHANGES,
     HISTORY,
     IN_PIECES,
+    IN_RUNS,
     REPLACED,
     RUN,
     SHARED,
@@ -52,6 +55,7 @@ from fileserver.store.formats.snapshot_chunks import (
 RUN_FIELDS: Final = 4
 """The number of fields of a ``RUN``, without the name."""
 _BOUNDS_PER_CHUNK: Final = 4096
+_IN_RUNS_PER_CHUNK: Final = 1024
 _ROW_BYTES: Final = 60
 """The most that a change takes besides its name and content."""
 
@@ -63,14 +67,17 @@ def history_chunks(history: History, current_versions: Container[int], writer: P
         yield cbor2.dumps(head)
     else:
         bounds = history.transactions.bounds
-        yield cbor2.dumps((*head, len(bounds) // 2, history.replaced.size_bytes if history.replaced else 0))
+        newest = (history.last_run, len(history.replaced_runs)) if history.separates_large else ()
+        yield cbor2.dumps((*head, len(bounds) // 2, history.replaced.size_bytes if history.replaced else 0, *newest))
         for start in range(0, len(bounds), _BOUNDS_PER_CHUNK):
             yield cbor2.dumps((SPANS, *bounds[start : start + _BOUNDS_PER_CHUNK]))
-    names = {number: name for name, number in history.run_of.items()}
+    in_runs = ((change, *place) for change, place in history.replaced_runs.items())
+    while some := [*islice(in_runs, _IN_RUNS_PER_CHUNK)]:
+        yield cbor2.dumps((IN_RUNS, *chain.from_iterable(some)))
     for number, run in history.runs.items():
         fields = RUN, number, run.start, run.end, run.last_version
-        if run.is_current:
-            yield cbor2.dumps((*fields, names[number]))
+        if run.name is not None:
+            yield cbor2.dumps((*fields, run.name))
         else:
             yield from piece_chunks(pieces_of(run.content) if run.content else (), writer)
             yield cbor2.dumps(fields)
@@ -95,7 +102,7 @@ def _replaced_chunks(replaced: ReplacedContent, history: History, writer: PieceW
     chunk_bytes = 0
     for first, versions, contents in replaced.groups():
         for change, version, content in zip(count(first), versions, contents):
-            is_stored = history.content(version) != content
+            is_stored = not content or history.content(version) != content
             size_bytes = _ROW_BYTES + (size_of(content) if is_stored else 0)
             if rows and (chunk_bytes + size_bytes > PART_BYTES or (is_stored and isinstance(content, tuple))):
                 yield cbor2.dumps((REPLACED, *rows))
@@ -165,17 +172,43 @@ def _encode_row(version: int, row: Row, current_versions: Container[int]) -> tup
     return (what, name, field, *others), len(name) + size_bytes + _ROW_BYTES, pieces
 
 
-def begin_history(history: History, fields: Sequence[Any]) -> tuple[int, int, int]:
-    """Decode a ``HISTORY`` for a new history, and return how many runs, transactions and replaced bytes are to come."""
+class HistoryTotals(NamedTuple):
+    """What reveals whether the history in a snapshot is complete."""
+
+    runs: int = 0
+    transactions: int = 0
+    replaced_bytes: int = 0
+    replaced_runs: int = 0
+
+    @classmethod
+    def of(cls, history: History) -> HistoryTotals:
+        """Count what has been loaded."""
+        transactions = len(history.transactions.bounds) // 2 if history.transactions else 0
+        replaced_bytes = history.replaced.size_bytes if history.replaced else 0
+        return cls(len(history.runs), transactions, replaced_bytes, len(history.replaced_runs))
+
+
+def begin_history(history: History, fields: Sequence[Any]) -> HistoryTotals:
+    """Decode a ``HISTORY`` for a new history, and return what is to come."""
     next_version, first_version, first_with_content, runs, *optional = fields
-    transactions, replaced_bytes = optional or (0, 0)
+    transactions, replaced_bytes, *newest = optional or (0, 0)
+    history.last_run, replaced_runs = newest or (0, 0)
     require_numbers(*fields)
     if not 0 < first_version <= first_with_content <= next_version:
         raise BadSnapshot("the versions of the history are out of order")
     history.begin_loading(next_version, first_version, first_with_content)
+    history.separates_large = bool(newest)
     if optional:
         history.transactions, history.replaced = TransactionSpans(), ReplacedContent()
-    return runs, transactions, replaced_bytes
+    return HistoryTotals(runs, transactions, replaced_bytes, replaced_runs)
+
+
+def load_replaced_runs(history: History, fields: Sequence[Any]) -> None:
+    """Add the changes of an ``IN_RUNS`` to a history."""
+    require_numbers(*fields)
+    if fields[0] in history.replaced_runs:
+        raise BadSnapshot("replaced content is there twice")
+    history.replaced_runs.update(zip(fields[::3], zip(fields[1::3], fields[2::3], strict=True), strict=True))
 
 
 def load_spans(history: History, fields: Sequence[Any]) -> None:
@@ -189,11 +222,11 @@ def load_spans(history: History, fields: Sequence[Any]) -> None:
     spans.bounds.extend(fields)
 
 
-def decode_run(fields: Sequence[Any], content: Content) -> tuple[int, Run]:
-    """Decode the fields of a ``RUN``, without the name."""
+def decode_run(fields: Sequence[Any], content: Content, name: bytes | None) -> tuple[int, Run]:
+    """Decode the numbers of a ``RUN``."""
     require_numbers(*fields)
     number, start, end, last_version = fields
-    return number, Run(content, start, end, last_version, is_current=False)
+    return number, Run(content, start, end, last_version, name)
 
 
 def decode_row(
@@ -213,7 +246,8 @@ def decode_row(
                 for name, content in zip(names, contents, strict=True)
             ]
             for content, size in zip(whole, sizes, strict=True):
-                _check_content(content, size)
+                if content is not None:
+                    _check_content(content, size)
             contents = tuple(whole)
         return tuple(names), contents, tuple(sizes), clock_us, tuple(deadlines), tuple(clients)
     what, name, content, start, end, deadline_us, clock_us, client = fields

@@ -33,11 +33,13 @@ from fileserver.store.formats.columns import unpack_numbers
 from fileserver.store.formats.fields import are_attributes
 from fileserver.store.formats.history_chunks import (
     RUN_FIELDS,
+    HistoryTotals,
     begin_history,
     decode_row,
     decode_run,
     history_chunks,
     load_replaced,
+    load_replaced_runs,
     load_spans,
 )
 from fileserver.store.formats.shared_content import PieceReader, PieceWriter
@@ -55,6 +57,7 @@ from fileserver.store.formats.snapshot_chunks import (
     HEADER,
     HISTORY,
     IN_PIECES,
+    IN_RUNS,
     MULTIPART,
     PART,
     PIECES,
@@ -199,11 +202,9 @@ class StoreRestore:
     _replace: Callable[[State], None]
     _totals: _Totals | None = attrs.field(default=None, init=False)
     """What the header says."""
-    _has_history: bool = attrs.field(default=False, init=False)
+    _history_totals: HistoryTotals | None = attrs.field(default=None, init=False)
+    """What the head of the history says."""
     _quotas: list[tuple[bytes, int, int]] = attrs.field(factory=list, init=False)
-    _runs_left: int = attrs.field(default=0, init=False)
-    _transactions_left: int = attrs.field(default=0, init=False)
-    _replaced_bytes: int = attrs.field(default=0, init=False)
     _reader: PieceReader = attrs.field(init=False, repr=False)
     _multipart: MultipartUpload | None = attrs.field(default=None, init=False, repr=False)
     """The upload whose parts are being read."""
@@ -249,11 +250,9 @@ class StoreRestore:
         state = self._state
         if not self._ended:
             raise BadSnapshot("the snapshot is incomplete")
-        if _Totals.of(state) != self._totals or self._runs_left or self._transactions_left or self._reader.has_rope:
+        if _Totals.of(state) != self._totals or self._reader.has_rope:
             raise BadSnapshot("the totals in the header don't match the files")
-        if state.history.replaced is not None and state.history.replaced.size_bytes != self._replaced_bytes:
-            raise BadSnapshot("the replaced content is incomplete")
-        if not self._has_history:
+        if self._history_totals is None:
             state.history.restart(state.version + 1)
         # Its limits may be lower than those of the server that made the snapshot.
         state.history.trim(state.clock_us)
@@ -363,22 +362,23 @@ class StoreRestore:
         self._state.table.load_attributes(name, attributes)
 
     def _read_history(self, fields: list[Any]) -> None:
-        if self._has_history:
+        if self._history_totals is not None:
             raise BadSnapshot("the history begins twice")
-        self._has_history = True
-        self._runs_left, self._transactions_left, self._replaced_bytes = begin_history(self._state.history, fields)
+        self._history_totals = begin_history(self._state.history, fields)
 
     def _read_run(self, fields: list[Any]) -> None:
         history = self._begun_history()
         *numbers, name = fields if len(fields) > RUN_FIELDS else (*fields, None)
-        self._runs_left -= 1
         if name is not None and legacy.is_stale(history):
             return
-        number, run = decode_run(numbers, self._take_content() if name is None else self._content_of_file(name))
+        content = self._take_content() if name is None else self._content_of_file(name)
+        number, run = decode_run(numbers, content, name)
         if size_of(run.content) != run.end:
-            raise BadSnapshot("the content of an append has another size")
+            raise BadSnapshot("the content of a run has another size")
+        if number in history.runs:
+            raise BadSnapshot("a run is there twice")
         if not legacy.is_stale(history):
-            history.load_run(number, run, name)
+            history.load_run(number, run)
 
     def _read_changes(self, fields: list[Any]) -> None:
         history = self._begun_history()
@@ -389,7 +389,9 @@ class StoreRestore:
 
     def _read_spans(self, fields: list[Any]) -> None:
         load_spans(self._begun_history(), fields)
-        self._transactions_left -= len(fields) // 2
+
+    def _read_replaced_runs(self, fields: list[Any]) -> None:
+        load_replaced_runs(self._begun_history(), fields)
 
     def _read_replaced(self, fields: list[Any]) -> None:
         load_replaced(self._begun_history(), fields, self._reader, self._take_content)
@@ -404,15 +406,18 @@ class StoreRestore:
         return content_of(self._reader.take_rope())
 
     def _begun_history(self) -> History:
-        if not self._has_history:
+        if self._history_totals is None:
             raise BadSnapshot("the head of the history is missing")
         return self._state.history
 
     def _read_end(self, fields: list[Any]) -> None:
         if fields:
             raise BadSnapshot("the last chunk is not empty")
-        if self._has_history:
-            self._state.history.check_loaded()
+        if self._history_totals is not None:
+            history = self._state.history
+            history.check_loaded()
+            if HistoryTotals.of(history) != self._history_totals and not legacy.is_stale(history):
+                raise BadSnapshot("the history is incomplete")
         self._ended = True
 
     _readers: ClassVar[dict[int, Callable[[StoreRestore, list[Any]], None]]] = {
@@ -434,6 +439,7 @@ class StoreRestore:
         CHANGES: _read_changes,
         WRITES: _read_changes,
         SPANS: _read_spans,
+        IN_RUNS: _read_replaced_runs,
         DATE: _read_date,
         REPLACED: _read_replaced,
         END: _read_end,

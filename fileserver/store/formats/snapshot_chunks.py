@@ -71,6 +71,7 @@ MULTIPART: Final = 18
 PART: Final = 19
 BLOBS: Final = 20
 ROPE: Final = 21
+IN_RUNS: Final = 22
 IN_PIECES: Final = -1
 """Replaces the first content of a chunk if that is in the pieces before it."""
 

@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterator
 import cbor2
 
 from fileserver.lab.simulation.cluster.server import AnyConnection
-from fileserver.store.formats.snapshot_chunks import CHANGES, HISTORY, REPLACED, RUN, SPANS, WRITES
+from fileserver.store.formats.snapshot_chunks import CHANGES, HISTORY, IN_RUNS, REPLACED, RUN, SPANS, WRITES
 from fileserver.store.store import Store
 from raftnode.sessions.replica import Machine
 from tests.simulation.planted.buggy_machine import ApplicationBug, BuggyMachine
@@ -28,7 +28,7 @@ class HistoryMissingInSnapshots(ApplicationBug):
         def snapshot(self) -> Iterator[bytes]:
             """Return the other chunks."""
             for chunk in self._machine.snapshot():
-                if cbor2.loads(chunk)[0] not in (HISTORY, SPANS, RUN, CHANGES, WRITES, REPLACED):
+                if cbor2.loads(chunk)[0] not in (HISTORY, SPANS, IN_RUNS, RUN, CHANGES, WRITES, REPLACED):
                     yield chunk
 
 

@@ -13,7 +13,7 @@ from trio.testing import MockClock
 from fileserver.cluster import heap, memory_watch
 from fileserver.cluster.free_memory import FreeMemory, Memory
 from fileserver.cluster.memory_watch import MemoryWatch, cache_bytes_max, resident_bytes
-from fileserver.model.commands import Proposal, Write
+from fileserver.model.commands import Append, Proposal, Write
 from fileserver.model.contents import cut
 from fileserver.model.errors import NotApplied, Reason
 from fileserver.server.alone import serve_alone
@@ -205,6 +205,28 @@ def test_memory_of_deleted_files_can_be_used_again() -> None:
     assert watch.refusal is None
 
 
+def test_the_measurement_overrules_the_estimate() -> None:
+    """The files seem to take less than they did, and yet the free memory keeps falling."""
+    watch = MemoryWatch()
+    watch.update(Memory(2 * GIB, 64 * GIB), 10 * GIB)
+    watch.update(Memory(GIB - MIB, 64 * GIB), GIB)
+    assert watch.refusal is None
+    watch.update(Memory(800 * MIB, 64 * GIB), GIB)
+    assert watch.refusal is not None
+    watch.update(Memory(800 * MIB, 64 * GIB), GIB // 2)
+    assert watch.refusal is None
+
+
+def test_what_was_last_appended_to_large_files_counts() -> None:
+    store = Store()
+    store.upgrade(2)
+    for command in (Write(b"log", cut(bytes(MIB))), Append(b"log", bytes(100_000), GIB)):
+        execute(store, 1, Proposal((command,)))
+    assert 100_000 < resident_bytes(store, has_disk=True) < 101_000
+    execute(store, 1, Proposal((Write(b"log", b""),)))
+    assert resident_bytes(store, has_disk=True) == memory_watch.FILE_BYTES
+
+
 def test_the_cache_is_given_up_before_changes_are_refused() -> None:
     watch = MemoryWatch()
     watch.update(Memory(GIB // 2, 64 * GIB), 100 * MIB, cached_bytes=GIB)
@@ -246,7 +268,7 @@ def test_large_files_count_only_while_there_are_no_blobs(version: int, large_byt
     store.upgrade(version)
     for command in (Write(b"small", bytes(1000)), Write(b"large", cut(bytes(MIB)))):
         execute(store, 1, Proposal((command,)))
-    assert resident_bytes(store, has_disk=True) == 1000 + large_bytes + 2 * memory_watch.FILE_BYTES
+    assert 0 <= resident_bytes(store, has_disk=True) - (1000 + large_bytes + 2 * memory_watch.FILE_BYTES) < 100
     assert resident_bytes(store, has_disk=False) == 1000 + MIB + 2 * memory_watch.FILE_BYTES
 
 

@@ -6,6 +6,7 @@ import pytest
 
 from fileserver.model.contents import PART_BYTES
 from fileserver.model.users import hash_token
+from fileserver.model.versions import SUPPORTED_VERSION
 from fileserver.protocol.grammar import RULES
 from tests.stage1_fileserver.fake_backend import OPERATOR_TOKEN, Client, Server
 
@@ -39,7 +40,7 @@ def events() -> list[tuple[str, dict[str, str]]]:
     return []
 
 
-@pytest.fixture(params=[1, 2], ids="cluster version {}".format)
+@pytest.fixture(params=[1, SUPPORTED_VERSION], ids="cluster version {}".format)
 def root(request: pytest.FixtureRequest, events: list[tuple[str, dict[str, str]]]) -> Client:
     """An admin of a server with some files, on which everybody has to sign in."""
     client = Client(Server(cluster_version=request.param, audit_log=lambda *event: events.append(event), may_stop=True))
@@ -159,7 +160,7 @@ def test_other_files_are_out_of_reach(anna: Client, root: Client, command: bytes
 def test_both_names_need_a_permission(anna: Client, root: Client, command: bytes) -> None:
     before, request = root.backend.store.state_hash(), SINCE_VERSION_2[command]
     is_upgraded = root.backend.store.cluster_version >= 2
-    assert ask(anna, request).startswith(DENIED if is_upgraded else b"ERR_CMD_ERR this needs cluster version 2")
+    assert ask(anna, request).startswith(DENIED if is_upgraded else b"ERR_CMD_ERR this needs cluster version")
     assert root.backend.store.state_hash() == before
     assert ask(root, request).startswith(b"OK") == is_upgraded
 

@@ -122,13 +122,17 @@ def test_chunks_have_room_for_the_longest_names_and_the_most_attributes() -> Non
 
 @pytest.mark.parametrize("size", [20_000, 3 * PART_BYTES])
 def test_copies_share_their_content_in_a_snapshot_and_after_it(size: int) -> None:
-    store = new_store(History(1000))
+    store = new_store(History(size + 1000))
     run(store, write(b"original", bytes(size)), *[copy(b"original", b"%d" % number) for number in range(20)])
     run(store, delete(b"original"))
     chunks = [*store.snapshot()]
     assert sum(map(len, chunks)) < 2 * size
     again = restored(chunks)
-    files = [again.lookup(b"0"), again.lookup(b"19"), again.history.replaced_file(b"original", 1)]
+    files = [
+        again.lookup(b"0"),
+        again.lookup(b"19"),
+        again.history.replaced_file(b"original", 1) or again.history.file(1),
+    ]
     holders = [[getattr(piece, "blob", piece) for piece in pieces_of(file.content)] for file in files]
     assert len({tuple(map(id, each)) for each in holders}) == 1
 

@@ -69,7 +69,7 @@ def test_a_run_of_appends_goes_bit_by_bit() -> None:
     for _ in range(5):
         run(store, append(b"log", b"x" * 100))
     assert 1 < store.history.first_with_content < 5
-    run(store, write(b"other", b"x" * 900))
+    run(store, write(b"other", b"x" * 800))
     assert store.history.first_with_content >= 6
     run(store, append(b"log", b"more"))
     assert store.history.file(7).content == b"x" * 500 + b"more"
@@ -149,7 +149,7 @@ def test_cluster_version_1_saves_no_transactions() -> None:
     run(old, pair(), pair())
     assert SPANS not in [cbor2.loads(chunk)[0] for chunk in old.snapshot()]
     upgraded = restored(old.snapshot())
-    old.upgrade(2)
+    old.upgrade(upgraded.cluster_version)
     assert list(upgraded.snapshot()) == list(old.snapshot())
 
 

@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+from itertools import chain
+
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from fileserver.model.contents import PART_BYTES
+from fileserver.model.commands import ForgetContent, ForgetDeleted
+from fileserver.model.contents import PART_BYTES, extents_of
 from fileserver.model.events import EventKind
 from fileserver.store.files.history import GRACE_US, History
 from fileserver.store.store import Store
@@ -21,6 +24,7 @@ from tests.stage1_fileserver.store.store_commands import (
     import_file,
     joined,
     new_store,
+    propose,
     rename,
     rename_all,
     replaced_in,
@@ -31,8 +35,9 @@ from tests.stage1_fileserver.store.store_commands import (
 )
 
 LIMIT_BYTES = 1500
-names = st.sampled_from([b"a/1", b"a/2", b"b/1", b"c"])
-prefixes = st.sampled_from([b"a/", b"b/"])
+NAMES = [b"a/1", b"a/2", b"a/a/1", b"b/1", b"c"]
+names = st.sampled_from(NAMES)
+prefixes = st.sampled_from([b"a/", b"a/a/", b"b/"])
 contents = st.builds(bytes.__mul__, st.sampled_from([b"x", b"y"]), st.sampled_from([0, 1, 300, 1100, PART_BYTES + 1]))
 commands = st.one_of(
     st.builds(write, names, contents),
@@ -54,7 +59,7 @@ def read(store: Store, name: bytes, version: int) -> bytes | None:
 
 
 def reloaded(store: Store) -> Store:
-    again = new_store(History(LIMIT_BYTES))
+    again = new_store(History(store.history.limit_bytes), store.cluster_version)
     restore = again.begin_restore()
     for chunk in store.snapshot():
         restore.feed(chunk)
@@ -65,8 +70,8 @@ def reloaded(store: Store) -> Store:
 @given(st.lists(steps, min_size=5, max_size=25))
 @settings(max_examples=100, deadline=None)
 def test_replaced_content_lasts_exactly_as_long_as_its_change(steps: list) -> None:
-    """The model is a store that forgets nothing. The twin is a replica that is restored from snapshots."""
-    model, store, twin = new_store(History(1 << 40)), new_store(History(LIMIT_BYTES)), new_store(History(LIMIT_BYTES))
+    """In cluster version 2. The model is a store that forgets nothing. The twin is restored from snapshots."""
+    model, store, twin = (new_store(History(limit), 2) for limit in (1 << 40, LIMIT_BYTES, LIMIT_BYTES))
     for batch, pause_us, restores in steps:
         clock_us = store.clock_us + pause_us
         for each in (model, store, twin):
@@ -93,8 +98,62 @@ def test_replaced_content_lasts_exactly_as_long_as_its_change(steps: list) -> No
             assert clock_us < store.next_deadline_us() <= clock_us + GRACE_US
 
 
-def test_a_large_deleted_file_leaves_the_memory_without_further_changes() -> None:
+def remembered(store: Store) -> tuple:
+    history, versions = store.history, range(1, store.version + 1)
+    contents = [[read(store, name, version) for name in NAMES] for version in versions]
+    return history.first_with_content, history.kept_bytes, history.large_bytes, store.next_deadline_us(), contents
+
+
+def held_bytes(store: Store) -> int:
+    """Return the size of the blobs that only the history refers to."""
+    history, current = store.history, [file.content for _, file in store.view().next_slice(1000)]
+    held = [run.content for run in history.runs.values()]
+    held += [event.content for event in history.changes(history.first_version, history.next_version) if event.content]
+    held += [content for _, _, contents in history.replaced.groups() for content in contents]
+    blobs = [{extent.blob.id for content in each for extent in extents_of(content)} for each in (held, current)]
+    return sum(blob.size for blob in blobs[0] - blobs[1])
+
+
+@given(
+    st.lists(steps, min_size=5, max_size=20),
+    st.sampled_from([LIMIT_BYTES, 6000, 3 * PART_BYTES]),
+    st.integers(0, 8),
+    st.integers(0, 20),
+)
+@settings(max_examples=100, deadline=None)
+def test_large_content_has_a_budget_of_its_own(steps: list, limit_bytes: int, upgrade: int, full_disk: int) -> None:
+    """The model is a store of cluster version 2 that forgets nothing. The twin is restored from snapshots."""
+    model, store, twin = (new_store(History(limit), 2) for limit in (1 << 40, limit_bytes, limit_bytes))
+    for step, (batch, pause_us, restores) in enumerate(steps):
+        clock_us = store.clock_us + pause_us
+        run(model, *batch, clock_us=clock_us)
+        for each in (store, twin):
+            each.upgrade(3 if step >= upgrade else 2)
+            run(each, *batch, clock_us=clock_us)
+            if step == full_disk >= upgrade:
+                run(each, propose(ForgetDeleted(1, each.version)), propose(ForgetContent(each.version)))
+                assert held_bytes(each) == 0
+        twin = reloaded(twin) if restores else twin
+        found = remembered(store)
+        assert remembered(twin) == found
+        for own, expected in zip(chain(*found[-1]), chain(*remembered(model)[-1]), strict=True):
+            assert own in (None, expected)
+        assert store.history.kept_bytes <= limit_bytes
+        assert step < upgrade or held_bytes(store) <= store.history.large_bytes <= limit_bytes
+
+
+def test_deleted_files_leave_the_memory_without_further_changes() -> None:
     store = new_store(History(LIMIT_BYTES))
+    run(store, *[write(b"a/%d" % number, bytes(1000)) for number in (1, 2, 3)], write(b"c", bytes(700)))
+    run(store, delete_all(b"a/"), clock_us=7)
+    store.advance(6 + GRACE_US)
+    assert read(store, b"a/1", 1) == bytes(1000)
+    store.advance(7 + GRACE_US)
+    assert (read(store, b"a/1", 1), store.next_deadline_us()) == (None, None)
+
+
+def test_a_large_deleted_file_leaves_the_memory_without_further_changes() -> None:
+    store = new_store(History(LIMIT_BYTES), cluster_version=2)
     run(store, write(b"large", bytes(2000)))
     run(store, delete(b"large"), clock_us=7)
     assert store.next_deadline_us() == 7 + GRACE_US

@@ -100,7 +100,7 @@ def test_the_order_in_which_uploads_start_does_not_matter() -> None:
 
 
 TEXTS = st.sampled_from(["", "content-type", "z", "é\0"])
-ATTRIBUTES = st.dictionaries(TEXTS, TEXTS, max_size=3).map(lambda pairs: (*pairs.items(),))
+ATTRIBUTES = st.dictionaries(TEXTS.filter(bool), TEXTS, max_size=3).map(lambda pairs: (*pairs.items(),))
 
 
 @given(st.lists(st.builds(with_flags, st.sampled_from([0, 1, FLAGS_MAX]), ATTRIBUTES.map(sorted)), max_size=20))

@@ -43,7 +43,7 @@ from fileserver.lab.simulation.checks.requests import (
 )
 from fileserver.model.commands import Append, Cas, Command, Delete, RequestId, Result, Touch, Write, name_in
 from fileserver.model.errors import DENIED, TOO_LARGE, UPLOAD_LOST, Error
-from fileserver.model.files import Attributes, File, with_flags
+from fileserver.model.files import Attributes, File, with_flags, with_renamed_us
 from fileserver.model.queries import Info, ReadRange
 from fileserver.model.values import replace
 from fileserver.store.store import Store
@@ -429,7 +429,7 @@ class ConsistencyChecker:
             record = store.lookup(name)
             if record is None or (record.version, record.deadline_us) != (state.version, state.deadline_us):
                 raise Violation(f"server {server_id} has {record} for {name!r}, and it should be {state}")
-            if record.attributes != with_flags(state.flags, state.attributes):
+            if record.attributes != with_renamed_us(state.renamed_us, with_flags(state.flags, state.attributes)):
                 raise Violation(f"server {server_id} has other flags or attributes for {name!r}: {record.attributes}")
             if store.dated(record).modified_us != (state.modified_us or self.model.first_date_us):
                 raise Violation(f"server {server_id} has another date for {name!r}: {record.modified_us}")

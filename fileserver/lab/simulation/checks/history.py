@@ -6,6 +6,10 @@ may have forgotten any amount, but what it says must still be true.
 
 What a change has replaced is kept as long as that change's content. It has a limit of its own, for which changes may
 be forgotten once they are a few seconds old. What a file was before an append may be kept, too.
+
+From cluster version 3 on, only small content can make a server forget changes, and that of a copy or a rename only once
+it is replaced. A change may lack its content if that is too large for the limit. Large content may also go once no
+file has it any more, if it exceeds the limit together with the large content that files have lost since.
 """
 
 from __future__ import annotations
@@ -19,6 +23,7 @@ from fileserver.lab.replies import Reply
 from fileserver.lab.simulation.checks.blobs import BlobBytes
 from fileserver.lab.simulation.checks.model import FilesModel
 from fileserver.lab.simulation.checks.requests import Request, Violation
+from fileserver.model.contents import PART_BYTES
 from fileserver.model.events import EventKind
 from fileserver.model.queries import Log, Read, ReadEntry
 from fileserver.store.files.history import CHANGE_BYTES, CHANGES_MIN, GRACE_US, HISTORY_BYTES_DEFAULT, History
@@ -43,6 +48,9 @@ class Kept:
     version: int
     first_version: int
     first_with_content: int
+    used_bytes: tuple[int, int] = (0, 0)
+    """Of the budgets for small and for large content."""
+    separates_large: bool = False
 
 
 class HistoryChecker:
@@ -57,6 +65,8 @@ class HistoryChecker:
         """Whether a server has had another limit than the others, or than before."""
         self.last_old_version = 0
         """The last change in cluster version 1, which keeps neither replaced content nor the ends of transactions."""
+        self._last_joint_version = 0
+        """The last change for which large and small content had one budget."""
         self._kept = [Kept(0, 0, 1, 1)]
         """By index."""
 
@@ -74,8 +84,11 @@ class HistoryChecker:
 
     def applied(self, index: int, history: History) -> None:
         """Check how far back a server remembers after an entry."""
-        kept = Kept(index, history.next_version - 1, history.first_version, history.first_with_content)
+        versions = history.next_version - 1, history.first_version, history.first_with_content
+        kept = Kept(index, *versions, (history.kept_bytes, history.large_bytes), history.separates_large)
         if index > self._kept[-1].index:
+            if not kept.separates_large:
+                self._last_joint_version = kept.version
             if self.has_history:
                 self._check_forgotten(kept)
             self._kept.append(kept)
@@ -90,7 +103,9 @@ class HistoryChecker:
         changes = kept.version + 1 - kept.first_version
         if changes < min(self._limits.changes, kept.version + 1 - self._model.first_version):
             raise Violation(f"changes were forgotten too early: {kept}")
-        if kept.first_with_content in (self._kept[-1].first_with_content, self._model.last_forgotten + 1):
+        if kept.first_with_content == self._kept[-1].first_with_content:
+            return
+        if kept.first_with_content == self._model.last_forgotten + 1 and not kept.separates_large:
             return
         # The writes of an entry may be forgotten together.
         last_forgotten = self._model.changes[kept.first_with_content - 1]
@@ -100,20 +115,64 @@ class HistoryChecker:
             if change.left.index < last_forgotten.left.index:
                 break
             oldest = version
-            needed_bytes += max(len(change.name) - 250, 0)
-            needed_bytes += CHANGE_BYTES + len(
-                change.left.content if change.what is EventKind.APPEND else change.written
-            )
+            needed_bytes += CHANGE_BYTES + max(len(change.name) - 250, 0)
+            if version not in self._model.links or self._loss_of(version, kept):
+                content = change.left.content if change.what is EventKind.APPEND else change.written
+                needed_bytes += self._charge_for(content, version, kept)
         if needed_bytes > self._limits.content_bytes:
             return
         replaced_bytes = sum(
-            len(content)
+            self._charge_for(content, by, kept)
             for version, (by, content) in self._model.replaced.items()
-            if version < kept.first_with_content and oldest <= by <= kept.version
+            if version < kept.first_with_content and oldest <= by <= kept.version and version not in self._model.moved
         )
         is_recent = self._model.clock_us - last_forgotten.left.clock_us < GRACE_US
         if is_recent or replaced_bytes <= self._limits.content_bytes:
             raise Violation(f"contents were forgotten too early, as they take {needed_bytes} bytes: {kept}")
+
+    def _charge_for(self, content: bytes, version: int, kept: Kept) -> int:
+        """Return the most that content can take of the budget for small content."""
+        is_exempt = len(content) > PART_BYTES or (version > self._last_joint_version and self._is_too_large(content))
+        return 0 if kept.separates_large and is_exempt else len(content)
+
+    def _is_too_large(self, content: bytes) -> bool:
+        return len(content) + CHANGE_BYTES > self._limits.content_bytes
+
+    def _may_be_large(self, content: bytes) -> bool:
+        return len(content) > PART_BYTES or content.startswith(tuple(self._model.assembled))
+
+    def _loss_of(self, version: int, kept: Kept) -> tuple[int, bytes] | None:
+        """Follow a version through appends and renames. Return the change that has ended that, and what it replaced."""
+        model = self._model
+        while version in model.replaced and (loss := model.replaced[version])[0] <= kept.version:
+            if version not in model.moved and model.changes[loss[0]].what is not EventKind.APPEND:
+                return loss
+            version = model.moved.get(version, loss[0])
+        return None
+
+    def _may_lack(self, version: int, kept: Kept) -> bool:
+        """Return whether a version may be gone although its change, or the one that replaced it, isn't."""
+        model = self._model
+        if not kept.separates_large or version not in model.changes:
+            return False
+        if self.limits_vary:
+            return True
+        change = model.changes[version]
+        if self._is_too_large(change.written) and version not in model.links:
+            return True
+        if version <= self._last_joint_version and version in model.replaced and self._may_be_large(change.written):
+            return True  # It may have been counted twice.
+        if (loss := self._loss_of(version, kept)) is None:
+            return False
+        by, content = loss
+        if self._is_too_large(content) or by in model.forgotten_deletes:
+            return True
+        lost_since = sum(
+            len(other)
+            for old, (later, other) in model.replaced.items()
+            if by <= later <= kept.version and self._loss_of(old, kept) == (later, other) and self._may_be_large(other)
+        )
+        return self._may_be_large(content) and (by <= model.last_forgotten or lost_since > self._limits.content_bytes)
 
     def check_contents(self, server_id: int, history: History, blob_bytes: BlobBytes) -> None:
         """Compare everything that a server remembers with the model."""
@@ -124,6 +183,9 @@ class HistoryChecker:
                 raise Violation(f"server {server_id} remembers {change}, and it was {expected}")
             if change.content is not None and blob_bytes.of(change.content) != written:
                 raise Violation(f"server {server_id} remembers another content of version {change.version}")
+            is_lacking = change.content is None and change.version >= history.first_with_content
+            if is_lacking and not self._may_lack(change.version, self._kept[-1]):
+                raise Violation(f"server {server_id} has forgotten the content of version {change.version} too early")
 
     # Called as clients get replies
 
@@ -195,12 +257,14 @@ class HistoryChecker:
             is_forgotten, is_same_file = version < kept.first_with_content, self._model.changes[by].name == query.name
             is_promised = by > self.last_old_version and self._model.changes[by].what is not EventKind.APPEND
             if reply == Reply(b"CONTENTS %d %d 0" % (version, len(content)), content):
-                if is_same_file and (is_forgotten or self.limits_vary):
+                if is_same_file and (is_forgotten or self.limits_vary or self._may_lack(version, kept)):
                     return True
-            elif is_same_file and is_forgotten and is_promised:
+            elif is_same_file and is_forgotten and is_promised and not self._may_lack(version, kept):
                 return False
         if version < kept.first_with_content:
             return reply.line == b"ERR_GONE %d" % kept.first_with_content
+        if reply.line == b"ERR_GONE %d" % (version + 1):
+            return self._may_lack(version, kept)
         change = self._model.changes[version]
         if isinstance(query, ReadEntry):
             expected = b"ENTRY %d %b %d %b" % (version, WORDS[change.what], len(change.written), change.name)
@@ -232,7 +296,8 @@ class HistoryChecker:
     def check_end(self, after: int, oldest: int) -> None:
         """Check that what follows a version was forgotten, so that a watch can't continue."""
         latest = self._kept[-1].version + 1 if self.limits_vary else self._kept[-1].first_with_content
-        if not after + 1 < oldest <= latest:
+        is_lacking = after < oldest - 1 <= self._kept[-1].version and self._may_lack(oldest - 1, self._kept[-1])
+        if not (after + 1 < oldest <= latest or is_lacking):
             raise Violation(f"a watch after {after} can't continue before {oldest}, though {self._kept[-1]}")
 
 

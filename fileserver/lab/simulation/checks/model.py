@@ -69,6 +69,7 @@ class FileState:
     """Without the flags."""
     modified_us: int = 0
     """0 if no batch has had a date until then."""
+    renamed_us: int = 0
 
     @property
     def seconds_left(self) -> int:
@@ -161,6 +162,9 @@ class FilesModel:
         """Earlier ones belong to an earlier cluster."""
         self.last_forgotten = 0
         """The history may drop content up to this version, because disks were full."""
+        self.forgotten_deletes: set[int] = set()
+        """For the same reason, it may drop what these changes have deleted."""
+        self.cluster_version = 1
         self.clock_us = 0
         self.first_date_us = self.first_date_index = 0
         """The first batch with a date. Files without one are shown with that date."""
@@ -176,6 +180,12 @@ class FilesModel:
         """By version."""
         self.replaced: dict[int, tuple[int, bytes]] = {}
         """By version: the next change of its file, and its content."""
+        self.links: set[int] = set()
+        """The changes that have copied or renamed a file, from cluster version 3 on."""
+        self.moved: dict[int, int] = {}
+        """By version: the change that has renamed it, or has copied it to itself."""
+        self.assembled: set[bytes] = set()
+        """The content of all completed multipart uploads. Even if it is short, it may be in blobs."""
         self.transactions: list[range] = []
         """The versions that were given out together. A single change or expiry is a transaction of its own."""
         self._quotas: dict[bytes, tuple[int, int]] = {}
@@ -274,6 +284,7 @@ class FilesModel:
         for name, (states, last) in self._undo.items():
             self.past[name][states - 1 :] = [last]
             self.replaced.pop(last.version, None)
+            self.moved.pop(last.version, None)
         return Aborted(outcome, position) if proposal.is_transaction else outcome
 
     def _used(self, prefix: bytes) -> tuple[int, int]:
@@ -287,6 +298,8 @@ class FilesModel:
         old = self.past[name][-1]
         self.version += 1
         self.replaced.pop(self.version, None)  # An undone change may have had this version.
+        self.moved.pop(self.version, None)
+        self.links.discard(self.version)
         if old.version:
             self.replaced[old.version] = self.version, old.content
         left = self._become(index, name, new, 0 if new is NEVER_WAS else self.version)
@@ -294,6 +307,15 @@ class FilesModel:
             left = attrs.evolve(left, clock_us=old.deadline_us)
         self.changes[self.version] = PastChange(what, name, written, self._client, left)
         return self.version
+
+    def _link(self, index: int, name: bytes, new: FileState, *, is_moved: bool) -> int:
+        """Make a change that shares the content of the version that ``new`` has."""
+        version = self._record(index, EventKind.WRITE, name, new, new.content)
+        if self.cluster_version >= 3:
+            self.links.add(version)
+            if is_moved:
+                self.moved[new.version] = version
+        return version
 
     def _known_outcome(self, client: tuple[bytes, bytes], number: int) -> Outcome | None:
         """Return the outcome of a change that isn't made because of its number; None if it is made."""
@@ -348,6 +370,8 @@ class FilesModel:
                 self._quotas[command.name] = command.bytes_max, command.files_max
             case c.ForgetContent():
                 self.last_forgotten = max(self.last_forgotten, min(command.last_version, self.version))
+            case c.ForgetDeleted():
+                self.forgotten_deletes.update(range(command.first_version, command.last_version + 1))
             case c.StagePiece():
                 key = session, command.upload
                 self._staged[key] = self._staged.get(key, b"") + bytes_in(command)
@@ -393,8 +417,8 @@ class FilesModel:
             return self.past[command.target][-1].version
         if not command.keeps_attributes:
             file = attrs.evolve(file, flags=flags_of(command.attributes), attributes=attributes_in(command))
-        copy = attrs.evolve(file, deadline_us=0, modified_us=self._date_us)
-        return self._record(index, EventKind.WRITE, command.target, copy, copy.content)
+        copy = attrs.evolve(file, deadline_us=0, modified_us=self._date_us, renamed_us=0)
+        return self._link(index, command.target, copy, is_moved=command.target == command.name)
 
     def _change_folder(self, index: int, command: c.RenameAll | c.DeleteAll) -> int | Error:
         """Rename or delete by prefix. No simulated client gets near the limits for files and prefixes."""
@@ -435,6 +459,7 @@ class FilesModel:
                 if not all(part and part[0] <= command.revision for part in parts):
                     return Invalid(Reason.PART_CHANGED)
                 content = b"".join(part[1] for part in parts if part)
+                self.assembled.add(content)
                 new = FileState(0, 0, content, 0, 0, modified_us=self._date_us)
                 if len(content) > command.size_max:
                     return TOO_LARGE
@@ -457,7 +482,8 @@ class FilesModel:
         """Give files new names, or none, all at once. The writes come before the deletes."""
         arriving = {new: self.past[old][-1] for old, new in moves.items() if new not in (old, b"")}
         for name, file in arriving.items():
-            self._record(index, EventKind.WRITE, name, file, file.content)
+            renamed_us = self._date_us if self.cluster_version >= 3 else 0
+            self._link(index, name, attrs.evolve(file, renamed_us=renamed_us), is_moved=True)
         for old, new in moves.items():
             if old != new and old not in arriving:
                 self._record(index, EventKind.DELETE, old, NEVER_WAS, b"")
@@ -470,7 +496,7 @@ class FilesModel:
         self._undo.setdefault(name, (len(past), past[-1]))
         if past[-1].index == index:
             past.pop()  # States within an entry are invisible.
-        details = like.flags, like.attributes, like.modified_us
+        details = like.flags, like.attributes, like.modified_us, like.renamed_us
         past.append(FileState(index, version, like.content, like.deadline_us, self.clock_us, *details))
         if like.deadline_us:
             self._expiring.add(name)

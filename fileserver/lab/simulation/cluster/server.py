@@ -37,6 +37,7 @@ from fileserver.lab.simulation.environment import Cluster, Environment, config_o
 from fileserver.lab.simulation.options import RunOptions
 from fileserver.model.commands import Proposal, Result
 from fileserver.model.users import ANONYMOUS
+from fileserver.model.versions import FIRST_RELEASES
 from fileserver.server.directory.new_cluster import NewCluster, make_new_cluster
 from fileserver.service.access import AccessControl
 from fileserver.service.batches import ChangeBatch
@@ -173,6 +174,7 @@ class WatchedMachine:
         results: Sequence[Result] = self._machine.apply(clock_us, session, payload)
         server = self._server
         index = server.node.replica.applied_index + 1
+        self._consistency.model.cluster_version = self._store.cluster_version
         self._consistency.applied(index, clock_us, session, batch, results)
         self._check_state(index)
         checkpoint = self._store.checkpoint
@@ -279,7 +281,10 @@ class SimulatedServer:
         self.options: RunOptions = environment.options
         """Its own settings, which it reads when it starts."""
         is_old = Random(f"release {environment.seed} {server_id}").random() < environment.options.old_servers
-        self.release = FIRST_VERSION if is_old else SUPPORTED
+        # All old servers of a run have the same release.
+        old_version = Random(f"old release {environment.seed}").randrange(1, SUPPORTED.number)
+        old_release = ClusterVersion(old_version, FIRST_RELEASES[old_version]) if old_version > 1 else FIRST_VERSION
+        self.release = old_release if is_old else SUPPORTED
         """The highest cluster version that it supports when it next starts."""
         self._required_version = FIRST_VERSION
         self.checkpoint_to_damage: bytes | None = None

@@ -14,7 +14,6 @@ from fileserver.model.commands import EXPIRE_NOW, Proposal, Write
 from fileserver.model.errors import Busy, Error, NotApplied, OutcomeUnknown, Reason, Redirect
 from fileserver.model.users import hash_token
 from fileserver.service.scheduler import BUDGET_MAX, ITEM_COST
-from fileserver.service.service import cost_of
 from tests.stage1_fileserver.fake_backend import SECOND_US, Client, Server
 
 DAY = 24 * 3600
@@ -182,7 +181,7 @@ def test_a_plain_set_is_a_plain_write(server: Server, client: Memcached, line: b
 def test_groups_stay_within_the_budget(server: Server, client: Memcached) -> None:
     client.sends(b"set a 0 0 10000\r\n%b\r\n" % bytes(10_000) * 100)
     (batch,) = server.backend.batches
-    assert BUDGET_MAX // 2 < sum(map(cost_of, batch.proposals)) <= BUDGET_MAX
+    assert BUDGET_MAX // 2 < sum(map(server.service.cost_of, batch.proposals)) <= BUDGET_MAX
     assert client.takes_all() == b"STORED\r\n" * 100
     client.sends((b"get" + b" k" * 100 + b"\r\n") * 100)
     assert 1 < server.backend.queries_waiting <= BUDGET_MAX // (100 * ITEM_COST)
