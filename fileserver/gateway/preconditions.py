@@ -13,7 +13,7 @@ from starlette.datastructures import Headers
 
 from fileserver.gateway.problems import Problem
 from fileserver.model.commands import ANY_VERSION
-from fileserver.model.files import MICROSECONDS, File
+from fileserver.model.files import MICROSECONDS, File, is_changed_since
 
 _ELEMENT: Final = r'(?:(?:W/)?"([^"]*)"|([0-9]+))'  # Without quotation marks it isn't an entity tag, but clear enough.
 # The quantifiers are possessive, so that long runs of spaces take linear time.
@@ -86,6 +86,8 @@ class Preconditions:
     none_match: _Tags | None = None
     unmodified_since: int | None = None
     modified_since: int | None = None
+    renamed_us: int = 0
+    """When the file was renamed to its path. Conditions on dates need that as well as the file."""
 
     @classmethod
     def parse(cls, headers: Headers) -> Preconditions:
@@ -98,6 +100,11 @@ class Preconditions:
             match, none_match, unmodified_since, _date(headers, "if-modified-since") if none_match is None else None
         )
 
+    @property
+    def has_dates(self) -> bool:
+        """Whether the conditions need `renamed_us`."""
+        return self.unmodified_since is not None or self.modified_since is not None
+
     def check(self, file: File | None) -> None:
         """Raise Problem unless the file can be changed."""
         self.check_unchanged(file)
@@ -108,14 +115,18 @@ class Preconditions:
         """Raise Problem unless `If-Match` and `If-Unmodified-Since` are met."""
         if self.match is not None and (file is None or not self.match.has(file)):
             raise _failed(file, "If-Match")
-        if self.unmodified_since is not None and (date := _modified(file)) and date > self.unmodified_since:
+        since = self.unmodified_since
+        if since is not None and file is not None and file.modified_us and self._is_changed(file, since):
             raise _failed(file, "If-Unmodified-Since")
 
     def is_known(self, file: File) -> bool:
         """Return whether `If-None-Match` or `If-Modified-Since` says that the client has the file already."""
-        if self.modified_since is not None and (date := _modified(file)):
-            return date <= self.modified_since
+        if self.modified_since is not None and file.modified_us:
+            return not self._is_changed(file, self.modified_since)
         return self.none_match is not None and self.none_match.has(file)
+
+    def _is_changed(self, file: File, since: int) -> bool:
+        return is_changed_since(since, file.modified_us, self.renamed_us)
 
     def required_version(self, file: File | None) -> int | None:
         """Return which version a change has to find, if the conditions were checked against this file.

@@ -56,6 +56,9 @@ async def _read_conditionally(request: Request, server: LineConnection, name: by
     beginning = await server.ask(query, Excerpt)
     file, size, headers = beginning.file, beginning.file.size, _headers(beginning, version)
     media_type = content_types.type_of(bytes_of(beginning.content), file.attributes)
+    if conditions.has_dates and version is None:
+        details = await server.ask(Info(name), Details)
+        conditions = attrs.evolve(conditions, renamed_us=details.renamed_us_of(file))
     conditions.check_unchanged(file)
     if conditions.is_known(file):
         return Response(status_code=HTTPStatus.NOT_MODIFIED, headers=headers)
@@ -87,7 +90,8 @@ async def look(request: Request, server: LineConnection, name: bytes, *, may_cre
     """Look at a file that is to be changed. Raises Problem if the request's conditions aren't met."""
     conditions = Preconditions.parse(request.headers)
     try:
-        file = (await server.ask(Info(name), Details)).file
+        details = await server.ask(Info(name), Details)
+        file, conditions = details.file, attrs.evolve(conditions, renamed_us=details.renamed_us)
     except Refused as refusal:
         if not (may_create and isinstance(refusal.error, NotFound)):
             raise

@@ -10,12 +10,15 @@ from typing import Final, TypeAlias, TypeVar
 
 import attrs
 
+from fileserver.client.core.messages import expect
 from fileserver.client.errors import NoSuchFileError, VersionError
 from fileserver.gateway.s3.api.call import Location, S3Call, check_version_id, decoded, invalid_argument
 from fileserver.gateway.s3.api.metadata import etag_of
 from fileserver.gateway.s3.errors import S3Error
+from fileserver.model.answers import Details
 from fileserver.model.commands import Check, CheckPrefix
-from fileserver.model.files import MICROSECONDS, File
+from fileserver.model.files import DATE_US_MAX, File, Name, is_changed_since
+from fileserver.model.queries import Info
 
 T = TypeVar("T")
 Checks: TypeAlias = tuple[Check | CheckPrefix, ...]
@@ -68,6 +71,7 @@ class Conditions:
     modified_since: int | None = None
     unmodified_since: int | None = None
     prefix: str = ""
+    renamed_us: int = 0
 
     @classmethod
     def parse(cls, headers: Mapping[str, str], prefix: str = "", *, is_read: bool = False) -> Conditions | None:
@@ -88,19 +92,32 @@ class Conditions:
         )
         return cls(headers.get(names[0]), headers.get(names[1]), since, until, prefix)
 
+    async def for_object(self, call: S3Call, name: Name, file: File) -> Conditions:
+        """Return the conditions with the date at which the object was renamed, if they need it."""
+        if self.modified_since is None and self.unmodified_since is None:
+            return self
+        try:
+            renamed_us = expect(Details, await call.sender.session.call(Info(name))).renamed_us_of(file)
+        except NoSuchFileError:  # It has just been deleted.
+            renamed_us = DATE_US_MAX
+        return attrs.evolve(self, renamed_us=renamed_us)
+
+    def _is_changed(self, file: File, since: int) -> bool:
+        return is_changed_since(since, file.modified_us, self.renamed_us)
+
     def check_unchanged(self, file: File) -> None:
         """Raise S3Error unless ``If-Match`` or ``If-Unmodified-Since`` is met."""
         if self.match is not None:
             if not matches(self.match, file):
                 raise failed(f"{self.prefix}If-Match")
-        elif self.unmodified_since is not None and file.modified_us // MICROSECONDS > self.unmodified_since:
+        elif self.unmodified_since is not None and self._is_changed(file, self.unmodified_since):
             raise failed(f"{self.prefix}If-Unmodified-Since")
 
     def is_known(self, file: File) -> bool:
         """Return whether ``If-None-Match`` or ``If-Modified-Since`` says that the client has the object already."""
         if self.none_match is not None:
             return matches(self.none_match, file)
-        return self.modified_since is not None and file.modified_us // MICROSECONDS <= self.modified_since
+        return self.modified_since is not None and not self._is_changed(file, self.modified_since)
 
     def check(self, file: File) -> None:
         """Raise S3Error unless all conditions are met."""
@@ -142,7 +159,7 @@ async def _required_version(call: S3Call, conditions: Conditions) -> int:
     file = await (call.lookup(target.name) if conditions.match is None else call.require_object(target))
     if file is None:
         return 0
-    conditions.check(file)
+    (await conditions.for_object(call, target.name, file)).check(file)
     return file.version
 
 
@@ -157,5 +174,5 @@ async def copy_source(call: S3Call) -> tuple[Location, File]:
     conditions = Conditions.parse(headers, f"{COPY_SOURCE}-")
     file = await call.require_object(source)
     if conditions is not None:
-        conditions.check(file)
+        (await conditions.for_object(call, source.name, file)).check(file)
     return source, file

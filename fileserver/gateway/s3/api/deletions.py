@@ -88,6 +88,8 @@ async def delete_object(call: S3Call) -> Response:
             file = await call.lookup(target.name)
             if file is None:
                 await call.require_bucket(target)
+            elif deletion.conditions is not None:
+                deletion.conditions = await deletion.conditions.for_object(call, target.name, file)
             command = deletion.decide(file)
         if deletion.error is not None:
             raise deletion.error

@@ -51,6 +51,7 @@ async def _get(call: S3Call) -> Response:
     excerpt = expect(Excerpt, reply)
     file, headers = excerpt.file, _headers(call, excerpt.file)
     if (conditions := Conditions.parse(request.headers, is_read=True)) is not None:
+        conditions = await conditions.for_object(call, target.name, file)
         conditions.check_unchanged(file)
         if conditions.is_known(file):
             return Response(304, {name: headers[name] for name in _CACHE_HEADERS if name in headers})
