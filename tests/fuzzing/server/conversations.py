@@ -9,6 +9,7 @@ from typing import Final
 import attrs
 
 from tests.fuzzing.mutation import mutate
+from tests.fuzzing.server.sequences import sequences
 from tests.fuzzing.server.templates import TOKENS, Flood, Grammar, Template
 
 _USERS: Final = (b"root",) * 10 + (b"anna",) * 4 + (b"",) * 4 + (b"slow", b"nobody")
@@ -41,10 +42,10 @@ class Conversation:
 
 @attrs.frozen
 class Case:
-    """A request with extreme values, or a flood, that still lacks its context."""
+    """A request with extreme values, a flood or a sequence of requests, which still lacks its context."""
 
     grammar: Grammar
-    request: Template | Flood
+    request: Template | Flood | bytes
     given: Mapping[int, bytes] = attrs.Factory(dict)
     is_mutated: bool = False
 
@@ -59,6 +60,8 @@ class Case:
     def conversation(self, random: Random, version: int) -> Conversation:
         """Return a conversation around the request. ``version`` is the latest that the server has given out."""
         port, user = self.grammar.port, random.choice(_USERS)
+        if isinstance(self.request, bytes):
+            return Conversation(port, signed_in(port, b"root", self.request))
         if isinstance(self.request, Flood):
             flood = self.request
             return Conversation(port, signed_in(port, user, flood.beginning), flood.repeated, flood.size_bytes)
@@ -84,6 +87,8 @@ def cases(grammars: Sequence[Grammar], random: Random) -> list[Case]:
     found = []
     for grammar in grammars:
         found += [Case(grammar, flood) for flood in grammar.floods]
+        if grammar.port == "client":
+            found += [Case(grammar, sequence) for sequence in sequences(random)]
         for template in grammar.templates:
             extremes = list(template.extremes())
             found.append(Case(grammar, template))

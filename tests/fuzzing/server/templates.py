@@ -19,6 +19,7 @@ from fileserver.protocol.requests import LINE_BYTES_MAX
 
 MAX_FILE_BYTES: Final = 2 * PART_BYTES + 1000
 """The server's limit. A file of this size travels through the log in three pieces."""
+TEXT: Final = b"".join(b"line %d compresses well\n" % number for number in range(MAX_FILE_BYTES // 30))
 TOKENS: Final = {b"root": b"roots-token", b"anna": b"annas-token", b"slow": b"slows-token"}
 KEYS: Final = {user: b"secret-key-of-" + user for user in TOKENS}
 """For S3."""
@@ -78,6 +79,7 @@ CONTENT: Final = Field(
     (
         *(b"\r", b"\r\n", b"\xff\xfd\x01", b"-1", b"9" * 4301, *around(2**64 - 1)),
         *(Random(size).randbytes(size + step) for size in (PART_BYTES, MAX_FILE_BYTES) for step in (0, 1)),
+        *(bytes(PART_BYTES), bytes(MAX_FILE_BYTES), TEXT),
     ),
 )
 
