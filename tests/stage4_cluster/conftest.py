@@ -16,8 +16,8 @@ MakeCluster = Callable[..., Cluster]
 Mount = Callable[[Path, int], None]
 Figure = Callable[[str], None]
 _FIGURE = "figure"
-PREVIOUS = "1932826"
-"""Release 0.2.0, which knows no cluster version and skips batches that it can't read."""
+RELEASES = {"0.2.0": "1932826", "0.3.0": "4e90a439"}
+"""The commit of each."""
 
 
 @pytest.fixture
@@ -81,13 +81,23 @@ async def five(lasting_cluster: Cluster) -> AsyncIterator[Cluster]:
 
 @pytest.fixture(scope="session")
 def previous(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """Return a folder with the code of the previous version."""
+    """Return a folder with release 0.2.0, which knows no cluster version and skips batches that it can't read."""
+    return _checkout_of(RELEASES["0.2.0"], tmp_path_factory)
+
+
+@pytest.fixture(scope="session")
+def release_0_3(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """Return a folder with release 0.3.0, which has cluster version 2."""
+    return _checkout_of(RELEASES["0.3.0"], tmp_path_factory)
+
+
+def _checkout_of(commit: str, tmp_path_factory: pytest.TempPathFactory) -> Path:
     packages = ("fileserver", "raftnode", "statemachine")
     archive = subprocess.run(
-        ["git", "-C", ROOT, "archive", PREVIOUS, *packages], capture_output=True, check=False, timeout=60
+        ["git", "-C", ROOT, "archive", commit, *packages], capture_output=True, check=False, timeout=60
     )
     if archive.returncode != 0:
-        pytest.skip(f"this checkout doesn't have the commit {PREVIOUS}: {archive.stderr.decode().strip()}")
+        pytest.skip(f"this checkout doesn't have the commit {commit}: {archive.stderr.decode().strip()}")
     folder = tmp_path_factory.mktemp("previous")
     subprocess.run(["tar", "-x", "-C", folder], input=archive.stdout, check=True, timeout=60)
     return folder

@@ -17,6 +17,8 @@ from tests.stage4_cluster.dates import date_of_upgrade
 from tests.stage4_cluster.harness import ROOT, Cluster, noise, program_command, program_environment, run_program
 from tests.stage4_cluster.line_client import change, connected
 
+WHENS = (b"before", b"after")
+"""Changes are made before a snapshot, and after it."""
 TEST_SECONDS_MAX = 120
 CLOCK_SAVED_EVERY_SECONDS = 1
 
@@ -69,6 +71,26 @@ async def use_every_feature(cluster: Cluster, when: str) -> None:
         assert {reply.split()[0] for reply in await client.replies(7)} == {b"OK", b"QUEUED"}
 
 
+async def use_features_of_release_0_3(cluster: Cluster, when: str) -> None:
+    """Make changes that need cluster version 2: attributes, long paths, shared blobs, multipart uploads and keys."""
+    uploads = f"{when}/joined", f"unfinished/{when}"  # No quota counts the second, which a backup omits.
+    requests = [
+        f'attributes 9\r\n{{"a":"b"}}\r\nwrite {when}/{"long%20" * 60} 1\r\nx',
+        f"copy {when}/edited {when}/copy",
+        f"append {when}/copy 4\r\ntail",
+        f"rename {when}/copy {when}/renamed",
+        *(f"upload-begin {name} id" for name in uploads),
+        *(f"upload-copy {when}/edited * 5 150000 {name} id 1" for name in uploads),
+        f"upload-complete {when}/joined id 1 1\r\n1",
+        f"copy {when}/edited {when}/deleted",
+        f"delete {when}/deleted",
+        f"set-key {when} 16\r\n0123456789abcdef",
+    ]
+    async with signed_in(cluster, "operator") as client:
+        for request in (f"set-quota 0 20 {when}/", *requests):
+            assert (await client.ask(f"{request}\r\n".encode())).startswith(b"OK"), request
+
+
 async def everything_in(cluster: Cluster, *, with_past: bool) -> list[bytes]:
     """Return what clients can see, without the parts that depend on the time or on the last version."""
     async with signed_in(cluster, "before") as client:
@@ -85,17 +107,29 @@ async def everything_in(cluster: Cluster, *, with_past: bool) -> list[bytes]:
         return [*seen, *await memcached.replies(5)]
 
 
-async def test_a_cluster_and_a_backup_of_the_previous_release_open(
-    make_cluster: MakeCluster, previous: Path, tmp_path: Path
+async def details_in(cluster: Cluster, *, with_uploads: bool) -> list[bytes]:
+    async with signed_in(cluster, "before") as client:
+        seen = [await client.ask(f"info {name}\r\n".encode()) for name in await client.list()]
+        if with_uploads:
+            seen += [(await client.ask(b"parts unfinished/%b id 9\r\n" % when)).splitlines()[2] for when in WHENS]
+    return seen
+
+
+@pytest.mark.parametrize("release", ["previous", "release_0_3"], ids=["0.2.0", "0.3.0"])
+async def test_a_cluster_and_a_backup_of_an_earlier_release_open(
+    make_cluster: MakeCluster, release: str, request: pytest.FixtureRequest, tmp_path: Path
 ) -> None:
-    cluster = make_cluster(1, snapshot_log_bytes=300_000)
-    cluster.checkout = previous
+    cluster, has_details = make_cluster(1, snapshot_log_bytes=300_000), release != "previous"
+    cluster.checkout = previous = request.getfixturevalue(release)
     await cluster.start()
-    await use_every_feature(cluster, "before")
-    async with connected(cluster.port(1)) as client:
-        while "snapshot made" not in cluster.log(1):
-            await client.write("filler", noise(2, 50_000))
-    await use_every_feature(cluster, "after")
+    for when in WHENS:
+        await use_every_feature(cluster, when.decode())
+        if has_details:
+            await use_features_of_release_0_3(cluster, when.decode())
+        async with connected(cluster.port(1)) as client:
+            while "snapshot made" not in cluster.log(1):
+                await client.write("filler", noise(2, 50_000))
+    details = await details_in(cluster, with_uploads=True) if has_details else []
     whole, present = await everything_in(cluster, with_past=True), await everything_in(cluster, with_past=False)
     assert b"VALUE before/flagged 42 1\r\n" in present
     await trio.run_process(
@@ -108,9 +142,11 @@ async def test_a_cluster_and_a_backup_of_the_previous_release_open(
         await cluster.stop(1)
         await cluster.start(1)
         assert await everything_in(cluster, with_past=True) == whole
+        assert not has_details or await details_in(cluster, with_uploads=True) == details
 
     restored = make_cluster(1)
     await restored.start()
     done = run_program("fs", "--servers", f"127.0.0.1:{restored.port(1)}", "restore", tmp_path / "backup")
     assert done.returncode == 0, done.stderr
     assert await everything_in(restored, with_past=False) == present
+    assert not has_details or await details_in(restored, with_uploads=False) == details[: -len(WHENS)]

@@ -14,7 +14,7 @@ from tests.stage1_fileserver.gateway.web_server import Web
 from tests.stage4_cluster.checkpoints import make_checkpoint
 from tests.stage4_cluster.conftest import MakeCluster
 from tests.stage4_cluster.dates import date_of_upgrade
-from tests.stage4_cluster.harness import QUICK_ELECTIONS, ROOT, Cluster, eventually, run_program
+from tests.stage4_cluster.harness import QUICK_ELECTIONS, ROOT, Cluster, eventually, noise, run_program
 from tests.stage4_cluster.line_client import change, connected
 from tests.stage4_cluster.steady_work import more_than, steady_work
 
@@ -41,6 +41,10 @@ async def versions(cluster: Cluster, server_id: int) -> tuple[int, int]:
 
 async def has_risen(cluster: Cluster) -> bool:
     return all([await versions(cluster, each) == (SUPPORTED_VERSION,) * 2 for each in cluster.running])
+
+
+async def uses_version(cluster: Cluster, server_id: int, cluster_version: int) -> bool:
+    return (await versions(cluster, server_id))[0] == cluster_version
 
 
 async def has_logged(cluster: Cluster, server_id: int, text: str) -> bool:
@@ -80,6 +84,32 @@ async def test_clients_notice_no_upgrade(make_cluster: MakeCluster, previous: Pa
     async with connected(cluster.port(3)) as client:
         assert [(await client.read(name)).content.decode() for name in OLD_NAMES] == OLD_NAMES
     await cluster.same_everywhere()
+
+
+async def test_clients_notice_no_upgrade_from_release_0_3(make_cluster: MakeCluster, release_0_3: Path) -> None:
+    """Both releases apply the same log in the same way, and the history survives the change of its rules."""
+    cluster = make_cluster(3, snapshot_log_bytes=5_000)
+    cluster.checkout = release_0_3
+    await cluster.start()
+    with steady_work(cluster, servers=3) as counts:
+        for step, (server, checkout) in enumerate(((1, ROOT), (2, ROOT), (2, release_0_3), (2, ROOT), (3, ROOT))):
+            async with connected(cluster.port(server)) as client:
+                await eventually("version 2 is in use", lambda server=server: uses_version(cluster, server, 2))
+                await client.write("large/a", noise(step, 200_000))
+                assert (await client.ask(b"rename large/a large/b\r\n")).startswith(b"OK")
+            cluster.checkout = checkout
+            await cluster.stop(server)
+            before = sum(counts)
+            await eventually("clients go on", lambda before=before: more_than(counts, before + 30))
+            await cluster.start(server)
+        await eventually("the cluster version rises", lambda: has_risen(cluster))
+    await cluster.same_everywhere()
+    for server in cluster.ids:
+        async with connected(cluster.port(server)) as client:
+            changes = (await client.ask(b"log 1 0 large/a\r\n")).splitlines()
+            writes = [int(line.split()[0]) for line in changes if b" write " in line]
+            earlier = [await client.ask(b"read large/a %d\r\n" % version) for version in writes]
+            assert [each[-200_002:-2] for each in earlier] == [noise(step, 200_000) for step in range(5)]
 
 
 async def test_http_works_before_and_after_the_version_rises(make_cluster: MakeCluster, previous: Path) -> None:
