@@ -247,3 +247,17 @@ async def test_updates_of_several_threads(client: Client) -> None:
 async def outline(changes: Watch, count: int) -> list[tuple[int, bool]]:
     """Return the versions of the next changes, and whether they end a transaction."""
     return await in_thread(lambda: [(change.version, change.ends_transaction) for change in islice(changes, count)])
+
+
+async def test_a_reset_without_content_comes_only_once_the_watch_has_begun_again() -> None:
+    """A program looks at the files after a reset. It would miss a change between that look and a later start."""
+    status = b'STATUS 35\r\n{"leader": 1, "cluster_version": 2}\r\n'
+    script = Script(b"ERR_GONE 5\r\n", b"ERR_GONE 6\r\n", b"WATCH 9\r\n", statuses=[status] * 3)
+
+    def work() -> None:
+        with Client(addresses) as client, client.watch("a", after=1, with_content=False) as changes:
+            assert next(changes).what == "reset"
+
+    async with scripted(script) as addresses:
+        await in_thread(work)
+    assert len(script.requests) == 3
