@@ -11,7 +11,7 @@ from starlette.datastructures import Headers
 
 from fileserver.gateway.problems import Problem
 from fileserver.model.files import ATTRIBUTES_BYTES_MAX, CHECKSUM_PREFIX, MTIME_ATTRIBUTE, Attributes, attributes_bytes
-from fileserver.sync.metadata import MODE_ATTRIBUTE, format_mode, parse_mode
+from fileserver.sync.metadata import MODE_ATTRIBUTE, format_mode, mode_in
 
 MODE_HEADER: Final = "File-Mode"
 MODE_PATTERN: Final = "0[0-7]{3,6}"
@@ -44,4 +44,4 @@ def after_replacing(name: bytes, old: Attributes, new: Attributes, headers: Head
 
 
 def _mode_in(name: bytes, attributes: Attributes) -> int | None:
-    return parse_mode(dict(attributes).get(MODE_ATTRIBUTE, ""), is_folder=name.endswith(b"/"))
+    return mode_in(dict(attributes), is_folder=name.endswith(b"/"))

@@ -1,242 +1,447 @@
-"""Copies a folder or file of the cluster into a local directory, as it was at one instant."""
+"""Copies folders and files of the cluster into a local directory, each as it was at one instant."""
 
 from __future__ import annotations
 
 import errno
+import os
 import stat
-from collections.abc import Iterable
+from collections.abc import Callable, Collection
 from contextlib import suppress
 from io import FileIO
 from typing import Final
 
 from fileserver.client import GoneError, NoSuchFileError
-from fileserver.sync.local import LocalFile, ancestors_of, is_plain, parent_of
+from fileserver.sync.checksums import FASTEST, Digests
+from fileserver.sync.comparison import has_same_content, has_same_time, is_foreign, needs_memo, remember
+from fileserver.sync.local import LocalFile
+from fileserver.sync.metadata import USUAL_DIRECTORY_PERMISSIONS, permissions_of
+from fileserver.sync.paths import (
+    ancestors_of,
+    counterpart_of,
+    folded,
+    is_directory,
+    is_plain,
+    last_of,
+    may_lead_outside,
+    parent_of,
+    parents_of,
+)
 from fileserver.sync.remote import RemoteFile
-from fileserver.sync.transfer import SMALL_BYTES, Meter, Transfer, has_metadata, reason_for
+from fileserver.sync.target import Replacement, Target, Unrepresentable
+from fileserver.sync.transfer import SMALL_BYTES, Meter, Transfer, reason_for
 
 _ATTEMPTS: Final = 5
+_LINK_BYTES_MAX: Final = 4095
+_BARE_FOLDER: Final = RemoteFile(b"", 0, 0, 0, None, None, False, None)
 
 
 class Download:
-    """Runs of ``get`` with the same source and target."""
+    """Runs of ``get`` with the same sources and target."""
 
     def __init__(self, transfer: Transfer) -> None:
         self.has_changed = False
         """Whether anything local was changed since the caller has reset this."""
+        has_folders = any(map(is_directory, transfer.roots))
+        self.target: Final = Target(transfer.directory, transfer.report.warn, may_unlock=has_folders)
         self._transfer: Final = transfer
-        self._directory: Final = transfer.directory
-        self._report: Final = transfer.report
-        self._local: dict[bytes, LocalFile] = {}
-        self._remote: dict[bytes, RemoteFile] = {}
         self._known: dict[bytes, tuple[RemoteFile, LocalFile | None]] = {}
         """Pairs that were found to be the same. Later runs needn't read them again."""
-        self._outdated: list[bytes] = []
-        self._is_complete = True
-        self._has_existed = False
+        self._last_files: dict[bytes, list[RemoteFile]] = {}
+        """What each root had when it was last downloaded, without empty folders."""
 
     async def run(self) -> bool:
         """Download what differs. Return whether the directory now has one instant's files, except impossible ones.
 
         Raises:
-            NoSuchFileError: the source has never existed. A typing error mustn't empty the target.
+            NoSuchFileError: a source has no files, and isn't known to have been emptied. Nothing was changed.
             ClientError: the cluster has failed.
-            OSError: the target can't be opened.
+            OSError: the target can't be opened or flushed.
         """
-        for _ in range(_ATTEMPTS):
-            await self._attempt()
-            if not self._outdated:
-                break
-        for path in self._outdated:
-            self._fail(path, "it keeps changing, and the cluster's history is too short to read an earlier version")
-        return self._is_complete
+        attempt = await self._attempt()
+        for _ in range(_ATTEMPTS - 1):
+            if attempt.outdated:
+                attempt = await self._attempt()
+        for path in attempt.outdated:
+            attempt.fail(path, "it keeps changing, and the cluster's history is too short to read an earlier version")
+        return attempt.is_complete
 
-    async def _attempt(self) -> None:
+    async def _attempt(self) -> _Attempt:
+        listed = await self._transfer.remote_files()
+        await self._check_sources(listed)
+        self._known = {path: pair for path, pair in self._known.items() if path in listed}
+        attempt = _Attempt(self._transfer, self.target, self._known)
+        try:
+            await attempt.run(listed)
+        finally:
+            self.has_changed |= attempt.has_changed
+            self.target.tidy()
+        return attempt
+
+    async def _check_sources(self, listed: dict[bytes, RemoteFile]) -> None:
+        """Refuse a source without files, which may be a typing error or a new cluster that is yet to be restored."""
         transfer = self._transfer
-        listed = await transfer.remote_files()
-        self._has_existed |= bool(listed)
-        if not self._has_existed:
-            raise NoSuchFileError(f"there is no such file or folder: {transfer.path.decode()}")
-        self._outdated, self._is_complete = [], True
-        self._local = self._scan()
-        self._remote = self._possible(listed)
-        self._known = {path: pair for path, pair in self._known.items() if path in self._remote}
-        parents = _parents_of(self._remote)
-        directories = parents | {path for path in self._remote if path.endswith(b"/")}
-        extra = [path for path in self._local if path and path not in self._remote and path not in directories]
-        if transfer.deletes:
-            wanted = self._remote.keys() | directories
+        found: dict[bytes, list[RemoteFile]] = {}
+        for path, file in listed.items():
+            found.setdefault(transfer.root_of(path), []).extend(() if is_directory(path) else (file,))
+        for root, source in transfer.roots.items():
+            if found.get(root):
+                continue
+            if last := self._last_files.get(root):
+                if not await transfer.client.were_deleted(source, last):
+                    what = source.decode() or "the cluster"
+                    raise NoSuchFileError(f"{what} has no files now, but the history doesn't show their deletion")
+            elif root not in found and last is None and (source or transfer.rules.deletes):
+                raise NoSuchFileError(
+                    f"there is no such file or folder: {source.decode()}" if source else "the cluster has no files"
+                )
+        self._last_files = {root: found.get(root, []) for root in transfer.roots}
+
+
+class _Attempt:
+    """Makes the directory like one listing."""
+
+    def __init__(
+        self, transfer: Transfer, target: Target, known: dict[bytes, tuple[RemoteFile, LocalFile | None]]
+    ) -> None:
+        self.has_changed = False
+        self.is_complete = True
+        self.outdated: Final[list[bytes]] = []
+        """The files whose listed versions can't be read any more."""
+        self._transfer: Final = transfer
+        self._rules: Final = transfer.rules
+        self._target: Final = target
+        self._known: Final = known
+        self._local: dict[bytes, LocalFile] = {}
+        self._remote: dict[bytes, RemoteFile] = {}
+        self._touched: Final[set[bytes]] = set()
+        """What was created or changed in some way, but hasn't been reported yet."""
+        self._links: Final[dict[bytes, bytes]] = {}
+        """The targets of links that are yet to be made."""
+
+    async def run(self, listed: dict[bytes, RemoteFile]) -> None:
+        transfer = self._transfer
+        # A folder exists even if all of its files are excluded.
+        listed = dict.fromkeys(parents_of(filter(transfer.is_excluded, listed)) - {b""}, _BARE_FOLDER) | listed
+        self._remote = self._possible({path: file for path, file in listed.items() if not transfer.is_excluded(path)})
+        parents = parents_of(self._remote)
+        directories = parents | {*filter(is_directory, self._remote)}
+        if b"" not in transfer.roots:
+            directories.discard(b"")
+        wanted = self._remote.keys() | directories
+        protected = self._scan()
+        self._adopt_spellings(wanted)
+        extra = [path for path in self._local if path and path not in wanted and path not in protected]
+        if self._rules.deletes:
             self._delete([path for path in extra if _is_in_the_way(path, wanted)])
-        blocked = self._make_directories(directories, parents)
+        permissions = self._permissions(directories)
+        blocked = self._make_directories(permissions)
         sizes = {
             path: file.size_bytes
             for path, file in self._remote.items()
             if path not in directories and parent_of(path) not in blocked
         }
-        self._is_complete &= await transfer.for_each(sizes, self._get)
-        if transfer.deletes and not self._outdated:
+        try:
+            has_succeeded = await transfer.for_each(sizes, self._get)
+        finally:  # What has arrived is kept even if the cluster fails.
+            await self._target.publish_group()
+        self.is_complete &= has_succeeded
+        if self._rules.deletes and not self.outdated:
             self._delete([path for path in extra if path in self._local])
-        for path in sorted(directories - parents - blocked):
-            self._finish_empty_directory(path)
-
-    def _scan(self) -> dict[bytes, LocalFile]:
-        name, is_dry_run = self._transfer.file_name, self._transfer.is_dry_run
-        with suppress(*([FileNotFoundError] if is_dry_run else [])):
-            self._directory.open(create=not is_dry_run)
-        tree = self._directory.scan(recursive=name is None)
-        if not is_dry_run:
-            self._directory.remove_stale(tree.temporary)
-        if name is not None:
-            file = self._directory.find(name)
-            return {} if file is None else {name + b"/" * stat.S_ISDIR(file.mode): file}
-        if self._transfer.deletes:  # Otherwise unreadable directories such as lost+found are none of our business.
-            for path, error in tree.errors.items():
-                self._report.failed(path, reason_for(error))
-                if path:
-                    del tree.files[path]
-        return tree.files
+        self._make_links()
+        self._target.tidy()
+        # Children go first, since a directory's mode may lock us out.
+        for path in sorted(directories - blocked, reverse=True):
+            self._finish_directory(path, permissions[path], is_empty=path not in parents)
+        if not self._rules.is_dry_run:
+            await self._target.flush()
 
     def _possible(self, listed: dict[bytes, RemoteFile]) -> dict[bytes, RemoteFile]:
-        """Return the files that a file system can hold, and report the others."""
+        """Return the files that a file system can hold, and report the others. Open the target for this."""
+        top = listed.get(b"")
+        if self._rules.is_dry_run:
+            with suppress(FileNotFoundError):
+                self._transfer.directory.open()
+        elif self._target.open(top and top.permissions):
+            self._touched.add(b"")
         refused = {path: why for path, file in listed.items() if (why := self._why_not(path, file))}
-        possible = {path: file for path, file in listed.items() if path and path not in refused}
-        parents = _parents_of(possible)
-        for path in [path for path in possible if path + b"/" in parents or path + b"/" in possible]:
+        possible = {path: file for path, file in listed.items() if path not in refused}
+        parents = parents_of(possible)
+        for path in [path for path in possible if path and (path + b"/" in parents or path + b"/" in possible)]:
             refused[path] = "a folder has the same name; get this file by itself"
             del possible[path]
         for path, why in refused.items():
-            self._report.failed(path, why)
+            self._transfer.report.failed(path, why)
         return possible
 
     def _why_not(self, path: bytes, file: RemoteFile) -> str | None:
-        bytes_max = self._directory.component_bytes_max
+        bytes_max = self._transfer.directory.component_bytes_max
         if path and not is_plain(path):
             return "a local path can't have a NUL or a component that is empty, . or ..; get this file by itself"
         if len(path) > bytes_max and (longest := max(map(len, path.split(b"/")))) > bytes_max:
             return f"a component of the path has {longest} bytes; the local file system allows {bytes_max}"
-        if file.size_bytes and (not path or path.endswith(b"/")):
+        if file.size_bytes and is_directory(path):
             return "its path ends in /, but it has content; read it with the command read"
+        if file.is_link and not 0 < file.size_bytes <= _LINK_BYTES_MAX:
+            return f"it is a symbolic link, but its target has {file.size_bytes:,} bytes"
         return None
 
-    def _make_directories(self, directories: set[bytes], parents: set[bytes]) -> set[bytes]:
-        """Create the missing directories, and return those that can't be created."""
+    def _scan(self) -> set[bytes]:
+        """List the local files, and return those that mustn't be deleted."""
+        transfer = self._transfer
+        tree = transfer.local_files()
+        if not self._rules.is_dry_run:
+            at_top = [] if b"" in transfer.roots else transfer.directory.temporary_at_top()
+            self._target.remove_stale(tree.temporary + at_top)
+        if self._rules.deletes:  # Otherwise unreadable directories such as lost+found are none of our business.
+            for path, error in tree.errors.items():
+                transfer.report.failed(path, reason_for(error))
+        self._local = tree.files
+        kept = tree.excluded | tree.errors.keys()
+        return kept | parents_of(kept)
+
+    def _adopt_spellings(self, wanted: Collection[bytes]) -> None:
+        """Rename local entries that the file system takes for wanted ones, such as ``Docs/`` for ``docs/``.
+
+        Otherwise they would count as extra, and deleting them would delete what has just been downloaded.
+        """
+        others = {folded(path): path for path in self._local if path not in wanted}
+        for path in sorted(wanted) if others else ():
+            if not path or path in self._local or (other := others.get(folded(path))) is None:
+                continue
+            old = parent_of(path) + other[len(parent_of(other)) :]  # Its parent may have been renamed by now.
+            if old not in self._local or old in wanted or last_of(old) == last_of(path):
+                continue
+            if counterpart_of(old) in wanted or not self._is_alias(path):
+                continue
+            new = path if is_directory(old) == is_directory(path) else counterpart_of(path)
+            if new != path and not self._rules.deletes:
+                continue
+            if not self._rules.is_dry_run and self._target.respell(old, new):
+                self._touched.add(new)
+            moved = [each for each in self._local if each.startswith(old)] if is_directory(old) else [old]
+            self._local |= {new + each[len(old) :]: self._local.pop(each) for each in moved}
+
+    def _is_alias(self, path: bytes) -> bool:
+        """Return whether a name that the scan hasn't found leads to something nevertheless."""
+        with suppress(OSError):
+            return counterpart_of(path) not in self._local and self._transfer.directory.find(path) is not None
+        return False
+
+    def _permissions(self, directories: set[bytes]) -> dict[bytes, int | None]:
+        """Return the permissions of each directory; None if it keeps its own, or gets the default."""
+        with_modes = parents_of(path for path, file in self._remote.items() if file.permissions is not None)
+        result: dict[bytes, int | None] = {}
+        for path in sorted(directories):
+            remote, local = self._remote.get(path), self._local.get(path)
+            permissions = remote and remote.permissions
+            if local is None or (not path and path in self._touched):
+                if permissions is None and path in with_modes:
+                    permissions = USUAL_DIRECTORY_PERMISSIONS
+            elif not path and permissions is not None:  # The user's own directory, which may be a home or /tmp.
+                permissions = None if local.mode & stat.S_ISVTX else permissions_of(local.mode) & (permissions | 0o1000)
+            result[path] = permissions
+        return result
+
+    def _make_directories(self, permissions: dict[bytes, int | None]) -> set[bytes]:
+        """Create directories and set their modes before files arrive there. Return those that can't be created."""
         blocked: set[bytes] = set()
-        for path in sorted(directories - self._local.keys() - {b""}):
+        for path, wanted in permissions.items():
             if parent_of(path) in blocked:
                 blocked.add(path)
                 continue
             try:
-                obstacle = self._local.get(path[:-1])
-                if obstacle is not None and not stat.S_ISLNK(obstacle.mode):
-                    raise OSError(errno.EEXIST, "a local file is in the way; remove it, or use --delete")
-                if not self._transfer.is_dry_run:
-                    if obstacle is not None:
-                        self._directory.remove(path[:-1])
-                    self._directory.make_directory(path)
-                self.has_changed |= path not in parents
+                if (local := self._local.get(path)) is None:
+                    self._make_directory(path, wanted)
+                elif wanted is not None and wanted != permissions_of(local.mode) and wanted & 0o500 == 0o500:
+                    self._update(path, local, wanted, None)
             except OSError as error:
-                self._fail(path, reason_for(error))
+                self._report(path)(error)
                 blocked.add(path)
         return blocked
 
-    def _finish_empty_directory(self, path: bytes) -> None:
-        local, remote = self._local.get(path), self._remote[path]
-        if remote.permissions is not None:  # A later run may have to create files in it.
-            remote = remote._replace(permissions=remote.permissions | stat.S_IRWXU)
+    def _make_directory(self, path: bytes, permissions: int | None) -> None:
+        obstacle = self._local.get(path[:-1])
+        if obstacle is not None and not stat.S_ISLNK(obstacle.mode):
+            raise OSError(errno.EEXIST, "a local file is in the way; remove it, or use --delete")
+        if not self._rules.is_dry_run:
+            if obstacle is not None:
+                self._target.remove(path[:-1])
+            self._target.make_directory(path, permissions)
+        self._touched.add(path)
+
+    def _finish_directory(self, path: bytes, permissions: int | None, *, is_empty: bool) -> None:
+        """Set a directory's metadata. It is only counted if it is empty or has changed; else its files stand for it."""
+        remote, is_new = self._remote.get(path), path not in self._local or not path
         try:
-            if not self._transfer.is_dry_run and not (local and has_metadata(local, remote)):
-                self._directory.set_metadata(path, remote.permissions, remote.mtime_ns)
+            local = self._local.get(path) if self._rules.is_dry_run else self._transfer.directory.find(path)
+            if local is not None:
+                is_due = is_empty and remote and not has_same_time(self._transfer, local, remote)
+                mtime_ns = remote.mtime_ns if remote and is_due and path else None
+                if mtime_ns is not None or permissions not in (None, permissions_of(local.mode)):
+                    self._update(path, local, permissions, mtime_ns)
         except OSError as error:
-            self._report.failed(path, reason_for(error))
+            self._transfer.report.failed(path, reason_for(error))
+            return
+        if path in self._touched and (is_empty or not is_new) and path:
+            self._report(path)(None)
+        elif is_empty and path:
+            self._transfer.report.unchanged()
+
+    def _update(self, path: bytes, local: LocalFile, permissions: int | None, mtime_ns: int | None) -> None:
+        """Set metadata in place. What the file system can't hold is no change, or the file would differ for ever."""
+        if self._rules.is_dry_run:
+            is_change = mtime_ns is not None or not is_foreign(self._transfer, local)
         else:
-            if local is None:
-                self._report.changed("get", path, 0)
-            else:
-                self._report.unchanged()
+            is_change = self._target.update(path, permissions, mtime_ns)
+        if is_change:
+            self._touched.add(path)
 
     async def _get(self, path: bytes, meter: Meter) -> None:
         local, remote = self._local.get(path), self._remote[path]
         if path + b"/" in self._local:
             raise OSError(errno.EISDIR, "a local directory is in the way; remove it, or use --delete")
-        if local is not None and not stat.S_ISREG(local.mode):
-            if not stat.S_ISLNK(local.mode) or self._transfer.file_name is not None:
-                raise OSError(errno.EEXIST, "a local link, device, pipe or socket is in the way; remove it")
-            local = None
-        if local is not None and await self._is_same(path, local, remote):
-            self._known[path] = remote, local
-            self._report.unchanged()
-            return
-        if not self._transfer.is_dry_run:
-            try:
+        # A link that the user has named, such as /dev/stdout, is only replaced by another link.
+        replaces_links = remote.is_link or path not in self._transfer.roots
+        if local is not None and not (stat.S_ISREG(local.mode) or (stat.S_ISLNK(local.mode) and replaces_links)):
+            raise OSError(errno.EEXIST, "a local link, device, pipe or socket is in the way; remove it")
+        try:
+            if local is not None and not self._rules.is_forced and await self._keep(path, local, remote):
+                if path in self._touched:
+                    self._report(path)(None)
+                else:
+                    self._transfer.report.unchanged()
+            elif remote.is_link:
+                self._links[path] = (await self._transfer.client.read(remote.name, version=remote.version)).content
+            elif self._rules.is_dry_run:
+                self._report(path)(None)
+            else:
                 await self._fetch(path, remote, local, meter)
-            except (GoneError, NoSuchFileError):
-                self._outdated.append(path)
-                return
-            self._known[path] = remote, self._directory.find(path)
-        self.has_changed = True
-        self._report.changed("get", path, remote.size_bytes)
+        except (GoneError, NoSuchFileError):
+            self.outdated.append(path)
+        except Unrepresentable as error:
+            self._report(path)(error)
 
-    async def _is_same(self, path: bytes, local: LocalFile, remote: RemoteFile) -> bool:
-        with suppress(PermissionError):  # A file that can't be read can still be replaced.
-            return self._known.get(path) == (remote, local) or await self._transfer.is_same(path, local, remote)
-        return False
+    async def _keep(self, path: bytes, local: LocalFile, remote: RemoteFile) -> bool:
+        """Return whether a file has the right content. If so, correct its metadata."""
+        transfer = self._transfer
+        if self._known.get(path) == (remote, local):
+            return True
+        has_time = has_same_time(transfer, local, remote)
+        has_metadata = remote.is_link or (has_time and remote.permissions in (None, permissions_of(local.mode)))
+        # A change in place would also show through other hard links, and only the owner may make it.
+        is_ours = local.links == 1 and (os.geteuid() in (0, local.owner) or is_foreign(transfer, local))
+        try:
+            if not (has_metadata or is_ours):
+                return False
+            if not await has_same_content(transfer, path, local, remote, may_download=True):
+                return False
+        except PermissionError:  # A file that can't be read can still be replaced.
+            return False
+        if not has_metadata:
+            self._update(path, local, remote.permissions, None if has_time else remote.mtime_ns)
+        self._target.include_in_flush(parent_of(path) if remote.is_link else path)
+        self._known[path] = remote, local
+        return True
 
     async def _fetch(self, path: bytes, remote: RemoteFile, local: LocalFile | None, meter: Meter) -> None:
-        client = self._transfer.client
-        permissions = local.mode if remote.permissions is None and local is not None else remote.permissions
-        replacing = self._directory.replacing(path, permissions, remote.mtime_ns)
+        client, permissions = self._transfer.client, remote.permissions
+        if permissions is None and local is not None and stat.S_ISREG(local.mode):
+            permissions = permissions_of(local.mode)
+        replacing = self._target.replacing(Replacement(path, local, permissions, remote.mtime_ns, self._report(path)))
         if remote.size_bytes <= SMALL_BYTES:
             content = (await client.read(remote.name, version=remote.version)).content
-            with replacing as file:
-                _Sink(file, meter).write(content)
-        else:
-            with replacing as file:
-                await client.read_into(remote.name, _Sink(file, meter), version=remote.version)
+            async with replacing as file:
+                _Sink(file, meter, None).write(content)
+            return
+        if local is None:
+            self._target.check_name(path)
+        digests = Digests([FASTEST]) if needs_memo(remote) else None
+        async with replacing as file:
+            await client.read_into(remote.name, _Sink(file, meter, digests), version=remote.version)
+            if digests is not None:
+                remember(file, remote, digests.checksum(FASTEST))
+
+    def _make_links(self) -> None:
+        """Make the links last, when everything that they can lead through is in place."""
+        while ready := [path for path in sorted(self._links) if self._is_allowed(path, self._links[path])]:
+            for path in ready:
+                new = Replacement(path, self._local.get(path), None, self._remote[path].mtime_ns, self._report(path))
+                try:
+                    if self._rules.is_dry_run:
+                        new.report(None)
+                    elif self._is_allowed(path, self._links[path]):  # The links before it may have changed that.
+                        self._target.make_link(new, self._links[path])
+                    else:
+                        continue
+                except OSError as error:
+                    new.report(error)
+                del self._links[path]
+        for path, target in self._links.items():
+            why = f"to {os.fsdecode(target)}, which may be outside the directory; --all-links allows that"
+            self._transfer.report.failed(path, f"it is a symbolic link {'with a NUL' if 0 in target else why}")
+
+    def _is_allowed(self, link: bytes, target: bytes) -> bool:
+        if b"\0" in target:
+            return False
+        if self._rules.allows_all_links:
+            return True
+        if may_lead_outside(link, target):
+            return False
+        top = os.path.join(os.path.realpath(self._transfer.directory.path), b"")
+        return (os.path.realpath(top + parent_of(link) + target) + b"/").startswith(top)
 
     def _delete(self, paths: list[bytes]) -> None:
-        for path in reversed(paths):
+        for path in sorted(paths, reverse=True):
             try:
-                if not self._transfer.is_dry_run:
-                    self._directory.remove(path)
+                if not self._rules.is_dry_run:
+                    self._target.remove(path)
             except OSError as error:
-                self._fail(path, f"it can't be deleted: {reason_for(error)}")
+                self.fail(path, f"it can't be deleted: {reason_for(error)}")
             else:
                 file = self._local.pop(path)
                 self.has_changed = True
-                self._report.changed("delete", path, file.size_bytes if stat.S_ISREG(file.mode) else 0)
+                self._transfer.report.changed("delete", path, file.size_bytes if stat.S_ISREG(file.mode) else 0)
 
-    def _fail(self, path: bytes, why: str) -> None:
-        self._is_complete = False
-        self._report.failed(path, why)
+    def _report(self, path: bytes) -> Callable[[OSError | None], None]:
+        """Return a function that reports the outcome for a file."""
 
+        def report(error: OSError | None) -> None:
+            if isinstance(error, Unrepresentable):
+                self._transfer.report.failed(path, reason_for(error))
+            elif error is not None:
+                self.fail(path, reason_for(error))
+            else:
+                self.has_changed = True
+                remote = self._remote.get(path)
+                self._transfer.report.changed("get", path, remote.size_bytes if remote else 0)
 
-def _parents_of(paths: Iterable[bytes]) -> set[bytes]:
-    parents = {b""}
-    for path in paths:
-        for parent in ancestors_of(path):
-            if parent in parents:
-                break
-            parents.add(parent)
-    return parents
+        return report
+
+    def fail(self, path: bytes, why: str) -> None:
+        """Report a failure that another run may overcome."""
+        self.is_complete = False
+        self._transfer.report.failed(path, why)
 
 
 def _is_in_the_way(path: bytes, wanted: set[bytes]) -> bool:
     """Return whether a file has the name of a wanted directory, or is (in) a directory with that of a wanted file."""
-    return path + b"/" in wanted or any(
-        each.endswith(b"/") and each[:-1] in wanted for each in (path, *ancestors_of(path))
-    )
+    return any(each and counterpart_of(each) in wanted for each in (path, *ancestors_of(path)))
 
 
 class _Sink:
     """A file that is being downloaded."""
 
-    def __init__(self, file: FileIO, meter: Meter) -> None:
+    def __init__(self, file: FileIO, meter: Meter, digests: Digests | None) -> None:
         self._file: Final = file
         self._meter: Final = meter
+        self._digests: Final = digests
         self._position = 0
 
     def write(self, data: bytes, /) -> None:
         """Write all of the bytes."""
         self._position += len(data)
+        if self._digests is not None:
+            self._digests.write(data)
         while data:
             data = data[self._file.write(data) :]
         self._meter.reach(self._position)

@@ -35,11 +35,12 @@ async def follow(transfer: Transfer, download: Download, after_run: Callable[[bo
             is_complete = False
             try:
                 if not transfer.client.keeps_attributes:
-                    await transfer.client.check_version()
+                    await transfer.client.check_status()
                 watch = watch or await _begin_watch(transfer)  # Before the listing, so that no change falls in between.
                 is_complete = await download.run()
             except NoSuchFileError as error:
-                transfer.report.failed(b"", f"{error}; waiting for it")
+                kept = "the local files are kept; " if transfer.rules.deletes else ""
+                transfer.report.failed(b"", f"{error}; {kept}waiting for it")
             except (ClientError, OSError) as error:
                 if is_first:
                     raise
@@ -59,7 +60,7 @@ async def follow(transfer: Transfer, download: Download, after_run: Callable[[bo
 async def _begin_watch(transfer: Transfer) -> AsyncWatch | None:
     """Return a watch; None if the cluster keeps no history, and has to be polled."""
     try:
-        return await transfer.client.track(transfer.path).__aenter__()
+        return await transfer.client.track(transfer.prefix).__aenter__()
     except BadRequestError:
         return None
 

@@ -1,36 +1,63 @@
-"""A local file's time, mode and checksum as attributes, in the formats of rclone and S3."""
+"""A local file's time, mode and media type as attributes, in the formats of rclone, s3fs and S3."""
 
 from __future__ import annotations
 
+import mimetypes
+import os
 import re
 import stat
-from base64 import b64encode
 from collections.abc import Mapping
+from functools import cache
 from typing import Final
 
-from fileserver.model.files import CHECKSUM_PREFIX, MTIME_ATTRIBUTE
+from fileserver.model.files import MTIME_ATTRIBUTE
 
 MODE_ATTRIBUTE: Final = "mode"
-CHECKSUM_ATTRIBUTE: Final = f"{CHECKSUM_PREFIX}crc32c"
 PERMISSIONS: Final = 0o777
 """The bits of a mode that are restored. A client of the cluster mustn't be able to plant a setuid program."""
 DIRECTORY_PERMISSIONS: Final = PERMISSIONS | stat.S_ISVTX
 """Without its sticky bit, a shared directory would let users delete each other's files."""
+USUAL_DIRECTORY_PERMISSIONS: Final = 0o755
+"""These aren't stored for a directory with files, so that most trees add nothing but their files to a listing."""
+_TYPE_ATTRIBUTE: Final = "content-type"
+_S3FS_FOLDER_TYPE: Final = "application/x-directory"
+_NEWER_TYPES: Final = {
+    ".gz": "application/gzip",
+    ".md": "text/markdown",
+    ".ogg": "audio/ogg",
+    ".otf": "font/otf",
+    ".ttf": "font/ttf",
+    ".webp": "image/webp",
+    ".woff": "font/woff",
+    ".woff2": "font/woff2",
+}
+"""Common media types that Python 3.11 doesn't know."""
 _NANOSECONDS: Final = 10**9
 _TIME: Final = re.compile(r"(-?)([0-9]{1,12})(?:\.([0-9]{1,9})[0-9]*)?")
 _is_number: Final = re.compile(r"[0-9]{1,7}").fullmatch
 
 
-def attributes_for(mtime_ns: int, mode: int, crc: int) -> dict[str, str]:
-    """Return the attributes that describe a local file."""
+def attributes_for(path: bytes, mtime_ns: int, mode: int) -> dict[str, str]:
+    """Return the attributes that describe a local file, except for its checksums."""
     seconds, fraction = divmod(abs(mtime_ns), _NANOSECONDS)
-    mtime = f"{'-' if mtime_ns < 0 else ''}{seconds}.{fraction:09}"
-    return {MTIME_ATTRIBUTE: mtime, MODE_ATTRIBUTE: format_mode(mode), CHECKSUM_ATTRIBUTE: format_checksum(crc)}
+    attributes = {
+        MTIME_ATTRIBUTE: f"{'-' if mtime_ns < 0 else ''}{seconds}.{fraction:09}",
+        MODE_ATTRIBUTE: format_mode(mode),
+    }
+    if stat.S_ISREG(mode) and (media_type := _media_types().get(os.path.splitext(path)[1].decode().lower())):
+        attributes[_TYPE_ATTRIBUTE] = media_type
+    return attributes
 
 
-def format_checksum(crc: int) -> str:
-    """Return a CRC as an attribute."""
-    return b64encode(crc.to_bytes(4)).decode()
+@cache
+def _media_types() -> Mapping[str, str]:
+    """Return media types by extension. The system's table isn't used: it differs, and takes ``.ts`` for a video."""
+    return _NEWER_TYPES | mimetypes.MimeTypes().types_map[True]
+
+
+def permissions_of(mode: int) -> int:
+    """Return the bits of a mode that are restored."""
+    return mode & (DIRECTORY_PERMISSIONS if stat.S_ISDIR(mode) else PERMISSIONS)
 
 
 def parse_mtime(text: str) -> int | None:
@@ -41,13 +68,13 @@ def parse_mtime(text: str) -> int | None:
     return int(f"{sign}{seconds}{fraction:0<9}")
 
 
-def parse_mode(text: str, *, is_folder: bool = False) -> int | None:
-    """Return the type and permissions in a ``mode`` attribute; None if it is malformed.
+def mode_in(attributes: Mapping[str, str], *, is_folder: bool = False) -> int | None:
+    """Return the type and permissions of a file; None if its ``mode`` is missing or malformed.
 
     ``put`` and rclone write octal numbers, and s3fs decimal ones. Only one reading has a type that fits the path. The
     result is a directory, a link or a regular file. It has no special bits, except for a directory's sticky bit.
     """
-    if not _is_number(text):
+    if not _is_number(text := attributes.get(MODE_ATTRIBUTE, "")):
         return None
     octal, decimal = (int(text, 8) if max(text) < "8" else None), int(text)
     kinds = (stat.S_IFDIR,) if is_folder else (stat.S_IFREG, stat.S_IFLNK)
@@ -55,6 +82,8 @@ def parse_mode(text: str, *, is_folder: bool = False) -> int | None:
     for mode in (octal, decimal):
         if mode is not None and (kind := mode & ~0o7777) in kinds:
             return kind | mode & kept
+    if is_folder and attributes.get(_TYPE_ATTRIBUTE) == _S3FS_FOLDER_TYPE and text[0] != "0":
+        return stat.S_IFDIR | decimal & kept  # s3fs leaves out the type of a new folder.
     if octal is None:
         return kinds[0] | decimal if stat.S_IRUSR <= decimal <= PERMISSIONS else None
     if octal > 0o7777:  # A device, or a folder without its slash: the base is unknown, so both readings must agree.
@@ -71,5 +100,5 @@ def format_mode(mode: int) -> str:
 
 def shown_mode(attributes: Mapping[str, str], *, is_folder: bool = False) -> str | None:
     """Return the mode of a file or folder as ``ls -l`` shows it, such as ``-rw-r--r--``; None if it has none."""
-    mode = parse_mode(attributes.get(MODE_ATTRIBUTE, ""), is_folder=is_folder)
+    mode = mode_in(attributes, is_folder=is_folder)
     return None if mode is None else stat.filemode(mode)

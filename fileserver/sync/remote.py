@@ -2,17 +2,21 @@
 
 from __future__ import annotations
 
+import stat
+from collections.abc import Collection
 from typing import NamedTuple
 
-from fileserver.client import AsyncClient, AsyncWatch, NoSuchFileError
+from fileserver.client import AsyncClient, AsyncWatch, BadRequestError, DeniedError, GoneError, NoSuchFileError
 from fileserver.client.core.messages import expect
 from fileserver.client.watch import Watcher
 from fileserver.model.answers import Details, FilePage, Metadata
 from fileserver.model.files import MTIME_ATTRIBUTE, File, Name
-from fileserver.model.names import name_of, path_of
+from fileserver.model.names import is_too_long, name_of, path_of
 from fileserver.model.queries import Info, ListFiles, Stat
 from fileserver.model.versions import REAL_FILES_SINCE
-from fileserver.sync.metadata import CHECKSUM_ATTRIBUTE, MODE_ATTRIBUTE, PERMISSIONS, parse_mode, parse_mtime
+from fileserver.sync.checksums import Checksum, checksum_in
+from fileserver.sync.metadata import mode_in, parse_mtime, permissions_of
+from fileserver.sync.paths import is_directory
 
 
 class RemoteFile(NamedTuple):
@@ -21,10 +25,13 @@ class RemoteFile(NamedTuple):
     name: Name
     version: int
     size_bytes: int
+    modified_us: int
+    """The cluster's date, or 0. With the version, it identifies the content even across clusters."""
     mtime_ns: int | None
     """The time of the local file that was uploaded, or else the cluster's date."""
     permissions: int | None
-    checksum: str | None
+    is_link: bool
+    checksum: Checksum | None
 
 
 class SyncClient(AsyncClient):
@@ -32,19 +39,24 @@ class SyncClient(AsyncClient):
 
     keeps_attributes = True
     """Whether the cluster version has dates and attributes."""
+    has_damage = False
+    """Whether a server has found damaged content, and hasn't been able to repair it."""
 
-    async def check_version(self) -> None:
-        """Find out what the cluster supports."""
-        self.keeps_attributes = (await self.status()).get("cluster_version", 1) >= REAL_FILES_SINCE
+    async def check_status(self) -> None:
+        """Find out what the cluster supports, and how it is."""
+        status = await self.status()
+        self.keeps_attributes = status.get("cluster_version", 1) >= REAL_FILES_SINCE
+        self.has_damage |= bool(status.get("content", {}).get("damaged_files"))
 
     async def prefer_leader(self) -> None:
         """Send requests to the leader, so that no other server has to forward their content."""
         self._session.servers.prefer_leader(await self.status())
         await self.close()
+        await self.check_status()
 
     async def tree(self, folder: bytes, limit: int | None = None) -> dict[bytes, RemoteFile]:
         """Return the files below a folder at one instant, by their relative paths."""
-        query = ListFiles(name_of(folder) if folder else b"", limit=limit, with_details=self.keeps_attributes)
+        query = ListFiles(_name_of_prefix(folder), limit=limit, with_details=self.keeps_attributes)
         return {
             path_of(name)[len(folder) :]: _described(name, file)
             for page in expect(list, await self._session.call(query))
@@ -61,9 +73,31 @@ class SyncClient(AsyncClient):
         except NoSuchFileError:
             return None
 
-    def track(self, path: bytes) -> AsyncWatch:
+    async def has(self, path: bytes) -> bool:
+        """Return whether a file exists, or a folder has any files, as far as the user may know."""
+        if path and is_too_long(name_of(path)):
+            return False
+        try:
+            return bool(await (self.tree(path, limit=1) if is_directory(path) else self.find(path)))
+        except DeniedError:  # A permission for conf/ doesn't include conf.
+            return False
+
+    async def were_deleted(self, prefix: bytes, files: Collection[RemoteFile]) -> bool:
+        """Return whether the history shows the end of each of these files."""
+        try:
+            changes = await self.log(_name_of_prefix(prefix))
+        except (GoneError, BadRequestError):
+            return False
+        ends = {change.name: change.version for change in changes if change.what in ("delete", "expire")}
+        return all(ends.get(file.name, 0) > file.version for file in files)
+
+    def track(self, prefix: bytes) -> AsyncWatch:
         """Watch a file or folder without receiving content. After a ``reset`` the watch has to be replaced."""
-        return AsyncWatch(Watcher(self._session, name_of(path) if path else b"", None, with_content=False))
+        return AsyncWatch(Watcher(self._session, _name_of_prefix(prefix), None, with_content=False))
+
+
+def _name_of_prefix(prefix: bytes) -> Name:
+    return name_of(prefix) if prefix else b""
 
 
 def _described(name: Name, file: File) -> RemoteFile:
@@ -71,6 +105,7 @@ def _described(name: Name, file: File) -> RemoteFile:
     mtime_ns = parse_mtime(attributes.get(MTIME_ATTRIBUTE, ""))
     if mtime_ns is None and file.modified_us:
         mtime_ns = file.modified_us * 1000
-    mode = parse_mode(attributes.get(MODE_ATTRIBUTE, ""), is_folder=name.endswith(b"/"))
-    permissions = None if mode is None else mode & PERMISSIONS
-    return RemoteFile(name, file.version, file.size, mtime_ns, permissions, attributes.get(CHECKSUM_ATTRIBUTE))
+    mode = mode_in(attributes, is_folder=is_directory(name))
+    permissions, is_link = (None, False) if mode is None else (permissions_of(mode), stat.S_ISLNK(mode))
+    checksum = checksum_in(attributes)
+    return RemoteFile(name, file.version, file.size, file.modified_us, mtime_ns, permissions, is_link, checksum)

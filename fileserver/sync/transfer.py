@@ -1,32 +1,29 @@
-"""What uploads and downloads share: comparing files, running in parallel, and reporting."""
+"""What uploads and downloads share: the two sides, running in parallel, and reporting."""
 
 from __future__ import annotations
 
-import os
-from collections.abc import Awaitable, Callable, Iterator, Mapping
-from io import FileIO
-from typing import Final, Literal, Protocol, TypeAlias
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping
+from typing import Final, Literal, Protocol, TypeAlias, TypeVar
 
 import anyio
-import anyio.to_thread
 import attrs
-from crc32c import crc32c
 
-from fileserver.client import BadRequestError, ClientError, GoneError, NoSuchFileError
+from fileserver.client import BadRequestError, ClientError
 from fileserver.client.core.pipelining import BATCH_COMMANDS_MAX, CONNECTIONS
-from fileserver.client.core.transfers import PIECE_BYTES
 from fileserver.model.errors import Reason
-from fileserver.sync.local import Directory, LocalFile
-from fileserver.sync.metadata import PERMISSIONS, format_checksum
+from fileserver.sync.exclusions import Exclusions
+from fileserver.sync.local import Directory, Tree
+from fileserver.sync.paths import ancestors_of, is_directory, last_of
 from fileserver.sync.remote import RemoteFile, SyncClient
 
 SMALL_BYTES: Final = 256 << 10
 """Files up to this size are held in memory and pipelined. Larger ones are streamed."""
 _SMALL_TASKS: Final = CONNECTIONS * BATCH_COMMANDS_MAX
 _LARGE_TASKS: Final = 4
-_COMPARED_BYTES_MAX: Final = 1 << 20
 
 Action: TypeAlias = Literal["put", "get", "delete"]
+Item = TypeVar("Item")
+Result = TypeVar("Result")
 
 
 class Report(Protocol):
@@ -47,6 +44,20 @@ class Report(Protocol):
     def failed(self, path: bytes, why: str) -> None:
         """Note what can't be transferred or deleted."""
 
+    def warn(self, text: str) -> None:
+        """Note something that the user should know, but that is no failure."""
+
+
+@attrs.frozen
+class Rules:
+    """The options that say what is transferred."""
+
+    deletes: bool = False
+    is_dry_run: bool = False
+    is_forced: bool = False
+    allows_all_links: bool = False
+    exclusions: Exclusions = attrs.Factory(Exclusions)
+
 
 @attrs.frozen
 class Transfer:
@@ -54,43 +65,48 @@ class Transfer:
 
     client: SyncClient
     directory: Directory
-    path: bytes
-    """The remote folder, or the remote file."""
-    file_name: bytes | None
-    """The name in `directory` if a single file is transferred."""
+    roots: Mapping[bytes, bytes]
+    """The remote paths of what is transferred, by relative path: either the top alone, or entries of the top."""
     report: Report
-    deletes: bool = False
-    is_dry_run: bool = False
+    rules: Rules
+
+    @property
+    def prefix(self) -> bytes:
+        """The remote file, or the innermost folder with all roots."""
+        first, *others = self.roots.values()
+        if not others:
+            return first
+        return next(folder for folder in ancestors_of(first) if all(each.startswith(folder) for each in others))
 
     def remote_path(self, path: bytes) -> bytes:
         """Return the whole remote path for a relative one."""
-        return self.path + path if self.file_name is None else self.path
+        root = self.root_of(path)
+        return self.roots.get(root, root) + path[len(root) :]
+
+    def root_of(self, path: bytes) -> bytes:
+        """Return the root that a path belongs to."""
+        return b"" if b"" in self.roots else path[: path.find(b"/") + 1] or path
+
+    def is_excluded(self, path: bytes) -> bool:
+        """Return whether a path is left alone. Patterns see a root under its name in the cluster."""
+        if (root := self.root_of(path)) and root in self.roots:
+            path = last_of(self.roots[root]) + path[len(root.removesuffix(b"/")) :]
+        return path in self.rules.exclusions
+
+    def local_files(self) -> Tree:
+        """List the local side."""
+        return self.directory.scan(self.roots, self.is_excluded)
 
     async def remote_files(self) -> dict[bytes, RemoteFile]:
-        """List the remote side at one instant."""
-        if self.file_name is None:
-            return await self.client.tree(self.path)
-        file = await self.client.find(self.path)
-        return {} if file is None else {self.file_name: file}
+        """List the remote side, with excluded files. Each root is listed at one instant."""
 
-    async def is_same(self, path: bytes, local: LocalFile, remote: RemoteFile) -> bool:
-        """Return whether a regular file needs no transfer.
+        async def listed(root: bytes) -> dict[bytes, RemoteFile]:
+            if is_directory(root):
+                return {root + path: file for path, file in (await self.client.tree(self.roots[root])).items()}
+            file = await self.client.find(self.roots[root])
+            return {} if file is None else {root: file}
 
-        Size and time aren't enough: clocks tick coarsely, builds set fixed times, and a whole batch has one date.
-        """
-        if local.size_bytes != remote.size_bytes or not has_metadata(local, remote):
-            return False
-        if remote.checksum is not None:
-            with self.directory.read(path) as file:
-                return format_checksum(await checksum_of(file, local.size_bytes)) == remote.checksum
-        if remote.size_bytes > _COMPARED_BYTES_MAX:
-            return remote.mtime_ns is not None
-        try:
-            content = (await self.client.read(remote.name, version=remote.version)).content
-        except (GoneError, NoSuchFileError):
-            return False
-        with self.directory.read(path) as file:
-            return file.readall() == content
+        return {path: file for files in await gathered(listed, self.roots) for path, file in files.items()}
 
     async def for_each(self, sizes: Mapping[bytes, int], handle: Callable[[bytes, Meter], Awaitable[None]]) -> bool:
         """Handle files in parallel, and return whether all succeeded. Raises ClientError if the cluster fails."""
@@ -148,21 +164,27 @@ class Meter:
         self._report.advance(1, self._size_bytes - self._position)
 
 
-def has_metadata(local: LocalFile, remote: RemoteFile) -> bool:
-    """Return whether time and permissions agree, as far as the cluster knows them."""
-    return remote.mtime_ns in (None, local.mtime_ns) and remote.permissions in (None, local.mode & PERMISSIONS)
+async def gathered(ask: Callable[[Item], Awaitable[Result]], items: Iterable[Item]) -> list[Result]:
+    """Return the result for each item. The requests are pipelined, and the first ClientError is raised."""
+    results: dict[int, Result] = {}
+    errors: list[ClientError] = []
+    numbered = [*enumerate(items)]
+    shared = iter(numbered)
 
+    async def work() -> None:
+        try:
+            for number, item in shared:
+                results[number] = await ask(item)
+        except ClientError as error:
+            errors.append(error)
+            tasks.cancel_scope.cancel()
 
-async def checksum_of(file: FileIO, size_bytes: int) -> int:
-    """Return the CRC of a file that is expected to have this size."""
-    if size_bytes <= SMALL_BYTES:
-        return crc32c(os.pread(file.fileno(), size_bytes + 1, 0))
-    crc = offset = 0
-    while offset <= size_bytes and (
-        piece := await anyio.to_thread.run_sync(os.pread, file.fileno(), PIECE_BYTES, offset)
-    ):
-        crc, offset = crc32c(piece, crc), offset + len(piece)
-    return crc
+    async with anyio.create_task_group() as tasks:
+        for _ in range(min(_SMALL_TASKS, len(numbered))):
+            tasks.start_soon(work)
+    if errors:
+        raise errors[0]
+    return [results[number] for number, _ in numbered]
 
 
 def reason_for(error: Exception) -> str:

@@ -1,4 +1,4 @@
-"""Copies a local tree or file into the cluster. Each file is one write, so an interruption leaves none half done."""
+"""Copies local trees and files into the cluster. Each file is one write, so an interruption leaves none half done."""
 
 from __future__ import annotations
 
@@ -9,18 +9,18 @@ from contextlib import suppress
 from io import FileIO
 from typing import Final
 
-from crc32c import crc32c
-
-from fileserver.client import NoSuchFileError, VersionError
+from fileserver.client import GoneError, NoSuchFileError, NotAppliedError, VersionError
 from fileserver.model.files import PATH_BYTES_MAX
 from fileserver.model.names import name_of
-from fileserver.sync.local import LocalFile, Tree, ancestors_of, parent_of
-from fileserver.sync.metadata import attributes_for
+from fileserver.sync.checksums import STORED, Digests
+from fileserver.sync.comparison import downloaded_checksum, has_same_content, has_same_time, is_foreign
+from fileserver.sync.local import LocalFile, Tree
+from fileserver.sync.metadata import USUAL_DIRECTORY_PERMISSIONS, attributes_for, permissions_of
+from fileserver.sync.paths import ancestors_of, counterpart_of, is_directory, parent_of, parents_of
 from fileserver.sync.remote import RemoteFile
-from fileserver.sync.transfer import SMALL_BYTES, Meter, Transfer, checksum_of, has_metadata, reason_for
+from fileserver.sync.transfer import SMALL_BYTES, Meter, Transfer, gathered, reason_for
 
 _KINDS: Final = {
-    stat.S_IFLNK: "a symbolic link",
     stat.S_IFIFO: "a named pipe",
     stat.S_IFSOCK: "a socket",
     stat.S_IFCHR: "a device",
@@ -33,47 +33,61 @@ class Upload:
 
     def __init__(self, transfer: Transfer) -> None:
         self._transfer: Final = transfer
+        self._rules: Final = transfer.rules
         self._report: Final = transfer.report
         self._local: dict[bytes, LocalFile] = {}
         self._remote: dict[bytes, RemoteFile] = {}
+        self._parents: set[bytes] = set()
+        """The local directories from which something is uploaded."""
 
     async def run(self) -> None:
         """Upload what differs, and then delete. Raises ClientError and OSError."""
-        tree = self._scan()
-        self._local, self._remote = tree.files, await self._transfer.remote_files()
-        refused = {path: reason_for(error) for path, error in tree.errors.items()}
-        refused |= dict.fromkeys(tree.temporary, "it is an unfinished download")
-        refused |= {path: why for path, file in tree.files.items() if (why := self._why_not(path, file))}
+        transfer = self._transfer
+        transfer.directory.open()
+        tree = transfer.local_files()
+        self._local, self._remote = tree.files, await transfer.remote_files()
+        refused = self._refused(tree)
+        extra = self._extra(refused) if self._rules.deletes else []
+        refused |= await self._conflicts({*extra})
         for path, why in refused.items():
             if refused.keys().isdisjoint(ancestors_of(path)):
                 self._report.failed(path, why)
-        accepted = [path for path in tree.files if path not in refused]
-        parents = {parent_of(path) for path in accepted if path}
-        sizes = {
-            path: 0 if _is_directory(path) else tree.files[path].size_bytes
-            for path in accepted
-            if path not in parents and self._transfer.remote_path(path)
-        }
-        is_complete = await self._transfer.for_each(sizes, self._put)
+        blocked = {path for path in refused if is_directory(path)}
+        accepted = [
+            path
+            for path in tree.files
+            if path not in refused and not (blocked and not blocked.isdisjoint(ancestors_of(path)))
+        ]
+        self._parents = parents_of(accepted)
+        # Directories go first, so that nobody gets the files of a private one without its mode.
+        directories = {path: 0 for path in accepted if is_directory(path) and self._needs_marker(path)}
+        is_complete = await transfer.for_each(directories, self._put_directory)
+        sizes = {path: tree.files[path].size_bytes for path in accepted if not is_directory(path)}
+        is_complete &= await transfer.for_each(sizes, self._put_file)
         # After a failure, an extra file may be the only copy of one that was renamed.
-        if self._transfer.deletes and (extra := self._extra(refused)):
-            if is_complete:
-                await self._transfer.for_each(dict.fromkeys(extra, 0), self._delete)
-            else:
-                self._report.failed(b"", "nothing was deleted, because some files couldn't be uploaded")
+        if extra and not is_complete:
+            self._report.failed(b"", "nothing was deleted, because some files couldn't be uploaded")
+        elif extra:
+            # Folders go last, for the same reason as above.
+            for paths in ([each for each in extra if not is_directory(each)], filter(is_directory, extra)):
+                await transfer.for_each(dict.fromkeys(paths, 0), self._delete)
 
-    def _scan(self) -> Tree:
-        directory, name = self._transfer.directory, self._transfer.file_name
-        directory.open()
-        if name is None:
-            return directory.scan()
-        if (file := directory.find(name)) is None:
-            raise FileNotFoundError(errno.ENOENT, os.strerror(errno.ENOENT))
-        return Tree({name: file}, {}, [])
+    def _refused(self, tree: Tree) -> dict[bytes, str]:
+        """Return why local files can't be read or stored."""
+        refused = {
+            root: "it has just been removed or replaced"
+            for root in self._transfer.roots
+            if root not in tree.files and root not in tree.excluded
+        }
+        refused |= {path: reason_for(error) for path, error in tree.errors.items()}
+        refused |= dict.fromkeys(tree.temporary, "it is an unfinished download")
+        return refused | {path: why for path, file in tree.files.items() if (why := self._why_not(path, file))}
 
     def _why_not(self, path: bytes, file: LocalFile) -> str | None:
         if kind := _KINDS.get(stat.S_IFMT(file.mode)):
-            return f"it is {kind}; only files and directories can be stored"
+            return f"it is {kind}; only files, directories and links can be stored"
+        if stat.S_ISLNK(file.mode) and not self._transfer.client.keeps_attributes:
+            return "it is a symbolic link, which can't be stored until all servers are upgraded"
         remote_path = self._transfer.remote_path(path)
         try:
             remote_path.decode()
@@ -84,63 +98,129 @@ class Upload:
         return None
 
     def _extra(self, refused: dict[bytes, str]) -> list[bytes]:
-        """Return the remote files that don't exist locally. What is behind a link or unreadable may exist."""
-        unknown = {path if _is_directory(path) else path + b"/" for path in refused}
-        return [
+        """Return the remote files that don't exist locally. What is unreadable or excluded may exist."""
+        unknown = {*refused, *map(counterpart_of, refused)}
+        missing = [path for path in self._remote if path not in self._local]
+        kept = {
             path
-            for path in self._remote
-            if path not in self._local and path not in unknown and unknown.isdisjoint(ancestors_of(path))
-        ]
+            for path in missing
+            if not unknown.isdisjoint((path, *ancestors_of(path)))
+            or self._transfer.is_excluded(path)
+            or self._is_link_missing_on_foreign_disk(path)
+        }
+        kept |= parents_of(kept)
+        return [path for path in missing if path not in kept]
 
-    async def _put(self, path: bytes, meter: Meter) -> None:
-        transfer, local, remote = self._transfer, self._local[path], self._remote.get(path)
-        is_directory = _is_directory(path)
-        if remote is not None and (
-            has_metadata(local, remote) and not remote.size_bytes
-            if is_directory
-            else self._has_same_executable_bit(local, remote) and await transfer.is_same(path, local, remote)
-        ):
+    def _is_link_missing_on_foreign_disk(self, path: bytes) -> bool:
+        parent = self._local.get(parent_of(path))
+        return self._remote[path].is_link and parent is not None and is_foreign(self._transfer, parent)
+
+    async def _conflicts(self, extra: set[bytes]) -> dict[bytes, str]:
+        """Return the local files that would end up next to a folder of the same name, and the other way round."""
+        transfer = self._transfer
+        staying = self._remote.keys() - extra
+        staying |= parents_of(staying)
+        new = [path for path in self._local if path not in staying]
+        advice = "it is excluded, so delete it with rm" if self._rules.deletes else "delete it, or use --delete"
+        advices = {path: advice for path in new if path and counterpart_of(path) in staying}
+
+        async def is_taken(root: bytes) -> bool:
+            return bool(transfer.roots[root]) and await transfer.client.has(counterpart_of(transfer.roots[root]))
+
+        roots = [path for path in new if path in transfer.roots]
+        for root, has_counterpart in zip(roots, await gathered(is_taken, roots), strict=True):
+            if has_counterpart:
+                advices[root] = "delete it, or choose another PATH"
+        return {
+            path: f"the cluster has a {'file' if is_directory(path) else 'folder'} of this name; {advice}"
+            for path, advice in advices.items()
+        }
+
+    def _needs_marker(self, path: bytes) -> bool:
+        """Return whether a directory needs the empty file that stands for it and has its mode."""
+        if not self._transfer.remote_path(path):
+            return False
+        if path not in self._parents:
+            return True
+        local, remote = self._local[path], self._remote.get(path)
+        if not self._transfer.client.keeps_attributes or is_foreign(self._transfer, local):
+            return False
+        stored = USUAL_DIRECTORY_PERMISSIONS if remote is None or remote.permissions is None else remote.permissions
+        return permissions_of(local.mode) != stored
+
+    async def _put_directory(self, path: bytes, _: Meter) -> None:
+        local, remote = self._local[path], self._remote.get(path)
+        if remote is not None and not remote.size_bytes and self._may_skip(local, remote):
             self._report.unchanged()
             return
-        if not transfer.is_dry_run:
-            if is_directory:
-                await self._write(path, b"", local, crc32c(b""))
-            else:
-                with transfer.directory.read(path) as file:
-                    source = _Source(file, meter)
-                    local = source.described
-                    if local.size_bytes <= SMALL_BYTES:
-                        content = source.read_whole()
-                        file.close()  # Hundreds of files wait for their replies at a time.
-                        await self._write(path, content, local, crc32c(content))
-                    else:
-                        await self._write(path, source, local, await checksum_of(file, local.size_bytes))
-        self._report.changed("put", path, 0 if is_directory else local.size_bytes)
+        if not self._rules.is_dry_run:
+            await self._write(path, b"", local, Digests(STORED))
+        self._report.changed("put", path, 0)
 
-    def _has_same_executable_bit(self, local: LocalFile, remote: RemoteFile) -> bool:
-        """A remote file without a mode isn't executable."""
-        is_known = remote.permissions is not None or not self._transfer.client.keeps_attributes
-        return is_known or not local.mode & stat.S_IXUSR
+    async def _put_file(self, path: bytes, meter: Meter) -> None:
+        directory, local, remote = self._transfer.directory, self._local[path], self._remote.get(path)
+        if remote is not None and self._may_skip(local, remote) and await self._is_stored(path, local, remote):
+            self._report.unchanged()
+            return
+        if self._rules.is_dry_run:
+            pass
+        elif stat.S_ISLNK(local.mode):
+            target = directory.read_link(path)
+            await self._write(path, target, local, Digests(STORED, target))
+        else:
+            with directory.read(path) as file:
+                source = _Source(file, meter)
+                local = source.described
+                if local.size_bytes <= SMALL_BYTES:
+                    content = source.read_whole()
+                    file.close()  # Hundreds of files wait for their replies at a time.
+                    await self._write(path, content, local, Digests(STORED, content))
+                else:
+                    await self._write(path, source, local, await Digests(STORED).add_file(file, local.size_bytes))
+        self._report.changed("put", path, local.size_bytes)
 
-    async def _write(self, path: bytes, content: bytes | _Source, local: LocalFile, crc: int) -> None:
-        client = self._transfer.client
-        attributes = attributes_for(local.mtime_ns, local.mode, crc) if client.keeps_attributes else None
-        await client.write(name_of(self._transfer.remote_path(path)), content, attributes=attributes)
+    def _may_skip(self, local: LocalFile, remote: RemoteFile) -> bool:
+        """Return whether nothing but the content could call for an upload."""
+        if self._rules.is_forced or not (stat.S_ISLNK(local.mode) or has_same_time(self._transfer, local, remote)):
+            return False
+        if remote.is_link or is_foreign(self._transfer, local) or not self._transfer.client.keeps_attributes:
+            return True
+        if remote.permissions is not None:
+            return remote.permissions == permissions_of(local.mode)
+        # Without a mode, everybody may read a download, and nobody may run it.
+        return local.mode & 0o755 == (0o755 if stat.S_ISDIR(local.mode) else 0o644)
+
+    async def _is_stored(self, path: bytes, local: LocalFile, remote: RemoteFile) -> bool:
+        try:
+            if not await has_same_content(self._transfer, path, local, remote, may_download=False):
+                return False
+            if self._transfer.client.has_damage:  # A stored checksum says what was written, not what can be read.
+                await downloaded_checksum(self._transfer, remote)
+        except (NotAppliedError, GoneError, NoSuchFileError):
+            return False
+        return True
+
+    async def _write(self, path: bytes, content: bytes | _Source, local: LocalFile, digests: Digests) -> None:
+        transfer, mode, remote = self._transfer, local.mode, self._remote.get(path)
+        remote_path = transfer.remote_path(path)
+        if remote and not remote.is_link and is_foreign(transfer, local) and not self._rules.is_forced:
+            # A trip over a USB stick mustn't make a private file public.
+            mode = mode if remote.permissions is None else stat.S_IFMT(mode) | remote.permissions
+        attributes = attributes_for(remote_path, local.mtime_ns, mode) | digests.attributes()
+        await transfer.client.write(
+            name_of(remote_path), content, attributes=attributes if transfer.client.keeps_attributes else None
+        )
 
     async def _delete(self, path: bytes, _: Meter) -> None:
         remote = self._remote[path]
         try:
-            if not self._transfer.is_dry_run:
+            if not self._rules.is_dry_run:
                 with suppress(NoSuchFileError):
                     await self._transfer.client.delete(remote.name, remote.version)
         except VersionError:
             self._report.failed(path, "it wasn't deleted, because somebody has just changed it")
         else:
             self._report.changed("delete", path, remote.size_bytes)
-
-
-def _is_directory(path: bytes) -> bool:
-    return not path or path.endswith(b"/")
 
 
 class _Source:

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import json
+import os
+import shutil
 import socket
 import subprocess
 import sys
@@ -43,11 +45,11 @@ def start(cluster: testing.Cluster, *arguments: str, **options) -> Process:
 
 
 @contextmanager
-def following(cluster: testing.Cluster, folder: str) -> Iterator[Process]:
+def following(cluster: testing.Cluster, folder: str, **options) -> Iterator[Process]:
     """Follow a folder. The command adds a line with the content of two files to ``seen``."""
     Path("seen").touch()
     with start(
-        cluster, "get", folder, "out", "--follow", "--delete", "--exec", "echo $(cat out/[ab]) >> seen"
+        cluster, "get", folder, "out", "--follow", "--delete", "--exec", "echo $(cat out/[ab]) >> seen", **options
     ) as process:
         yield process
         process.terminate()
@@ -161,6 +163,49 @@ def test_follow_polls_a_cluster_without_a_history() -> None:
             change_both(client, "f/", number)
             seen = await_seen(process, number)
     assert seen == ["0 0", "1 1"]
+
+
+@pytest.mark.parametrize("has_bucket", [False, True])
+def test_follow_keeps_the_files_while_a_new_cluster_waits_for_its_restore(has_bucket: bool) -> None:
+    with testing.cluster() as cluster, Client(cluster.servers) as client:
+        change_both(client, "f/", 0)
+        with following(cluster, "f/", stderr=subprocess.PIPE) as process:
+            await_seen(process, 0)
+            process.send_signal(SIGSTOP)
+            try:
+                cluster.stop()
+                shutil.rmtree(cluster.directory / "server-1")
+                (cluster.directory / "server-1").mkdir()
+                cluster.restart()
+                if has_bucket:
+                    client.write("f/", b"")
+            finally:
+                process.send_signal(SIGCONT)
+            assert any(b"the local files are kept; waiting" in line for line in process.stderr)
+            assert contents(Path("out")) == {"a": b"0\n", "b": b"0\n"}
+            change_both(client, "f/", 1)
+            assert await_seen(process, 1) == ["0 0", "1 1"]
+
+
+def test_put_repairs_content_that_the_cluster_has_lost() -> None:
+    files = {"lost": os.urandom(600_000), "small": b"x"}
+    make_files(Path("in"), files)
+    with testing.cluster(snapshot_log_bytes=1 << 20) as cluster, Client(cluster.servers) as client:
+
+        def fs(*arguments: str) -> subprocess.CompletedProcess[bytes]:
+            return invoke("fs", "--servers", cluster.servers[0], *arguments)
+
+        fs("put", "in", "p/")
+        while client.status()["first_index"] < 30:  # Otherwise the log would repair the content.
+            client.write("filler", os.urandom(100_000))
+        cluster.stop()
+        for blob in cluster.directory.glob("server-1/content/*.blob"):
+            blob.write_bytes(blob.read_bytes()[::-1])
+        cluster.restart()
+        assert fs("get", "p/", "out").returncode == 5
+        assert fs("put", "in", "p/", "-v").stdout.startswith(b"put p/lost\n1 transferred")
+        assert fs("get", "p/", "out").returncode == 0
+    assert contents(Path("out")) == files
 
 
 async def test_the_previous_release_gets_the_content(make_cluster: MakeCluster, previous: Path) -> None:

@@ -23,7 +23,7 @@ from fileserver.model.contents import bytes_of
 from fileserver.model.files import MICROSECONDS, MTIME_ATTRIBUTE, File, Name
 from fileserver.model.names import path_of
 from fileserver.model.queries import Dump
-from fileserver.sync.metadata import MODE_ATTRIBUTE, parse_mode, parse_mtime
+from fileserver.sync.metadata import mode_in, parse_mtime
 
 _DIRECTORY_IN_MEMORY_BYTES: Final = 1 << 20
 _UNSAFE_BYTE: Final = re.compile(rb"[\\\0]|(?<=^[A-Za-z]):")
@@ -79,7 +79,7 @@ def _entry(path: bytes, file: File) -> Entry:
     attributes = dict(file.attributes)
     mtime_ns = parse_mtime(attributes.get(MTIME_ATTRIBUTE, ""))
     modified = (file.modified_us // MICROSECONDS or int(time.time())) if mtime_ns is None else mtime_ns // 10**9
-    mode = parse_mode(attributes.get(MODE_ATTRIBUTE, ""), is_folder=path.endswith(b"/"))
+    mode = mode_in(attributes, is_folder=path.endswith(b"/"))
     if path.endswith(b"/") and not file.size:
         return Entry(_safe_path(path[:-1]) + b"/", 0, modified, mode or stat.S_IFDIR | 0o755)
     if mode is None or not stat.S_ISREG(mode):  # The permissions of a link would let everybody write to the file.

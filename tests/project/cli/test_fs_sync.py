@@ -2,61 +2,28 @@
 
 from __future__ import annotations
 
-import json
+import hashlib
 import os
+import re
+import shutil
 import signal
 import stat
 import subprocess
-import sys
-from collections.abc import Iterator
+import zlib
+from base64 import b64encode
 from pathlib import Path
 
+import anycrc
 import pytest
 
-from fileserver.client import Client, name_of
+from fileserver.client import Client
 from fileserver.testing import Cluster, cluster
 from tests.processes import Process
+from tests.project.cli.syncing import FILE_BYTES_MAX, changes, client, command_for, fs, modes, paths, running, s3, write  # noqa: F401 - fixtures
 from tests.project.running import Run, awaited, invoke, typed
 from tests.trees import contents, described, make_files, make_real_tree
 
-FILE_BYTES_MAX = 32 << 20
-
-
-@pytest.fixture(scope="module")
-def running() -> Iterator[Cluster]:
-    with cluster(max_file_bytes=FILE_BYTES_MAX) as started:
-        yield started
-
-
-@pytest.fixture
-def client(running: Cluster) -> Iterator[Client]:
-    with Client(running.servers) as opened:
-        yield opened
-        opened.delete_all("t/")
-
-
-@pytest.fixture
-def fs(running: Cluster, client: Client, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Run:
-    monkeypatch.chdir(tmp_path)
-    return lambda *arguments: invoke("fs", "--servers", running.servers[0], *arguments)
-
-
-def changes(done: subprocess.CompletedProcess[bytes], status: int = 0) -> list[str]:
-    """Return the actions and paths in the output of --json."""
-    assert done.returncode == status, done.stderr
-    *lines, summary = map(json.loads, done.stdout.splitlines())
-    assert summary["action"] == "summary"
-    assert summary["transferred"] + summary["deleted"] + summary["failed"] == len(lines)
-    return sorted(f"{line['action']} {line['path']}" for line in lines)
-
-
-def paths(client: Client) -> list[str]:
-    return [file.path for file in client.dir("t/", recursive=True)]
-
-
-def write(client: Client, files: dict[str, bytes]) -> None:
-    for path, content in files.items():
-        client.write(name_of(path), content)
+# ruff: noqa: F811
 
 
 def test_a_tree_comes_out_identical_and_is_then_skipped(fs: Run) -> None:
@@ -138,34 +105,46 @@ def test_mistakes_change_nothing(fs: Run, client: Client) -> None:
         (2, "in/f: ", "get", "t/", "in/f"),
         (2, "add LOCAL", "get", "t/../"),
         (2, "use the command read", "get", "t/f", "-"),
+        (2, "empty", "get", "t/", ""),
+        (2, "empty", "put", "", "t/"),
+        (2, "put in b/", "put", "in", "s3://b/"),
+        (2, "put in t/x", "put", "in", "./t/x"),
+        (2, "put in srv/site", "put", "in", "/srv/site"),
+        (2, "t/f is a file", "put", "in", "t/f"),
+        (2, "t/f is a file", "put", "in/f", "t/f/deeper/"),
+        (2, "t/f is a file", "put", "in", "in/f", "t/f"),
+        (2, "2 sources have the name f", "put", "in/f", "in/../in/f", "t/"),
+        (2, "must be a directory", "get", "t/", "t/f", "in/f"),
+        (2, "unfinished [", "put", "in", "t/", "--delete", "--exclude", "[a"),
+        (2, "begin with /", "get", "t/", "in", "--delete", "--exclude", "./f"),
     ):
         done = fs(*arguments)
         assert (done.returncode, text in done.stderr.decode()) == (status, True), done
     assert (contents(Path("in")), client.read("t/f").content) == ({"f": b"x"}, b"y")
+    assert [file.path for file in client.list()] == ["t/f"]
 
 
 def test_put_reports_what_it_cannot_store(fs: Run, client: Client) -> None:
     deep = "/".join(["d" * 250] * 4) + "/" + "f" * 30
     make_files(Path("in"), {"good": b"x", deep: b"x", "bad\udcff/inner": b"x", "huge": bytes(FILE_BYTES_MAX + 1)})
-    Path("in/link").symlink_to("good")
     os.mkfifo("in/pipe")
     done = fs("put", "in", "t/", "--json")
-    failed = ["bad\\xff/", deep, "huge", "link", "pipe"]
+    failed = ["bad\\xff/", deep, "huge", "pipe"]
     assert changes(done, 5) == [*(f"fail in/{each}" for each in failed), f"put t/{deep[:-30]}", "put t/good"]
-    for reason in ("UTF-8", "1,024 are allowed", f"larger than {FILE_BYTES_MAX}", "symbolic link", "named pipe"):
+    for reason in ("UTF-8", "1,024 are allowed", f"larger than {FILE_BYTES_MAX}", "named pipe"):
         assert reason in done.stderr.decode()
 
 
 def test_put_deletes_only_what_is_missing_from_its_folder(fs: Run, client: Client) -> None:
     make_files(Path("in"), {"kept": b"x"})
-    Path("in/link").symlink_to(".")
-    write(client, dict.fromkeys(("t/test/old", "t/test/gone/", "t/test/link/f", "t/test2"), b""))
+    os.mkfifo("in/pipe")
+    write(client, dict.fromkeys(("t/test/old", "t/test/gone/", "t/test/pipe/f", "t/test2"), b""))
     before = paths(client)
-    expected = ["delete t/test/gone/", "delete t/test/old", "fail in/link", "put t/test/kept"]
+    expected = ["delete t/test/gone/", "delete t/test/old", "fail in/pipe", "put t/test/kept"]
     assert changes(fs("put", "in", "t/test", "--delete", "--dry-run", "--json"), 5) == expected
     assert paths(client) == before
     assert changes(fs("put", "in", "t/test", "--delete", "--json"), 5) == expected
-    assert paths(client) == ["t/test/kept", "t/test/link/f", "t/test2"]
+    assert paths(client) == ["t/test/kept", "t/test/pipe/f", "t/test2"]
 
 
 def test_get_reports_paths_that_cannot_exist_locally(fs: Run, client: Client, tmp_path: Path) -> None:
@@ -223,7 +202,7 @@ def test_exec_runs_only_after_changes_and_its_failure_counts(fs: Run, client: Cl
     client.write("t/f", b"x")
     done = fs("get", "t/", "out", "--exec", "cp out/f seen; exit 3")
     assert (done.returncode, Path("seen").read_bytes()) == (5, b"x")
-    assert b"status 3" in done.stderr
+    assert b"status 3. The new files are in place" in done.stderr
     assert fs("get", "t/", "out", "--exec", "exit 3").returncode == 0
 
 
@@ -231,7 +210,7 @@ def test_exec_runs_only_after_changes_and_its_failure_counts(fs: Run, client: Cl
 def test_an_interrupted_get_leaves_no_half_file(fs: Run, client: Client, running: Cluster, number: int) -> None:
     content = os.urandom(1 << 20) * 16
     client.write("t/f", content)
-    command = [sys.executable, "-m", "fileserver.cli", "fs", "--servers", running.servers[0], "get", "t/", "out"]
+    command = command_for(running, "get", "t/", "out")
     make_files(Path("out"), {"f": b"old"})
     with Process(command) as process:
         while process.poll() is None and not any(Path("out").glob(".*")):
@@ -256,7 +235,7 @@ def test_follow_waits_for_its_folder_and_runs_no_command_while_a_file_is_missing
     fs: Run, client: Client, running: Cluster
 ) -> None:
     make_files(Path("out"), {"b/in the way": b""})
-    command = [sys.executable, "-m", "fileserver.cli", "fs", "--servers", running.servers[0], "get", "t/", "out"]
+    command = command_for(running, "get", "t/", "out")
     with Process([*command, "--follow", "--exec", "cat out/a out/b >> seen"], stderr=subprocess.PIPE) as process:
         assert b"waiting" in process.stderr.readline()
         with client.transaction() as transaction:
@@ -271,6 +250,7 @@ def test_follow_waits_for_its_folder_and_runs_no_command_while_a_file_is_missing
 
 def test_put_deletes_nothing_if_a_file_is_denied(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     make_files(tmp_path, {"open/f": b"x", "closed/f": b"x"})
+    tmp_path.chmod(0o755)
     with cluster() as own, Client(own.servers, auth=own.operator) as operator:
         operator.users.add("root", admin=[""])
         monkeypatch.setenv("QUINTET_TOKEN", operator.users.add("anna", read=["t/"], write=["t/open/"]))
@@ -284,3 +264,286 @@ def test_put_deletes_nothing_if_a_file_is_denied(tmp_path: Path, monkeypatch: py
         assert done.returncode == 0, "a folder needs no permission for the file with its name"
         done = invoke("fs", "--servers", own.servers[0], "--user", "anna", "rm", "t/open/f")
         assert done.stderr.startswith(b"t/open/f: this needs a permission")
+
+
+def test_a_file_goes_into_an_existing_folder(fs: Run, client: Client) -> None:
+    make_files(Path(), {"b": b"new"})
+    write(client, {"t/site/a": b""})
+    assert changes(fs("put", "b", "t/site", "--json")) == ["put t/site/b"]
+    write(client, {"t/site/c/inner": b""})
+    assert changes(fs("put", Path("b").rename("c"), "t/site", "--json"), 2) == [f"fail {Path.cwd()}/c"]
+
+
+def test_put_never_leaves_a_file_next_to_a_folder_of_its_name(fs: Run, client: Client) -> None:
+    write(client, {"t/now a file/old": b"", "t/now a folder": b""})
+    make_files(Path("in"), {"now a file": b"1", "now a folder/new": b"2", "other": b"3"})
+    done = fs("put", "in", "t/", "--json")
+    assert changes(done, 5) == ["fail in/now a file", "fail in/now a folder/", "put t/other"]
+    assert b"use --delete" in done.stderr
+    assert "fail in/now a file" in changes(fs("put", "in", "t/", "--json", "--delete", "--exclude", "old"), 5)
+    assert fs("put", "in", "t/", "--delete").returncode == 0
+    assert paths(client) == ["t/now a file", "t/now a folder/new", "t/other"]
+
+
+def test_get_takes_paths_and_the_names_that_other_commands_print(fs: Run, client: Client) -> None:
+    write(client, {"t/my docs/a b": b"space", "t/x y": b"space", "t/x%20y": b"percent"})
+    assert changes(fs("get", "t/my%20docs/a%20b", "--json")) == ["get ./a b"]
+    assert changes(fs("get", "t/my%20docs/", "--json")) == ["get my docs/a b"]
+    for argument in ("t/x%20y", "t/x%2520y"):
+        assert fs("get", argument, "copy").returncode == 0
+        assert Path("copy").read_bytes() == b"percent"
+    assert b"not the existing 't/my docs/'" in fs("put", "copy", "t/my%20docs/").stderr
+
+
+def test_several_sources_keep_their_names(fs: Run, client: Client) -> None:
+    make_files(Path(), {"a": b"1", "x/b": b"2", "d/c": b"3", "d/skip.tmp": b"", "e.tmp": b""})
+    Path("alias").symlink_to("a")
+    write(client, {"t/d/old": b"", "t/other": b""})
+    done = fs("put", "a", "alias", "x/b", "d/", "e.tmp", "missing", "t", "--delete", "--exclude", "*.tmp", "--json")
+    assert changes(done, 5) == ["delete t/d/old", "fail missing", "put t/a", "put t/alias", "put t/b", "put t/d/c"]
+    make_files(Path(), {"out/mine": b"mine", "elsewhere/c": b"mine"})
+    Path("out/d").symlink_to("../elsewhere")
+    assert fs("get", "t/a", "t/d", "out").returncode == 0
+    assert contents(Path("elsewhere")) == {"c": b"mine"}
+    Path("out/d/old").touch()
+    done = fs("get", "t/a", "t/b", "t/d", "t/missing", "out", "--delete", "--json")
+    assert changes(done, 5) == ["delete out/d/old", "fail t/missing", "get out/b"]
+    assert contents(Path("out")) == {"mine": b"mine", "a": b"1", "b": b"2", "d/c": b"3"}
+
+
+def test_force_transfers_unchanged_files(fs: Run) -> None:
+    make_files(Path("in"), {"f": b"x"})
+    for arguments, change in ((("put", "in", "t/"), "put t/f"), (("get", "t/", "out"), "get out/f")):
+        assert changes(fs(*arguments, "--json")) == changes(fs(*arguments, "--json", "--force")) == [change]
+
+
+def test_what_is_excluded_is_neither_transferred_nor_deleted(fs: Run, client: Client) -> None:
+    options = ("--delete", "--exclude", "*.log", "--exclude", "!keep.log", "--exclude", "/cache/")
+    make_files(Path("in"), dict.fromkeys(("a.log", "keep.log", "cache/x", "d/cache/y"), b"new"))
+    write(client, dict.fromkeys(("t/gone/", "t/gone/b.log", "t/gone/c", "t/cache/z"), b""))
+    assert fs("put", "in", "t/", *options).returncode == 0
+    assert paths(client) == ["t/cache/z", "t/d/cache/y", "t/gone/", "t/gone/b.log", "t/keep.log"]
+    make_files(Path("out"), dict.fromkeys(("old/deep/a.log", "old/b", "cache/keep.log"), b"mine"))
+    assert fs("get", "t/", "out", *options).returncode == 0
+    assert contents(Path("out")).keys() == {"old/deep/a.log", "cache/keep.log", "d/cache/y", "keep.log"}
+    assert changes(fs("get", "t/", "out", "--delete", "--exclude", "*", "--json")) == []
+
+
+@pytest.mark.skipif(not shutil.which("git"), reason="Git isn't installed")
+def test_patterns_mean_what_they_mean_to_git(fs: Run) -> None:
+    names = ("a", "ab", "b.py", ".c", "a b", "a ", "[a]", "!x", "#x#", "*", "-", "9", "l\nb")
+    make_files(Path("in"), {f"{folder}{name}": b"" for folder in ("", "d/", "d/d/", "e/d/", "n\nl/") for name in names})
+    subprocess.run(["git", "init", "--quiet", "--bare", "git"], check=True)
+    for patterns in (
+        *(["a"], ["/a"], ["d/"], ["a/"], ["d/a"], ["*"], ["*/"], ["?"], ["*.py"], ["**/d/a"], ["d/**/a"], ["/*/a"]),
+        *(["d/**"], ["**"], ["a**"], ["**b"], ["d/*"], ["/**/"], ["a "], ["a\\ "], ["\\!x"], ["\\*"], ["\\#*#"]),
+        *(["[a-c]"], ["[!a]"], ["[^a]*"], ["[]a]"], ["[a-]"], ["[[:digit:]*]"], ["\\[a]"], ["d[/]a"], ["[z-a9]"]),
+        *(["d/**", "!d/a"], ["d/", "!d/a"], ["*", "!*/", "!*.py"], ["/*", "!/d/"], ["!a", "a"], ["*.py", "!d/*"]),
+    ):
+        options = [f"--exclude={pattern}" for pattern in patterns]
+        git = ["git", "--git-dir=../git", "--work-tree=.", "ls-files", "-z", "--others", "--exclude-from=../ignored"]
+        Path("ignored").write_text("\n".join(patterns))
+        expected = subprocess.run(git, cwd="in", capture_output=True, check=True).stdout.decode().split("\0")[:-1]
+        found = [each for each in changes(fs("put", "in", "t/", "-n", "--json", *options)) if not each.endswith("/")]
+        assert found == sorted(f"put t/{path}" for path in expected), patterns
+
+
+def test_links_are_kept_as_files_whose_content_is_the_target(fs: Run, client: Client) -> None:
+    make_files(Path("in"), {"d/f": b"x"})
+    links = {"file": "d/f", "directory": "d/", "d/up": "../file", "dangling": "no\udcffne", "loop": "loop", "top": "."}
+    for path, target in links.items():
+        os.symlink(target, f"in/{path}")
+    assert fs("put", "in", "t/").returncode == fs("get", "t/", "out").returncode == 0
+    assert {path: os.readlink(f"out/{path}") for path in links} == links
+    assert stat.S_ISLNK(int(client.info("t/file").attributes["mode"], 8))
+    assert client.read("t/file").content == b"d/f"
+    assert changes(fs("put", "out", "t/", "--json")) == changes(fs("get", "t/", "out", "--json")) == []
+    client.write("t/file", b"d/f")
+    assert changes(fs("get", "t/", "out", "--json")) == ["get out/file"]
+    assert not Path("out/file").is_symlink()
+
+
+def test_links_that_lead_outside_need_all_links(fs: Run, client: Client) -> None:
+    outside = {"absolute": "/tmp", "up": "..", "d/up": "../../x", "sly": "here/../x", "through": "here/mine/x"}
+    for path, target in (outside | {"here": "."}).items():
+        client.write(f"t/{path}", target, attributes={"mode": "120777"})
+    Path("out").mkdir()
+    Path("out/mine").symlink_to("..")
+    done = fs("get", "t/", "out", "--json")
+    assert changes(done, 5) == [*sorted(f"fail t/{path}" for path in outside), "get out/here"]
+    assert b"--all-links" in done.stderr
+    assert fs("get", "t/", "out", "--all-links").returncode == 0
+    assert {path: os.readlink(f"out/{path}") for path in outside} == outside
+    assert changes(fs("get", "t/", "out", "--json")) == []
+
+
+def test_malformed_links_are_reported(fs: Run, client: Client) -> None:
+    for path, target in {"empty": b"", "nul": b"a\0b", "long": b"a" * 5000, "a": b".", "a/b": b"c"}.items():
+        client.write(f"t/{path}", target, attributes={"mode": "120777"})
+    expected = ["fail t/a", "fail t/empty", "fail t/long", "fail t/nul", "get out/a/b"]
+    assert changes(fs("get", "t/", "out", "--json", "--all-links"), 5) == expected
+
+
+@pytest.mark.parametrize("umask", [0, 0o77])
+def test_directories_keep_their_modes(fs: Run, client: Client, umask: int) -> None:
+    make_files(Path("in"), dict.fromkeys(("private/f", "usual/f", "shared/f", "group/inner/f"), b"x"))
+    for path, mode in {"": 0o750, "private": 0o700, "shared": 0o1777, "group": 0o770}.items():
+        Path("in", path).chmod(mode)
+    before = os.umask(umask)
+    try:
+        for change in ({}, {"private": 0o755, "usual": 0o700, "": 0o700}):
+            for path, mode in change.items():
+                Path("in", path).chmod(mode)
+            assert fs("put", "in", "t/", "--delete").returncode == fs("get", "t/", "out").returncode == 0
+            assert modes("out") == modes("in")
+            assert changes(fs("put", "in", "t/", "--json")) == changes(fs("get", "t/", "out", "--json")) == []
+    finally:
+        os.umask(before)
+    assert "t/group/inner/" not in paths(client), "the usual mode needs no file of its own"
+
+
+@pytest.mark.parametrize(("before", "after"), [("700", "700"), ("777", "775"), ("1777", "1777")])
+def test_an_existing_target_never_gets_wider_permissions(fs: Run, client: Client, before: str, after: str) -> None:
+    client.write("t/", b"", attributes={"mode": "40775"})
+    Path("out").mkdir()
+    Path("out").chmod(int(before, 8))
+    assert fs("get", "t/", "out").returncode == 0
+    assert modes("out") == {".": after}
+
+
+def test_a_new_mode_does_not_reach_another_hard_link(fs: Run, client: Client) -> None:
+    client.write("t/f", b"x", attributes={"mode": "100600", "mtime": "5"})
+    fs("get", "t/", "out")
+    os.link("out/f", "snapshot")
+    client.write("t/f", b"x", attributes={"mode": "100644", "mtime": "5"})
+    assert changes(fs("get", "t/", "out", "--json")) == ["get out/f"]
+    assert (modes("snapshot")["."], modes("out")["f"]) == ("600", "644")
+
+
+def test_the_modes_of_s3fs_are_understood(fs: Run, running: Cluster, client: Client) -> None:
+    client.write("t/", b"")
+    for path, mode in {"secret": 0o100600, "tool": 0o100700, "link": 0o120777}.items():
+        s3(running, "PUT", f"t/{path}", b"secret", x_amz_meta_mode=str(mode))
+    s3(running, "PUT", "t/new/", x_amz_meta_mode=str(0o770), content_type="application/x-directory")
+    s3(running, "PUT", "t/changed/", x_amz_meta_mode=str(0o40700), content_type="application/x-directory")
+    assert fs("get", "t/", "out").returncode == 0
+    assert modes("out") == {".": "755", "secret": "600", "tool": "700", "link": "777", "new": "770", "changed": "700"}
+    assert os.readlink("out/link") == "secret"
+    assert changes(fs("put", "out", "t/", "--json")) == []
+
+
+def test_put_stores_a_private_mode_that_another_writer_has_left_out(fs: Run, running: Cluster, client: Client) -> None:
+    make_files(Path("in"), {"f": b"x"})
+    os.utime("in/f", (5, 5))
+    client.write("t/", b"")
+    s3(running, "PUT", "t/f", b"x", x_amz_meta_mtime="5")
+    assert changes(fs("put", "in", "t/", "--json")) == []
+    Path("in/f").chmod(0o600)
+    assert changes(fs("put", "in", "t/", "--json")) == ["put t/f"]
+    fs("get", "t/", "out")
+    s3(running, "PUT", "t/f", b"y")
+    fs("get", "t/", "out")
+    assert (contents(Path("out")), modes("out")["f"]) == ({"f": b"y"}, "600")
+
+
+def test_files_from_put_are_as_good_in_s3_as_any_others(fs: Run, running: Cluster) -> None:
+    files = {"index.HTML": b"<p>", "large.png": os.urandom(3 << 20), "a.tar.gz": b"", "README": b"x"}
+    make_files(Path("in"), files)
+    fs("put", "in", "t/")
+    found = {path: s3(running, "HEAD", f"t/{path}") for path in files}
+    types = ["text/html", "image/png", "application/gzip", "binary/octet-stream"]
+    assert [headers["content-type"] for headers in found.values()] == types
+    for path, content in files.items():
+        assert found[path]["etag"] == f'"{hashlib.md5(content).hexdigest()}"'
+        assert found[path]["x-amz-meta-mode"] == "0100644", "s3fs reads a number without a leading zero as decimal"
+
+
+@pytest.mark.skipif(not shutil.which("rclone"), reason="rclone isn't installed")
+def test_rclone_and_put_understand_each_other(fs: Run, running: Cluster, client: Client) -> None:
+    def rclone(*arguments: str) -> str:
+        options = [f"--s3-endpoint=http://{running.address(port='s3')}", "--s3-provider=Other", "--config=/dev/null"]
+        options += ["--s3-access-key-id=key", "--s3-secret-access-key=secret"]
+        environment = {"PATH": os.environ["PATH"], "HOME": str(Path.cwd()), "AWS_EC2_METADATA_DISABLED": "true"}
+        done = subprocess.run(["rclone", *arguments, *options], env=environment, capture_output=True, check=False)
+        assert done.returncode == 0, done.stderr
+        return done.stderr.decode()
+
+    make_files(Path("in"), {"secret": b"1", "d/tool": os.urandom(2 << 20)})
+    Path("in/secret").chmod(0o600)
+    Path("in/d/tool").chmod(0o750)
+    fs("put", "in", "t/put/")
+    assert "could not be checked" not in rclone("check", "in", ":s3:t/put")
+    rclone("copy", "--metadata", ":s3:t/put", "by rclone")
+    rclone("copy", "--metadata", "in", ":s3:t/rclone")
+    fs("get", "t/rclone/", "by get")
+    assert described(Path("by rclone")) == described(Path("by get")) == described(Path("in"))
+    assert changes(fs("put", "in", "t/rclone/", "--json")) == []
+
+
+def checksums(content: bytes) -> dict[str, str]:
+    """Return what S3 clients store, by the end of the attribute's key."""
+    digests = {
+        "crc32": zlib.crc32(content).to_bytes(4),
+        "crc64nvme": anycrc.Model("CRC64-NVME").calc(content).to_bytes(8),
+        "sha1": hashlib.sha1(content).digest(),
+        "sha256": hashlib.sha256(content).digest(),
+        "md5chksum": hashlib.md5(content).digest(),
+    }
+    return {key: b64encode(digest).decode() for key, digest in digests.items()} | {"etag": digests["md5chksum"].hex()}
+
+
+@pytest.mark.parametrize("algorithm", [*checksums(b""), None])
+def test_whichever_checksum_is_stored_tells_builds_apart(fs: Run, client: Client, algorithm: str | None) -> None:
+    for content in (b"1" * 1_100_000, b"2" * 1_100_000):
+        attributes = {"mtime": "5", "checksum-etag": "0" * 32 + "-2", "checksum-crc32c": "AAAAAA==-2"}
+        attributes |= {f"checksum-{algorithm}": checksums(content)[algorithm]} if algorithm else {}
+        client.write("t/f", content, attributes=attributes)
+        assert changes(fs("get", "t/", "out", "--json")) == ["get out/f"]
+        assert contents(Path("out")) == {"f": content}
+        assert changes(fs("get", "t/", "out", "--json")) == []
+    assert not algorithm or changes(fs("put", "out", "t/", "--json")) == []
+    make_files(Path("in"), {"f": b"3" * 1_100_000})
+    os.utime("in/f", (5, 5))
+    assert changes(fs("put", "in", "t/", "--json")) == ["put t/f"]
+
+
+def test_a_large_file_without_a_checksum_is_downloaded_only_once(fs: Run, client: Client) -> None:
+    try:
+        os.setxattr(".", "user.test", b"")
+    except OSError:
+        pytest.skip("the file system has no extended attributes")
+    client.write("t/f", os.urandom(2 << 20))
+    fs("get", "t/", "out")
+    # put never downloads a large file, so it could only skip this one if get has remembered the checksum.
+    assert changes(fs("put", "out", "t/", "--json")) == []
+
+
+def test_an_empty_cluster_is_no_error_but_deletes_nothing(fs: Run) -> None:
+    make_files(Path("out"), {"f": b"mine"})
+    assert (fs("get", "", "out").returncode, fs("get", "", "out", "--delete").returncode) == (0, 1)
+    assert contents(Path("out")) == {"f": b"mine"}
+
+
+@pytest.mark.parametrize("arguments", [("put", "in", "t/"), ("get", "t/", "out")])
+def test_an_interruption_says_what_was_done(fs: Run, running: Cluster, arguments: tuple[str, ...]) -> None:
+    make_files(Path("in"), {f"{number:0250}": b"" for number in range(400)})
+    if arguments[0] == "get":
+        fs("put", "in", "t/")
+    # The list of files doesn't fit into a pipe, so the program can't finish before the signal.
+    with Process(command_for(running, *arguments, "-v"), stdout=subprocess.PIPE, stderr=subprocess.PIPE) as process:
+        assert process.stdout.readline()
+        process.send_signal(signal.SIGINT)
+        assert re.search(rb"interrupted after [1-9][0-9]* transferred.*again", process.stderr.read())
+        assert process.wait() == -signal.SIGINT
+    assert not [*Path().glob("out/.*")]
+
+
+def test_follow_deletes_the_last_files_if_they_were_deleted(fs: Run, client: Client, running: Cluster) -> None:
+    write(client, {"t/d/a": b"", "t/d/b": b"", "t/f": b""})
+    with Process(command_for(running, "get", "t/d", "t/f", "out", "--follow", "--delete")) as process:
+        awaited(lambda: contents(Path("out")).keys() == {"d/a", "d/b", "f"}, process)
+        client.delete_all("t/d/")
+        awaited(lambda: not Path("out/d").exists(), process)
+        client.write("t/f", b"new")
+        awaited(lambda: Path("out/f").read_bytes(), process)
+        process.terminate()

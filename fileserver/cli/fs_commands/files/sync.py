@@ -2,16 +2,23 @@
 
 from __future__ import annotations
 
-import os
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import Any, Final
 
 import click
+from click.shell_completion import CompletionItem
 
-from fileserver.cli.common import PathOption
 from fileserver.cli.fs_commands.completion import complete_path
 
 _OPTIONS: Final = (
+    click.option(
+        "--exclude",
+        "patterns",
+        metavar="PATTERN",
+        multiple=True,
+        help="Neither transfer nor delete what matches this pattern of .gitignore. Can be repeated.",
+    ),
+    click.option("--force", "is_forced", is_flag=True, help="Transfer unchanged files too."),
     click.option("--delete", "deletes", is_flag=True, help="Also delete what the source doesn't have."),
     click.option("-n", "--dry-run", "is_dry_run", is_flag=True, help="List the changes, but make none."),
     click.option("-v", "--verbose", "is_verbose", is_flag=True, help="List the changes."),
@@ -25,44 +32,54 @@ def _with_options(command: Callable[..., Any]) -> Callable[..., Any]:
     return command
 
 
+def _complete(context: click.Context, parameter: click.Parameter, incomplete: str) -> Sequence[str | CompletionItem]:
+    """Complete the first argument as a source, and later ones as a target."""
+    if bool(context.params.get("arguments")) == (context.command.name == "put"):
+        return complete_path(context, parameter, incomplete)
+    return [CompletionItem(incomplete, type="file")]
+
+
 @click.command()
-@click.argument("local", type=PathOption())
-@click.argument("path", required=False, shell_complete=complete_path)
+@click.argument("arguments", nargs=-1, required=True, metavar="LOCAL... [PATH]", shell_complete=_complete)
 @_with_options
 @click.pass_context
-def put(context: click.Context, /, local: str, path: str | None, **options: bool) -> None:
-    """Upload a file or a whole directory.
+def put(context: click.Context, /, arguments: Sequence[str], **options: Any) -> None:
+    """Upload files or whole directories.
 
-    A directory's contents go into the folder PATH. A file becomes PATH, or goes into it if PATH ends in /. By default
-    PATH is the last component of LOCAL; '' is the top folder.
+    A directory's contents go into the folder PATH. A file becomes PATH, or goes into it if that is a folder. By default
+    PATH is the last component of LOCAL; '' is the top folder. Several sources go into PATH under their own names.
 
     Unchanged files are skipped, so an interrupted upload continues when you run it again. Modification times,
-    permissions and empty directories are kept. Links, devices and names that aren't UTF-8 are reported, and the exit
-    status is then 5.
+    permissions, symbolic links and empty directories are kept. Devices, pipes and names that aren't UTF-8 are reported,
+    and the exit status is then 5.
     """
     from fileserver.cli.fs_commands.files import sync_runs  # noqa: PLC0415 - it takes time, and few commands need it
 
-    remote = None if path is None else os.fsencode(path)
-    sync_runs.put(context, os.fsencode(local), remote, sync_runs.Options(**options))
+    sync_runs.put(context, *_split(arguments), sync_runs.Options(**options))
 
 
 @click.command()
-@click.argument("path", shell_complete=complete_path)
-@click.argument("local", type=PathOption(), required=False)
+@click.argument("arguments", nargs=-1, required=True, metavar="PATH... [LOCAL]", shell_complete=_complete)
 @_with_options
+@click.option("--all-links", "allows_all_links", is_flag=True, help="Also create links that point outside LOCAL.")
 @click.option("--follow", "follows", is_flag=True, help="Keep LOCAL up to date until interrupted.")
 @click.option("--exec", "command", metavar="COMMAND", help="Run this shell command after each group of changes.")
 @click.pass_context
-def get(context: click.Context, /, path: str, local: str | None, command: str | None, **options: bool) -> None:
-    """Download a file or a whole folder.
+def get(context: click.Context, /, arguments: Sequence[str], **options: Any) -> None:
+    """Download files or whole folders.
 
     A folder's contents go into the directory LOCAL. A file becomes LOCAL, or goes into it if that is a directory. By
-    default LOCAL is the last component of PATH; '' is the top folder.
+    default LOCAL is the last component of PATH; '' is the top folder. Several sources go into LOCAL under their own
+    names.
 
-    Unchanged files are skipped, and the others are replaced atomically. Nothing outside LOCAL is written or deleted.
-    Paths that can't exist locally are reported, and the exit status is then 5.
+    Unchanged files are skipped, and the others are replaced atomically and flushed to disk. Nothing outside LOCAL is
+    written or deleted. Paths that can't exist locally are reported, and the exit status is then 5.
     """
     from fileserver.cli.fs_commands.files import sync_runs  # noqa: PLC0415 - it takes time, and few commands need it
 
-    target = None if local is None else os.fsencode(local)
-    sync_runs.get(context, os.fsencode(path), target, command, sync_runs.Options(**options))
+    sync_runs.get(context, *_split(arguments), sync_runs.Options(**options))
+
+
+def _split(arguments: Sequence[str]) -> tuple[Sequence[str], str | None]:
+    """Return the sources, and the target if there is one."""
+    return (arguments, None) if len(arguments) == 1 else (arguments[:-1], arguments[-1])

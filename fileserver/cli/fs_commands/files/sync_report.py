@@ -6,6 +6,7 @@ import json
 import sys
 from collections import Counter
 from collections.abc import Callable
+from contextlib import suppress
 from typing import TYPE_CHECKING, Final, TextIO
 
 from fileserver.cli.common import discard_output
@@ -21,14 +22,14 @@ _COUNTS: Final = ("transferred", "bytes", "unchanged", "deleted", "failed")
 class PrintedReport:
     """A `Report` for people or, as JSON, for programs."""
 
-    def __init__(self, paths_of: Callable[[bytes], tuple[bytes, bytes]], *, lists: bool, as_json: bool) -> None:
-        """``paths_of`` returns the whole paths of source and target for a relative one."""
+    def __init__(self, *, lists: bool, as_json: bool) -> None:
         self.counts: Final = Counter[str]()
-        self._paths_of: Final = paths_of
+        self.paths_of: Callable[[bytes], tuple[bytes, bytes]] = lambda path: (path, path)
+        """Returns the whole paths of source and target for a relative one."""
         self._lists: Final = lists
         self._as_json: Final = as_json
-        self._failures: set[tuple[bytes, str]] = set()
-        self._earlier_failures: set[tuple[bytes, str]] = set()
+        self._failures: set[tuple[str, str]] = set()
+        self._earlier_failures: set[tuple[str, str]] = set()
         self._bar: Progress | None = None
         self._files = self._done_files = 0
         self.shows_bar = is_terminal(sys.stderr)
@@ -64,9 +65,9 @@ class PrintedReport:
             self.counts["transferred"] += 1
             self.counts["bytes"] += size_bytes
         if self._as_json:
-            self._print_json(action=action, path=_text(self._paths_of(path)[1]), size=size_bytes)
+            self._print_json(action=action, path=_text(self.paths_of(path)[1]), size=size_bytes)
         elif self._lists:
-            self._print(f"{action} {_text(self._paths_of(path)[1])}", sys.stdout)
+            self._print(f"{action} {_text(self.paths_of(path)[1])}", sys.stdout)
 
     def unchanged(self) -> None:
         """Count a file that was skipped."""
@@ -74,9 +75,9 @@ class PrintedReport:
 
     def failed(self, path: bytes, why: str) -> None:
         """Print a failure, unless the previous run had it too."""
-        failure = path, why
+        source = _text(self.paths_of(path)[0])
+        failure = source, why
         if failure not in self._failures and failure not in self._earlier_failures:
-            source = _text(self._paths_of(path)[0])
             self.warn(f"{source}: {why}" if source else why)
             if self._as_json:
                 self._print_json(action="fail", path=source, reason=why)
@@ -90,13 +91,24 @@ class PrintedReport:
     def summarize(self, *, is_dry_run: bool) -> None:
         """Print the counts."""
         self.hide_bar()
-        counts = self.counts
         if self._as_json:
-            self._print_json(action="summary", dry_run=is_dry_run, **{key: counts[key] for key in _COUNTS})
-            return
+            self._print_json(action="summary", dry_run=is_dry_run, **{key: self.counts[key] for key in _COUNTS})
+        else:
+            self._print(self._totals(is_dry_run=is_dry_run), sys.stdout)
+
+    def interrupted(self, advice: str, *, is_dry_run: bool) -> None:
+        """Say what was done before a signal. Its handler calls this, so a stream may be in the middle of a write."""
+        with suppress(OSError, RuntimeError):
+            self.hide_bar()
+            self.warn(f"interrupted after {self._totals(is_dry_run=is_dry_run)}; {advice}")
+            if self._as_json:
+                self.summarize(is_dry_run=is_dry_run)
+
+    def _totals(self, *, is_dry_run: bool) -> str:
+        counts = self.counts
         parts = [f"{counts['transferred']:,} transferred ({counts['bytes']:,} bytes)"]
         parts += [f"{counts[key]:,} {key}" for key in ("unchanged", "deleted", "failed") if counts[key]]
-        self._print(", ".join(parts) + (" (dry run: nothing was changed)" if is_dry_run else ""), sys.stdout)
+        return ", ".join(parts) + (" (dry run: nothing was changed)" if is_dry_run else "")
 
     def begin_run(self) -> None:
         """Count from zero again."""

@@ -1,13 +1,12 @@
-"""Runs ``put`` and ``get``: finds out what the arguments mean, and ends with the right exit status."""
+"""Runs ``put`` and ``get``, and ends with the right exit status."""
 
 from __future__ import annotations
 
 import os
 import signal
 import sys
-from collections.abc import Awaitable, Callable
-from contextlib import aclosing, closing, suppress
-from os.path import abspath, basename, isdir, realpath, split
+from collections.abc import Awaitable, Callable, Sequence
+from contextlib import aclosing, closing
 from types import FrameType
 from typing import Final
 
@@ -18,13 +17,18 @@ import click
 from fileserver.cli.common import EXIT_UNUSABLE, fail, handled_signals
 from fileserver.cli.fs_commands.connection import client_arguments
 from fileserver.cli.fs_commands.errors import EXIT_STATUS, explained_errors
+from fileserver.cli.fs_commands.files import sync_arguments
+from fileserver.cli.fs_commands.files.sync_arguments import Ends
 from fileserver.cli.fs_commands.files.sync_report import PrintedReport
-from fileserver.client import ClientError, DeniedError, NoSuchFileError, OutcomeUnknownError
+from fileserver.cli.fs_commands.files.targets import refuse_local_target
+from fileserver.client import ClientError, OutcomeUnknownError
 from fileserver.sync.download import Download
+from fileserver.sync.exclusions import Exclusions
 from fileserver.sync.follow import follow
-from fileserver.sync.local import Directory, is_plain
+from fileserver.sync.local import Directory
+from fileserver.sync.paths import as_folder, is_directory
 from fileserver.sync.remote import SyncClient
-from fileserver.sync.transfer import Transfer, reason_for
+from fileserver.sync.transfer import Rules, Transfer, reason_for
 from fileserver.sync.upload import Upload
 
 _EXIT_PARTLY_DONE: Final = EXIT_STATUS[OutcomeUnknownError]
@@ -32,85 +36,71 @@ _EXIT_PARTLY_DONE: Final = EXIT_STATUS[OutcomeUnknownError]
 
 @attrs.frozen
 class Options:
-    """The flags of both commands."""
+    """The options of both commands."""
 
+    patterns: Sequence[str]
+    is_forced: bool
     deletes: bool
     is_dry_run: bool
     is_verbose: bool
     as_json: bool
+    allows_all_links: bool = False
     follows: bool = False
+    command: str | None = None
 
 
-@attrs.frozen
-class _Ends:
-    """What is copied; see `Transfer`."""
+def put(context: click.Context, sources: Sequence[str], target: str | None, options: Options) -> None:
+    """Upload files and directories."""
+    _check_not_empty(*sources)
+    run = _Run(options, is_upload=True)
+    found = sync_arguments.local_sources([*map(os.fsencode, sources)], run.report)
+    path = None if target is None else os.fsencode(target)
+    if target is not None:
+        refuse_local_target(context, sources, target)
 
-    directory: bytes
-    path: bytes
-    file_name: bytes | None = None
-
-
-def put(context: click.Context, local: bytes, path: bytes | None, options: Options) -> None:
-    """Upload a file or directory."""
-    try:
-        real = realpath(local, strict=True)
-    except OSError as error:
-        fail(f"{os.fsdecode(local)}: {reason_for(error)}", 1 if isinstance(error, FileNotFoundError) else EXIT_UNUSABLE)
-    name = basename(abspath(local))
-    if isdir(real):
-        ends = _Ends(local, _as_folder(name if path is None else path))
-        if options.deletes and not ends.path:
-            fail("--delete would delete every other file of the cluster: name a folder")
-    else:
-        directory, file_name = split(real)
-        ends = _Ends(directory, (path or b"") + name if not path or path.endswith(b"/") else path, file_name)
-    _check_utf8(ends.path)
-
-    async def find_ends(_: SyncClient) -> _Ends:
+    async def find_ends(client: SyncClient) -> list[Ends]:
+        if path is not None and len(sources) > 1:
+            ends = await sync_arguments.upload_several(client, found, path)
+        else:
+            ends = await sync_arguments.upload_one(client, *found.popitem(), path)
+        if options.deletes and b"" in ends[0].roots.values():
+            raise click.UsageError("--delete would delete every other file of the cluster: name a folder")
+        if path:
+            await sync_arguments.warn_about_escapes(client, path, run.report)
+        if not client.keeps_attributes:
+            run.report.warn("times and permissions aren't stored until all servers are upgraded")
+        await client.prefer_leader()
         return ends
 
-    async def upload(transfer: Transfer, report: PrintedReport) -> bool:
-        if not transfer.client.keeps_attributes:
-            report.warn("times and permissions aren't stored until all servers are upgraded")
-        await transfer.client.prefer_leader()
-        await Upload(transfer).run()
-        report.summarize(is_dry_run=options.is_dry_run)
-        return True
-
-    _run(context, options, find_ends, upload, is_upload=True)
+    run.start(context, find_ends, lambda transfer: Upload(transfer).run())
 
 
-def get(context: click.Context, path: bytes, local: bytes | None, command: str | None, options: Options) -> None:
-    """Download a file or folder, once or whenever it changes."""
+def get(context: click.Context, sources: Sequence[str], target: str | None, options: Options) -> None:
+    """Download files and folders, once or whenever they change."""
     if options.follows and options.is_dry_run:
         raise click.UsageError("--follow and --dry-run can't be combined")
-    if local == b"-":
+    if target == "-":
         raise click.UsageError("for standard output, use the command read; for a local file named -, write ./-")
-    _check_utf8(path)
+    _check_not_empty(target)
+    run = _Run(options, is_upload=False)
+    report, paths, local = run.report, [*map(os.fsencode, sources)], None if target is None else os.fsencode(target)
 
-    async def find_ends(client: SyncClient) -> _Ends:
-        folder = _as_folder(path)
-        if path != folder:
-            with suppress(DeniedError):  # A permission for conf/ doesn't include conf.
-                if await client.find(path) is not None:
-                    return _file_target(path, local)
-            if not await client.tree(folder, limit=1):
-                hint = "; to wait for a folder, end its path with /" if options.follows else ""
-                raise NoSuchFileError(f"there is no such file or folder: {path.decode()}{hint}")
-        return _Ends(local or _last_component(path), folder)
-
-    async def download(transfer: Transfer, report: PrintedReport) -> bool:
+    async def download(transfer: Transfer) -> None:
         runs = Download(transfer)
+        run.tidy = runs.target.tidy
 
-        async def run_command(is_complete: bool) -> bool:
-            if command is None or options.is_dry_run or not runs.has_changed or not is_complete:
-                return True
+        async def run_command(is_complete: bool) -> None:
+            if options.command is None or options.is_dry_run or not runs.has_changed or not is_complete:
+                return
             runs.has_changed = False
             # With --json, the command's output mustn't get between our lines.
-            process = await anyio.run_process(command, stdout=2 if options.as_json else None, stderr=None, check=False)
-            if process.returncode:
-                report.warn(f"--exec: the command ended with status {process.returncode}")
-            return not process.returncode
+            output = 2 if options.as_json else None
+            if status := (await anyio.run_process(options.command, stdout=output, stderr=None, check=False)).returncode:
+                report.warn(
+                    f"--exec: the command ended with status {status}. The new files are in place, "
+                    "and the command won't run again until they change"
+                )
+                run.has_failed = True
 
         async def after_run(is_complete: bool) -> None:
             report.hide_bar()
@@ -123,97 +113,113 @@ def get(context: click.Context, path: bytes, local: bytes | None, command: str |
         if options.follows:
             await follow(transfer, runs, after_run)
         is_complete = await runs.run()
-        report.summarize(is_dry_run=options.is_dry_run)
-        return await run_command(is_complete)
+        run.summarize()
+        await run_command(is_complete)
 
-    _run(context, options, find_ends, download, is_upload=False)
-
-
-def _as_folder(path: bytes) -> bytes:
-    return path if not path or path.endswith(b"/") else path + b"/"
-
-
-def _last_component(path: bytes) -> bytes:
-    name = path.removesuffix(b"/").rpartition(b"/")[2]
-    if not is_plain(name):
-        raise click.UsageError(f"no local name follows from {path.decode()!r}: add LOCAL")
-    return name
+    run.start(
+        context,
+        lambda client: sync_arguments.download_ends(client, paths, local, report, follows=options.follows),
+        download,
+    )
 
 
-def _file_target(path: bytes, local: bytes | None) -> _Ends:
-    if local is None or local.endswith(b"/") or isdir(local):
-        return _Ends(local or b".", path, _last_component(path))
-    directory, name = split(local)
-    return _Ends(directory or b".", path, name)
+def _check_not_empty(*local_paths: str | None) -> None:
+    if "" in local_paths:  # An unset variable of a script would mean the current directory.
+        fail("local: The path is empty.")
 
 
-def _check_utf8(path: bytes) -> None:
-    try:
-        path.decode()
-    except UnicodeDecodeError:
-        fail(f"{path.decode('utf-8', 'backslashreplace')}: a path must be valid UTF-8; give another PATH")
+class _Run:
+    """One run of either command."""
 
+    def __init__(self, options: Options, *, is_upload: bool) -> None:
+        self.report: Final = PrintedReport(lists=options.is_verbose or options.is_dry_run, as_json=options.as_json)
+        self.tidy: Callable[[], None] = lambda: None
+        """Cleans up before a signal ends the program."""
+        self.has_failed = False
+        """Whether something other than a file has failed."""
+        self._options: Final = options
+        self._is_upload: Final = is_upload
+        self._is_summarized = False
+        try:
+            exclusions = Exclusions(options.patterns)
+        except ValueError as error:
+            fail(f"--exclude: {error}")
+        self._rules: Final = Rules(
+            options.deletes, options.is_dry_run, options.is_forced, options.allows_all_links, exclusions
+        )
 
-def _run(
-    context: click.Context,
-    options: Options,
-    find_ends: Callable[[SyncClient], Awaitable[_Ends]],
-    copy: Callable[[Transfer, PrintedReport], Awaitable[bool]],
-    *,
-    is_upload: bool,
-) -> None:
-    """Connect, and copy. ``copy`` returns whether everything apart from the files has succeeded."""
-    arguments = client_arguments(context)
+    def start(
+        self,
+        context: click.Context,
+        find_ends: Callable[[SyncClient], Awaitable[list[Ends]]],
+        copy: Callable[[Transfer], Awaitable[None]],
+    ) -> None:
+        """Connect, copy, and end the program."""
+        arguments = client_arguments(context)
 
-    async def main() -> tuple[int, str]:
-        async with aclosing(SyncClient(**arguments)) as client:
-            await client.check_version()
-            ends = await find_ends(client)
-            if options.deletes and ends.file_name is not None:
-                raise click.UsageError("--delete is for directories and folders, not for single files")
-            return await _copy(client, ends, options, copy, is_upload=is_upload)
+        async def main() -> tuple[int, str]:
+            async with aclosing(SyncClient(**arguments)) as client:
+                await client.check_status()
+                ends = await find_ends(client)
+                if self._rules.deletes and not any(is_directory(root) for each in ends for root in each.roots):
+                    raise click.UsageError("--delete is for directories and folders, not for single files")
+                return await self._copy_all(client, ends, copy)
 
-    with explained_errors():
-        status, message = anyio.run(main)
-    if message:
-        fail(message, status)
-    sys.exit(status)
+        with explained_errors(), handled_signals(self._end_by_signal, signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
+            status, message = anyio.run(main)
+        if message:
+            fail(message, status)
+        sys.exit(status)
 
+    async def _copy_all(
+        self, client: SyncClient, all_ends: list[Ends], copy: Callable[[Transfer], Awaitable[None]]
+    ) -> tuple[int, str]:
+        """Return the exit status, and the last line if there is one."""
+        counts = self.report.counts
+        for ends in all_ends:
+            transfer = Transfer(client, Directory(ends.directory), ends.roots, self.report, self._rules)
+            self.report.paths_of = self._paths_in(transfer)
+            try:
+                with closing(transfer.directory):
+                    await copy(transfer)
+            except OSError as error:
+                status = _EXIT_PARTLY_DONE if self._has_changed() else EXIT_UNUSABLE
+                return status, f"{os.fsdecode(ends.directory)}: {reason_for(error)}"
+            except ClientError as error:
+                if not self._has_changed():
+                    raise
+                return _EXIT_PARTLY_DONE, f"{error}; only a part is done, so run the command again"
+            finally:
+                self.report.hide_bar()
+        self.summarize()
+        if counts["failed"] and not (counts["transferred"] or counts["unchanged"] or counts["deleted"]):
+            return EXIT_UNUSABLE, ""
+        return _EXIT_PARTLY_DONE if self.has_failed or counts["failed"] else 0, ""
 
-async def _copy(
-    client: SyncClient,
-    ends: _Ends,
-    options: Options,
-    copy: Callable[[Transfer, PrintedReport], Awaitable[bool]],
-    *,
-    is_upload: bool,
-) -> tuple[int, str]:
-    """Return the exit status, and the last line if there is one."""
+    def _paths_in(self, transfer: Transfer) -> Callable[[bytes], tuple[bytes, bytes]]:
+        def paths_of(path: bytes) -> tuple[bytes, bytes]:
+            local = as_folder(transfer.directory.path) + path
+            remote = transfer.remote_path(path) if path else transfer.prefix
+            return (local, remote) if self._is_upload else (remote, local)
 
-    def paths_of(path: bytes) -> tuple[bytes, bytes]:
-        local, remote = _as_folder(ends.directory) + path, transfer.remote_path(path)
-        return (local, remote) if is_upload else (remote, local)
+        return paths_of
 
-    def end_by_signal(number: int, _: FrameType | None) -> None:
-        directory.discard_unfinished()
-        report.hide_bar()
-        signal.signal(number, signal.SIG_DFL)
+    def _has_changed(self) -> bool:
+        return not self._rules.is_dry_run and bool(self.report.counts["transferred"] or self.report.counts["deleted"])
+
+    def summarize(self) -> None:
+        """Print the summary, unless that has been done."""
+        if not self._is_summarized:
+            self._is_summarized = True
+            self.report.summarize(is_dry_run=self._rules.is_dry_run)
+
+    def _end_by_signal(self, number: int, _: FrameType | None) -> None:
+        self.tidy()
+        signal.signal(number, signal.SIG_DFL)  # Printing can block, and the next signal must still end the program.
+        self.report.hide_bar()
+        if not self._is_summarized and (self._has_changed() or not self._options.follows):
+            advice = "no file is half written, and running the command again does the rest"
+            if self._options.command is not None:
+                advice = f"the command of --exec hasn't run; {advice}"
+            self.report.interrupted(advice, is_dry_run=self._rules.is_dry_run)
         signal.raise_signal(number)
-
-    report = PrintedReport(paths_of, lists=options.is_verbose or options.is_dry_run, as_json=options.as_json)
-    directory, counts = Directory(ends.directory), report.counts
-    transfer = Transfer(client, directory, ends.path, ends.file_name, report, options.deletes, options.is_dry_run)
-    try:
-        with closing(directory), handled_signals(end_by_signal, signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
-            has_succeeded = await copy(transfer, report)
-    except OSError as error:
-        return EXIT_UNUSABLE, f"{os.fsdecode(ends.directory)}: {reason_for(error)}"
-    except ClientError as error:
-        if options.is_dry_run or not (counts["transferred"] or counts["deleted"]):
-            raise
-        return _EXIT_PARTLY_DONE, f"{error}; only a part is done, so run the command again"
-    finally:
-        report.hide_bar()
-    if counts["failed"] and not (counts["transferred"] or counts["unchanged"] or counts["deleted"]):
-        return EXIT_UNUSABLE, ""
-    return 0 if has_succeeded and not counts["failed"] else _EXIT_PARTLY_DONE, ""

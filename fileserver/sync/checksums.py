@@ -1,0 +1,103 @@
+"""The checksums that ``put`` and S3 clients store as attributes."""
+
+from __future__ import annotations
+
+import hashlib
+import os
+import re
+import zlib
+from base64 import b64encode
+from collections.abc import Callable, Iterable, Mapping
+from functools import partial
+from io import FileIO
+from typing import Any, Final, NamedTuple
+
+import anycrc
+import anyio.to_thread
+from crc32c import crc32c
+
+from fileserver.client.core.transfers import PIECE_BYTES
+from fileserver.model.files import CHECKSUM_PREFIX
+
+FASTEST: Final = "crc32c"
+_ETAG: Final = "etag"
+STORED: Final = (FASTEST, _ETAG)
+"""What ``put`` stores. S3 clients expect the MD5 as the ETag."""
+
+
+class _Crc:
+    def __init__(self, extend: Callable[[bytes, int], int], size_bytes: int) -> None:
+        self._extend: Final = extend
+        self._size_bytes: Final = size_bytes
+        self._value = 0
+
+    def update(self, data: bytes, /) -> None:
+        self._value = self._extend(data, self._value)
+
+    def digest(self) -> bytes:
+        return self._value.to_bytes(self._size_bytes)
+
+
+_md5: Final = partial(hashlib.md5, usedforsecurity=False)
+_ALGORITHMS: Final[Mapping[str, Callable[[], Any]]] = {
+    FASTEST: partial(_Crc, crc32c, 4),
+    "crc64nvme": partial(_Crc, anycrc.Model("CRC64-NVME").calc, 8),
+    _ETAG: _md5,
+    "sha256": hashlib.sha256,
+    "sha1": partial(hashlib.sha1, usedforsecurity=False),
+    "crc32": partial(_Crc, zlib.crc32, 4),
+    "md5chksum": _md5,  # rclone adds this to a multipart upload.
+}
+"""By the end of the attribute's key, in order of preference."""
+_is_of_whole_content: Final = re.compile(r"[A-Za-z0-9+/=]{8,44}").fullmatch
+"""A checksum of the checksums of parts ends in a dash and their number."""
+
+
+class Checksum(NamedTuple):
+    """A checksum of a file's whole content, as its attribute has it."""
+
+    algorithm: str
+    text: str
+
+
+def checksum_in(attributes: Mapping[str, str]) -> Checksum | None:
+    """Return the stored checksum that is best for comparing, if there is any."""
+    for algorithm in _ALGORITHMS:
+        if _is_of_whole_content(text := attributes.get(CHECKSUM_PREFIX + algorithm, "")):
+            return Checksum(algorithm, text)
+    return None
+
+
+class Digests:
+    """Computes checksums of the content that is written to it."""
+
+    def __init__(self, algorithms: Iterable[str], content: bytes = b"") -> None:
+        self._hashes: Final = {algorithm: _ALGORITHMS[algorithm]() for algorithm in algorithms}
+        self.write(content)
+
+    def write(self, data: bytes, /) -> None:
+        """Add content."""
+        for each in self._hashes.values():
+            each.update(data)
+
+    async def add_file(self, file: FileIO, size_bytes: int) -> Digests:
+        """Add a file that is expected to have this size, without moving its position. Return these digests."""
+
+        def add_piece(offset: int) -> None:
+            self.write(os.pread(file.fileno(), min(PIECE_BYTES, size_bytes + 1), offset))
+
+        if size_bytes < PIECE_BYTES:
+            add_piece(0)
+        else:
+            for offset in range(0, size_bytes + 1, PIECE_BYTES):
+                await anyio.to_thread.run_sync(add_piece, offset)
+        return self
+
+    def checksum(self, algorithm: str) -> Checksum:
+        """Return one of the results."""
+        digest = self._hashes[algorithm].digest()
+        return Checksum(algorithm, digest.hex() if algorithm == _ETAG else b64encode(digest).decode())
+
+    def attributes(self) -> dict[str, str]:
+        """Return all results as attributes."""
+        return {CHECKSUM_PREFIX + algorithm: self.checksum(algorithm).text for algorithm in self._hashes}

@@ -1,0 +1,107 @@
+"""The patterns of ``--exclude``, which are those of ``.gitignore``.
+
+The library pathspec isn't used, because it differs from Git about directories (``d/**``, ``!*/``) and line breaks in
+names. Here, that would delete files that the user has excluded.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable
+from typing import Final, NamedTuple
+
+from fileserver.sync.paths import parent_of
+
+_TOKEN: Final = re.compile(
+    r"""
+      (?P<directories> (?<![^/]) \*{2,} / )
+    | (?P<everything> (?<![^/]) \*{2,} \Z )
+    | (?P<any> \*+ )
+    | (?P<one> \? )
+    | \[ (?P<negation> [!^]?+ ) (?P<set> \]?+ (?: \[:[a-z]+:\] | \\. | [^\]\\] )*+ ) \]
+    | (?: \\ | (?![\[\\]) ) (?P<literal> . )
+    """,
+    re.VERBOSE | re.DOTALL,
+)
+_WILDCARDS: Final = {"directories": "(?:.+/)?", "everything": ".+", "any": "[^/]*", "one": "[^/]"}
+_MEMBER: Final = re.compile(r"\[:([a-z]+):\]|\\?(.)(?:-\\?(.))?", re.DOTALL)
+_CLASSES: Final = {
+    "alnum": "0-9A-Za-z",
+    "alpha": "A-Za-z",
+    "blank": r" \t",
+    "cntrl": r"\x00-\x1f\x7f",
+    "digit": "0-9",
+    "graph": "!-~",
+    "lower": "a-z",
+    "print": " -~",
+    "punct": r"!-/:-@\[-`{-~",
+    "space": r"\t-\r ",
+    "upper": "A-Z",
+    "xdigit": "0-9A-Fa-f",
+}
+
+
+class _Rule(NamedTuple):
+    expression: re.Pattern[str]
+    excludes: bool
+    is_for_directories: bool
+
+
+class Exclusions:
+    """Tells which paths are left alone. The last matching pattern counts, and an excluded directory takes all in it."""
+
+    def __init__(self, patterns: Iterable[str] = ()) -> None:
+        """Raise ValueError if a pattern is malformed."""
+        self._rules: Final = [_rule(pattern) for pattern in patterns][::-1]
+        self._directories: Final = {b"": False}
+
+    def __contains__(self, path: bytes) -> bool:
+        if not self._rules:
+            return False
+        if (is_excluded := self._directories.get(path)) is None:
+            is_excluded = self._is_in_excluded_directory(path) or self._matches(path)
+        return is_excluded
+
+    def _is_in_excluded_directory(self, path: bytes) -> bool:
+        unknown = []
+        while (path := parent_of(path)) not in self._directories:
+            unknown.append(path)
+        is_excluded = self._directories[path]
+        for directory in reversed(unknown):
+            is_excluded = self._directories[directory] = is_excluded or self._matches(directory)
+        return is_excluded
+
+    def _matches(self, path: bytes) -> bool:
+        text, is_directory = path.removesuffix(b"/").decode(errors="surrogateescape"), path.endswith(b"/")
+        for rule in self._rules:
+            if (is_directory or not rule.is_for_directories) and rule.expression.fullmatch(text):
+                return rule.excludes
+        return False
+
+
+def _rule(pattern: str) -> _Rule:
+    if pattern.removeprefix("!").startswith(("./", "../")):
+        raise ValueError(f"{pattern} would match nothing: begin with / for a path from the top of the source")
+    text = re.sub(r"(?<!\\) +\Z", "", pattern.removeprefix("!"))
+    is_for_directories, text = text.endswith("/"), text.removesuffix("/")
+    parts = [] if "/" in text else [_WILDCARDS["directories"]]
+    text, position = text.removeprefix("/"), 0
+    while position < len(text):
+        if (token := _TOKEN.match(text, position)) is None:
+            raise ValueError(f"{pattern} has an unfinished {text[position]}: put \\ before it to match that character")
+        parts.append(_translated(token))
+        position = token.end()
+    return _Rule(re.compile("".join(parts), re.DOTALL), not pattern.startswith("!"), is_for_directories)
+
+
+def _translated(token: re.Match[str]) -> str:
+    if token.lastgroup in _WILDCARDS:
+        return _WILDCARDS[token.lastgroup]
+    if token["literal"] is not None:
+        return re.escape(token["literal"])
+    members = []
+    for name, first, last in _MEMBER.findall(token["set"]):
+        if name and name not in _CLASSES:
+            raise ValueError(f"there is no class [:{name}:]; use one of {', '.join(_CLASSES)}")
+        members.append(_CLASSES[name] if name else f"{re.escape(first)}-{re.escape(max(first, last))}")
+    return f"(?!/)[{'^' if token['negation'] else ''}{''.join(members)}]"

@@ -1,0 +1,182 @@
+"""``bin/fs put`` and ``get`` with power cuts, other users, and file systems that aren't like POSIX."""
+
+from __future__ import annotations
+
+import os
+import re
+import shutil
+import struct
+import subprocess
+from pathlib import Path
+
+import pytest
+
+from fileserver.client import Client
+from fileserver.testing import Cluster
+from tests.project.cli.syncing import (  # noqa: F401 - fixtures
+    changes,
+    client,
+    command_for,
+    exfat,
+    fs,
+    modes,
+    paths,
+    running,
+    write,
+)
+from tests.project.running import Run
+from tests.trees import contents, make_files
+
+# ruff: noqa: F811
+
+needs_strace = pytest.mark.skipif(not shutil.which("strace"), reason="strace isn't installed")
+
+
+def traced(running: Cluster, options: list[str], *arguments: str) -> subprocess.CompletedProcess[bytes]:
+    """Run ``bin/fs`` under strace, which writes to the file ``calls``."""
+    command = ["strace", "-fy", "--seccomp-bpf", "-o", "calls", *options, *command_for(running, *arguments)]
+    return subprocess.run(command, capture_output=True, check=False)
+
+
+def unprivileged(running: Cluster, *arguments: str) -> subprocess.CompletedProcess[bytes]:
+    """Run ``bin/fs`` so that permissions apply to it, even if we are root."""
+    plain = ["setpriv", "--bounding-set=-all", "--inh-caps=-all"] if os.geteuid() == 0 else []
+    return subprocess.run([*plain, *command_for(running, *arguments)], capture_output=True, check=False)
+
+
+@needs_strace
+@pytest.mark.parametrize("count", [1, 200])
+def test_content_is_flushed_before_it_gets_its_name(fs: Run, running: Cluster, client: Client, count: int) -> None:
+    with client.transaction() as transaction:
+        for number in range(count):
+            transaction.write(f"t/d/{number}", b"x")
+    done = traced(running, ["-e", "trace=write,fsync,syncfs,/^rename"], "get", "t/", "new/out")
+    assert done.returncode == 0, done.stderr
+    unflushed, flushes = set[str](), []
+    for call, path, name in re.findall(
+        r'^\d+ +(\w+)\(\d+<(.*?)>(?:, "(.*?)")?', Path("calls").read_text(), re.MULTILINE
+    ):
+        if call == "write" and path.endswith(".part"):
+            unflushed.add(path)
+        elif call.startswith("rename"):
+            assert f"{path}/{name}" not in unflushed
+            unflushed.add(path)
+        elif call != "write":
+            unflushed -= {path} if call == "fsync" else unflushed
+            flushes.append((call, path))
+    assert not unflushed
+    assert len(contents(Path("new/out"))) == count
+    assert {str(Path.cwd()), str(Path.cwd() / "new")} <= {path for _, path in flushes}
+    assert len(flushes) < 30 or all(call == "fsync" for call, _ in flushes), "they are grouped where that is possible"
+
+
+@needs_strace
+def test_a_failed_flush_keeps_the_old_content(fs: Run, running: Cluster, client: Client) -> None:
+    old = {str(number): b"old" for number in range(40)}
+    make_files(Path("out"), old)
+    write(client, {f"t/{path}": b"newer" for path in old})
+    options = ["-e", "trace=fsync,syncfs", "-e", "inject=fsync,syncfs:error=EIO"]
+    done = traced(running, options, "get", "t/", "out", "--exec", "touch ran")
+    assert (done.returncode, contents(Path("out")), Path("ran").exists()) == (2, old, False)
+
+
+@needs_strace
+def test_refused_modes_and_times_are_reported_once(fs: Run, running: Cluster) -> None:
+    files = {"a": b"1", "d/b": b"2", "secret": b"3"}
+    make_files(Path("in"), files)
+    Path("in/secret").chmod(0o600)
+    fs("put", "in", "t/")
+    options = ["-e", "trace=fchmod,utimensat", "-e", "inject=fchmod,utimensat:error=EPERM"]
+    done = traced(running, options, "get", "t/", "out")
+    assert (done.returncode, contents(Path("out")), modes("out")["secret"]) == (0, files, "600")
+    assert sorted(re.findall(rb"(\w+) can't be kept", done.stderr)) == [b"permissions", b"times"]
+    assert changes(traced(running, options, "get", "t/", "out", "--json")) == []
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="only root can give files away")
+def test_a_replaced_file_keeps_its_owner_and_group(fs: Run, client: Client) -> None:
+    make_files(Path("out"), {"key": b"old"})
+    os.chown("out/key", 4321, 4322)
+    client.write("t/key", b"new", attributes={"mode": "100640"})
+    assert fs("get", "t/", "out").returncode == 0
+    status = Path("out/key").stat()
+    assert (status.st_uid, status.st_gid, Path("out/key").read_bytes()) == (4321, 4322, b"new")
+
+
+def test_a_replaced_file_keeps_its_access_control_list(fs: Run, client: Client) -> None:
+    """Without the list, the permissions of its one user would go to the whole group."""
+    make_files(Path("out"), {"key": b"old"})
+    entries = ((1, 6, -1), (2, 4, 4321), (4, 0, -1), (16, 4, -1), (32, 0, -1))
+    acl = struct.pack("<I", 2) + b"".join(struct.pack("<HHi", *entry) for entry in entries)
+    try:
+        os.setxattr("out/key", "system.posix_acl_access", acl)
+    except OSError:
+        pytest.skip("the file system has no access control lists")
+    client.write("t/key", b"new")
+    assert changes(fs("get", "t/", "out", "--json")) == ["get out/key"]
+    assert os.getxattr("out/key", "system.posix_acl_access") == acl
+
+
+def test_single_files_need_no_permission_to_list_their_directory(fs: Run, running: Cluster) -> None:
+    make_files(Path("private"), {"key": b"x"})
+    Path("private").chmod(0o300)
+    for arguments in (("put", "private/key", "t/"), ("get", "t/key", "private/copy")):
+        done = unprivileged(running, *arguments)
+        assert done.returncode == 0, done.stderr
+    assert Path("private/copy").read_bytes() == b"x"
+
+
+def test_an_unreadable_source_deletes_nothing(fs: Run, running: Cluster, client: Client) -> None:
+    make_files(Path("in"), {"f": b"x"})
+    write(client, {"t/f": b"x"})
+    Path("in").chmod(0o300)
+    assert (unprivileged(running, "put", "in", "t/", "--delete").returncode, paths(client)) == (2, ["t/f"])
+
+
+def test_read_only_directories_are_filled_and_stay_read_only(fs: Run, running: Cluster, client: Client) -> None:
+    client.write("t/d/", b"", attributes={"mode": "40555"})
+    for name in ("first", "second"):
+        client.write(f"t/d/{name}", b"x")
+        done = unprivileged(running, "get", "t/", "out", "--delete")
+        assert done.returncode == 0, done.stderr
+        assert (contents(Path("out")), modes("out")["d"]) == ({f"d/{name}": b"x"}, "555")
+        client.delete(f"t/d/{name}")
+
+
+@pytest.mark.parametrize("options", [(), ("--delete",)])
+def test_names_that_change_only_in_case_are_renamed(
+    fs: Run, client: Client, exfat: Path, options: tuple[str, ...]
+) -> None:
+    out = exfat / f"renamed{len(options)}"
+    write(client, {"t/Readme": b"1", "t/Docs/Inner/a": b"2"})
+    fs("get", "t/", out)
+    client.delete_all("t/")
+    write(client, {"t/README": b"new", "t/docs/inner/A": b"2"})
+    assert fs("get", "t/", out, *options).returncode == 0
+    assert contents(out) == {"README": b"new", "docs/inner/A": b"2"}
+    assert changes(fs("get", "t/", out, "--json", *options)) == []
+
+
+def test_what_the_target_cannot_hold_is_reported_and_overwrites_nothing(fs: Run, client: Client, exfat: Path) -> None:
+    out = exfat / "collisions"
+    make_files(out, {"A": b"upper", "D/f": b"upper", "mine": b"mine"})
+    write(client, {"t/A": b"upper", "t/a": b"lower", "t/D/f": b"upper", "t/d/f": b"lower", "t/MINE": b"", "t/a:b": b""})
+    client.write("t/link", b"A", attributes={"mode": "120777"})
+    fs("get", "t/", out, "--delete", "--exclude", "mine")
+    done = fs("get", "t/", out, "--delete", "--exclude", "mine", "--json")
+    assert changes(done, 5) == ["fail t/MINE", "fail t/a", "fail t/a:b", "fail t/d/", "fail t/link"]
+    assert contents(out) == {"A": b"upper", "D/f": b"upper", "mine": b"mine"}
+
+
+def test_a_trip_over_exfat_changes_no_mode_and_loses_no_link(fs: Run, exfat: Path) -> None:
+    make_files(Path("in"), {"private/secret": b"1", "usual/f": b"2"})
+    Path("in/link").symlink_to("usual")
+    Path("in/private/secret").chmod(0o600)
+    Path("in/private").chmod(0o700)
+    fs("put", "in", "t/")
+    assert fs("get", "t/", exfat / "trip").stderr.count(b"permissions can't be kept") == 1
+    assert changes(fs("get", "t/", exfat / "trip", "--json", "--dry-run", "--exclude", "link")) == []
+    (exfat / "trip/private/secret").write_bytes(b"edited")
+    assert changes(fs("put", exfat / "trip", "t/", "--json", "--delete")) == ["put t/private/secret"]
+    fs("get", "t/", "out")
+    assert modes("out") == modes("in")
