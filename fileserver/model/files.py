@@ -101,7 +101,7 @@ def renamed_us_of(attributes: Attributes) -> int:
 
 def with_renamed_us(renamed_us: int, attributes: Attributes) -> Attributes:
     """Return the attributes with the date of the rename replaced; 0 removes it."""
-    others = attributes[1:] if renamed_us_of(attributes) else attributes
+    others = attributes[1:] if attributes and attributes[0][0] == RENAMED_ATTRIBUTE else attributes
     return ((RENAMED_ATTRIBUTE, str(renamed_us)), *others) if renamed_us else others
 
 

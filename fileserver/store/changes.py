@@ -141,18 +141,20 @@ class Changes:
 
     def copy(self, name: Name, file: File, target: Name, attributes: Attributes) -> File:
         """Create or replace a file with the content of another, and return it. It never expires."""
-        copy = File(0, 0, file.size, file.content, with_renamed_us(0, attributes), self._state.date_us)
+        copy = File(self._version + 1, 0, file.size, file.content, with_renamed_us(0, attributes), self._state.date_us)
         return self._link(_Source(name, file, is_moved=target == name), target, copy)
 
     def move(self, name: Name, file: File, target: Name) -> File:
         """Give a file another name, and return it. The command has to delete or replace the file under its old name."""
         state = self._state
         renamed_us = state.date_us if state.cluster_version >= RENAME_DATES_SINCE else 0
-        moved = file._replace(attributes=with_renamed_us(renamed_us, file.attributes))
+        _, deadline_us, size, content, attributes, modified_us = file
+        moved = File(
+            self._version + 1, deadline_us, size, content, with_renamed_us(renamed_us, attributes), modified_us
+        )
         return self._link(_Source(name, file, is_moved=True), target, moved)
 
-    def _link(self, source: _Source, target: Name, file: File) -> File:
-        new = File(self._version + 1, *file[1:])
+    def _link(self, source: _Source, target: Name, new: File) -> File:
         self._add(EventKind.WRITE, target, self.open(target), new)
         if self._state.history.separates_large:
             self._sources[new.version] = source
@@ -240,9 +242,10 @@ class Changes:
 
         def run_of(name: Name, version: int) -> int:
             # A rename by prefix may replace a file before or after it has written its content elsewhere.
-            if (name, version) in moved and (name, version) not in runs:
-                runs[name, version] = self._state.history.detach(name, moved[name, version])
-            return runs.get((name, version), 0)
+            key = name, version
+            if file := moved.pop(key, None):
+                runs[key] = self._state.history.detach(name, file)
+            return runs.get(key, 0)
 
         for effect in self._effects:
             kind, name, old, new = effect

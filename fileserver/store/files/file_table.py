@@ -43,11 +43,10 @@ def fingerprint(version: int, deadline_us: int) -> int:
 
 def attributes_fingerprint(name: Name, attributes: Attributes) -> int:
     """Return what a file's attributes add to the digest of all files. Flags count as in cluster version 1."""
-    total = sum(
-        int(text) if key == FLAGS_ATTRIBUTE else (crc32(f"{key}\0{text}".encode()) + 1) * (FLAGS_MAX + 1)
-        for key, text in attributes
-    )
-    return (crc32(name) + 1) * total << 160
+    total = 0
+    for key, text in attributes:
+        total += int(text) if key == FLAGS_ATTRIBUTE else (crc32(f"{key}\0{text}".encode()) + 1) * (FLAGS_MAX + 1)
+    return (crc32(name) + 1) * total << 160 if total else 0
 
 
 def _if_large(size: int) -> int:

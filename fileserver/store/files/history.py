@@ -204,7 +204,7 @@ class History:
         if not run and self._is_large(content):
             run = self._run_for(name, content, size)
         if run:
-            self._set_run(run, self.runs[run]._replace(last_version=self.next_version))
+            self._refer_to(run, self.runs[run].name)
             self.replaced_runs[self.next_version] = run, size
             content, size = b"", 0
         self.replaced.add(self.next_version, (version,), (content,), size)
@@ -260,7 +260,7 @@ class History:
         self._end_run(name)
         if self.limit_bytes:
             run = self.run_of[name] = run or self._run_for(name, file.content, file.size)
-            self._set_run(run, self.runs[run]._replace(last_version=self.next_version, name=name))
+            self._refer_to(run, name)
         self._add((int(EventKind.WRITE), name, run, 0, file.size, file.deadline_us, clock_us, client))
 
     def detach(self, name: Name, file: File) -> int:
@@ -318,6 +318,11 @@ class History:
     def _new_run(self, run: Run) -> int:
         self.load_run(max(self.last_run + 1, self.next_version), run)
         return self.last_run
+
+    def _refer_to(self, number: int, name: Name | None) -> None:
+        """Note that the next change refers to a run that hasn't ended. That doesn't change what the run costs."""
+        content, start, end, _, _ = self.runs[number]
+        self.runs[number] = Run(content, start, end, self.next_version, name)
 
     def _run_with(self, version: int) -> int:
         """Return the run that has the content of a change; 0 if there is none."""
