@@ -453,7 +453,8 @@ class History:
         if len(row) != WRITES_FIELDS:
             self.rows[place] = emptied = (*row[:2], None, *row[3:])
             self.kept_bytes += _cost_of(emptied) - _cost_of(row)
-        elif row[1] is not None:  # The row stays charged as a whole.
+        else:  # The row stays charged as a whole.
+            assert row[1] is not None, "the change has its content"
             self.rows[place] = (row[0], (*row[1][:offset], None, *row[1][offset + 1 :]), *row[2:])
 
     # Reading

@@ -1,0 +1,122 @@
+"""What cluster version 3 limits: large content in the history, and the work of a proposal."""
+
+from __future__ import annotations
+
+import cbor2
+import pytest
+
+from fileserver.model.commands import (
+    Aborted,
+    BeginUpload,
+    CheckPrefix,
+    CompleteUpload,
+    CopyPart,
+    ForgetContent,
+    ForgetDeleted,
+)
+from fileserver.model.contents import PART_BYTES
+from fileserver.model.errors import Invalid, Reason
+from fileserver.store.files.history import History
+from fileserver.store.formats.snapshot_chunks import IN_RUNS, BadSnapshot
+from fileserver.store.store import Store
+from tests.stage1_fileserver.store.store_commands import (
+    MAX_FILE_BYTES,
+    append,
+    content_of_file,
+    copy,
+    delete,
+    delete_all,
+    joined,
+    new_store,
+    propose,
+    rename,
+    restored,
+    run,
+    together,
+    write,
+)
+
+LARGE = bytes(PART_BYTES + 1)
+
+
+def earlier(store: Store, name: bytes, version: int) -> bytes | None:
+    file = store.history.replaced_file(name, version) or store.history.file(version)
+    return None if file is None else joined(file.content)
+
+
+def test_the_upgrade_moves_large_content_to_its_own_budget() -> None:
+    store = new_store(History(3 * PART_BYTES + 2000), cluster_version=2)
+    run(store, write(b"old", LARGE + b"old"), write(b"a", LARGE + b"1"), write(b"a", LARGE + b"2"), write(b"a", LARGE))
+    run(store, delete(b"old"), append(b"log", b"line"))
+    assert store.history.first_with_content == 2
+    store.upgrade(3)
+    for each in (store, restored(store.snapshot())):
+        assert (each.history.kept_bytes, each.history.large_bytes) == (5 * 150 + 4, 3 * len(LARGE) + 5)
+        assert [earlier(each, b"old", 1), earlier(each, b"a", 2)] == [LARGE + b"old", LARGE + b"1"]
+    run(store, propose(ForgetContent(6)))
+    assert [earlier(store, b"old", 1), earlier(store, b"a", 3), earlier(store, b"a", 4)] == [None, None, LARGE]
+    assert earlier(store, b"log", 6) == b"line"
+
+
+def test_an_append_that_is_too_large_loses_only_its_own_content() -> None:
+    store = new_store(History(2000))
+    run(store, append(b"log", b"a"), append(b"log", bytes(2000)), append(b"log", b"b"), append(b"new", bytes(2000)))
+    for each in (store, restored(store.snapshot())):
+        assert [event.content for event in each.history.changes(1, 5)] == [b"a", None, b"b", None]
+
+
+def test_deleted_content_can_be_forgotten_alone() -> None:
+    store = new_store(History(3800))
+    run(store, write(b"d/old", b"old"))
+    run(store, *[write(b"filler", bytes(1000))] * 2)
+    run(store, write(b"d/plain", b"1"), write(b"kept", b"2"))
+    run(store, write(b"d/flagged", b"3", flags=1), append(b"d/log", b"4"), write(b"kept", b"5"), delete_all(b"d/"))
+    assert (store.history.first_with_content, earlier(store, b"d/old", 1)) == (2, b"old")
+    run(store, propose(ForgetDeleted(1, store.version)))
+    for each in (store, restored(store.snapshot())):
+        names = {1: b"d/old", 4: b"d/plain", 5: b"kept", 6: b"d/flagged", 7: b"d/log"}
+        assert [earlier(each, name, version) for version, name in names.items()] == [None, None, b"2", None, None]
+        assert each.history.kept_bytes == store.history.kept_bytes
+
+
+def test_files_are_renamed_and_copied_without_a_history() -> None:
+    store = new_store(History(0))
+    run(store, write(b"a", LARGE), rename(b"a", b"b"), copy(b"b", b"c"))
+    assert (content_of_file(store, b"c"), store.history.runs, store.history.deleted_bytes(3)) == (LARGE, {}, 0)
+
+
+def test_a_snapshot_has_each_rename_once() -> None:
+    store = new_store()
+    run(store, write(b"a"), rename(b"a", b"b"))
+    chunks = [*store.snapshot()]
+    place = [cbor2.loads(chunk)[0] for chunk in chunks].index(IN_RUNS)
+    for damaged in (chunks[: place + 1] + chunks[place:], chunks[:place] + chunks[place + 1 :]):
+        with pytest.raises(BadSnapshot):
+            restored(damaged)
+
+
+@pytest.mark.parametrize("cluster_version", [2, 3])
+def test_limits_begin_with_cluster_version_3(cluster_version: int) -> None:
+    """Before that, servers of the previous release apply the same log."""
+    store = new_store(cluster_version=cluster_version)
+    run(store, write(b"f", LARGE), *[write(b"d/%d" % number) for number in range(500)])
+    for size in (1, *(1 << doublings for doublings in range(1, 15))):
+        parts = [propose(CopyPart(b"f", -1, 0, size, b"f", b"u", number, MAX_FILE_BYTES)) for number in (1, 2)]
+        completing = propose(CompleteUpload(b"f", b"u", 2, b"1 2", MAX_FILE_BYTES))
+        results = run(store, propose(BeginUpload(b"f", b"u")), *parts, completing)
+    (checked,) = run(store, together(delete_all(b"d/"), *[propose(CheckPrefix(b"d/", has_files=False))] * 400))
+    is_limited = cluster_version == 3
+    assert (results[2] == Invalid(Reason.TOO_MANY_PIECES, (30_000,))) is is_limited
+    assert (isinstance(checked, Aborted) and checked.error == Invalid(Reason.TOO_MUCH_WORK)) is is_limited
+
+
+def test_the_tail_of_a_large_file_is_resident() -> None:
+    store = new_store()
+    run(store, write(b"a", LARGE), append(b"a", bytes(5000)), write(b"small", bytes(100)))
+    assert 5100 < store.table.resident_bytes == restored(store.snapshot()).table.resident_bytes < 5500
+
+
+def test_only_a_change_that_removes_content_has_deleted_bytes() -> None:
+    store = new_store()
+    run(store, write(b"a", b"12"), delete(b"a"), together(write(b"b")))
+    assert [*map(store.history.deleted_bytes, (1, 2, 3))] == [0, 2, 0]
