@@ -57,8 +57,9 @@ class _ModelMachine:
     def results_to_keep(self, _results: None) -> None:
         """See Machine."""
 
-    def upgrade(self, _cluster_version: int) -> None:
+    def upgrade(self, cluster_version: int) -> None:
         """See Machine."""
+        self.consistency.model.cluster_version = cluster_version
 
     def begin_to_advance(self, _clock_us: int) -> bool:
         """See Machine."""
