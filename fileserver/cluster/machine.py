@@ -20,6 +20,7 @@ from raftnode.sessions.entries import BadEntry
 from raftnode.versions import ClusterVersion
 
 SUPPORTED: Final = ClusterVersion(SUPPORTED_VERSION, FIRST_RELEASES[SUPPORTED_VERSION])
+EARLIER: Final = tuple(ClusterVersion(number, FIRST_RELEASES[number]) for number in range(2, SUPPORTED_VERSION))
 
 
 @attrs.frozen(slots=True)

@@ -22,7 +22,7 @@ from fileserver.blobs.options import BlobOptions
 from fileserver.build import build_id
 from fileserver.cluster.cluster_backend import ClusterBackend
 from fileserver.cluster.free_memory import usable_bytes
-from fileserver.cluster.machine import SUPPORTED
+from fileserver.cluster.machine import EARLIER, SUPPORTED
 from fileserver.cluster.members import addresses_of
 from fileserver.cluster.reclaimer import Reclaimer
 from fileserver.cluster.unavailability import redirect_to_successor
@@ -253,6 +253,7 @@ def _node_options(config: ClusterConfig, server_id: int, members: Configuration)
         server_id=server_id,
         configuration=members,
         supported_version=SUPPORTED,
+        earlier_versions=EARLIER,
         started_at_ms=time.time_ns() // 1_000_000,
         raft=Options(
             election_timeout_us_min=config.election_timeout_min_us,

@@ -433,8 +433,10 @@ class Node:
         has_applied_earlier_terms = raft.log.term_at(self.replica.applied_index) == raft.current_term
         if raft.is_leader and version.number < supported.number and has_applied_earlier_terms:
             servers = raft.configuration.members | raft.progress.keys()  # Removed ones may still get entries.
-            if all((self.supported_version(server) or 0) >= supported.number for server in servers):
-                self._appender.append_upgrade(supported, now_us)
+            common = min(self.supported_version(server) or 0 for server in servers)
+            known = (*self.options.earlier_versions, supported)
+            if higher := [each for each in known if version.number < each.number <= common]:
+                self._appender.append_upgrade(max(higher), now_us)
 
     @property
     def _may_change_version(self) -> bool:

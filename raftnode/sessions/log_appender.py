@@ -68,7 +68,7 @@ class LogAppender:
         self._last_stamp_us = replica.clock_us
         self._stamped_term = 0
         """The last term in which this server has appended a stamp."""
-        self._upgraded_term = 0
+        self._last_upgrade = (0, 0)  # The term and the version.
 
     def begin_term(self) -> None:
         """Forget the last term: what its leader has appended isn't known here."""
@@ -168,9 +168,9 @@ class LogAppender:
             self._raft.step(Submit(tuple(batch), others), now_us)
 
     def append_upgrade(self, version: ClusterVersion, now_us: int) -> None:
-        """Append an entry that raises the cluster version, once in a term."""
-        if self._raft.accepts_submissions and self._upgraded_term != self._raft.current_term:
-            self._upgraded_term = self._raft.current_term
+        """Append an entry that raises the cluster version, unless that was done in this term already."""
+        if self._raft.accepts_submissions and self._last_upgrade < (self._raft.current_term, version.number):
+            self._last_upgrade = self._raft.current_term, version.number
             self._raft.step(Submit((entries.encode_upgrade(version),), frozenset()), now_us)
 
     def _is_tick_due(self, stamp_us: int) -> bool:

@@ -112,6 +112,14 @@ async def test_clients_notice_no_upgrade_from_release_0_3(make_cluster: MakeClus
             assert [each[-200_002:-2] for each in earlier] == [noise(step, 200_000) for step in range(5)]
 
 
+async def test_the_version_rises_as_far_as_all_servers_allow(make_cluster: MakeCluster, release_0_3: Path) -> None:
+    cluster = make_cluster(3, **QUICK_ELECTIONS)
+    await cluster.start(1, 2)
+    cluster.checkout = release_0_3
+    await cluster.start(3)
+    await eventually("version 2 is in use", lambda: uses_version(cluster, 1, 2))
+
+
 async def test_http_works_before_and_after_the_version_rises(make_cluster: MakeCluster, previous: Path) -> None:
     cluster = make_cluster(2, **QUICK_ELECTIONS)
     cluster.checkout = previous

@@ -19,7 +19,7 @@ import attrs
 from fileserver.blobs.blob_store import BlobStore
 from fileserver.blobs.messages import BlobMessage
 from fileserver.cluster.cluster_backend import ClusterBackend
-from fileserver.cluster.machine import SUPPORTED, StoreMachine
+from fileserver.cluster.machine import EARLIER, SUPPORTED, StoreMachine
 from fileserver.cluster.members import configuration_of
 from fileserver.cluster.reclaimer import Reclaimer
 from fileserver.frontends.conversation import Conversation
@@ -37,7 +37,6 @@ from fileserver.lab.simulation.environment import Cluster, Environment, config_o
 from fileserver.lab.simulation.options import RunOptions
 from fileserver.model.commands import Proposal, Result
 from fileserver.model.users import ANONYMOUS
-from fileserver.model.versions import FIRST_RELEASES
 from fileserver.server.directory.new_cluster import NewCluster, make_new_cluster
 from fileserver.service.access import AccessControl
 from fileserver.service.batches import ChangeBatch
@@ -282,8 +281,7 @@ class SimulatedServer:
         """Its own settings, which it reads when it starts."""
         is_old = Random(f"release {environment.seed} {server_id}").random() < environment.options.old_servers
         # All old servers of a run have the same release.
-        old_version = Random(f"old release {environment.seed}").randrange(1, SUPPORTED.number)
-        old_release = ClusterVersion(old_version, FIRST_RELEASES[old_version]) if old_version > 1 else FIRST_VERSION
+        old_release = Random(f"old release {environment.seed}").choice((FIRST_VERSION, *EARLIER))
         self.release = old_release if is_old else SUPPORTED
         """The highest cluster version that it supports when it next starts."""
         self._required_version = FIRST_VERSION
@@ -565,6 +563,7 @@ class SimulatedServer:
                         round_bytes_enough=self.options.round_bytes_enough,
                         in_place_bytes_max=self.options.in_place_bytes_max,
                         supported_version=self.release,
+                        earlier_versions=EARLIER,
                     ),
                     self.storage,
                     recovered,
