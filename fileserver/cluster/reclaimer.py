@@ -91,7 +91,7 @@ class Reclaimer:
     async def _reclaim(self, version: int) -> None:
         self._say("dropping deleted content from the history", why="the disk was full", version=version)
         history = self._store.history
-        if history.separates_large:
+        if history.runs.separates_large:
             await self._forget_small_files(version)
         else:
             for step in range(history.first_with_content + FORGOTTEN_AT_ONCE, version, FORGOTTEN_AT_ONCE):
@@ -113,7 +113,7 @@ class Reclaimer:
             small_bytes += self._store.history.deleted_bytes(first_version)
             if first_version % _SEARCHED_AT_ONCE == 0:
                 await self._runtime.sleep(0)
-        if small_bytes >= max(self._store.history.large_bytes, SMALL_BYTES_MIN):
+        if small_bytes >= max(self._store.history.runs.large_bytes, SMALL_BYTES_MIN):
             for start in range(first_version, last_version + 1, _SEARCHED_AT_ONCE):
                 await self._execute(ForgetDeleted(start, min(start + _SEARCHED_AT_ONCE - 1, last_version)))
 

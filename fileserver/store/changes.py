@@ -156,7 +156,7 @@ class Changes:
 
     def _link(self, source: _Source, target: Name, new: File) -> File:
         self._add(EventKind.WRITE, target, self.open(target), new)
-        if self._state.history.separates_large:
+        if self._state.history.runs.separates_large:
             self._sources[new.version] = source
         return new
 

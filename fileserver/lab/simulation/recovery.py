@@ -221,7 +221,7 @@ class _Recovery:
         needed_bytes += sum(staged.size + FILE_BYTES_MAX for staged in server.store.uploads.staged())
         history = server.store.history
         needed_bytes += history.kept_bytes + CHANGE_BYTES * (history.next_version - history.first_version + 1)
-        needed_bytes += min(history.large_bytes, history.limit_bytes)
+        needed_bytes += min(history.runs.large_bytes, history.limit_bytes)
         if history.replaced is not None:  # It may be older than the history, and has a budget of its own.
             needed_bytes += min(history.replaced.size_bytes, history.limit_bytes + history.kept_bytes)
         if state_bytes > needed_bytes:

@@ -4,9 +4,7 @@ Theory of operation
     Every version is one change, so the history is a row without gaps, and a version tells a change's place in it.
 
     The history shares content with the files. Small content that a change has written is one ``bytes`` object in both.
-    All other content is in *runs*. A run has the latest content of a file, and each change knows which part of it is
-    its own. Appends extend the run, a rename passes it on, and a write or a removal ends it. So a log file that grows
-    line by line is kept once, and what it looked like after any of these changes is a prefix of it.
+    Appends, copies, renames and large content are in *runs* (:mod:`fileserver.store.files.runs`).
 
     Most changes are plain writes that come in batches. They are kept by batch, as a :data:`WritesRow`, which costs
     next to nothing. Every other change is a row of its own.
@@ -14,7 +12,7 @@ Theory of operation
     There are two budgets, each of `limit_bytes`, so that large content never displaces small content:
 
     * Changes and their small content. The oldest changes go first, except that the last `changes_min` are always
-      known. A run counts as far as it was appended while a file has its content, and as a whole once it has ended.
+      known.
     * Large content that no file has any more. The run that has ended first goes first, and its changes stay.
 
     Content that exceeds a budget by itself isn't kept at all. All of this follows from the log alone, so it is the same
@@ -37,15 +35,15 @@ from __future__ import annotations
 from bisect import bisect_right
 from collections.abc import Callable, Iterator, Sequence
 from itertools import islice
-from typing import Final, NamedTuple, TypeAlias
+from typing import Final, TypeAlias
 
 import attrs
-from sortedcontainers import SortedList
 
-from fileserver.model.contents import PART_BYTES, Content, part_of, size_of
+from fileserver.model.contents import PART_BYTES, Content, size_of
 from fileserver.model.events import Event, EventKind
 from fileserver.model.files import SHORT_NAME_BYTES_MAX, File, Name
 from fileserver.store.files.replaced import GROUP_CHANGES_MAX, ReplacedContent
+from fileserver.store.files.runs import Run, RunTable
 from fileserver.store.files.stored_file import StoredFile
 from fileserver.store.files.transaction_spans import TransactionSpans
 
@@ -73,19 +71,6 @@ WritesRow: TypeAlias = tuple[
 ]
 """Names, content, sizes, clock, deadlines and clients of consecutive writes. The last two may be empty if all are."""
 Row: TypeAlias = ChangeRow | WritesRow
-
-
-class Run(NamedTuple):
-    """Successive versions of a file, whose content is a prefix of that of the last one."""
-
-    content: Content
-    start: int
-    """Where the oldest append begins that is charged."""
-    end: int
-    last_version: int
-    """The last change that refers to the run."""
-    name: Name | None
-    """The file that has this content; None if the run has ended."""
 
 
 def _cost_of(row: ChangeRow) -> int:
@@ -123,29 +108,25 @@ class History:
     """The oldest change that is known."""
     first_with_content: int = attrs.field(default=1, init=False)
     next_version: int = attrs.field(default=1, init=False)
-    kept_bytes: int = attrs.field(default=0, init=False)
-    """What the changes and their small content take."""
-    large_bytes: int = attrs.field(default=0, init=False)
-    """What the ended runs with large content take."""
-    separates_large: bool = attrs.field(default=False, init=False)
+    _rows_bytes: int = attrs.field(default=0, init=False)
+    """What the changes from `first_with_content` on take, without their runs."""
     rows: list[Row] = attrs.field(factory=list, init=False)
     _starts: list[int] = attrs.field(factory=list, init=False)
     """The first version of each row."""
     _gone: int = attrs.field(default=0, init=False)
     """How many of the first rows have no content any more."""
-    runs: dict[int, Run] = attrs.field(factory=dict, init=False)
-    """By number. Rows may have the numbers of runs that are gone, so none is used twice."""
-    last_run: int = attrs.field(default=0, init=False)
-    run_of: dict[Name, int] = attrs.field(factory=dict, init=False)
-    """The current run of each file that has one."""
-    _ended_large: SortedList = attrs.field(factory=SortedList, init=False)
-    """The last version and the number of each ended run with large content."""
+    runs: RunTable = attrs.field(factory=RunTable, init=False)
     replaced_runs: dict[int, tuple[int, int]] = attrs.field(factory=dict, init=False)
     """By change: the run and the size of what it has replaced, if `replaced` has only the version."""
     transactions: TransactionSpans | None = attrs.field(default=None, init=False)
     """None until `record_transactions`."""
     replaced: ReplacedContent | None = attrs.field(default=None, init=False)
     """None until `keep_replaced`."""
+
+    @property
+    def kept_bytes(self) -> int:
+        """What the changes and their small content take."""
+        return self._rows_bytes + self.runs.small_bytes
 
     # Recording. Each method gives the change the next version.
 
@@ -154,11 +135,9 @@ class History:
         self.rows.clear()
         self._starts.clear()
         self._gone = 0
-        self.runs.clear()
-        self.run_of.clear()
-        self._ended_large.clear()
+        self.runs = RunTable(self.runs.separates_large, self.runs.last_number)
         self.replaced_runs.clear()
-        self.kept_bytes = self.large_bytes = 0
+        self._rows_bytes = 0
         self.replaced = self.replaced and ReplacedContent()
         self.first_version = self.first_with_content = self.next_version = version
         self._trim_transactions()
@@ -175,25 +154,23 @@ class History:
 
     def separate_large(self, version_of: Callable[[Name], int]) -> None:
         """Give large content its own budget, unless it has one. ``version_of`` returns 0 if there is no such file."""
-        if self.separates_large:
+        if self.runs.separates_large:
             return
-        runs = self.runs.copy()
-        for number in runs:
-            self._set_run(number, None)
-        self.separates_large = True
-        for number, run in runs.items():
-            self._set_run(number, run)
+        earlier = self.runs
+        runs = self.runs = RunTable(separates_large=True, last_number=earlier.last_number)
+        for number, run in earlier.by_number.items():
+            runs.add(run, number)
         for place, row in enumerate(islice(self.rows, self._gone, None), self._gone):
             if len(row) != WRITES_FIELDS and isinstance(row[2], tuple):
                 version, name, size = self._starts[place], row[1], row[4]
                 owner = name if version_of(name) == version else None
-                number = self._new_run(Run(row[2], size, size, version, owner))
+                number = runs.add(Run(row[2], size, size, version, owner))
                 self.rows[place] = (*row[:2], number, *row[3:])
-                self.kept_bytes -= size
+                self._rows_bytes -= size
         for change, version, content in self.replaced.take_large() if self.replaced else ():
             size = size_of(content)
-            number = self._run_with(version) or self._new_run(Run(content, size, size, change, None))
-            self._set_run(number, self.runs[number]._replace(last_version=change))
+            number = self._run_with(version) or runs.add(Run(content, size, size, change, None))
+            runs.replace(number, runs.by_number[number]._replace(last_version=change))
             self.replaced_runs[change] = number, size
 
     def add_replaced(self, name: Name, old: StoredFile, run: int = 0) -> None:
@@ -201,10 +178,10 @@ class History:
         version, _, size, content, _, _ = old
         if self.replaced is None or not self.limit_bytes or not (run or self._fits(size)):
             return
-        if not run and self._is_large(content):
-            run = self._run_for(name, content, size)
+        if not run and self.runs.is_large(content):
+            run = self.runs.of_file(name, content, size, self.next_version)
         if run:
-            self._refer_to(run, self.runs[run].name)
+            self.runs.refer_to(run, self.next_version)
             self.replaced_runs[self.next_version] = run, size
             content, size = b"", 0
         self.replaced.add(self.next_version, (version,), (content,), size)
@@ -224,17 +201,17 @@ class History:
             return
         charged_bytes, old_bytes = size + CHANGE_BYTES * count, size - growth_bytes
         may_not_fit = charged_bytes + old_bytes > self.limit_bytes > 0
-        if self.separates_large and (may_not_fit or tuple in map(type, old_contents)):
+        if self.runs.separates_large and (may_not_fit or tuple in map(type, old_contents)):
             self._add_one_by_one(row, old_versions, old_contents)
             return
-        if self.run_of:
-            for name in self.run_of.keys() & names:
+        if self.runs.current:
+            for name in self.runs.current.keys() & names:
                 self._end_run(name)
         self.next_version = version + count
         if self.limit_bytes:  # Every batch passes through here, so `_add` is inlined.
             self.rows.append(row)
             self._starts.append(version)
-            self.kept_bytes += charged_bytes
+            self._rows_bytes += charged_bytes
             if self.replaced is not None:
                 self.replaced.add(version, old_versions, tuple(old_contents), old_bytes)
 
@@ -249,7 +226,7 @@ class History:
     def add_write(self, name: Name, file: File, clock_us: int, client: bytes) -> None:
         """Add a change that has given a file new content."""
         content = file.content if self._fits(file.size) else None
-        if content is not None and self._is_large(content):
+        if content is not None and self.runs.is_large(content):
             self.add_link(name, file, clock_us, client)
             return
         self._end_run(name)
@@ -258,26 +235,27 @@ class History:
     def add_link(self, name: Name, file: File, clock_us: int, client: bytes, run: int = 0) -> None:
         """Add a write whose content costs nothing while the file has it. ``run`` is from `detach`, for a move."""
         self._end_run(name)
-        if self.limit_bytes:
-            run = self.run_of[name] = run or self._run_for(name, file.content, file.size)
-            self._refer_to(run, name)
+        if run:
+            self.runs.refer_to(run, self.next_version, name)
+        elif self.limit_bytes:
+            run = self.runs.of_file(name, file.content, file.size, self.next_version)
         self._add((int(EventKind.WRITE), name, run, 0, file.size, file.deadline_us, clock_us, client))
 
     def detach(self, name: Name, file: File) -> int:
         """Take the run from a file whose content moves to another version, and return it for `add_link`."""
         if not self.limit_bytes:
             return 0
-        self._run_for(name, file.content, file.size)
-        return self.run_of.pop(name)
+        self.runs.of_file(name, file.content, file.size, self.next_version)
+        return self.runs.current.pop(name)
 
     def add_append(self, name: Name, file: File, start: int, clock_us: int, client: bytes) -> None:
         """Add an append that has led to this file, whose size was ``start`` before."""
-        number = None
+        runs, number = self.runs, None
         if self.limit_bytes and self._fits(file.size - start):
-            number = self._run_for(name, file.content, start)
-            self._set_run(number, Run(file.content, self.runs[number].start, file.size, self.next_version, name))
-        elif (run := self.run_of.get(name)) is not None:
-            self._set_run(run, self.runs[run]._replace(content=file.content, start=file.size, end=file.size))
+            number = runs.of_file(name, file.content, start, self.next_version)
+            runs.replace(number, Run(file.content, runs.by_number[number].start, file.size, self.next_version, name))
+        elif (run := runs.current.get(name)) is not None:
+            runs.replace(run, runs.by_number[run]._replace(content=file.content, start=file.size, end=file.size))
         self._add((int(EventKind.APPEND), name, number, start, file.size, file.deadline_us, clock_us, client))
 
     def add_removal(self, kind: EventKind, name: Name, clock_us: int, client: bytes = b"") -> None:
@@ -289,8 +267,8 @@ class History:
         """Share the content of a file with this version again, after it was replaced by equal content."""
         place = bisect_right(self._starts, version) - 1
         row = self.rows[place] if place >= self._gone else None
-        if (number := self.run_of.get(name)) is not None:
-            self.runs[number] = self.runs[number]._replace(content=content)
+        if (number := self.runs.current.get(name)) is not None:
+            self.runs.replace(number, self.runs.by_number[number]._replace(content=content))
         elif row is not None and len(row) != WRITES_FIELDS and isinstance(row[2], tuple):
             self.rows[place] = (*row[:2], content, *row[3:])
 
@@ -298,73 +276,30 @@ class History:
         if self.limit_bytes:
             self.rows.append(row)
             self._starts.append(self.next_version)
-            self.kept_bytes += _cost_of(row)
+            self._rows_bytes += _cost_of(row)
         self.next_version += 1
 
     def _fits(self, size: int) -> bool:
         """Return whether content can be kept without displacing everything else, and then itself."""
-        return size + CHANGE_BYTES <= self.limit_bytes or not self.separates_large
-
-    def _is_large(self, content: Content) -> bool:
-        """Return whether content counts as large. A short extent does, because it keeps its whole blob."""
-        return self.separates_large and type(content) is tuple
-
-    # Runs
-
-    def _run_for(self, name: Name, content: Content, size: int) -> int:
-        """Return the current run of a file, and begin one if it has none."""
-        return self.run_of.get(name) or self._new_run(Run(content, size, size, self.next_version, name))
-
-    def _new_run(self, run: Run) -> int:
-        self.load_run(max(self.last_run + 1, self.next_version), run)
-        return self.last_run
-
-    def _refer_to(self, number: int, name: Name | None) -> None:
-        """Note that the next change refers to a run that hasn't ended. That doesn't change what the run costs."""
-        content, start, end, _, _ = self.runs[number]
-        self.runs[number] = Run(content, start, end, self.next_version, name)
+        return size + CHANGE_BYTES <= self.limit_bytes or not self.runs.separates_large
 
     def _run_with(self, version: int) -> int:
         """Return the run that has the content of a change; 0 if there is none."""
         if version < self.first_with_content:
             return 0
         row = self.rows[bisect_right(self._starts, version) - 1]
-        return row[2] if len(row) != WRITES_FIELDS and isinstance(row[2], int) and row[2] in self.runs else 0
+        is_in_run = len(row) != WRITES_FIELDS and isinstance(row[2], int) and row[2] in self.runs.by_number
+        return row[2] if is_in_run else 0  # type: ignore[return-value]
 
     def _end_run(self, name: Name) -> None:
-        number = self.run_of.pop(name, None)
-        if number is not None:
-            run = self.runs[number]
-            self._set_run(number, run._replace(name=None) if self._fits(run.end) else None)
-
-    def _set_run(self, number: int, run: Run | None) -> None:
-        """Add, replace or remove a run, and keep the totals."""
-        if (old := self.runs.get(number)) is not None:
-            self._count_run(number, old, -1)
-        if run is None:
-            del self.runs[number]
-        else:
-            self.runs[number] = run
-            self._count_run(number, run, 1)
-
-    def _count_run(self, number: int, run: Run, sign: int) -> None:
-        if not self._is_large(run.content):
-            self.kept_bytes += sign * (run.end if run.name is None else run.end - run.start)
-        elif run.name is None:
-            self.large_bytes += sign * run.end
-            (self._ended_large.add if sign > 0 else self._ended_large.remove)((run.last_version, number))
-
-    def _release_run(self, number: int, version: int, end: int = 0) -> None:
-        """Note that a change has left, which referred to a run and had its content up to ``end``."""
-        run = self.runs.get(number)
-        if run is None:
+        runs = self.runs
+        if (number := runs.current.get(name)) is None:
             return
-        if run.last_version > version:
-            self._set_run(number, run._replace(start=max(run.start, end)))
+        run = runs.by_number[number]
+        if self._fits(run.end):
+            runs.replace(runs.current.pop(name), run._replace(name=None))
         else:
-            self._set_run(number, None)
-            if run.name is not None:
-                del self.run_of[run.name]
+            runs.remove(number)
 
     # Forgetting
 
@@ -383,12 +318,13 @@ class History:
         if not self.limit_bytes:
             self.restart(self.next_version)  # A snapshot may have brought changes from before, or from another server.
             return
-        while self.large_bytes and (self.large_bytes > self.limit_bytes or self._ended_large[0][0] <= last_version):
-            self._set_run(self._ended_large[0][1], None)
+        runs = self.runs
+        if runs.large_bytes:
+            runs.trim_large(self.limit_bytes, last_version)
         rows, replaced = self.rows, self.replaced
         while (
-            self.kept_bytes > self.limit_bytes
-            or (self.first_with_content <= last_version and not self.separates_large)
+            self._rows_bytes + runs.small_bytes > self.limit_bytes
+            or (self.first_with_content <= last_version and not self.runs.separates_large)
             or (
                 replaced is not None
                 and replaced.size_bytes > self.limit_bytes  # This saves a call for most batches.
@@ -399,7 +335,7 @@ class History:
             if len(row) == WRITES_FIELDS:
                 names, _, sizes, written_us, deadlines, clients = row
                 rows[self._gone] = names, None, sizes, written_us, deadlines, clients
-                self.kept_bytes -= sum(sizes) + CHANGE_BYTES * len(sizes)
+                self._rows_bytes -= sum(sizes) + CHANGE_BYTES * len(sizes)
                 self.first_with_content += len(sizes)
             else:
                 self._drop_content(self._gone, row)
@@ -425,11 +361,11 @@ class History:
 
     def _drop_content(self, place: int, row: ChangeRow) -> None:
         version = self._starts[place]
-        self.kept_bytes -= _cost_of(row)
+        self._rows_bytes -= _cost_of(row)
         if isinstance(row[2], int):
-            self._release_run(row[2], version, row[4])
+            self.runs.release(row[2], version, row[4])
         if version in self.replaced_runs:
-            self._release_run(self.replaced_runs.pop(version)[0], version)
+            self.runs.release(self.replaced_runs.pop(version)[0], version)
         self.rows[place] = (*row[:2], None, *row[3:])
 
     def deleted_bytes(self, change: int) -> int:
@@ -443,7 +379,7 @@ class History:
                 version = self.replaced.take(event.version)
                 self.replaced_runs[event.version] = 0, 0  # No run has this number.
                 if number := self._run_with(version):
-                    self._set_run(number, None)
+                    self.runs.remove(number)
                 elif version >= self.first_with_content:
                     self._forget_write(version)
 
@@ -452,7 +388,7 @@ class History:
         row, offset = self.rows[place], version - self._starts[place]
         if len(row) != WRITES_FIELDS:
             self.rows[place] = emptied = (*row[:2], None, *row[3:])
-            self.kept_bytes += _cost_of(emptied) - _cost_of(row)
+            self._rows_bytes += _cost_of(emptied) - _cost_of(row)
         else:  # The row stays charged as a whole.
             assert row[1] is not None, "the change has its content"
             self.rows[place] = (row[0], (*row[1][:offset], None, *row[1][offset + 1 :]), *row[2:])
@@ -470,14 +406,8 @@ class History:
             elif version >= start:
                 kind, name, content, begin, until, deadline_us, clock_us, client = row
                 if isinstance(content, int):
-                    content = self._part_of_run(content, begin, until)
+                    content = self.runs.part(content, begin, until)
                 yield Event(version, _KINDS[kind], name, until - begin, deadline_us, clock_us, client, content)
-
-    def _part_of_run(self, number: int, start: int, end: int) -> Content | None:
-        run = self.runs.get(number)
-        if run is None:
-            return None
-        return run.content if end - start == run.end else part_of(run.content, start, end)
 
     def has_content(self, version: int) -> bool:
         """Return whether the content of a change is kept."""
@@ -487,7 +417,7 @@ class History:
         row = self.rows[place]
         if len(row) == WRITES_FIELDS:
             return row[1] is not None and row[1][version - self._starts[place]] is not None
-        return row[2] in self.runs if isinstance(row[2], int) else row[2] is not None
+        return row[2] in self.runs.by_number if isinstance(row[2], int) else row[2] is not None
 
     def file(self, version: int) -> File | None:
         """Return a file as a change left it, without attributes; None if that isn't kept, or if it removed the file."""
@@ -505,7 +435,7 @@ class History:
         if len(row) == WRITES_FIELDS:
             return None if row[1] is None else row[1][version - self._starts[place]]
         if isinstance(row[2], int):
-            return self._part_of_run(row[2], 0, row[4])
+            return self.runs.part(row[2], 0, row[4])
         return row[2] if row[0] == EventKind.WRITE else None
 
     def replaced_file(self, name: Name, version: int) -> File | None:
@@ -513,7 +443,7 @@ class History:
         if self.replaced is not None and 0 < version < self.next_version and not self.has_content(version):
             for change, own in self.replaced.find(version):
                 run, size = self.replaced_runs.get(change, (None, 0))
-                content = own if run is None else self._part_of_run(run, 0, size)
+                content = own if run is None else self.runs.part(run, 0, size)
                 if content is not None and next(self.changes(change, change + 1)).name == name:
                     return File(version, 0, size_of(content), content)
         return None
@@ -535,10 +465,7 @@ class History:
         copy = History(self.limit_bytes, self.changes_min)
         copy.begin_loading(self.next_version, self.first_version, self.first_with_content)
         copy.rows, copy._starts, copy._gone = self.rows.copy(), self._starts.copy(), self._gone
-        copy.runs, copy.run_of = self.runs.copy(), self.run_of.copy()
-        copy.replaced_runs, copy._ended_large = self.replaced_runs.copy(), self._ended_large.copy()
-        copy.kept_bytes, copy.large_bytes = self.kept_bytes, self.large_bytes
-        copy.separates_large, copy.last_run = self.separates_large, self.last_run
+        copy.runs, copy.replaced_runs, copy._rows_bytes = self.runs.copy(), self.replaced_runs.copy(), self._rows_bytes
         copy.transactions = self.transactions and self.transactions.copy()
         copy.replaced = self.replaced and self.replaced.copy()
         return copy
@@ -551,13 +478,6 @@ class History:
         """Set the versions of a history whose changes come from a snapshot."""
         self.next_version, self.first_version, self.first_with_content = next_version, first_version, first_with_content
 
-    def load_run(self, number: int, run: Run) -> None:
-        """Add a run."""
-        self.last_run = max(self.last_run, number)
-        if run.name is not None:
-            self.run_of[run.name] = number
-        self._set_run(number, run)
-
     def load_row(self, row: Row) -> None:
         """Add the next row. Its run is there already if it needs one."""
         version = self.first_version
@@ -568,15 +488,16 @@ class History:
         self._starts.append(version)
         if len(row) == WRITES_FIELDS:
             if row[1] is not None:
-                self.kept_bytes += sum(row[2]) + CHANGE_BYTES * len(row[2])
+                self._rows_bytes += sum(row[2]) + CHANGE_BYTES * len(row[2])
         elif version >= self.first_with_content:
-            self.kept_bytes += _cost_of(row)
+            self._rows_bytes += _cost_of(row)
         self._gone += version < self.first_with_content
 
     def check_loaded(self) -> None:
         """Raise ValueError unless all changes are there, with their runs."""
         numbers = {row[2] for row in self.rows if len(row) != WRITES_FIELDS and isinstance(row[2], int)}
         changes = sum(len(row[0]) if len(row) == WRITES_FIELDS else 1 for row in self.rows)
-        has_runs = max(numbers, default=0) <= self.last_run if self.separates_large else numbers <= self.runs.keys()
+        runs = self.runs
+        has_runs = max(numbers, default=0) <= runs.last_number if runs.separates_large else numbers <= {*runs.by_number}
         if changes != self.next_version - self.first_version or not has_runs:
             raise ValueError("the history is incomplete")

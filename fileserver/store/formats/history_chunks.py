@@ -33,8 +33,9 @@ import cbor2
 
 from fileserver.model.contents import PART_BYTES, Content, Rope, pieces_of, size_of
 from fileserver.model.events import EventKind
-from fileserver.store.files.history import WRITES_FIELDS, History, Row, Run
+from fileserver.store.files.history import WRITES_FIELDS, History, Row
 from fileserver.store.files.replaced import GROUP_CHANGES_MAX, ReplacedContent
+from fileserver.store.files.runs import Run, RunTable
 from fileserver.store.files.transaction_spans import TransactionSpans
 from fileserver.store.formats.shared_content import PieceReader, PieceWriter
 from fileserver.store.formats.snapshot_chunks import (
@@ -62,19 +63,19 @@ _ROW_BYTES: Final = 60
 
 def history_chunks(history: History, current_versions: Container[int], writer: PieceWriter) -> Iterator[bytes]:
     """Encode a history. The changes with ``current_versions`` share their contents with files."""
-    head = HISTORY, history.next_version, history.first_version, history.first_with_content, len(history.runs)
+    head = HISTORY, history.next_version, history.first_version, history.first_with_content, len(history.runs.by_number)
     if history.transactions is None:
         yield cbor2.dumps(head)
     else:
         bounds = history.transactions.bounds
-        newest = (history.last_run, len(history.replaced_runs)) if history.separates_large else ()
+        newest = (history.runs.last_number, len(history.replaced_runs)) if history.runs.separates_large else ()
         yield cbor2.dumps((*head, len(bounds) // 2, history.replaced.size_bytes if history.replaced else 0, *newest))
         for start in range(0, len(bounds), _BOUNDS_PER_CHUNK):
             yield cbor2.dumps((SPANS, *bounds[start : start + _BOUNDS_PER_CHUNK]))
     in_runs = ((change, *place) for change, place in history.replaced_runs.items())
     while some := [*islice(in_runs, _IN_RUNS_PER_CHUNK)]:
         yield cbor2.dumps((IN_RUNS, *chain.from_iterable(some)))
-    for number, run in history.runs.items():
+    for number, run in history.runs.by_number.items():
         fields = RUN, number, run.start, run.end, run.last_version
         if run.name is not None:
             yield cbor2.dumps((*fields, run.name))
@@ -185,19 +186,19 @@ class HistoryTotals(NamedTuple):
         """Count what has been loaded."""
         transactions = len(history.transactions.bounds) // 2 if history.transactions else 0
         replaced_bytes = history.replaced.size_bytes if history.replaced else 0
-        return cls(len(history.runs), transactions, replaced_bytes, len(history.replaced_runs))
+        return cls(len(history.runs.by_number), transactions, replaced_bytes, len(history.replaced_runs))
 
 
 def begin_history(history: History, fields: Sequence[Any]) -> HistoryTotals:
     """Decode a ``HISTORY`` for a new history, and return what is to come."""
     next_version, first_version, first_with_content, runs, *optional = fields
     transactions, replaced_bytes, *newest = optional or (0, 0)
-    history.last_run, replaced_runs = newest or (0, 0)
+    last_run, replaced_runs = newest or (0, 0)
     require_numbers(*fields)
     if not 0 < first_version <= first_with_content <= next_version:
         raise BadSnapshot("the versions of the history are out of order")
     history.begin_loading(next_version, first_version, first_with_content)
-    history.separates_large = bool(newest)
+    history.runs = RunTable(bool(newest), last_run)
     if optional:
         history.transactions, history.replaced = TransactionSpans(), ReplacedContent()
     return HistoryTotals(runs, transactions, replaced_bytes, replaced_runs)

@@ -375,10 +375,10 @@ class StoreRestore:
         number, run = decode_run(numbers, content, name)
         if size_of(run.content) != run.end:
             raise BadSnapshot("the content of a run has another size")
-        if number in history.runs:
-            raise BadSnapshot("a run is there twice")
+        if not number or number in history.runs.by_number:
+            raise BadSnapshot("a run has no number of its own")
         if not legacy.is_stale(history):
-            history.load_run(number, run)
+            history.runs.add(run, number)
 
     def _read_changes(self, fields: list[Any]) -> None:
         history = self._begun_history()

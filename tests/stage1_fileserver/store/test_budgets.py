@@ -51,7 +51,7 @@ def test_the_upgrade_moves_large_content_to_its_own_budget() -> None:
     assert store.history.first_with_content == 2
     store.upgrade(3)
     for each in (store, restored(store.snapshot())):
-        assert (each.history.kept_bytes, each.history.large_bytes) == (5 * 150 + 4, 3 * len(LARGE) + 5)
+        assert (each.history.kept_bytes, each.history.runs.large_bytes) == (5 * 150 + 4, 3 * len(LARGE) + 5)
         assert [earlier(each, b"old", 1), earlier(each, b"a", 2)] == [LARGE + b"old", LARGE + b"1"]
     run(store, propose(ForgetContent(6)))
     assert [earlier(store, b"old", 1), earlier(store, b"a", 3), earlier(store, b"a", 4)] == [None, None, LARGE]
@@ -82,7 +82,11 @@ def test_deleted_content_can_be_forgotten_alone() -> None:
 def test_files_are_renamed_and_copied_without_a_history() -> None:
     store = new_store(History(0))
     run(store, write(b"a", LARGE), rename(b"a", b"b"), copy(b"b", b"c"))
-    assert (content_of_file(store, b"c"), store.history.runs, store.history.deleted_bytes(3)) == (LARGE, {}, 0)
+    assert (content_of_file(store, b"c"), store.history.runs.by_number, store.history.deleted_bytes(3)) == (
+        LARGE,
+        {},
+        0,
+    )
 
 
 def test_a_snapshot_has_each_rename_once() -> None:

@@ -101,13 +101,13 @@ def test_replaced_content_lasts_exactly_as_long_as_its_change(steps: list) -> No
 def remembered(store: Store) -> tuple:
     history, versions = store.history, range(1, store.version + 1)
     contents = [[read(store, name, version) for name in NAMES] for version in versions]
-    return history.first_with_content, history.kept_bytes, history.large_bytes, store.next_deadline_us(), contents
+    return history.first_with_content, history.kept_bytes, history.runs.large_bytes, store.next_deadline_us(), contents
 
 
 def held_bytes(store: Store) -> int:
     """Return the size of the blobs that only the history refers to."""
     history, current = store.history, [file.content for _, file in store.view().next_slice(1000)]
-    held = [run.content for run in history.runs.values()]
+    held = [run.content for run in history.runs.by_number.values()]
     held += [event.content for event in history.changes(history.first_version, history.next_version) if event.content]
     held += [content for _, _, contents in history.replaced.groups() for content in contents]
     blobs = [{extent.blob.id for content in each for extent in extents_of(content)} for each in (held, current)]
@@ -139,7 +139,7 @@ def test_large_content_has_a_budget_of_its_own(steps: list, limit_bytes: int, up
         for own, expected in zip(chain(*found[-1]), chain(*remembered(model)[-1]), strict=True):
             assert own in (None, expected)
         assert store.history.kept_bytes <= limit_bytes
-        assert step < upgrade or held_bytes(store) <= store.history.large_bytes <= limit_bytes
+        assert step < upgrade or held_bytes(store) <= store.history.runs.large_bytes <= limit_bytes
 
 
 def test_deleted_files_leave_the_memory_without_further_changes() -> None:

@@ -85,7 +85,7 @@ class HistoryChecker:
     def applied(self, index: int, history: History) -> None:
         """Check how far back a server remembers after an entry."""
         versions = history.next_version - 1, history.first_version, history.first_with_content
-        kept = Kept(index, *versions, (history.kept_bytes, history.large_bytes), history.separates_large)
+        kept = Kept(index, *versions, (history.kept_bytes, history.runs.large_bytes), history.runs.separates_large)
         if index > self._kept[-1].index:
             if not kept.separates_large:
                 self._last_joint_version = kept.version

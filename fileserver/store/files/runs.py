@@ -1,0 +1,120 @@
+"""The content that successive versions of a file share in the history.
+
+A *run* has the latest content of a file, and each change knows which part of it is its own. Appends extend the run, a
+rename passes it on, and a write or a removal ends it. So a log file that grows line by line is kept once, and what it
+looked like after any of these changes is a prefix of it.
+
+A run with small content costs what was appended while a file has it, and its whole size once it has ended. One with
+large content costs nothing until it has ended, and then counts separately.
+"""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+import attrs
+from sortedcontainers import SortedList
+
+from fileserver.model.contents import Content, part_of
+from fileserver.model.files import Name
+
+
+class Run(NamedTuple):
+    """Successive versions of a file, whose content is a prefix of that of the last one."""
+
+    content: Content
+    start: int
+    """Where the oldest append begins that is charged."""
+    end: int
+    last_version: int
+    """The last change that refers to the run."""
+    name: Name | None
+    """The file that has this content; None if the run has ended."""
+
+
+@attrs.define(eq=False, repr=False)
+class RunTable:
+    """The runs of one history. The attributes are for reading only."""
+
+    separates_large: bool = False
+    """If not, all content counts as small."""
+    last_number: int = 0
+    """Changes may still have the numbers of runs that are gone, so none is used twice."""
+    by_number: dict[int, Run] = attrs.field(factory=dict)
+    current: dict[Name, int] = attrs.field(factory=dict)
+    """The run of each file that has one."""
+    small_bytes: int = 0
+    large_bytes: int = 0
+    _ended_large: SortedList = attrs.field(factory=SortedList)
+    """The last version and the number of each ended run with large content."""
+
+    def is_large(self, content: Content) -> bool:
+        """Return whether content counts as large. A short extent does, because it keeps its whole blob."""
+        return self.separates_large and type(content) is tuple
+
+    def part(self, number: int, start: int, end: int) -> Content | None:
+        """Return some of a run's content; None if the run is gone."""
+        run = self.by_number.get(number)
+        if run is None:
+            return None
+        return run.content if end - start == run.end else part_of(run.content, start, end)
+
+    def add(self, run: Run, number: int = 0) -> int:
+        """Add a run, and return its number. Only a snapshot chooses the number."""
+        number = number or max(self.last_number + 1, run.last_version)
+        self.last_number = max(self.last_number, number)
+        if run.name is not None:
+            self.current[run.name] = number
+        self.by_number[number] = run
+        self._count(number, run, 1)
+        return number
+
+    def of_file(self, name: Name, content: Content, size: int, version: int) -> int:
+        """Return the run of a file, and begin one for the change with this version if it has none."""
+        return self.current.get(name) or self.add(Run(content, size, size, version, name))
+
+    def replace(self, number: int, run: Run) -> None:
+        """Change a run."""
+        self._count(number, self.by_number[number], -1)
+        self.by_number[number] = run
+        self._count(number, run, 1)
+
+    def refer_to(self, number: int, version: int, name: Name | None = None) -> None:
+        """Note that a change refers to a run that hasn't ended, and perhaps gives it to another file."""
+        content, start, end, _, owner = self.by_number[number]
+        self.by_number[number] = Run(content, start, end, version, owner if name is None else name)
+        if name is not None:
+            self.current[name] = number
+
+    def remove(self, number: int) -> None:
+        """Drop a run."""
+        run = self.by_number.pop(number)
+        self._count(number, run, -1)
+        if run.name is not None:
+            del self.current[run.name]
+
+    def release(self, number: int, version: int, end: int = 0) -> None:
+        """Note that a change has left the history, which referred to a run and had its content up to ``end``."""
+        run = self.by_number.get(number)
+        if run is not None and run.last_version > version:
+            self.replace(number, run._replace(start=max(run.start, end)))
+        elif run is not None:
+            self.remove(number)
+
+    def trim_large(self, limit_bytes: int, last_version: int) -> None:
+        """Drop the large content that has ended first, down to a limit and at least up to a version."""
+        while self.large_bytes and (self.large_bytes > limit_bytes or self._ended_large[0][0] <= last_version):
+            self.remove(self._ended_large[0][1])
+
+    def copy(self) -> RunTable:
+        """Return a copy that shares the content."""
+        return attrs.evolve(
+            self, by_number=self.by_number.copy(), current=self.current.copy(), ended_large=self._ended_large.copy()
+        )
+
+    def _count(self, number: int, run: Run, sign: int) -> None:
+        if not self.is_large(run.content):
+            self.small_bytes += sign * (run.end if run.name is None else run.end - run.start)
+        elif run.name is None:
+            self.large_bytes += sign * run.end
+            (self._ended_large.add if sign > 0 else self._ended_large.remove)((run.last_version, number))
