@@ -10,6 +10,8 @@ from contextlib import suppress
 from io import FileIO
 from typing import Final
 
+import attrs
+
 from fileserver.client import GoneError, NoSuchFileError
 from fileserver.sync.checksums import FASTEST, Digests
 from fileserver.sync.comparison import has_same_content, has_same_time, is_foreign, needs_memo, remember
@@ -43,7 +45,7 @@ class Download:
         """Whether anything local was changed since the caller has reset this."""
         has_folders = any(map(is_directory, transfer.roots))
         self.target: Final = Target(transfer.directory, transfer.report.warn, may_unlock=has_folders)
-        self._transfer: Final = transfer
+        self._transfer = transfer
         self._known: dict[bytes, tuple[RemoteFile, LocalFile | None]] = {}
         """Pairs that were found to be the same. Later runs needn't read them again."""
         self._last_files: dict[bytes, list[RemoteFile]] = {}
@@ -63,6 +65,8 @@ class Download:
                 attempt = await self._attempt()
         for path in attempt.outdated:
             attempt.fail(path, "it keeps changing, and the cluster's history is too short to read an earlier version")
+        # Otherwise each change of a followed folder would fetch all of its files again.
+        self._transfer = attrs.evolve(self._transfer, rules=attrs.evolve(self._transfer.rules, is_forced=False))
         return attempt.is_complete
 
     async def _attempt(self) -> _Attempt:

@@ -547,3 +547,13 @@ def test_follow_deletes_the_last_files_if_they_were_deleted(fs: Run, client: Cli
         client.write("t/f", b"new")
         awaited(lambda: Path("out/f").read_bytes(), process)
         process.terminate()
+
+
+def test_follow_forces_only_its_first_download(fs: Run, client: Client, running: Cluster) -> None:
+    write(client, {"t/a": b""})
+    fs("get", "t/", "out")
+    with Process(command_for(running, "get", "t/", "out", "--follow", "--force"), stdout=subprocess.PIPE) as process:
+        assert process.stdout.readline() == b"1 transferred (0 bytes)\n"
+        write(client, {"t/b": b""})
+        assert process.stdout.readline() == b"1 transferred (0 bytes), 1 unchanged\n"
+        process.terminate()
