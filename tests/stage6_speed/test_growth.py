@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import shutil
+
 import pytest
 
 from fileserver.lab.bench.measurements.growth import GROWTH
@@ -24,6 +26,7 @@ def test_clients_get_no_errors_when_the_leader_is_killed_under_load() -> None:
 
 @pytest.mark.slow
 def test_put_is_compared_with_local_copies_and_with_itself() -> None:
-    first, second = put(OPTIONS, files=20)
-    assert (first.limit, second.limit) == ("4 times", "0.33 times")
-    assert all(float(result.value.split()[0]) > 0 for result in (first, second))
+    results = put(OPTIONS, files=20)
+    limits = ["2.5 times", "0.33 times", *["2.5 times"] * bool(shutil.which("rsync"))]
+    assert [result.limit for result in results] == limits
+    assert all(float(result.value.split()[0]) > 0 for result in results)

@@ -1,8 +1,9 @@
-"""Measures ``bin/fs put`` of a tree against local copies, including the time that the program takes to start."""
+"""Measures ``bin/fs put`` and ``get`` of a tree against local copies, including the program's start."""
 
 from __future__ import annotations
 
 import random
+import shutil
 import statistics
 import subprocess
 import sys
@@ -18,31 +19,41 @@ from fileserver.local_cluster.processes import NotReady
 FILES: Final = 5000
 FILES_PER_DIRECTORY: Final = 50
 SIZES_BYTES: Final = (10_000, 30_000)
-COPIES_RATIO_MAX: Final = 4.0
+COPIES_RATIO_MAX: Final = 2.5
+RSYNC_RATIO_MAX: Final = 2.5
 REPEAT_RATIO_MAX: Final = 1 / 3
 
 
 def put(options: MeasureOptions, files: int = FILES) -> list[GrowthResult]:
-    """In each round, make a local copy for each server, and upload the tree twice to a fresh cluster."""
-    copies, firsts, seconds = (list[float]() for _ in range(3))
+    """In each round, make a local copy for each server, upload the tree twice to a fresh cluster, and download it.
+
+    The download is compared with rsync, if that is installed.
+    """
+    copies, firsts, seconds, gets, rsyncs = (list[float]() for _ in range(5))
     with temporary_directory() as directory:
         tree = directory / "tree"
         _make_tree(tree, files)
         for number in range(1, options.rounds + 1):
-            options.tell(f"round {number} of {options.rounds}: put of {files:,} files")
+            options.tell(f"round {number} of {options.rounds}: put and get of {files:,} files")
             _timed("sync")
             targets = [directory / f"copy-{number}-{copy}" for copy in range(options.servers)]
             copies.append(sum(_timed("cp", "-r", tree, target) for target in targets) + _timed("sync"))
             with fresh_cluster(options.servers) as cluster:
-                servers = ",".join(map(str, cluster.addresses))
-                command = sys.executable, "-m", "fileserver.cli", "fs", "--servers", servers, "put", tree, "tree/"
-                firsts.append(_timed(*command))
-                seconds.append(_timed(*command))
+                fs = sys.executable, "-m", "fileserver.cli", "fs", "--servers", ",".join(map(str, cluster.addresses))
+                firsts.append(_timed(*fs, "put", tree, "tree/"))
+                seconds.append(_timed(*fs, "put", tree, "tree/"))
+                if shutil.which("rsync"):
+                    _timed("sync")
+                    gets.append(_timed(*fs, "get", "tree/", directory / f"get-{number}"))
+                    rsyncs.append(_timed("rsync", "-a", "--fsync", f"{tree}/", directory / f"rsync-{number}"))
     what = f"put of {files:,} files of about 20 KB, compared with {options.servers} times cp -r, and sync"
-    return [
+    results = [
         _compared(what, firsts, copies, COPIES_RATIO_MAX),
         _compared("a second put without changes, compared with the first", seconds, firsts, REPEAT_RATIO_MAX),
     ]
+    if gets:
+        results.append(_compared("get of these files, compared with rsync -a --fsync", gets, rsyncs, RSYNC_RATIO_MAX))
+    return results
 
 
 def _make_tree(root: Path, files: int) -> None:
