@@ -5,18 +5,16 @@ from __future__ import annotations
 import hashlib
 import os
 import re
-import zlib
 from base64 import b64encode
 from collections.abc import Callable, Iterable, Mapping
 from functools import partial
 from io import FileIO
-from typing import Any, Final, NamedTuple
+from typing import Final, NamedTuple
 
-import anycrc
 import anyio.to_thread
-from crc32c import crc32c
 
 from fileserver.client.core.transfers import PIECE_BYTES
+from fileserver.model.checksums import ALGORITHMS, Hash
 from fileserver.model.files import CHECKSUM_PREFIX
 
 FASTEST: Final = "crc32c"
@@ -25,27 +23,11 @@ STORED: Final = (FASTEST, _ETAG)
 """What ``put`` stores. S3 clients expect the MD5 as the ETag."""
 
 
-class _Crc:
-    def __init__(self, extend: Callable[[bytes, int], int], size_bytes: int) -> None:
-        self._extend: Final = extend
-        self._size_bytes: Final = size_bytes
-        self._value = 0
-
-    def update(self, data: bytes, /) -> None:
-        self._value = self._extend(data, self._value)
-
-    def digest(self) -> bytes:
-        return self._value.to_bytes(self._size_bytes)
-
-
 _md5: Final = partial(hashlib.md5, usedforsecurity=False)
-_ALGORITHMS: Final[Mapping[str, Callable[[], Any]]] = {
-    FASTEST: partial(_Crc, crc32c, 4),
-    "crc64nvme": partial(_Crc, anycrc.Model("CRC64-NVME").calc, 8),
+_ALGORITHMS: Final[Mapping[str, Callable[[], Hash]]] = {
+    **{name: ALGORITHMS[name] for name in (FASTEST, "crc64nvme")},
     _ETAG: _md5,
-    "sha256": hashlib.sha256,
-    "sha1": partial(hashlib.sha1, usedforsecurity=False),
-    "crc32": partial(_Crc, zlib.crc32, 4),
+    **ALGORITHMS,
     "md5chksum": _md5,  # rclone adds this to a multipart upload.
 }
 """By the end of the attribute's key, in order of preference."""

@@ -3,15 +3,14 @@
 from __future__ import annotations
 
 import hashlib
-import zlib
 from base64 import b64decode, b64encode
-from collections.abc import Callable, Iterable, Mapping
-from functools import partial
-from typing import Final, Protocol
+from collections.abc import Iterable, Mapping
+from typing import Final
 
 import anycrc
 
 from fileserver.gateway.s3.errors import S3Error
+from fileserver.model.checksums import ALGORITHMS
 
 HEADER_PREFIX: Final = "x-amz-checksum-"
 _EMPTY_MD5: Final = b64encode(hashlib.md5(usedforsecurity=False).digest()).decode()
@@ -19,40 +18,10 @@ _SETTINGS: Final = ("algorithm", "mode", "type")
 """Headers with the same prefix that aren't checksums."""
 
 
-class Hash(Protocol):
-    """What `hashlib`'s objects and CRCs have in common."""
-
-    def update(self, data: bytes, /) -> None:
-        """Add data."""
-
-    def digest(self) -> bytes:
-        """Return the checksum of the data so far."""
-
-
-class _Crc:
-    def __init__(self, extend: Callable[[bytes, int], int], size_bytes: int) -> None:
-        self._extend: Final = extend
-        self._size_bytes: Final = size_bytes
-        self._value = 0
-
-    def update(self, data: bytes, /) -> None:
-        self._value = self._extend(data, self._value)
-
-    def digest(self) -> bytes:
-        return self._value.to_bytes(self._size_bytes, "big")
-
-
 CRCS: Final = {
     "crc32": anycrc.Model("CRC32"),
     "crc32c": anycrc.Model("CRC32-ISCSI"),
     "crc64nvme": anycrc.Model("CRC64-NVME"),
-}
-ALGORITHMS: Final[Mapping[str, Callable[[], Hash]]] = {
-    "crc32": partial(_Crc, zlib.crc32, 4),
-    "crc32c": partial(_Crc, CRCS["crc32c"].calc, 4),
-    "crc64nvme": partial(_Crc, CRCS["crc64nvme"].calc, 8),
-    "sha1": partial(hashlib.sha1, usedforsecurity=False),
-    "sha256": hashlib.sha256,
 }
 _SIZES: Final = {algorithm: len(new().digest()) for algorithm, new in ALGORITHMS.items()}
 

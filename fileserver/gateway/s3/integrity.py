@@ -11,6 +11,7 @@ from fileserver.gateway.s3 import checksums
 from fileserver.gateway.s3.aws_chunked import ChunkDecoder
 from fileserver.gateway.s3.errors import S3Error
 from fileserver.gateway.s3.signatures import CONTENT_SHA256, UNSIGNED_PAYLOAD, ChunkVerifier
+from fileserver.model.checksums import ALGORITHMS, Hash
 
 _SIGNED_CHUNKS: Final = ("STREAMING-AWS4-HMAC-SHA256-PAYLOAD", "STREAMING-AWS4-HMAC-SHA256-PAYLOAD-TRAILER")
 _UNSIGNED_CHUNKS: Final = "STREAMING-UNSIGNED-PAYLOAD-TRAILER"
@@ -29,7 +30,7 @@ class BodyVerifier:
     ) -> None:
         """Check the headers. Without ``with_checksum``, a checksum in them isn't that of the body."""
         self._decoder: ChunkDecoder | None = None
-        self._sha256: checksums.Hash | None = None
+        self._sha256: Hash | None = None
         self._stated_sha256: Final = headers.get(CONTENT_SHA256, UNSIGNED_PAYLOAD)
         self._choose_encoding(self._stated_sha256, headers, chunks)
         self.size = 0
@@ -46,13 +47,13 @@ class BodyVerifier:
         if self._trailer and not with_checksum:
             raise S3Error("InvalidRequest", "Send the checksum of the object in a header, not in a trailer.")
         self._algorithm, self._stated_digest = self._stated_checksum(headers) if with_checksum else ("", b"")
-        self._checksum = checksums.ALGORITHMS[self._algorithm]() if self._algorithm else None
+        self._checksum = ALGORITHMS[self._algorithm]() if self._algorithm else None
         self._is_stated: Final = bool(self._algorithm)
 
     def ensure_checksum(self, algorithm: str) -> str:
         """Compute this checksum unless the client sends one, and return the algorithm in use. Call it before `feed`."""
         if self._checksum is None:
-            self._algorithm, self._checksum = algorithm, checksums.ALGORITHMS[algorithm]()
+            self._algorithm, self._checksum = algorithm, ALGORITHMS[algorithm]()
         return self._algorithm
 
     def feed(self, data: bytes) -> bytes:

@@ -17,8 +17,8 @@ from itertools import groupby
 from typing import Final
 
 from fileserver.gateway.s3 import xml
-from fileserver.gateway.s3.checksums import ALGORITHMS
 from fileserver.gateway.s3.errors import S3Error
+from fileserver.model.checksums import ALGORITHMS
 from fileserver.model.files import CHECKSUM_PREFIX, FLAGS_ATTRIBUTE, MICROSECONDS, Attributes, File
 from fileserver.model.multipart import PARTS_MAX
 from fileserver.sync.metadata import MODE_ATTRIBUTE

@@ -28,6 +28,7 @@ from fileserver.gateway.s3.api.downloads import stream
 from fileserver.gateway.s3.errors import S3Error
 from fileserver.gateway.s3.messages import Response
 from fileserver.model.answers import PartList
+from fileserver.model.checksums import ALGORITHMS
 from fileserver.model.commands import AbortUpload, BeginUpload, CompleteUpload, CopyPart, Proposal, PutPart
 from fileserver.model.errors import Reason
 from fileserver.model.files import ATTRIBUTES_BYTES_MAX, CHECKSUM_PREFIX, Attributes, File, attributes_bytes
@@ -111,7 +112,7 @@ def scheme_of(upload: MultipartUpload) -> Scheme | None:
     """Return the checksum that was asked for when an upload began, if any."""
     attributes = dict(upload.attributes)
     algorithm, kind = attributes.get(_ALGORITHM_ATTRIBUTE, ""), attributes.get(_TYPE_ATTRIBUTE, "")
-    return Scheme(algorithm, kind) if algorithm in checksums.ALGORITHMS and kind in _types_for(algorithm) else None
+    return Scheme(algorithm, kind) if algorithm in ALGORITHMS and kind in _types_for(algorithm) else None
 
 
 def _types_for(algorithm: str) -> tuple[str, ...]:
@@ -245,7 +246,7 @@ def _copied_range(text: str | None, size: int) -> tuple[int, int]:
 async def _describe(call: S3Call, query: ReadRange, scheme: Scheme | None) -> Attributes:
     """Return the attributes of a part that consists of a range of a file."""
     md5 = hashlib.md5(usedforsecurity=False)
-    hashes = [md5, checksums.ALGORITHMS[scheme.algorithm]()] if scheme else [md5]
+    hashes = [md5, ALGORITHMS[scheme.algorithm]()] if scheme else [md5]
 
     def update(piece: bytes) -> None:
         for each in hashes:
@@ -424,6 +425,6 @@ def _combined_checksum(scheme: Scheme, parts: Sequence[UploadedPart]) -> str:
     digests = [checksums.decode(algorithm, value) for value in values]
     if scheme.type == _FULL_OBJECT:
         return checksums.encode(checksums.combine(algorithm, zip(digests, (each.size for each in parts), strict=True)))
-    checksum = checksums.ALGORITHMS[algorithm]()
+    checksum = ALGORITHMS[algorithm]()
     checksum.update(b"".join(digests))
     return f"{checksums.encode(checksum.digest())}-{len(parts)}"

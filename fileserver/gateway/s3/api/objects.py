@@ -18,6 +18,7 @@ from fileserver.gateway.s3.api.conditions import Checks, copy_source, write_cond
 from fileserver.gateway.s3.api.downloads import stream
 from fileserver.gateway.s3.errors import S3Error
 from fileserver.gateway.s3.messages import Response
+from fileserver.model.checksums import ALGORITHMS
 from fileserver.model.commands import Check, Copy, Write
 from fileserver.model.files import (
     ATTRIBUTES_BYTES_MAX,
@@ -72,7 +73,7 @@ async def copy_object(call: S3Call) -> Response:
         if replacement is not None:
             values = metadata.lasting_attributes(file.attributes) | replacement
         if algorithm is not None:
-            for each in checksums.ALGORITHMS:
+            for each in ALGORITHMS:
                 values.pop(CHECKSUM_PREFIX + each, None)
                 values.pop(metadata.PART_CHECKSUMS_PREFIX + each, None)
             values[CHECKSUM_PREFIX + algorithm] = await _checksum(call, source.name, file, algorithm)
@@ -100,7 +101,7 @@ async def _checksum(call: S3Call, name: Name, file: File, algorithm: str) -> str
     known = metadata.checksums_of(file.attributes).get(algorithm)
     if known is not None and "-" not in known:
         return known
-    checksum = checksums.ALGORITHMS[algorithm]()
+    checksum = ALGORITHMS[algorithm]()
     try:
         pieces = await stream(call, ReadRange(name, 0, file.size, file.version))
     except GoneError as error:

@@ -14,6 +14,7 @@ from fileserver.gateway.s3.errors import S3Error
 from fileserver.gateway.s3.integrity import BodyVerifier
 from fileserver.gateway.s3.messages import Request
 from fileserver.gateway.s3.signatures import signature_of
+from fileserver.model.checksums import ALGORITHMS
 
 DIGITS = b"123456789"
 CHECK_VALUES = {
@@ -182,7 +183,7 @@ def test_chunks_and_trailers_cannot_be_changed(old, new):
 def test_the_crcs_of_parts_combine_to_that_of_the_whole(algorithm: str) -> None:
     parts = []
     for content in (DIGITS[:4], b"", DIGITS[4:]):
-        crc = checksums.ALGORITHMS[algorithm]()
+        crc = ALGORITHMS[algorithm]()
         crc.update(content)
         parts.append((crc.digest(), len(content)))
     assert checksums.combine(algorithm, parts).hex() == CHECK_VALUES[algorithm]
