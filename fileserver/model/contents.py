@@ -104,6 +104,17 @@ def part_of(content: Content, start: int, end: int) -> Content:
     return content_of(pieces)
 
 
+def part_from_end(content: Content, size: int, start: int, end: int) -> Content:
+    """Return what `part_of` does, for content of this size. This is faster for a prefix, or near the end."""
+    pieces = pieces_of(content)
+    place = len(pieces)
+    while size > (start or end) and place:
+        place -= 1
+        size -= len(pieces[place])
+    rest = part_of(pieces[place:], start - size, end - size)
+    return rest if start or not place else join_contents(pieces[:place], rest)
+
+
 def add_piece(pieces: list[Piece], piece: Piece) -> None:
     """Append a piece to a list of pieces, or extend the last one if both are loose and fit into one."""
     last = pieces[-1] if pieces else None

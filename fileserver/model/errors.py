@@ -23,7 +23,7 @@ class Reason(Enum):
     OVER_QUOTA = "the quota for such files is used up; delete some, or ask an admin for more"
     TOO_MANY_FILES = "more than {} files would be renamed or deleted at once: do it in parts, with longer prefixes"
     TOO_MANY_PREFIXES = "a transaction can rename or delete at most {} prefixes"
-    TOO_MUCH_WORK = "this transaction would hold up the servers for too long: split it into smaller ones"
+    TOO_MUCH_WORK = "this would hold up the servers for too long: do it in parts"
     TOO_MANY_PIECES = "the file would consist of more than {} pieces: copy longer ranges, or upload the bytes"
     EMPTY_PREFIX = "the prefix is empty, which would affect all files: name a folder"
     PATH_TOO_LONG = "a new path would be longer than {} bytes: choose a shorter prefix"
@@ -195,6 +195,7 @@ TOO_LARGE: Final = Invalid(Reason.TOO_LARGE)
 OVER_QUOTA: Final = Invalid(Reason.OVER_QUOTA)
 NO_UPLOAD: Final = Invalid(Reason.NO_UPLOAD)
 UPLOAD_LOST: Final = NotApplied(Reason.UPLOAD_LOST)
+OVERLOADED: Final = Busy(Reason.OVERLOADED)
 IMPORTING: Final = Busy(Reason.IMPORTING, retry_seconds=5)
 
 

@@ -20,6 +20,7 @@ ABANDONED_SECONDS: Final = 24 * 60 * 60
 LISTED_MAX: Final = 1000
 """The most uploads or parts in one answer."""
 _PARTS_PER_FILE: Final = 1000
+_SPARE_PIECES: Final = 1000
 
 
 class UploadedPart(NamedTuple):
@@ -62,9 +63,9 @@ class MultipartUpload(NamedTuple):
         return self._replace(revision=part.revision, size=size, parts={**self.parts, number: part})
 
 
-def pieces_max(size: int) -> int:
-    """Return of how many pieces an upload of this size may consist. Only copies of tiny ranges can exceed that.
+def pieces_max(upload: MultipartUpload) -> int:
+    """Return of how many pieces an upload may consist. Only copies of files that were joined from tiny parts have more.
 
     Each part can have two short pieces, and appends make up to two for each `PART_BYTES`.
     """
-    return 3 * PARTS_MAX + 2 * size // PART_BYTES
+    return _SPARE_PIECES + 2 * len(upload.parts) + 2 * upload.size // PART_BYTES

@@ -23,7 +23,7 @@ from fileserver.model.answers import (
     UploadList,
     Users,
 )
-from fileserver.model.contents import part_of
+from fileserver.model.contents import part_of, pieces_of
 from fileserver.model.errors import IMPORTING, NO_UPLOAD, NOT_FOUND, Error, Gone, Invalid, Reason
 from fileserver.model.events import Event
 from fileserver.model.files import Name, renamed_us_of
@@ -57,6 +57,7 @@ from fileserver.service.caller import Caller, guarded
 _TITLES: Final = {Stop: "stop", ChangeMembers: "members", MoveLeader: "leader", Compare: "compare"}
 _NAMES_SEARCHED_PER_COST: Final = 12
 _VERSIONS_SEARCHED_PER_COST: Final = 250
+_PIECES_SEARCHED_PER_COST: Final = 6
 
 
 class Reader:
@@ -120,16 +121,18 @@ class Reader:
                 assert_never(query)
 
     def search_cost(self, query: object) -> int:
-        """Return what a query costs in addition because it searches the history for replaced content."""
+        """Return what a query costs in addition because it searches the history, or the pieces of a file."""
         history = self._store.history
         changes = history.next_version - history.first_with_content
         if isinstance(query, Info) and query.is_replaced:
             return changes // _NAMES_SEARCHED_PER_COST
-        if isinstance(query, Read | ReadRange) and query.version and not history.has_content(query.version):
-            file = self._store.lookup(query.name)
-            if file is None or file.version != query.version:
-                return changes // _VERSIONS_SEARCHED_PER_COST
-        return 0
+        if not isinstance(query, Read | ReadRange):
+            return 0
+        file = self._store.lookup(query.name)
+        cost = 0 if file is None else len(pieces_of(file.content)) // _PIECES_SEARCHED_PER_COST
+        if query.version and (file is None or file.version != query.version) and not history.has_content(query.version):
+            cost += changes // _VERSIONS_SEARCHED_PER_COST
+        return cost
 
     def forget_status(self) -> None:
         """Compute the status anew for the next query. Those of one barrier share it, since thousands may ask."""

@@ -14,11 +14,13 @@ from fileserver.model.commands import (
     Append,
     Command,
     CompleteUpload,
+    Copy,
     CopyPart,
     DeleteAll,
     Extend,
     Prepend,
     Proposal,
+    Rename,
     RenameAll,
     Result,
     Write,
@@ -45,7 +47,7 @@ _MEMORY_REASONS: Final = (Reason.MEMORY_FULL, Reason.MEMORY_FULL_ELSEWHERE)
 _BY_PREFIX: Final = (RenameAll, DeleteAll)
 _SLOW: Final = (*_BY_PREFIX, CopyPart, CompleteUpload)
 """How many files or pieces these commands touch is only known when they are applied."""
-_ON_PIECES: Final = (Append, Extend, Prepend, CopyPart)
+_BUILD_ON_FILE: Final = (Append, Extend, Prepend, CopyPart, Copy, Rename)
 _PIECES_PER_COST: Final = 5
 
 
@@ -176,11 +178,12 @@ class Service:
         return cost + size // REPLICATED_BYTES_PER_COST
 
     def _work_of(self, command: Command) -> int:
-        """Estimate the cost of going through the files of a prefix, or the pieces of a file."""
+        """Estimate the cost of going through the files of a prefix, or the pieces and attributes of a file."""
         if isinstance(command, _BY_PREFIX):
             return CHANGE_COST * min(self.store.count(command.name), BY_PREFIX_FILES_MAX)
-        if isinstance(command, _ON_PIECES) and (file := self.store.lookup(command.name)):
-            return len(pieces_of(file.content)) // _PIECES_PER_COST
+        if isinstance(command, _BUILD_ON_FILE) and (file := self.store.lookup(command.name)):
+            pieces = 0 if isinstance(command, Copy | Rename) else len(pieces_of(file.content))
+            return pieces // _PIECES_PER_COST + len(file.attributes)
         return 0
 
     def count_request(self, caller: Caller) -> Error | None:

@@ -18,13 +18,14 @@ from typing import Final, NamedTuple, TypeAlias
 
 from fileserver.model.commands import BY_PREFIX_FILES_MAX, PREFIXES_MAX, STEPS_MAX
 from fileserver.model.contents import Content, join_contents, pieces_of, size_of
-from fileserver.model.errors import DENIED, IMPORTING, NO_UPLOAD, OVER_QUOTA, UPLOAD_LOST, Invalid, Reason
+from fileserver.model.errors import DENIED, IMPORTING, NO_UPLOAD, OVER_QUOTA, OVERLOADED, UPLOAD_LOST, Invalid, Reason
 from fileserver.model.events import EventKind
 from fileserver.model.files import Attributes, Exptime, File, Name, after_edit, deadline_after, with_renamed_us
 from fileserver.model.multipart import ABANDONED_SECONDS, MultipartUpload, UploadedPart, pieces_max
 from fileserver.model.users import Rights
 from fileserver.model.versions import BOUNDED_WORK_SINCE, RENAME_DATES_SINCE
 from fileserver.store.checkpoint import CheckpointState
+from fileserver.store.files.file_table import FEW_ATTRIBUTES
 from fileserver.store.multipart_table import UploadChange, growth_of
 from fileserver.store.refused import Refused
 from fileserver.store.state import State
@@ -32,6 +33,8 @@ from fileserver.store.uploads import Uploads
 from fileserver.store.users import UserTable
 
 _STEPS_PER_NAME: Final = 3
+_LIGHT_STEPS_MAX: Final = 100
+"""A command with no more steps than this is executed however much work its batch has caused."""
 _Effect: TypeAlias = tuple[EventKind | None, Name, File | None, File | None]
 """The kind of a change, the name, and the file before and after. The kind is None if the file keeps its version."""
 
@@ -142,7 +145,12 @@ class Changes:
     def copy(self, name: Name, file: File, target: Name, attributes: Attributes) -> File:
         """Create or replace a file with the content of another, and return it. It never expires."""
         copy = File(self._version + 1, 0, file.size, file.content, with_renamed_us(0, attributes), self._state.date_us)
-        return self._link(_Source(name, file, is_moved=target == name), target, copy)
+        old = self.open(target)
+        if old is not None and old.size == file.size:
+            self._spend(0 if target == name else len(pieces_of(file.content)))
+            if old.content == file.content:  # The target keeps its content, which may also be its own.
+                return self._link(_Source(target, old, is_moved=True), target, copy._replace(content=old.content))
+        return self._link(_Source(name, file, is_moved=False), target, copy)
 
     def move(self, name: Name, file: File, target: Name) -> File:
         """Give a file another name, and return it. The command has to delete or replace the file under its old name."""
@@ -190,16 +198,24 @@ class Changes:
         return self._overlay[name] if name in self._overlay else self._state.table.get(name)
 
     def _add(self, kind: EventKind | None, name: Name, old: File | None, new: File | None) -> None:
+        if new is not None and len(new.attributes) > FEW_ATTRIBUTES:
+            self._spend(len(new.attributes))
         self._effects.append((kind, name, old, new))
         self._overlay[name] = new
         if kind is not None:
             self._version += 1
 
     def _spend(self, steps: int) -> None:
-        """Count names or pieces that a command is about to go through. One command may go through any file."""
+        """Count names, pieces or attributes that a command is about to go through. Any one file is allowed."""
+        state = self._state
         self._steps += steps
-        if self._steps > max(steps, STEPS_MAX) and self._state.cluster_version >= BOUNDED_WORK_SINCE:
-            raise Refused(Invalid(Reason.TOO_MUCH_WORK))
+        state.batch_steps += steps
+        if state.batch_steps > STEPS_MAX and state.cluster_version >= BOUNDED_WORK_SINCE:
+            if self._steps > max(steps, STEPS_MAX):
+                raise Refused(Invalid(Reason.TOO_MUCH_WORK))
+            # Servers can't always foresee the work: an earlier proposal of the batch may create the file.
+            if steps > _LIGHT_STEPS_MAX and state.batch_steps - self._steps > STEPS_MAX:
+                raise Refused(OVERLOADED)
 
     def _authorize(self, name: Name, prefixes: tuple[Name, ...]) -> None:
         if not name.startswith(prefixes):
@@ -305,8 +321,8 @@ class Changes:
     def limit_pieces(self, upload: MultipartUpload) -> None:
         """Refuse an upload that is too fragmented for its size. Each copy could double its pieces."""
         pieces = sum(len(pieces_of(part.content)) for part in upload.parts.values())
-        if pieces > pieces_max(upload.size) and self._state.cluster_version >= BOUNDED_WORK_SINCE:
-            raise Refused(Invalid(Reason.TOO_MANY_PIECES, (pieces_max(upload.size),)))
+        if pieces > pieces_max(upload) and self._state.cluster_version >= BOUNDED_WORK_SINCE:
+            raise Refused(Invalid(Reason.TOO_MANY_PIECES, (pieces_max(upload),)))
 
     def end_upload(self, upload: MultipartUpload) -> None:
         """Remove an open upload."""

@@ -19,7 +19,7 @@ from itertools import accumulate, repeat
 
 from fileserver.model.commands import Aborted, Command, Proposal, Result, Upload
 from fileserver.model.contents import Content, part_of, pieces_of, size_of
-from fileserver.model.errors import DENIED, IMPORTING, UPLOAD_LOST
+from fileserver.model.errors import DENIED, IMPORTING, OVERLOADED, UPLOAD_LOST
 from fileserver.model.files import File, deadline_after
 from fileserver.model.users import ANONYMOUS, NO_RIGHTS, NOT_SIGNED_IN, Author, Rights
 from fileserver.model.values import replace
@@ -34,6 +34,7 @@ from fileserver.store.writes import Writes
 def execute_batch(state: State, session: int, batch: Sequence[Proposal | Writes]) -> Sequence[Result]:
     """Execute a batch, and return a result for each proposal."""
     results: list[Result] = []
+    state.batch_steps = 0
     for item in batch:
         if isinstance(item, Proposal):
             results.append(execute(state, session, item))
@@ -132,7 +133,7 @@ def _is_final(result: Result, rights: Rights) -> bool:
     if isinstance(result, int):
         return True
     error = result.error if isinstance(result, Aborted) else result
-    return rights != NO_RIGHTS if error == DENIED else error not in (UPLOAD_LOST, IMPORTING)
+    return rights != NO_RIGHTS if error == DENIED else error not in (UPLOAD_LOST, IMPORTING, OVERLOADED)
 
 
 # The shortcut
@@ -163,12 +164,9 @@ def _write_all(state: State, writes: Writes) -> range | None:
         if not state.clients.record_all(keys, writes.numbers, versions, clock_us):
             return None
     deadlines = tuple(map(deadline_after, writes.exptimes, repeat(clock_us))) if writes.exptimes else ()
-    table, history = state.table, state.history
-    bytes_before = table.content_bytes
-    old_versions, old_contents = table.put_all(names, last_version, deadlines, writes.contents, state.date_us)
+    replaced = state.table.put_all(names, last_version, deadlines, writes.contents, state.date_us)
     state.version += len(names)
-    row = names, writes.contents, writes.sizes, clock_us, deadlines, authors
-    history.add_writes(row, old_versions, old_contents, table.content_bytes - bytes_before)
+    state.history.add_writes((names, writes.contents, writes.sizes, clock_us, deadlines, authors), *replaced)
     return versions
 
 

@@ -41,6 +41,8 @@ class State:
     """Which commands may be used, and what they do (:mod:`fileserver.model.versions`). Not part of snapshots."""
     checkpoint: CheckpointState | None = attrs.field(default=None, init=False, repr=False)
     """The last checkpoint. Not part of snapshots."""
+    batch_steps: int = attrs.field(default=0, init=False, repr=False)
+    """The work that the current batch has caused so far, as `Changes` counts it."""
     saved_history_bytes: int | None = attrs.field(default=None, init=False)
     """The limit of the history when the snapshot that this was restored from was made; None if that isn't known."""
 

@@ -31,12 +31,12 @@ async def test_the_pieces_of_a_file_and_the_work_on_them_are_limited(make_cluste
         seed = noise(1, PART_BYTES + 1)
         await client.write("seed", seed)
         await join(client, "seed", 1, 1)
-        for doublings in range(14):
+        for doublings in range(9):
             assert (await join(client, "f", 1 << doublings, 2)).startswith(b"OK")
-        assert (await join(client, "f", 1 << 14, 2)).startswith(b"ERR_CMD_ERR the file would consist of more than")
-        assert (await client.read("f")).content == seed[:1] * (1 << 14)
+        assert (await join(client, "f", 1 << 9, 2)).startswith(b"ERR_CMD_ERR the file would consist of more than")
+        assert (await client.read("f")).content == seed[:1] * (1 << 9)
         assert (await commit(client, [change("append", "f", b"x")] * 10)).startswith(b"OK")
-        assert b"split it into smaller ones" in await commit(client, [change("append", "f", b"x")] * 100)
+        assert b"do it in parts" in await commit(client, [change("append", "f", b"x")] * 1000)
         assert (await commit(client, [change("append", "seed", b"x")] * 1000)).startswith(b"OK")
 
 
@@ -47,7 +47,7 @@ async def test_checks_after_a_deletion_by_prefix_are_limited(make_cluster: MakeC
         await client.send(b"".join(change("write", f"d/{number}", b"") for number in range(2000)))
         await client.replies(2000)
         refusal = await commit(client, [b"delete-all d/\r\n", *[b"check-none d/\r\n"] * 998])
-        assert refusal.startswith(b"ERR_CMD_ERR this transaction would hold up the servers")
+        assert refusal.startswith(b"ERR_CMD_ERR this would hold up the servers")
         pairs = [(b"check-none e/%d/\r\n" % number, change("write", f"e/{number}/a", b"")) for number in range(500)]
         assert (await commit(client, [request for pair in pairs for request in pair])).startswith(b"OK")
         assert (await commit(client, [b"delete-all d/\r\n", b"check-none d/\r\n"])).startswith(b"OK")

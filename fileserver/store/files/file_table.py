@@ -11,6 +11,7 @@ Invariants
 
 from __future__ import annotations
 
+from bisect import bisect_left
 from collections.abc import Callable, Iterator, Sequence
 from functools import lru_cache
 from itertools import repeat
@@ -20,7 +21,7 @@ from zlib import crc32
 import attrs
 from sortedcontainers import SortedList
 
-from fileserver.model.contents import PART_BYTES, Content, memory_of, pieces_of
+from fileserver.model.contents import PART_BYTES, Content, memory_of
 from fileserver.model.files import FLAGS_ATTRIBUTE, FLAGS_MAX, NAME_BYTES_MAX, Attributes, File, Name
 from fileserver.model.quotas import Quota
 from fileserver.store.files.path_index import PathIndex
@@ -30,6 +31,8 @@ from fileserver.store.files.views import PathView, StoreView
 
 DUE_FILES_SEARCHED: Final = 1000
 """The most files that `FileTable.last_due_us` looks at."""
+FEW_ATTRIBUTES: Final = 16
+"""Going through more attributes than this takes longer than the rest of a change."""
 _LAST_SUFFIX: Final = b"\xff" * NAME_BYTES_MAX
 
 
@@ -41,20 +44,21 @@ def fingerprint(version: int, deadline_us: int) -> int:
     return version + (deadline_us << 64)
 
 
-def attributes_fingerprint(name: Name, attributes: Attributes) -> int:
-    """Return what a file's attributes add to the digest of all files. Flags count as in cluster version 1."""
-    total = 0
-    for key, text in attributes:
-        total += int(text) if key == FLAGS_ATTRIBUTE else (crc32(f"{key}\0{text}".encode()) + 1) * (FLAGS_MAX + 1)
-    return (crc32(name) + 1) * total << 160 if total else 0
+def _total_of(attributes: Attributes) -> int:
+    """Return the part of a file's fingerprint that depends on its attributes. Flags count as in cluster version 1."""
+    total = (sum(map(crc32, map(str.encode, map("\0".join, attributes)))) + len(attributes)) * (FLAGS_MAX + 1)
+    place = bisect_left(attributes, (FLAGS_ATTRIBUTE,))
+    if place < len(attributes) and (flags := attributes[place])[0] == FLAGS_ATTRIBUTE:
+        total += int(flags[1]) - (crc32("\0".join(flags).encode()) + 1) * (FLAGS_MAX + 1)
+    return total
 
 
 def _if_large(size: int) -> int:
     return size if size > PART_BYTES else 0
 
 
-def _memory_if_large(size: int, content: Content) -> int:
-    return memory_of(pieces_of(content)) if size > PART_BYTES else 0
+def _memory_if_rope(content: Content) -> int:
+    return memory_of(content) if type(content) is tuple else 0
 
 
 @lru_cache(maxsize=256)
@@ -90,6 +94,8 @@ class FileTable:
     rope_bytes: int = attrs.field(default=0, init=False)
     """The memory that large files take beside their blobs, above all for what was last appended."""
     digest: int = attrs.field(default=0, init=False)
+    _totals: dict[Name, int] = attrs.field(factory=dict, init=False)
+    """The `_total_of` of each file with many attributes."""
 
     def __attrs_post_init__(self) -> None:
         """Create the index of paths."""
@@ -152,55 +158,63 @@ class FileTable:
         self.content_bytes += size - old_size
         if size > PART_BYTES or old_size > PART_BYTES:
             self.large_bytes += _if_large(size) - _if_large(old_size)
-            self.rope_bytes += _memory_if_large(size, content) - _memory_if_large(old_size, old_content)
+        if type(content) is tuple or type(old_content) is tuple:
+            self.rope_bytes += _memory_if_rope(content) - _memory_if_rope(old_content)
         self.digest += version - old_version
         if attributes == old_attributes:
             attributes = old_attributes
         else:
-            attributes = tuple(map(_shared_attribute, attributes))
-            self.digest += attributes_fingerprint(name, attributes) - attributes_fingerprint(name, old_attributes)
+            attributes = self._replace_attributes(name, old_attributes, attributes)
         self.files[name] = (version, deadline_us, size, content, attributes, modified_us)
+
+    def _replace_attributes(self, name: Name, old: Attributes, new: Attributes) -> Attributes:
+        """Update the digest, and return the new attributes in the form to store. Many old ones take no time."""
+        old_total = self._totals.pop(name) if len(old) > FEW_ATTRIBUTES else _total_of(old) if old else 0
+        total = _total_of(new) if new else 0
+        self.digest += (crc32(name) + 1) * (total - old_total) << 160
+        if len(new) <= FEW_ATTRIBUTES:
+            return tuple(map(_shared_attribute, new))
+        self._totals[name] = total
+        return new
 
     def put_all(
         self, names: Sequence[Name], version: int, deadlines: Sequence[int], contents: Sequence[bytes], modified_us: int
-    ) -> tuple[list[int], list[Content]]:
-        """Create or replace files without attributes, and return the versions and content that they had.
+    ) -> tuple[list[int], list[int], list[Content]]:
+        """Create or replace files without attributes, and return the versions, sizes and content that they had.
 
         The files get the versions after ``version``. ``deadlines`` may be empty if none of them expires.
         """
         files, is_plain, place = self.files, not (deadlines or self.views), -1
-        old_versions = [0] * len(names)
+        old_versions, old_sizes = [0] * len(names), [0] * len(names)
         old_contents: list[Content] = [*contents]  # Overwriting is faster than appending.
         for name in names:
             old_version, old_deadline_us, old_size, old_content, old_attributes, _ = files.get(name, NO_FILE)
             place += 1  # `enumerate` and `zip` are slower.
             version += 1
             old_versions[place] = old_version
+            old_sizes[place] = old_size
             old_contents[place] = old_content
             content = contents[place]
             size = len(content)
-            if is_plain and old_version and not old_deadline_us and not old_attributes:
+            if is_plain and old_version and not old_deadline_us and not old_attributes and type(old_content) is bytes:
                 # What is left of `put`, which takes twice as long. Most changes of a busy server come here.
                 files[name] = (version, 0, size, content, (), modified_us)
                 if size != old_size:
                     self.content_bytes += size - old_size
-                    if old_size > PART_BYTES:
-                        self.large_bytes -= old_size
-                        self.rope_bytes -= _memory_if_large(old_size, old_content)
                     if self.quotas.by_prefix:
                         self.quotas.add(name, size - old_size, 0)
             else:
                 self.put(name, (version, deadlines[place] if deadlines else 0, size, content, (), modified_us))
                 self.digest -= version - old_version  # All versions are added below.
         self.digest += (place + 1) * (2 * version - place) // 2 - sum(old_versions)
-        return old_versions, old_contents
+        return old_versions, old_sizes, old_contents
 
     def seal(self, name: Name, seal: Callable[[Content], Content]) -> None:
         """Replace a file's content by equal content."""
         version, deadline_us, size, content, attributes, modified_us = self.files[name]
         sealed = seal(content)
         self.files[name] = version, deadline_us, size, sealed, attributes, modified_us
-        self.rope_bytes += _memory_if_large(size, sealed) - _memory_if_large(size, content)
+        self.rope_bytes += _memory_if_rope(sealed) - _memory_if_rope(content)
 
     def remove(self, name: Name) -> None:
         """Remove a file, which must exist."""
@@ -279,7 +293,7 @@ class FileTable:
         """Add files from a snapshot, without their attributes. Call `finish_loading` after the last of them."""
         self.content_bytes += sum(sizes)
         self.large_bytes += _if_large(sizes[0])  # Only the first file of a chunk can be large.
-        self.rope_bytes += _memory_if_large(sizes[0], contents[0])
+        self.rope_bytes += _memory_if_rope(contents[0])
         self.digest += fingerprint(sum(versions), sum(deadlines))
         if any(deadlines):
             expiring = zip(deadlines, versions, names, strict=True)

@@ -33,8 +33,8 @@ Invariants
 from __future__ import annotations
 
 from bisect import bisect_right
-from collections.abc import Callable, Iterator, Sequence
-from itertools import islice
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from itertools import islice, repeat
 from typing import Final, TypeAlias
 
 import attrs
@@ -187,22 +187,21 @@ class History:
         self.replaced.add(self.next_version, (version,), (content,), size)
 
     def add_writes(
-        self, row: WritesRow, old_versions: Sequence[int], old_contents: Sequence[Content], growth_bytes: int
+        self, row: WritesRow, old_versions: Sequence[int], old_sizes: Sequence[int], old_contents: Sequence[Content]
     ) -> None:
-        """Add writes of at most `PART_BYTES` each, with what they have replaced and how much larger they are."""
+        """Add writes of at most `PART_BYTES` each, with what they have replaced."""
         names, contents, sizes, clock_us, deadlines, clients = row
         size, count, version = sum(sizes), len(names), self.next_version
         if size > PART_BYTES or count > WRITES_MAX:  # A row has to fit into a chunk of a snapshot.
             assert contents is not None, "the writes are new"
             for half in (slice(count // 2), slice(count // 2, None)):
                 row = names[half], contents[half], sizes[half], clock_us, deadlines[half], clients[half]
-                growth_bytes = sum(sizes[half]) - sum(map(size_of, old_contents[half]))
-                self.add_writes(row, old_versions[half], old_contents[half], growth_bytes)
+                self.add_writes(row, old_versions[half], old_sizes[half], old_contents[half])
             return
-        charged_bytes, old_bytes = size + CHANGE_BYTES * count, size - growth_bytes
+        charged_bytes, old_bytes = size + CHANGE_BYTES * count, sum(old_sizes)
         may_not_fit = charged_bytes + old_bytes > self.limit_bytes > 0
         if self.runs.separates_large and (may_not_fit or tuple in map(type, old_contents)):
-            self._add_one_by_one(row, old_versions, old_contents)
+            self._add_one_by_one(row, map(File, old_versions, repeat(0), old_sizes, old_contents))
             return
         if self.runs.current:
             for name in self.runs.current.keys() & names:
@@ -215,11 +214,11 @@ class History:
             if self.replaced is not None:
                 self.replaced.add(version, old_versions, tuple(old_contents), old_bytes)
 
-    def _add_one_by_one(self, row: WritesRow, old_versions: Sequence[int], old_contents: Sequence[Content]) -> None:
-        for event, old_version, old in zip(_writes_in(row, 0), old_versions, old_contents, strict=True):
+    def _add_one_by_one(self, row: WritesRow, replaced: Iterable[File]) -> None:
+        for event, old in zip(_writes_in(row, 0), replaced, strict=True):
             assert event.content is not None, "the writes are new"
-            if old_version:
-                self.add_replaced(event.name, File(old_version, 0, size_of(old), old))
+            if old.version:
+                self.add_replaced(event.name, old)
             file = File(self.next_version, event.deadline_us, event.size, event.content)
             self.add_write(event.name, file, event.clock_us, event.client)
 
@@ -337,6 +336,8 @@ class History:
                 rows[self._gone] = names, None, sizes, written_us, deadlines, clients
                 self._rows_bytes -= sum(sizes) + CHANGE_BYTES * len(sizes)
                 self.first_with_content += len(sizes)
+                if self.replaced_runs:  # Writes from before `separate_large` may have some.
+                    self._release_replaced(range(self.first_with_content - len(sizes), self.first_with_content))
             else:
                 self._drop_content(self._gone, row)
                 self.first_with_content += 1
@@ -365,8 +366,12 @@ class History:
         if isinstance(row[2], int):
             self.runs.release(row[2], version, row[4])
         if version in self.replaced_runs:
-            self.runs.release(self.replaced_runs.pop(version)[0], version)
+            self._release_replaced((version,))
         self.rows[place] = (*row[:2], None, *row[3:])
+
+    def _release_replaced(self, versions: Iterable[int]) -> None:
+        for version in sorted(self.replaced_runs.keys() & versions):
+            self.runs.release(self.replaced_runs.pop(version)[0], version)
 
     def deleted_bytes(self, change: int) -> int:
         """Return the size of the small content that is kept because a change has replaced or removed it."""

@@ -4,19 +4,22 @@ A *run* has the latest content of a file, and each change knows which part of it
 rename passes it on, and a write or a removal ends it. So a log file that grows line by line is kept once, and what it
 looked like after any of these changes is a prefix of it.
 
-A run with small content costs what was appended while a file has it, and its whole size once it has ended. One with
+A run with small content costs what was appended. Once it has ended, the rest counts as replaced content. A run with
 large content costs nothing until it has ended, and then counts separately.
 """
 
 from __future__ import annotations
 
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 import attrs
 from sortedcontainers import SortedList
 
-from fileserver.model.contents import Content, part_of
+from fileserver.model.contents import Content, part_from_end, pieces_of
 from fileserver.model.files import Name
+
+_PIECE_BYTES_MIN: Final = 64
+"""What a piece costs at least, so that tiny ones can't fill the memory and the snapshots."""
 
 
 class Run(NamedTuple):
@@ -37,7 +40,7 @@ class RunTable:
     """The runs of one history. The attributes are for reading only."""
 
     separates_large: bool = False
-    """If not, all content counts as small."""
+    """If not, all content counts as small, and that of an ended run as a whole."""
     last_number: int = 0
     """Changes may still have the numbers of runs that are gone, so none is used twice."""
     by_number: dict[int, Run] = attrs.field(factory=dict)
@@ -57,7 +60,7 @@ class RunTable:
         run = self.by_number.get(number)
         if run is None:
             return None
-        return run.content if end - start == run.end else part_of(run.content, start, end)
+        return run.content if end - start == run.end else part_from_end(run.content, run.end, start, end)
 
     def add(self, run: Run, number: int = 0) -> int:
         """Add a run, and return its number. Only a snapshot chooses the number."""
@@ -114,7 +117,7 @@ class RunTable:
 
     def _count(self, number: int, run: Run, sign: int) -> None:
         if not self.is_large(run.content):
-            self.small_bytes += sign * (run.end if run.name is None else run.end - run.start)
+            self.small_bytes += sign * (run.end - (run.start if run.name is not None or self.separates_large else 0))
         elif run.name is None:
-            self.large_bytes += sign * run.end
+            self.large_bytes += sign * max(run.end, _PIECE_BYTES_MIN * len(pieces_of(run.content)))
             (self._ended_large.add if sign > 0 else self._ended_large.remove)((run.last_version, number))

@@ -19,6 +19,7 @@ from fileserver.model.errors import (
     IMPORTING,
     NOT_FOUND,
     OVER_QUOTA,
+    OVERLOADED,
     TOO_LARGE,
     UPLOAD_LOST,
     Error,
@@ -49,6 +50,7 @@ _ERRORS: Final[dict[int, Error]] = {
     13: Invalid(Reason.NO_ADMIN),
     14: OVER_QUOTA,
     15: _CONTENT_GONE,
+    16: OVERLOADED,
 }
 """The errors without a detail. Any other `Invalid` has the name of its reason as its code, and a list of details."""
 _CODES: Final = {error: code for code, error in _ERRORS.items()}

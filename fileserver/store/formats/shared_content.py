@@ -10,16 +10,21 @@ An extent is an array of its blob's number, size and checksum. Its start and end
 from __future__ import annotations
 
 from collections.abc import Iterable
+from itertools import chain
 from typing import Any, Final
 
 from fileserver.model.blobs import BLOB_BYTES_MAX, Blob, BlobId, Extent
 from fileserver.model.contents import PART_BYTES, Piece, Rope
+from fileserver.model.files import Attributes
 from fileserver.store.blob_table import Sealer
+from fileserver.store.files.file_table import FEW_ATTRIBUTES
 
 SHARED_BYTES_MIN: Final = 1024
 """Smaller content takes about as much memory as the rest of a file."""
 SHARED_PIECES_MIN: Final = 4
 """A rope with fewer pieces takes about as much memory as the rest of a file."""
+_SHARED_EXTENTS_MIN: Final = 16
+"""The first extents of each rope aren't worth looking up."""
 _CHECKSUM_MAX: Final = (1 << 32) - 1
 
 
@@ -75,6 +80,9 @@ class PieceReader:
         self._sealer: Final = sealer
         self._pieces: Final[list[bytes]] = []
         self._ropes: Final[list[Rope]] = []
+        self._extents: Final[dict[tuple[BlobId, int, int], Extent]] = {}
+        self._attributes: Final[dict[Attributes, Attributes]] = {}
+        self._pairs: Final[dict[tuple[str, str], tuple[str, str]]] = {}
         self._rope: list[Piece] = []
         self._earlier_rope: Rope = ()
 
@@ -129,4 +137,17 @@ class PieceReader:
             raise ValueError(f"an extent is invalid: {fields!r:.80}")
         blob = self._sealer.table.open(BlobId(number, size, checksum))
         self.blobs[blob.id] = blob
-        return Extent(blob, start, end)
+        if len(self._rope) < _SHARED_EXTENTS_MIN:
+            return Extent(blob, start, end)
+        # Copies that were appended to are different ropes with the same extents.
+        key = blob.id, start, end
+        return self._extents.get(key) or self._extents.setdefault(key, Extent(blob, start, end))
+
+    def share_attributes(self, attributes: Attributes) -> Attributes:
+        """Return equal attributes that share memory with earlier ones, as those of copies do, if they are large."""
+        if len(attributes) <= FEW_ATTRIBUTES and sum(map(len, chain(*attributes))) < SHARED_BYTES_MIN:
+            return attributes
+        if attributes not in self._attributes:
+            shared = tuple(map(self._pairs.setdefault, attributes, attributes))
+            self._attributes[shared] = shared
+        return self._attributes[attributes]

@@ -359,7 +359,7 @@ class StoreRestore:
     def _load_attributes(self, name: bytes, attributes: Attributes) -> None:
         if not attributes or not are_attributes(attributes):
             raise BadSnapshot(f"a file's attributes are invalid: {attributes!r:.50}")
-        self._state.table.load_attributes(name, attributes)
+        self._state.table.load_attributes(name, self._reader.share_attributes(attributes))
 
     def _read_history(self, fields: list[Any]) -> None:
         if self._history_totals is not None:

@@ -5,6 +5,7 @@ A sequence prepares some files, takes one step, and then repeats another. All st
 
 from __future__ import annotations
 
+import json
 from collections.abc import Callable, Iterator
 from itertools import product
 from random import Random
@@ -15,6 +16,7 @@ from fileserver.model.contents import PART_BYTES
 from tests.fuzzing.server.templates import MAX_FILE_BYTES, TEXT
 
 _SMALL_FILES: Final = 2000
+_MANY_ATTRIBUTES: Final = json.dumps({f"{number:04}": "" for number in range(2000)}).encode()
 _REPEATS: Final = 18
 """Enough to double one byte to the largest file."""
 
@@ -35,6 +37,9 @@ _STEPS: Final[tuple[Callable[[Random], bytes], ...]] = (
     lambda _: _joined(b"s/f", MAX_FILE_BYTES // 2, 2),
     lambda random: _change(b"append s/f", random.choice((b"x", bytes(200), TEXT[:200]))),
     lambda _: b"copy s/f s/d/0\r\nrename s/d/0 s/f\r\n",
+    lambda _: (
+        _change(b"attributes", _MANY_ATTRIBUTES) + b"copy s/f s/f\r\n" + b"copy s/f s/d/1\r\nrename s/d/1 s/f\r\n" * 20
+    ),
     lambda _: b"rename-all s/d/ s/d/d/\r\n",
     lambda _: b"delete-all s/d/\r\n",
     lambda random: b"check-%b s/d/\r\n" % random.choice((b"none", b"some")),

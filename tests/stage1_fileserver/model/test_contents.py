@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from itertools import pairwise
+from itertools import accumulate, pairwise
 
 from hypothesis import given
 from hypothesis import strategies as st
@@ -15,7 +15,9 @@ from fileserver.model.contents import (
     bytes_of,
     content_of,
     cut,
+    join_all,
     join_contents,
+    part_from_end,
     part_of,
     pieces_of,
     size_of,
@@ -73,3 +75,11 @@ def test_content_in_one_piece() -> None:
     data = bytes(range(256)) * 1000
     assert bytes_of(data) is data
     assert bytes_of(cut(data)) == data
+
+
+@given(st.lists(st.sampled_from([1, 70_000, PART_BYTES]), max_size=5), st.data())
+def test_a_part_is_the_same_from_either_end(sizes: list[int], data: st.DataObject) -> None:
+    content = join_all(bytes([number]) * size for number, size in enumerate(sizes))
+    bounds = st.sampled_from([0, *accumulate(sizes)]) | st.integers(0, sum(sizes))
+    start, end = sorted((data.draw(bounds), data.draw(bounds)))
+    assert bytes_of(part_from_end(content, sum(sizes), start, end)) == bytes_of(content)[start:end]

@@ -13,10 +13,12 @@ from fileserver.model.commands import (
     CopyPart,
     ForgetContent,
     ForgetDeleted,
+    Write,
 )
 from fileserver.model.contents import PART_BYTES
-from fileserver.model.errors import Invalid, Reason
-from fileserver.store.files.history import History
+from fileserver.model.errors import Busy, Invalid, Reason
+from fileserver.store.files.history import GRACE_US, History
+from fileserver.store.formats.results import pack_results, unpack_results
 from fileserver.store.formats.snapshot_chunks import IN_RUNS, BadSnapshot
 from fileserver.store.store import Store
 from tests.stage1_fileserver.store.store_commands import (
@@ -28,8 +30,10 @@ from tests.stage1_fileserver.store.store_commands import (
     delete_all,
     joined,
     new_store,
+    once,
     propose,
     rename,
+    rename_all,
     restored,
     run,
     together,
@@ -104,13 +108,13 @@ def test_limits_begin_with_cluster_version_3(cluster_version: int) -> None:
     """Before that, servers of the previous release apply the same log."""
     store = new_store(cluster_version=cluster_version)
     run(store, write(b"f", LARGE), *[write(b"d/%d" % number) for number in range(500)])
-    for size in (1, *(1 << doublings for doublings in range(1, 15))):
+    for size in (1, *(1 << doublings for doublings in range(1, 10))):
         parts = [propose(CopyPart(b"f", -1, 0, size, b"f", b"u", number, MAX_FILE_BYTES)) for number in (1, 2)]
         completing = propose(CompleteUpload(b"f", b"u", 2, b"1 2", MAX_FILE_BYTES))
         results = run(store, propose(BeginUpload(b"f", b"u")), *parts, completing)
     (checked,) = run(store, together(delete_all(b"d/"), *[propose(CheckPrefix(b"d/", has_files=False))] * 400))
     is_limited = cluster_version == 3
-    assert (results[2] == Invalid(Reason.TOO_MANY_PIECES, (30_000,))) is is_limited
+    assert (results[2] == Invalid(Reason.TOO_MANY_PIECES, (1004,))) is is_limited
     assert (isinstance(checked, Aborted) and checked.error == Invalid(Reason.TOO_MUCH_WORK)) is is_limited
 
 
@@ -124,3 +128,49 @@ def test_only_a_change_that_removes_content_has_deleted_bytes() -> None:
     store = new_store()
     run(store, write(b"a", b"12"), delete(b"a"), together(write(b"b")))
     assert [*map(store.history.deleted_bytes, (1, 2, 3))] == [0, 2, 0]
+
+
+MANY = tuple((f"{number:04}", "") for number in range(2000))
+
+
+def test_a_batch_refuses_further_heavy_changes_for_now() -> None:
+    store = new_store()
+    copies = [once(b"%d" % number, 1, copy(b"a", b"d/%d" % number)) for number in range(300)]
+    results = run(store, propose(Write(b"a", b"", 0, MANY)), *copies, append(b"light", b"x"))
+    assert [type(each) for each in results] == [int] * 251 + [Busy] * 50 + [int]
+    assert [*unpack_results(pack_results(results))] == results
+    assert {*map(type, run(store, *copies[250:]))} == {int}
+    assert run(store, rename_all(b"d/", b"e/"), delete_all(b"d/")) == [Invalid(Reason.TOO_MUCH_WORK), 300]
+
+
+def test_copies_share_their_attributes_and_extents_after_a_snapshot() -> None:
+    store = new_store()
+    parts = [propose(CopyPart(b"seed", -1, each, 1, b"a", b"u", each, MAX_FILE_BYTES)) for each in range(1, 101)]
+    numbers = b" ".join(b"%d" % each for each in range(1, 101))
+    run(store, write(b"seed", LARGE), propose(BeginUpload(b"a", b"u", MANY)), *parts)
+    run(store, propose(CompleteUpload(b"a", b"u", 100, numbers, MAX_FILE_BYTES)), copy(b"a", b"b"), append(b"b", b"x"))
+    again = restored(store.snapshot())
+    original, appended = again.lookup(b"a"), again.lookup(b"b")
+    assert original.attributes is appended.attributes
+    assert original.content[99] is appended.content[99]
+    assert again.state_hash() == store.state_hash()
+    assert [joined(again.history.content(version)) for version in (3, 4)] == [bytes(100), bytes(100) + b"x"]
+    run(store, delete(b"a"))
+    assert store.history.runs.large_bytes > 1000  # Its size is only 100 bytes.
+
+
+@pytest.mark.parametrize("content", [bytes(1000), LARGE], ids=["small", "large"])
+def test_copying_the_same_content_again_costs_next_to_nothing(content: bytes) -> None:
+    store = new_store(History(len(content) + 5000))
+    run(store, write(b"old", content), delete(b"old"), write(b"template", content), *[copy(b"template", b"a")] * 10)
+    store.advance(GRACE_US)
+    assert (earlier(store, b"old", 1), store.history.first_with_content) == (content, 1)
+
+
+def test_a_replaced_run_leaves_with_a_write_from_before_the_upgrade() -> None:
+    store = new_store(History(2 * PART_BYTES), cluster_version=2)
+    run(store, write(b"a", LARGE))
+    run(store, write(b"a"))
+    store.upgrade(3)
+    run(store, *[write(b"filler", bytes(PART_BYTES))] * 2)
+    assert (store.history.runs.large_bytes, store.history.replaced_runs) == (0, {})

@@ -58,7 +58,7 @@ class HistoryMachine(RuleBasedStateMachine):
         clock_us, count = 10 * (len(self.made) + 1), len(names)
         optional = [(value,) * count if value else () for value in (deadline_us, client)]
         row = tuple(names), (content,) * count, (len(content),) * count, clock_us, *optional
-        self.history.add_writes(row, [0] * count, [b""] * count, count * len(content))
+        self.history.add_writes(row, [0] * count, [0] * count, [b""] * count)
         for name in names:
             self.files[name] = content
             self._note(EventKind.WRITE, name, content, deadline_us, client)
@@ -140,7 +140,7 @@ def test_the_content_of_a_deleted_file_counts_as_a_whole() -> None:
 
 def test_nothing_is_kept_without_a_limit() -> None:
     history = History(0)
-    history.add_writes(((b"a", b"b"), (b"", b""), (0, 0), 0, (), ()), [0, 0], [b"", b""], 0)
+    history.add_writes(((b"a", b"b"), (b"", b""), (0, 0), 0, (), ()), [0, 0], [0, 0], [b"", b""])
     history.add_append(b"a", file_with(b"x"), 0, 0, b"")
     history.trim(0)
     assert history.first_version == history.first_with_content == history.next_version == 4

@@ -162,6 +162,12 @@ class HistoryChecker:
             return True
         if version <= self._last_joint_version and version in model.replaced and self._may_be_large(change.written):
             return True  # It may have been counted twice.
+        if any(
+            each > version and self._may_be_large(model.changes[each].written)
+            for each in model.equal_copies
+            if each <= kept.version
+        ):
+            return True
         if (loss := self._loss_of(version, kept)) is None:
             return False
         by, content = loss

@@ -183,7 +183,9 @@ class FilesModel:
         self.links: set[int] = set()
         """The changes that have copied or renamed a file, from cluster version 3 on."""
         self.moved: dict[int, int] = {}
-        """By version: the change that has renamed it, or has copied it to itself."""
+        """By version: the change that has renamed it, or has copied equal content over it."""
+        self.equal_copies: set[int] = set()
+        """The copies from another file among these. Servers see no equality in large content of different blobs."""
         self.assembled: set[bytes] = set()
         """The content of all completed multipart uploads. Even if it is short, it may be in blobs."""
         self.transactions: list[range] = []
@@ -300,6 +302,7 @@ class FilesModel:
         self.replaced.pop(self.version, None)  # An undone change may have had this version.
         self.moved.pop(self.version, None)
         self.links.discard(self.version)
+        self.equal_copies.discard(self.version)
         if old.version:
             self.replaced[old.version] = self.version, old.content
         left = self._become(index, name, new, 0 if new is NEVER_WAS else self.version)
@@ -418,7 +421,13 @@ class FilesModel:
         if not command.keeps_attributes:
             file = attrs.evolve(file, flags=flags_of(command.attributes), attributes=attributes_in(command))
         copy = attrs.evolve(file, deadline_us=0, modified_us=self._date_us, renamed_us=0)
-        return self._link(index, command.target, copy, is_moved=command.target == command.name)
+        old = self.past[command.target][-1]
+        if old.version and old.content == file.content:
+            version = self._link(index, command.target, attrs.evolve(copy, version=old.version), is_moved=True)
+            if command.target != command.name:
+                self.equal_copies.add(version)
+            return version
+        return self._link(index, command.target, copy, is_moved=False)
 
     def _change_folder(self, index: int, command: c.RenameAll | c.DeleteAll) -> int | Error:
         """Rename or delete by prefix. No simulated client gets near the limits for files and prefixes."""
