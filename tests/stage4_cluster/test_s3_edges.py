@@ -332,3 +332,10 @@ def test_the_http_port_verifies_checksums(cluster, files, size, is_chunked):
     assert files.read("b/k").content == b"old"
     assert put({"Content-MD5": md5(content), "Content-Digest": f"unknown=:AAAA:, sha-256=:{sha256}:"}) == 200
     assert files.read("b/k").content == content
+
+
+@pytest.mark.usefixtures("files")
+def test_an_endless_document_is_refused_before_its_end(cluster):
+    with begin(cluster, "POST /b?delete", "Transfer-Encoding: chunked") as connection:
+        connection.sendall(b"%x\r\n%b\r\n" % (MIB, bytes(MIB)) * 10)
+        assert first_status(connection) == 400

@@ -9,7 +9,6 @@ is passed on while it arrives and is hashed in a thread, in a transaction that i
 from __future__ import annotations
 
 import asyncio
-import math
 from collections.abc import Callable, Iterable, Sequence
 from typing import Final
 
@@ -71,10 +70,11 @@ class Payload:
     def __exit__(self, *_: object) -> None:
         self._use_memory(0)
 
-    async def read_all(self) -> bytes:
-        """Return the content. Use this only where the verifier's limit is small."""
+    async def read_all(self, size_max: int) -> bytes:
+        """Return the content. ``size_max`` is the verifier's limit, which must be small."""
         await self._require_permission()
-        await self._collect(math.inf)
+        # The verifier refuses a body that goes on, as too large or as incomplete. Framing may add to the size.
+        await self._collect(size_max + _COLLECTED_BYTES_MAX)
         return await self._verified()
 
     async def send(
@@ -101,7 +101,7 @@ class Payload:
         if not self._request.has_arrived:
             await self._session.call(self._permission)
 
-    async def _collect(self, size_max: float) -> bool:
+    async def _collect(self, size_max: int) -> bool:
         """Receive the body until it ends or is longer than ``size_max``. Return whether it has ended."""
         while len(self._body) <= size_max:
             if not (piece := await self._request.receive()):

@@ -175,7 +175,7 @@ class S3Call:
         with received(
             self.request, self.sender, _DOCUMENT_BYTES_MAX, permission, with_checksum=with_checksum
         ) as payload:
-            body = await payload.read_all()
+            body = await payload.read_all(_DOCUMENT_BYTES_MAX)
         try:
             return xml.parse(body, root) if body else None
         except ValueError as error:
