@@ -110,8 +110,9 @@ async def write(request: Request, server: LineConnection, limits: uploads.Limits
     name, given = file_and_parameters(request, "expires_in")
     seconds = expires_in(request, given) or 0
     server.introduce(author(request))
-    before = await look(request, server, name)
     attributes = content_types.attributes_for(request.headers.get("content-type"))
+    kept_attributes.after_replacing(name, (), attributes, request.headers)  # A bad header comes before a condition.
+    before = await look(request, server, name)
     attributes = kept_attributes.after_replacing(name, before.attributes, attributes, request.headers)
     if attributes and not await cluster.has_reached(REAL_FILES_SINCE, server):
         attributes = ()  # During a rolling upgrade, the file is stored as the last release would store it.
