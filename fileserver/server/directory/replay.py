@@ -19,7 +19,7 @@ def replay(
     snapshots: SnapshotStore,
     snapshot: SnapshotMeta | None,
     runs: Iterable[EntriesRun],
-    on_sealed: Callable[[Blob], None],
+    on_sealed: Callable[[Blob], None] = lambda _blob: None,
 ) -> tuple[Store, Replica]:
     """Apply all entries, also those at the end that may not be committed.
 

@@ -187,16 +187,14 @@ async def test_a_certificate_can_have_any_users_name(
     server = await start(nursery, own, client_cert=ssl.CERT_REQUIRED)
     client = await connect_with_tls(server.port, client_context(files(own, name)))
     assert await client.ask(b"write x 1\r\na\r\n") == b"OK 1\r\n"
-    await client.ask(b"log\r\n")
-    assert await client.reply() == f"1 write x 1 0 {name}\n".encode()
+    assert (await client.ask(b"log\r\n")).endswith(f"\r\n1 write x 1 0 {name}\n\r\n".encode())
 
 
 async def test_certificates_of_clients(certificates: Path, trusting: ssl.SSLContext, nursery: trio.Nursery) -> None:
     server = await start(nursery, certificates, client_cert=ssl.CERT_REQUIRED)
     anna = await connect_with_tls(server.port, client_context(files(certificates, "anna")))
     assert await anna.ask(b"write x 1\r\na\r\n") == b"OK 1\r\n"
-    assert await anna.ask(b"log\r\n") == b"LOG 19\r\n"
-    assert await anna.reply() == b"1 write x 1 0 anna\n"
+    assert await anna.ask(b"log\r\n") == b"LOG 19\r\n1 write x 1 0 anna\n\r\n"
     expired = client_context(files(certificates / "expired", "anna"))
     stranger = client_context(TlsFiles(ca=certificates / "ca.pem"))
     stranger.load_cert_chain(certificates / "other" / "anna.pem", certificates / "other" / "anna.key")
