@@ -1,4 +1,4 @@
-"""The checksums that a client of the HTTP port can send with content: RFC 1864's and RFC 9530's."""
+"""The checksums that a client of the HTTP port can send with content: those of RFC 1864, 3230 and 9530."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from starlette.datastructures import Headers
 
 from fileserver.gateway.problems import Problem
 
-_HEADERS: Final = ("content-digest", "repr-digest")
+_HEADERS: Final = ("content-digest", "repr-digest", "digest")
 _ALGORITHMS: Final = {"md5": "md5", "sha": "sha1", "sha-256": "sha256", "sha-512": "sha512"}
 
 
@@ -23,7 +23,8 @@ def verified(content: AsyncIterator[bytes], headers: Headers) -> AsyncIterator[b
     stated = [("md5", value) for value in headers.getlist("content-md5")]
     for header in _HEADERS:
         members = [each.strip().partition("=") for value in headers.getlist(header) for each in value.split(",")]
-        known = [(name, value.partition(";")[0].strip(":")) for name, _, value in members if name in _ALGORITHMS]
+        values = [(name.lower(), value.partition(";")[0].strip(":")) for name, _, value in members]
+        known = [(name, value) for name, value in values if name in _ALGORITHMS]
         if members and not known:
             raise Problem(HTTPStatus.BAD_REQUEST, f"{header} must have one of the algorithms {', '.join(_ALGORITHMS)}")
         stated += known

@@ -197,6 +197,22 @@ def test_checksums_and_ranges_in_other_places(cluster, files, query, headers, st
     assert files.read("b/k").content == b"old"
 
 
+def test_the_host_in_an_absolute_target_overrides_the_header(cluster, files):
+    files.write("one/b/k", b"other")
+    assert raw(cluster, "DELETE", "http://one.localhost/b/k", {"Host": "127.0.0.1"})[0] == 204
+    assert (files.list("one/b/"), files.read("b/k").content) == ((), b"old")
+
+
+def test_a_copy_with_a_body_is_refused(cluster, files, s3):
+    files.write("b/source", b"new")
+    source, upload = {"x-amz-copy-source": "b/source"}, s3.create_multipart_upload(Bucket="b", Key="k")["UploadId"]
+    for path in "/b/k", f"/b/k?partNumber=1&uploadId={upload}":
+        assert [raw(cluster, "PUT", path, source, body)[0] for body in (b"body", iter([b"body"]))] == [400, 400]
+    assert files.read("b/k").content == b"old"
+    assert raw(cluster, "PUT", "/b/k", source, iter([]))[0] == 200
+    s3.abort_multipart_upload(Bucket="b", Key="k", UploadId=upload)
+
+
 # Permissions and limits
 
 
@@ -328,8 +344,10 @@ def test_the_http_port_verifies_checksums(cluster, files, size, is_chunked):
     sha256 = b64encode(hashlib.sha256(content).digest()).decode()
     assert put({"Content-MD5": md5(b"other")}) == 400
     assert put({"Content-Digest": f"sha-512=:{sha256}:"}) == 400
+    assert put({"Digest": f"md5={md5(b'other')}"}) == 400
     assert put({"Repr-Digest": "unknown=:AAAA:"}) == 400
     assert files.read("b/k").content == b"old"
+    assert put({"Digest": f"SHA-256={sha256},MD5={md5(content)}"}) == 200
     assert put({"Content-MD5": md5(content), "Content-Digest": f"unknown=:AAAA:, sha-256=:{sha256}:"}) == 200
     assert files.read("b/k").content == content
 

@@ -241,7 +241,10 @@ class Connection(asyncio.Protocol):
         body = self._body = _Body(int(headers.get("content-length", "").lstrip("0") or 0), awaits_continue)
         path, _, query = self._target.partition(b"?")
         if not path.startswith(b"/"):  # Servers have to accept what clients send to proxies (RFC 9112, 3.2).
-            path = b"/" + path.partition(b"://")[2].partition(b"/")[2]
+            host, _, rest = path.partition(b"://")[2].partition(b"/")
+            path = b"/" + rest
+            if host:  # It overrides the header, and may name the bucket.
+                headers["host"] = host.decode("latin-1")
         request = Request(
             parser.get_method().decode(),
             path,

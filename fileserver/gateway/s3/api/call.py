@@ -169,6 +169,15 @@ class S3Call:
             raise S3Error("MissingContentLength", "Send Content-Length, even if the content is empty.")
         return received(self.request, self.sender, self.config.max_file_bytes, MayWrite(self.target.name))
 
+    async def refuse_body(self) -> None:
+        """Raise InvalidRequest if a copy has a body, which would be lost."""
+        request = self.request
+        size = request.headers.get("x-amz-decoded-content-length", request.headers.get("content-length"))
+        if size is None and not request.has_arrived:  # Only those who may write can make the server wait for a chunk.
+            await self.sender.session.call(MayWrite(self.target.name))
+        if await request.receive() if size is None else size.strip("0"):
+            raise S3Error("InvalidRequest", "A copy can't have a body. Leave out either the body or x-amz-copy-source.")
+
     async def document(self, root: str, *, with_checksum: bool = True) -> Element | None:
         """Receive the body as XML; None if it is empty. ``with_checksum`` is as for `received`."""
         permission = MayWrite(self.target.name, is_prefix=not self.target.key)

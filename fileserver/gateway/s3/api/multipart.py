@@ -210,6 +210,7 @@ def _wrong_algorithm(scheme: Scheme, algorithm: str) -> S3Error:
 
 async def copy_part(call: S3Call) -> Response:
     """Answer UploadPartCopy. The content is read for its checksums, but the part shares that of its source."""
+    await call.refuse_body()
     part_number = number("partNumber", call.query["partNumber"], 1, PARTS_MAX)
     checksums.refuse_for_copy(call.request.headers)
     upload, size_max = await find_upload(call), call.config.max_file_bytes

@@ -64,6 +64,7 @@ async def copy_object(call: S3Call) -> Response:
     replacement = metadata.attributes_from(headers) if directive == "REPLACE" else None
     algorithm = checksums.algorithm_named(named) if (named := headers.get("x-amz-checksum-algorithm")) else None
     checksums.refuse_for_copy(headers)
+    await call.refuse_body()
 
     async def copy(checks: Checks) -> File:
         source, file = await copy_source(call)
