@@ -21,9 +21,10 @@ from fileserver.client.arguments import (
     encode_content,
     parse_servers,
 )
-from fileserver.client.async_lock import AsyncLeaderWatch, AsyncLock
+from fileserver.client.async_lock import AsyncLeaderWatch, AsyncLock, AsyncLocks
 from fileserver.client.core.pipelining import PipeliningSession
 from fileserver.client.core.servers import Auth
+from fileserver.client.dependents import Dependents
 from fileserver.client.lock import Contenders
 from fileserver.client.mirror import AsyncMirror
 from fileserver.client.operations import DEFAULT_TIMEOUT_SECONDS, Operations, Scan
@@ -31,7 +32,7 @@ from fileserver.client.recipes.contender import Waiters
 from fileserver.client.recipes.election import Observer
 from fileserver.client.results import ListedFile
 from fileserver.client.transactions import AsyncTransaction
-from fileserver.client.watch import AsyncWatch, Watcher
+from fileserver.client.watch import AsyncFollowing, AsyncWatch, Watcher
 
 if TYPE_CHECKING:
     from fileserver.client.drivers.encryption import Tls
@@ -70,6 +71,8 @@ class AsyncClient(Operations):
         author = encode_client(name) if name else b""
         super().__init__(PipeliningSession(AnyioDriver(tls), addresses, seconds, author, auth))
         self._waiters: Waiters = {}
+        self._locks = AsyncLocks(self._session.driver)
+        self._watches = Dependents[AsyncFollowing]()
 
     async def __aenter__(self) -> AsyncClient:
         return self
@@ -83,7 +86,17 @@ class AsyncClient(Operations):
         """Let other processes have a client like this one, with connections of its own."""
         return partial(type(self), self._session.servers.addresses, **self._options), ()
 
-    aclose = Operations.close
+    async def close(self) -> None:
+        """End this event loop's watches and locks, and close all idle connections. A later request opens a new one."""
+        try:
+            for watch in self._watches.members():
+                if watch.is_at_home:
+                    await watch.close()
+            await self._locks.close()
+        finally:
+            await super().close()
+
+    aclose = close
     """The name that ``contextlib.aclosing`` and Trio expect."""
 
     def scan(self, prefix: bytes | str = b"") -> AsyncIterator[ListedFile]:
@@ -96,7 +109,9 @@ class AsyncClient(Operations):
 
     def watch(self, prefix: bytes | str = b"", *, after: int | None = None, with_content: bool = True) -> AsyncWatch:
         """Watch files as `Client.watch` does. Begin with ``async with``, and iterate with ``async for``."""
-        return AsyncWatch(Watcher(self._session, prefix, after, with_content=with_content))
+        watch = AsyncWatch(Watcher(self._session, prefix, after, with_content=with_content))
+        self._watches.add(watch)
+        return watch
 
     def mirror(self, prefix: bytes | str = b"") -> AsyncMirror:
         """Mirror files as `Client.mirror` does. ``async with`` loads them, and reading needs no ``await``."""
@@ -104,18 +119,22 @@ class AsyncClient(Operations):
 
     def lock(self, name: bytes | str, *, lease_seconds: Seconds = 10, wait_seconds: Seconds | None = None) -> AsyncLock:
         """Hold a lock in ``async with``, like `Client.lock`. Losing it cancels the block and raises LockLostError."""
-        return AsyncLock(Contenders(self._session, self._waiters, name, None, lease_seconds, wait_seconds))
+        return AsyncLock(Contenders(self._session, self._waiters, name, None, lease_seconds, wait_seconds), self._locks)
 
     def election(
         self, name: bytes | str, value: Content, *, lease_seconds: Seconds = 10, wait_seconds: Seconds | None = None
     ) -> AsyncLock:
         """Lead in ``async with``, as `Client.election` does. Losing the lead is like losing a `lock`."""
         content = encode_content(value)
-        return AsyncLock(Contenders(self._session, self._waiters, name, content, lease_seconds, wait_seconds))
+        return AsyncLock(
+            Contenders(self._session, self._waiters, name, content, lease_seconds, wait_seconds), self._locks
+        )
 
     def watch_leader(self, name: bytes | str) -> AsyncLeaderWatch:
         """Follow an election as `Client.watch_leader` does. Begin with ``async with``, and use ``async for``."""
-        return AsyncLeaderWatch(Observer(self._session, name))
+        watch = AsyncLeaderWatch(Observer(self._session, name))
+        self._watches.add(watch)
+        return watch
 
     @property
     def users(self) -> AsyncUsers:

@@ -9,8 +9,10 @@ from __future__ import annotations
 import math
 from contextlib import suppress
 from types import TracebackType
+from typing import Final
 
 from fileserver.client.core.driver import Driver
+from fileserver.client.dependents import Dependents
 from fileserver.client.errors import ClientError, LockLostError
 from fileserver.client.lock import BaseHeldLock, Contenders, OpenBlocks
 from fileserver.client.recipes.contender import REPLY_SECONDS, Contender
@@ -18,6 +20,9 @@ from fileserver.client.recipes.election import Observer
 from fileserver.client.recipes.holding import Holding
 from fileserver.client.results import Leader
 from fileserver.client.watch import AsyncFollowing
+
+_UNWINDING_SECONDS: Final = 1.0
+"""How long a closing client waits for the blocks that it has cancelled. A block may have been abandoned."""
 
 
 class _Tenure:
@@ -31,7 +36,9 @@ class _Tenure:
         self._loop_time = anyio.current_time
         self._driver = driver
         self._home, self._process_id = driver.home(), driver.process_id()
+        self._task_id = _task_id()
         self._is_released_elsewhere = False
+        self._is_interrupted = False
         self._contender = contender
         self._holding: Holding | None = None
         self._error: Exception | None = None
@@ -52,6 +59,8 @@ class _Tenure:
         except BaseException:
             await self.abandon()
             raise
+        if self._is_interrupted:
+            raise ClientError("the client was closed during the wait for the lock")
         if self._holding is None:
             raise self._error or ClientError("the wait for the lock was cancelled")
         return self._holding
@@ -68,7 +77,24 @@ class _Tenure:
             await self.abandon()
         if self._error is not None:
             raise self._error
+        if self._is_interrupted:
+            raise LockLostError("the lock was released before the end of its block, because its client was closed")
         return None
+
+    def interrupt(self) -> None:
+        """End the wait or cancel the block, because the client is being closed."""
+        if self._is_stopped.is_set() or self._is_released_elsewhere or self.body.cancel_called:
+            return
+        self._is_interrupted = True
+        if self._is_decided.is_set() and self._task_id != _task_id():
+            self.body.cancel()
+        else:  # The closing task isn't cancelled: it may never leave the block, and would stay cancelled for good.
+            self._stop()
+
+    async def stop_after_block(self, until: float) -> None:
+        """Begin to release the lock once its block has ended, or at this time."""
+        await self._is_stopped.wait(max(until - self._driver.now(), 0))
+        self._stop()
 
     async def abandon(self) -> None:
         """Leave the queue or release the lock, even in a cancelled task. If that takes long, let the files expire."""
@@ -98,7 +124,7 @@ class _Tenure:
         self._contender.stop()
         if self._holding is not None:
             self._holding.stop()
-            if self.body.cancel_called:
+            if self.body.cancel_called and not self._is_interrupted:
                 self._holding.lose()
             try:
                 if not self._is_released_elsewhere:
@@ -144,6 +170,32 @@ class _Tenure:
             self.body.deadline = self._loop_time() + self._holding.seconds_left
 
 
+class AsyncLocks:
+    """The locks that the tasks of one client hold or wait for."""
+
+    def __init__(self, driver: Driver) -> None:
+        self._driver: Final = driver
+        self._tenures: Final = Dependents[_Tenure]()
+
+    def begin(self, contender: Contender) -> _Tenure:
+        """Begin to wait for a lock."""
+        tenure = _Tenure(self._driver, contender)
+        self._tenures.add(tenure)
+        return tenure
+
+    async def close(self) -> None:
+        """Give up the locks of this event loop. Other tasks' blocks are cancelled first, and get time to end."""
+        tenures = [each for each in self._tenures.members() if each.is_at_home]
+        for tenure in tenures:
+            tenure.interrupt()
+        until = self._driver.now() + _UNWINDING_SECONDS
+        with self._driver.shield():
+            for tenure in tenures:
+                await tenure.stop_after_block(until)
+            for tenure in tenures:
+                await tenure.abandon()
+
+
 class AsyncHeldLock(BaseHeldLock):
     """A lock that a task holds until it is released or lost."""
 
@@ -159,12 +211,13 @@ class AsyncHeldLock(BaseHeldLock):
 class AsyncLock:
     """A lock or a candidacy to use in ``async with`` statements, also of several tasks."""
 
-    def __init__(self, contenders: Contenders) -> None:
+    def __init__(self, contenders: Contenders, locks: AsyncLocks) -> None:
         self._contenders = contenders
+        self._locks = locks
         self._blocks = OpenBlocks[AsyncHeldLock]()
 
     async def __aenter__(self) -> AsyncHeldLock:
-        tenure = _Tenure(self._contenders.driver, self._contenders.new())
+        tenure = self._locks.begin(self._contenders.new())
         held = AsyncHeldLock(await tenure.acquire(), tenure)
         self._blocks.add(_task_id(), held)
         tenure.body.__enter__()

@@ -26,6 +26,7 @@ from fileserver.client.core.driver import run
 from fileserver.client.core.local_file import Readable, Writable
 from fileserver.client.core.servers import Auth
 from fileserver.client.core.session import Session
+from fileserver.client.dependents import Dependents
 from fileserver.client.drivers.blocking import BlockingDriver
 from fileserver.client.lock import Contenders, LeaderWatch, Lock
 from fileserver.client.mirror import Mirror
@@ -75,6 +76,7 @@ class Client:
         self._session = Session(BlockingDriver(tls), addresses, seconds, encode_client(name) if name else b"", auth)
         self._core = Operations(self._session)
         self._waiters: Waiters = {}
+        self._watches = Dependents[Watch | LeaderWatch]()
 
     def __enter__(self) -> Client:
         return self
@@ -89,7 +91,12 @@ class Client:
         return partial(type(self), self._session.servers.addresses, **self._options), ()
 
     def close(self) -> None:
-        """Close all idle connections. A later request opens a new one."""
+        """End the watches, and close all idle connections. A later request opens a new one.
+
+        Locks are held until their blocks end, because a thread can't be cancelled. Mirrors have their own ``close``.
+        """
+        for watch in self._watches.members():
+            watch.close()
         run(self._core.close())
 
     def read(self, name: bytes | str, *, version: int | None = None) -> File:
@@ -286,7 +293,9 @@ class Client:
         Each change holds its content in memory. To watch large files, turn ``with_content`` off; no files follow a
         ``reset`` then.
         """
-        return Watch(Watcher(self._session, prefix, after, with_content=with_content))
+        watch = Watch(Watcher(self._session, prefix, after, with_content=with_content))
+        self._watches.add(watch)
+        return watch
 
     def mirror(self, prefix: bytes | str = b"") -> Mirror:
         """Load the files whose names start with a prefix into a read-only mapping that is kept up to date.
@@ -320,7 +329,9 @@ class Client:
 
     def watch_leader(self, name: bytes | str) -> LeaderWatch:
         """Return an iterator over the leaders of an `election`, beginning with the present one. None means nobody."""
-        return LeaderWatch(Observer(self._session, name))
+        watch = LeaderWatch(Observer(self._session, name))
+        self._watches.add(watch)
+        return watch
 
     @property
     def users(self) -> Users:

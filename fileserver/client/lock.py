@@ -25,6 +25,7 @@ from fileserver.client.recipes.contender import Contender, Terms, Waiters
 from fileserver.client.recipes.election import Observer
 from fileserver.client.recipes.holding import Holding
 from fileserver.client.results import Leader
+from fileserver.client.watch import ENTERED_AGAIN
 
 HeldT = TypeVar("HeldT", bound="BaseHeldLock")
 
@@ -158,14 +159,18 @@ class LeaderWatch(Iterator[Leader | None]):
     def __init__(self, observer: Observer) -> None:
         """Begin to watch. Raises NotAppliedError if no server can be reached, and BadRequestError."""
         self._core = observer
+        self._has_exited = False
         run(observer.start())
 
     def __enter__(self) -> LeaderWatch:
+        if self._has_exited:
+            raise RuntimeError(ENTERED_AGAIN)
         return self
 
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
+        self._has_exited = True
         self.close()
 
     def __del__(self) -> None:

@@ -37,6 +37,7 @@ _PATIENCE_SECONDS_MAX = 20.0
 _RECONNECT_SECONDS_MIN = 2.0
 """Try for at least this time to reach a server, even if the caller wants to wait less."""
 _PAUSE_SECONDS = 0.5
+ENTERED_AGAIN: Final = "this watch was closed at the end of its block: ask the client for a new one"
 
 
 class Watcher:
@@ -194,14 +195,18 @@ class Watch(Iterator[Change]):
     def __init__(self, watcher: Watcher, timeout_seconds: float | None = None) -> None:
         """Begin to watch. Raises NotAppliedError if no server can be reached, and BadRequestError."""
         self._core = watcher
+        self._has_exited = False
         run(watcher.start(timeout_seconds))
 
     def __enter__(self) -> Watch:
+        if self._has_exited:
+            raise RuntimeError(ENTERED_AGAIN)
         return self
 
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
+        self._has_exited = True
         self.close()
 
     def __del__(self) -> None:
@@ -240,12 +245,24 @@ class AsyncFollowing:
         self._start: Final = start
         self._stop: Final = stop
         self._reader: Final = SingleReader(driver, "watch")
+        self._driver: Final = driver
+        self._home: object = None
+        """Where the watch was used last."""
         self._has_begun = False
+        self._has_exited = False
         self._may_begin_late = False
+
+    @property
+    def is_at_home(self) -> bool:
+        """Whether the caller runs in the event loop that uses the watch."""
+        return self._home == self._driver.home()
 
     async def __aenter__(self) -> Self:
         """Begin to watch. Raises NotAppliedError if no server can be reached, and BadRequestError."""
+        if self._has_exited:
+            raise RuntimeError(ENTERED_AGAIN)
         with self._reader:
+            self._home = self._driver.home()
             if not self._has_begun:
                 await self._start()
                 self._has_begun = True
@@ -255,6 +272,7 @@ class AsyncFollowing:
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
         await self.close()
+        self._has_exited = True
 
     def __aiter__(self) -> Self:
         self._may_begin_late = True
@@ -275,6 +293,7 @@ class AsyncFollowing:
                 raise RuntimeError("the watch hasn't begun: use it in `async with`")
             await self.__aenter__()
         with self._reader:
+            self._home = self._driver.home()
             return await wait()
 
 

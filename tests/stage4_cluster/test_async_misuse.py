@@ -14,7 +14,7 @@ import trio
 from anyio.from_thread import start_blocking_portal
 
 from fileserver import testing
-from fileserver.client import AsyncClient, Client
+from fileserver.client import AsyncClient, Client, ClientError, LockLostError
 from tests.stage4_cluster.test_async_client import run, tasks_of  # noqa: F401 - `run` is a fixture
 from tests.stage4_cluster.test_locks import LONG, name  # noqa: F401 - `name` is a fixture
 
@@ -253,3 +253,90 @@ def test_changes_outside_of_a_transactions_block_are_refused(cluster, make_clien
             with transaction:
                 transaction.append(name, "x")
         assert client.read(name).content == b"xx"
+
+
+def test_closing_the_client_releases_the_lock_of_the_closing_task(run, name):
+    async def main(client):
+        stack = AsyncExitStack()
+        held = await stack.enter_async_context(client.lock(name, lease_seconds=LONG))
+        await client.close()
+        assert (held.is_held, await client.leader(name)) == (False, None)
+        with pytest.raises(LockLostError, match="client was closed"):
+            await stack.aclose()
+        async with client.lock(name, wait_seconds=0):
+            assert await client.leader(name)
+
+    run(main)
+
+
+def test_closing_the_client_cancels_blocks_before_it_releases_their_locks(run, plain, name):
+    async def main(client):
+        is_held, leaders = anyio.Event(), []
+
+        async def hold():
+            with pytest.raises(LockLostError, match="client was closed"):  # noqa: PT012
+                async with client.lock(name, lease_seconds=LONG):
+                    try:
+                        is_held.set()
+                        await anyio.sleep_forever()
+                    finally:
+                        leaders.append(plain.leader(name))
+
+        async def wait():
+            with pytest.raises(ClientError, match="client was closed"):
+                await client.lock(name, lease_seconds=LONG).__aenter__()
+
+        async with anyio.create_task_group() as tasks:
+            tasks.start_soon(hold)
+            await is_held.wait()
+            async with client.watch() as changes:
+                tasks.start_soon(wait)
+                await changes.wait()  # The waiter has joined the queue.
+            await client.close()
+            assert [each for each in plain.list() if name in each.path] == []
+        assert leaders[0] is not None
+
+    plain.status()  # Otherwise its new connection would look like a leak.
+    run(main)
+
+
+def test_closing_the_client_releases_an_abandoned_lock(shared, plain, name):
+    async def main():
+        await asyncio.create_task(shared.lock(name, lease_seconds=LONG).__aenter__())
+        await shared.close()
+        assert plain.leader(name) is None
+
+    asyncio.run(main())
+
+
+def test_closing_the_client_leaves_other_loops_alone(shared, plain, name, other_loop):
+    with (
+        other_loop.wrap_async_context_manager(shared.lock(name, lease_seconds=LONG)),
+        other_loop.wrap_async_context_manager(shared.watch(f"{name}file")) as changes,
+    ):
+        asyncio.run(shared.close())
+        assert plain.write(f"{name}file", "") == other_loop.call(changes.wait).version
+        assert plain.leader(name)
+
+
+@pytest.mark.parametrize("method", ["watch", "watch_leader"])
+def test_a_watch_ends_with_its_client_and_cannot_be_entered_again(run, plain, name, method):
+    async def main(client):
+        async def close():
+            await anyio.wait_all_tasks_blocked()
+            await client.close()
+
+        with anyio.fail_after(60):
+            async with getattr(client, method)(name) as watch, anyio.create_task_group() as tasks:
+                tasks.start_soon(close)
+                assert not any([each async for each in watch])
+        with pytest.raises(RuntimeError, match="new one"):
+            await watch.__aenter__()
+
+    run(main)
+    with getattr(plain, method)(name) as blocking:
+        plain.close()
+        plain.write(name, "", expires_in_seconds=LONG)
+        assert next(blocking, "ended") == "ended"
+    with pytest.raises(RuntimeError, match="new one"):
+        blocking.__enter__()
