@@ -45,6 +45,7 @@ from fileserver.cli.fs_commands.files.history import explaining_absence, log, re
 from fileserver.cli.fs_commands.files.listing import info, list_files, ls, stat
 from fileserver.cli.fs_commands.files.organizing import cp, mkdir, mv, rm
 from fileserver.cli.fs_commands.files.sync import get, put
+from fileserver.cli.fs_commands.files.targets import warn_of_odd_name
 from fileserver.cli.fs_commands.files.text_output import NotText, TextOutput
 from fileserver.cli.fs_commands.files.usage import du
 from fileserver.cli.fs_commands.lock import lock
@@ -255,6 +256,7 @@ def write(context: click.Context, name: str, content: bytes | Readable, expires:
     """Write a file and print its version. Without CONTENT, read it from standard input."""
     with connected(context) as client:
         print(client.write(os.fsencode(name), content, expires_in_seconds=expires))
+        warn_of_odd_name(client, name)
 
 
 @main.command()
@@ -270,6 +272,7 @@ def cas(context: click.Context, name: str, version: int, content: bytes | Readab
     """
     with connected(context) as client:
         print(client.cas(os.fsencode(name), version, content, expires_in_seconds=expires))
+        warn_of_odd_name(client, name)
 
 
 @main.command()
@@ -286,6 +289,7 @@ def append(context: click.Context, name: str, content: bytes | Readable, expires
     """Append to a file, creating it if needed, and print its version."""
     with connected(context) as client:
         print(client.append(os.fsencode(name), content, expires_in_seconds=expires))
+        warn_of_odd_name(client, name)
 
 
 @main.command()

@@ -9,19 +9,24 @@ from typing import Any, Final, NoReturn
 
 import click
 
-from fileserver.cli.common import FiniteRange, fail
+from fileserver.cli.common import FiniteRange, PlainNumber, fail
 
 _NUMBER: Final = r"[0-9]{1,20}(?:\.[0-9]{1,20})?"
 _MILLISECONDS: Final = {
-    "ms": 1,
-    "s": 1000,
-    "min": 60_000,
-    "m": 60_000,
-    "h": 3_600_000,
-    "d": 86_400_000,
-    "w": 604_800_000,
+    unit: milliseconds
+    for units, milliseconds in {
+        "ms": 1,
+        "s sec secs second seconds": 1000,
+        "m min mins minute minutes": 60_000,
+        "h hr hrs hour hours": 3_600_000,
+        "d day days": 86_400_000,
+        "w week weeks": 604_800_000,
+    }.items()
+    for unit in units.split()
 }
-_TERM: Final = re.compile(rf"({_NUMBER}) ?({'|'.join(_MILLISECONDS)}) ?")
+_TERM: Final = re.compile(rf"({_NUMBER}) ?(?!M(?![A-Za-z]))((?ai:{'|'.join(_MILLISECONDS)}))(?![A-Za-z]) ?")
+"""A number with its unit in any case, except for ``M``, which other programs take for a month."""
+_COUNT: Final = re.compile(rf"({_NUMBER})([kKM])")
 _SIZE: Final = re.compile(rf"({_NUMBER}) ?(?:([KMGTP])(iB?|B)?|B)?", re.IGNORECASE | re.ASCII)
 _PREFIXES: Final = "KMGTP"
 _EXAMPLES: Final = "such as 90s, 15m, 1h30m or 7d"
@@ -31,7 +36,7 @@ def _seconds_in(text: str) -> Fraction | None:
     """Return a duration in seconds; None unless it has units."""
     if not text or _TERM.sub("", text):
         return None
-    return sum((Fraction(number) * _MILLISECONDS[unit] / 1000 for number, unit in _TERM.findall(text)), Fraction())
+    return Fraction(sum(Fraction(number) * _MILLISECONDS[unit.lower()] for number, unit in _TERM.findall(text)), 1000)
 
 
 class Duration(FiniteRange):
@@ -59,6 +64,16 @@ class WholeDuration(click.IntRange):
                 self.fail(f"{value!r} is not a whole number of seconds, or a duration {_EXAMPLES}.", param, ctx)
             value = int(seconds)
         return int(super().convert(value, param, ctx))
+
+
+class Count(PlainNumber):
+    """A number of things, in which k stands for a thousand and M for a million."""
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> int:
+        """Return the number, rounded up; see click."""
+        if isinstance(value, str) and (match := _COUNT.fullmatch(value)):
+            value = math.ceil(Fraction(match[1]) * (1_000_000 if match[2] == "M" else 1000))
+        return super().convert(value, param, ctx)
 
 
 class Size(click.ParamType[int]):

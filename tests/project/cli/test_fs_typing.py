@@ -10,6 +10,7 @@ from fileserver.cli.common import AddressList
 from fileserver.client import Address, name_of
 from tests.project.cli.test_fs_folders import client, fill, lines, objects  # noqa: F401 - `client` is a fixture
 from tests.project.running import on_terminal, one_line
+from tests.project.running import typed as at_keyboard
 
 # The tests use the imported fixture.
 # ruff: noqa: F811
@@ -19,6 +20,18 @@ from tests.project.running import on_terminal, one_line
 def screen(alone):
     """Run ``bin/fs`` on a terminal, and return the lines that it shows."""
     return lambda *words: on_terminal(80, "fs", "--servers", str(alone), *words).stdout.decode().splitlines()
+
+
+@pytest.fixture
+def messages(alone):
+    """Run ``bin/fs`` with standard error on a terminal too. It must succeed; return what it shows."""
+
+    def run(*words):
+        status, shown = at_keyboard(b"", "fs", "--servers", str(alone), *words)
+        assert status == 0, shown
+        return shown
+
+    return run
 
 
 SHOWN = {
@@ -153,7 +166,10 @@ def test_a_local_source_gets_a_hint(fs):
     assert (done.returncode, one_line(done).endswith("to upload the local one, use put")) == (1, True)
 
 
-@pytest.mark.parametrize(("typed", "seconds"), [("1h", 3600), ("1h30m", 5400), ("1.5d", 129_600), ("600.0", 600)])
+@pytest.mark.parametrize(
+    ("typed", "seconds"),
+    [("1h", 3600), ("1H", 3600), ("1h30m", 5400), ("1.5d", 129_600), ("1day 2 mins", 86_520), ("600.0", 600)],
+)
 def test_durations(fs, client, typed, seconds):
     for command in ("write", "f", "x", "--expires"), ("append", "d/y", "x", "--expires"), ("touch", "a/x"):
         assert fs("--timeout", "1m", *command, typed).returncode == 0
@@ -199,3 +215,71 @@ def test_a_server_without_a_port_has_the_usual_one():
     assert AddressList().convert("files.example,10.0.0.1 [::1]", None, None) == tuple(Address(h, 8080) for h in hosts)
     with pytest.raises(click.BadParameter, match="not host:port"):
         AddressList().convert("8081", None, None)
+
+
+@pytest.mark.parametrize(("target", "meant"), [("host:/tmp/x", "tmp/x"), ("me@host:~/x", "x"), ("s3:b/k", "b/k")])
+def test_a_target_on_another_host_is_refused(fs, client, target, meant):
+    before = client.list()
+    done = fs("cp", "f", target)
+    assert (done.returncode, one_line(done).endswith(f"fs cp f {meant}")) == (2, True), done.stderr
+    assert client.list() == before
+
+
+def test_other_colons_are_ordinary(fs, client):
+    for target in "user:42", "user:42/x", "2026-01-01T10:00/x":
+        assert lines(fs("cp", "f", target)) == []
+        assert client.read(target).content == b"f"
+        client.delete(target)
+
+
+@pytest.mark.parametrize("command", ["write ./y", "append s3://y", "cas /y 0"])
+def test_writing_to_a_local_looking_name_succeeds_with_a_warning(fs, client, command):
+    done = fs(*command.split(), "text")
+    assert (done.returncode, int(done.stdout)) == (0, client.stat(command.split()[1]).version)
+    assert re.fullmatch(rb"warning: .*did you mean y\?\n", done.stderr)
+
+
+@pytest.mark.usefixtures("client")
+def test_only_people_are_warned_of_writing_a_file_next_to_a_folder(fs, messages):
+    assert "warning: d is both a file and a folder" in messages("write", "d", "text")
+    assert "warning: f is both a file and a folder" in messages("append", "f/x/y", "text")
+    assert "warning" not in messages("write", "a/x", "text")
+    assert fs("write", "a", "text").stderr == b""
+
+
+def test_revert_keeps_a_mode_or_says_that_it_is_unknown(fs, client, messages):
+    revert = "revert", "secret", "--version", str(client.write("secret", "old"))
+    client.write("secret", "new", attributes={"mode": "0100600"})
+    assert "warning" not in messages(*revert)
+    assert (client.read("secret").content, client.info("secret").attributes) == (b"old", {"mode": "0100600"})
+    client.delete("secret")
+    assert "the mode and other attributes that secret had aren't known" in messages(*revert)
+    client.delete("secret")
+    assert fs(*revert).stderr == b""
+
+
+@pytest.mark.usefixtures("client")
+def test_ls_takes_several_names(fs):
+    done = fs("ls", "d", "none", "a/e", "f")
+    assert (done.returncode, done.stderr) == (1, b"there is no such file or folder: none\n")
+    assert done.stdout == b"f\n\nd/:\ny\n\na/e/:\n"
+    assert [each["path"] for each in objects(fs("ls", "--json", "f", "d"))] == ["f", "d/y"]
+
+
+@pytest.mark.usefixtures("client")
+@pytest.mark.parametrize("command", ["ls /d", "du ./d"])
+def test_listing_a_local_looking_path_shows_the_right_command(fs, command):
+    done = fs(*command.split())
+    assert (done.returncode, one_line(done).endswith(f"fs {command[:2]} d")) == (1, True)
+
+
+def test_the_usual_flags_are_accepted(fs, client):
+    for command in "cp -af d n", "mv -f n m", "rm -f n":
+        assert lines(fs(*command.split())) == []
+    assert client.read("m/y").content == b"d/y"
+
+
+def test_a_number_of_files_takes_a_unit(fs, client):
+    assert lines(fs("quota", "q/", "--files", "10k")) == []
+    assert [each.files_max for each in client.users.quotas()] == [10_000]
+    fs("quota", "q/", "--none")

@@ -17,7 +17,7 @@ from fileserver.cli.fs_commands.connection import administrator, connected
 from fileserver.cli.fs_commands.json_output import JSON, print_json
 from fileserver.cli.fs_commands.spelling import shown
 from fileserver.cli.terminal import is_terminal, visible
-from fileserver.cli.units import Size
+from fileserver.cli.units import Count, Size
 from fileserver.client import BadRequestError, Client
 from fileserver.client.arguments import encode_prefix
 from fileserver.model.users import ANYONE
@@ -194,7 +194,7 @@ def remove(context: click.Context, name: str | None, all_users: bool) -> None:
 @click.command()
 @click.argument("prefix", required=False, shell_complete=complete_name)
 @click.option("--bytes", "size", type=Size(), help="At most this much content, such as 10GiB; 0: any amount.")
-@click.option("--files", type=PlainNumber(), metavar="N", help="At most this many files; 0: any number.")
+@click.option("--files", type=Count(), metavar="N", help="At most this many files, such as 10k; 0: any number.")
 @click.option("--none", "is_none", is_flag=True, help="Remove the quota.")
 @JSON
 @click.pass_context

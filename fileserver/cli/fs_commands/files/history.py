@@ -8,7 +8,7 @@ from contextlib import contextmanager
 
 import click
 
-from fileserver.cli.common import PlainNumber
+from fileserver.cli.common import PlainNumber, warn
 from fileserver.cli.fs_commands.completion import complete_name
 from fileserver.cli.fs_commands.connection import bulk_client, connected
 from fileserver.cli.fs_commands.files.content import from_pieces
@@ -101,7 +101,7 @@ def revert(context: click.Context, name: str, version: int) -> None:
 
     The file gets the content that it had then and a new version, which is printed. If somebody else changes the file at
     the same moment, that change is kept, and the exit status is 3. Its expiry and its attributes stay the same,
-    except for mtime and checksums.
+    except for mtime and checksums. A deleted file comes back without its mode and other attributes.
     """
     with connected(context) as client, bulk_client(context) as reader:
         encoded = find_name(client, name)
@@ -113,6 +113,8 @@ def revert(context: click.Context, name: str, version: int) -> None:
             content = from_pieces(reader.read(encode_name(encoded), version))
         seconds, attributes = current.expires_in_seconds, dict(after_edit(tuple(current.attributes.items())))
         print(client.cas(encoded, current.version, content, expires_in_seconds=seconds, attributes=attributes))
+    if not current.version and is_terminal(sys.stderr):
+        warn(f"warning: the mode and other attributes that {name} had aren't known, so get gives it the default mode")
 
 
 @contextmanager

@@ -5,14 +5,18 @@ from __future__ import annotations
 import sys
 from collections.abc import Sequence
 from contextlib import suppress
+from functools import partial
 from typing import Final
 
 import attrs
 import click
 
+from fileserver.cli.common import warn
 from fileserver.cli.fs_commands.completion import complete_name
 from fileserver.cli.fs_commands.connection import bulk_client, connected
+from fileserver.cli.fs_commands.errors import EXIT_STATUS
 from fileserver.cli.fs_commands.files.file_command import FileCommand
+from fileserver.cli.fs_commands.files.targets import command_line, plain_path
 from fileserver.cli.fs_commands.json_output import JSON, fields_of, print_json
 from fileserver.cli.fs_commands.spelling import find_name, folders_above, shown, with_slash
 from fileserver.cli.terminal import is_terminal, one_line, visible
@@ -31,23 +35,52 @@ HUMAN_READABLE: Final = click.option(
 
 
 @click.command(cls=FileCommand)
-@click.argument("folder", default="", shell_complete=complete_name)
+@click.argument("folders", nargs=-1, metavar="[FOLDER]...", shell_complete=complete_name)
 @click.option("-l", "is_long", is_flag=True, help="Also show the size and the local time, and on a terminal the mode.")
 @click.option("-R", "--recursive", is_flag=True, help="Also list everything below the folders.")
 @click.option("-a", "-1", is_flag=True, hidden=True, expose_value=False)  # Habits that ask for what happens anyway.
 @HUMAN_READABLE
 @JSON
 @click.pass_context
-def ls(context: click.Context, folder: str, is_long: bool, recursive: bool, is_short: bool, as_json: bool) -> None:
+def ls(
+    context: click.Context, folders: Sequence[str], is_long: bool, recursive: bool, is_short: bool, as_json: bool
+) -> None:
     """List the files and folders in a folder.
 
-    Without FOLDER, list the top level. Folders end in /.
+    Without FOLDER, list the top level. Folders end in /. Of several folders, each gets a heading.
     """
     shows_modes = is_long and is_terminal(sys.stdout) and not as_json
+    files: list[FileInfo] = []
+    listings: list[tuple[bytes, Sequence[FileInfo]]] = []
+    exit_status = 0
     with connected(context) as client:
-        prefix, entries = _entries(client, find_name(client, folder) if folder else b"", recursive)
-        if shows_modes and not recursive:
-            entries = [_with_attributes(client, each) for each in entries]
+        for folder in folders or [""]:
+            name = find_name(client, folder) if folder else b""
+            if (found := _entries(client, name, recursive)) is None:
+                report_missing(context, name)
+                exit_status = EXIT_STATUS[NoSuchFileError]
+                continue
+            prefix, entries = found
+            if shows_modes and not recursive:
+                entries = [_with_attributes(client, each) for each in entries]
+            if name and not prefix:
+                files.extend(entries)
+            else:
+                listings.append((prefix, entries))
+    show = partial(_print_entries, is_long=is_long, is_short=is_short, as_json=as_json, shows_modes=shows_modes)
+    show(b"", files)
+    for index, (prefix, entries) in enumerate(listings):
+        if len(folders) > 1 and not as_json:
+            if index or files:
+                print_line("")
+            print_line(f"{shown(prefix.decode())}:")
+        show(prefix, entries)
+    sys.exit(exit_status)
+
+
+def _print_entries(
+    prefix: bytes, entries: Sequence[FileInfo], *, is_long: bool, is_short: bool, as_json: bool, shows_modes: bool
+) -> None:
     sizes = ["-" if each.is_folder else (short_size if is_short else str)(each.size_bytes) for each in entries]
     width = max(map(len, sizes), default=0)
     for entry, size in zip(entries, sizes, strict=True):
@@ -61,21 +94,25 @@ def ls(context: click.Context, folder: str, is_long: bool, recursive: bool, is_s
         print_line(f"{_mode(entry):<10}  {line}" if shows_modes else line)
 
 
-def _entries(client: Client, name: bytes, recursive: bool) -> tuple[bytes, Sequence[FileInfo]]:
-    """Return the prefix of a folder and its entries, or else no prefix and the file of this name."""
+def _entries(client: Client, name: bytes, recursive: bool) -> tuple[bytes, Sequence[FileInfo]] | None:
+    """Return the prefix of a folder and its entries, or else no prefix and the file of this name, or else None."""
     prefix = name and with_slash(name)
     if (entries := () if is_too_long(prefix) else client.dir(prefix, recursive=recursive)) or not name:
         below = [each for each in entries if each.name != prefix]  # That file stands for the folder itself.
         return prefix, _with_folders(prefix, below) if recursive else below
     with suppress(NoSuchFileError):
         return b"", [client.info(name)]
-    raise no_such_entry(name)
+    return None
 
 
-def no_such_entry(name: bytes) -> NoSuchFileError:
-    """Return the error for a name that is neither a file nor a folder."""
-    hint = "; leave out the name for the top level" if name in {b"/", b".", b"./"} else ""
-    return NoSuchFileError(f"there is no such file or folder: {name.decode()}{hint}")
+def report_missing(context: click.Context, name: bytes) -> None:
+    """Say that a name is neither a file nor a folder, with the right command if it was typed like a local path."""
+    text, hint = shown(name.decode(), sys.stderr), ""
+    if not (plain := plain_path(text)):
+        hint = "; leave out the name for the top level"
+    elif plain != text:
+        hint = f"; paths begin at the top level: use {command_line(context, context.command.name or '', plain)}"
+    warn(f"there is no such file or folder: {text}{hint}")
 
 
 def _with_folders(prefix: bytes, files: Sequence[FileInfo]) -> list[FileInfo]:

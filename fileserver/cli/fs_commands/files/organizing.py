@@ -61,7 +61,8 @@ class _Selection(NamedTuple):
 
 _SOURCES: Final = click.argument("sources", nargs=-1, required=True, metavar="SOURCE...", shell_complete=complete_name)
 _TARGET: Final = click.argument("target", shell_complete=complete_name)
-_RECURSIVE: Final = click.option("-r", "-R", "--recursive", is_flag=True, help="Include folders, with all below them.")
+_RECURSIVE_HELP: Final = "Include folders, with all below them."
+_REPLACE: Final = click.option("-f", "--force", is_flag=True, hidden=True, expose_value=False)  # It happens anyway.
 _DRY_RUN: Final = click.option("-n", "--dry-run", is_flag=True, help="Only list what would be done.")
 _JSON: Final = click.option("--json", "as_json", is_flag=True, help="List what is done as JSON, one file per line.")
 _TARGETS: Final = """\b
@@ -77,6 +78,7 @@ With several sources, TARGET is a folder that gets each of them under its own na
 @click.command(epilog=_TARGETS)
 @_SOURCES
 @_TARGET
+@_REPLACE
 @_DRY_RUN
 @_JSON
 @click.pass_context
@@ -97,7 +99,8 @@ def mv(context: click.Context, sources: Sequence[str], target: str, dry_run: boo
 @click.command(epilog=_TARGETS)
 @_SOURCES
 @_TARGET
-@_RECURSIVE
+@click.option("-r", "-R", "-a", "--recursive", is_flag=True, help=_RECURSIVE_HELP)
+@_REPLACE
 @_DRY_RUN
 @_JSON
 @click.pass_context
@@ -119,7 +122,7 @@ def cp(
 
 @click.command()
 @click.argument("names", nargs=-1, required=True, metavar="NAME...", shell_complete=complete_name)
-@_RECURSIVE
+@click.option("-r", "-R", "--recursive", is_flag=True, help=_RECURSIVE_HELP)
 @click.option("-f", "--force", is_flag=True, help="Ignore names that don't exist.")
 @_DRY_RUN
 @_JSON

@@ -9,16 +9,24 @@ import os
 import posixpath
 import re
 import shlex
+import sys
 from collections.abc import Sequence
+from contextlib import suppress
 from typing import Final
 
 import click
 
-from fileserver.cli.common import fail
+from fileserver.cli.common import fail, warn
 from fileserver.cli.fs_commands.connection import connected
+from fileserver.cli.fs_commands.spelling import folders_above, is_file, is_folder, shown
+from fileserver.cli.terminal import is_terminal
+from fileserver.client import Client, ClientError
+from fileserver.client.arguments import encode_name
 from fileserver.model.names import name_of
 
-_ROOT: Final = r"[A-Za-z][A-Za-z0-9+.-]*://|~(?:/|$)|/"
+_REMOTE: Final = r"[A-Za-z][A-Za-z0-9+.-]*://|[A-Za-z0-9_.@-]+:~?(?:/|$)|s3:"
+"""How a URL begins, or a target of scp or rclone. Other colons are common in names, such as ``user:42``."""
+_ROOT: Final = rf"{_REMOTE}|~(?:/|$)|/"
 _odd_folder: Final = re.compile(rf"{_ROOT}|(?:.*?/)??(?:\.\.?(?:/|$)|/)", re.DOTALL).match
 """Matches a target up to its first component that no directory can have, or that only a shell understands."""
 
@@ -30,21 +38,49 @@ def refuse_local_target(context: click.Context, sources: Sequence[str], target: 
     """
     if (odd := _odd_folder(target)) is None:
         return
-    if odd[0].endswith("/"):
+    if odd[0].endswith(("/", ":")):
         with connected(context) as client:
             if next(client.scan(name_of(os.fsencode(odd[0]))), None):
                 return
-    is_url, is_upload = odd[0].endswith("://"), context.command.name == "put"
+    is_upload = context.command.name == "put"
     advice = []
-    if (plain := _plain(target)) or is_upload:
+    if (plain := plain_path(target)) or is_upload:
         flags = ["-r"] if context.params.get("recursive") else []
         advice.append(f"use {command_line(context, context.command.name or '', *flags, *sources, plain)}")
     else:
         advice.append("give the whole new path")
-    if sources and not is_upload and not is_url:
+    if sources and not is_upload and not re.match(_REMOTE, target):
         advice.append(f"to download, use {command_line(context, 'get', *sources, target)}")
-    why = "is a URL" if is_url else "looks like a local path, and the cluster has no current folder or root"
-    fail(f"the target {target} {why}: {'; '.join(advice)}")
+    fail(f"the target {target} {_why_odd(target)}: {'; '.join(advice)}")
+
+
+def warn_of_odd_name(client: Client, argument: str) -> None:
+    """Warn if the file that was just written looks like a local path, or has made a file and a folder share a name.
+
+    ``write``, ``cas`` and ``append`` accept any name, since scripts depend on that. Finding a clash takes requests, so
+    it is done only for people.
+    """
+    if _odd_folder(argument):
+        advice = f"; did you mean {plain}?" if (plain := plain_path(argument)) else ""
+        warn(f"warning: the name {argument} was stored as typed, but it {_why_odd(argument)}{advice}")
+    elif is_terminal(sys.stderr) and (clash := _clash(client, encode_name(os.fsencode(argument)))):
+        warn(f"warning: {shown(clash.decode(), sys.stderr)} is both a file and a folder, so get can't download both")
+
+
+def _clash(client: Client, name: bytes) -> bytes | None:
+    """Return the name of this file, or of a folder above it, if both a file and a folder have that name."""
+    with suppress(ClientError):  # The write has succeeded, and the exit status must say so.
+        if not name.endswith(b"/") and is_folder(client, name):
+            return name
+        # Innermost first, because a user may lack the permission for outer ones.
+        return next((each[:-1] for each in reversed(folders_above(name)) if is_file(client, each[:-1])), None)
+    return None
+
+
+def _why_odd(target: str) -> str:
+    if remote := re.match(_REMOTE, target):
+        return "is a URL" if remote[0].endswith("://") else "looks like a path on another host"
+    return "looks like a local path, and the cluster has no current folder or root"
 
 
 def command_line(context: click.Context, *words: str) -> str:
@@ -52,7 +88,7 @@ def command_line(context: click.Context, *words: str) -> str:
     return f"{context.find_root().command_path} {shlex.join(words)}"
 
 
-def _plain(target: str) -> str:
+def plain_path(target: str) -> str:
     """Return the path in the cluster that a target most likely stands for; empty for the top folder."""
     path = posixpath.normpath("/" + re.sub(f"^(?:{_ROOT})", "", target)).lstrip("/")
     return f"{path}/" if path and target.endswith(("/", "/.", "/..")) else path

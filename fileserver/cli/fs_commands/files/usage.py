@@ -8,12 +8,12 @@ from collections.abc import Sequence
 
 import click
 
-from fileserver.cli.common import PlainNumber, warn
+from fileserver.cli.common import PlainNumber
 from fileserver.cli.fs_commands.completion import complete_name
 from fileserver.cli.fs_commands.connection import bulk_client, connected
 from fileserver.cli.fs_commands.errors import EXIT_STATUS
 from fileserver.cli.fs_commands.files.file_command import FileCommand
-from fileserver.cli.fs_commands.files.listing import HUMAN_READABLE, no_such_entry, print_line
+from fileserver.cli.fs_commands.files.listing import HUMAN_READABLE, print_line, report_missing
 from fileserver.cli.fs_commands.json_output import JSON, print_json
 from fileserver.cli.fs_commands.spelling import find_name, folders_above, is_file, is_folder, shown, with_slash
 from fileserver.cli.units import short_size
@@ -60,7 +60,7 @@ def du(
             elif is_file(client, name):
                 show(name, client.stat(name).size_bytes, 1)
             else:
-                warn(shown(str(no_such_entry(name)), sys.stderr))
+                report_missing(context, name)
                 exit_status = EXIT_STATUS[NoSuchFileError]
     sys.exit(exit_status)
 
