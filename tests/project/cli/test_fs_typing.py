@@ -219,6 +219,7 @@ def test_a_server_without_a_port_has_the_usual_one():
 
 @pytest.mark.parametrize(("target", "meant"), [("host:/tmp/x", "tmp/x"), ("me@host:~/x", "x"), ("s3:b/k", "b/k")])
 def test_a_target_on_another_host_is_refused(fs, client, target, meant):
+    client.write("s3:other/k", "")
     before = client.list()
     done = fs("cp", "f", target)
     assert (done.returncode, one_line(done).endswith(f"fs cp f {meant}")) == (2, True), done.stderr

@@ -39,8 +39,9 @@ def refuse_local_target(context: click.Context, sources: Sequence[str], target: 
     if (odd := _odd_folder(target)) is None:
         return
     if odd[0].endswith(("/", ":")):
+        prefix = target[: target.find("/", odd.end() - 1) + 1] or odd[0]  # For s3:b/k, that is s3:b/.
         with connected(context) as client:
-            if next(client.scan(name_of(os.fsencode(odd[0]))), None):
+            if next(client.scan(name_of(os.fsencode(prefix))), None):
                 return
     is_upload = context.command.name == "put"
     advice = []
