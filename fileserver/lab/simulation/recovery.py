@@ -8,7 +8,6 @@ intact file on every server.
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from contextlib import suppress
 from functools import partial
 from itertools import starmap
 from typing import TypeAlias
@@ -31,7 +30,7 @@ from fileserver.store.files.stored_file import StoredFile, as_file
 from fileserver.store.formats.snapshot_chunks import CLIENTS, QUOTAS, USERS
 from fileserver.store.store import Store
 from raftnode.disk_tasks.snapshot_keeper import NO_ROOM_PAUSE_US
-from raftnode.storage.errors import EntriesGone
+from raftnode.storage.errors import EntriesGone, LogCorrupt
 from statemachine.roles.candidacy import FOUNDING_PATIENCE
 
 AnyClient: TypeAlias = SimulatedClient | WatchingClient | Operator | ScriptedClient | Program
@@ -251,10 +250,16 @@ def _bytes_between_snapshots(server: SimulatedServer) -> int:
     names = server.disk.names(server.directory)
     *_, index, newest = 0, 0, *sorted(int(name.split("-")[1]) for name in names if name.endswith(".snap"))
     size_bytes = 0
-    with suppress(EntriesGone):  # The newest one was received.
+    try:
         while index < newest:
             entries = server.storage.read_entries(index + 1, newest)
             index, size_bytes = index + len(entries), size_bytes + sum(map(len, entries))
+    except EntriesGone:
+        pass  # The newest one was received.
+    except LogCorrupt:
+        if not server.has_rot:
+            raise
+        return server.storage.log_bytes  # A fault has damaged a record that the server never had to read.
     return size_bytes
 
 
