@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from unittest.mock import patch
 
 import attrs
@@ -53,9 +53,9 @@ class EndOfLogLostInRecovery(BuggyServer):
         """Read all but the entries of the last term."""
 
         def without_end(
-            snapshots: SnapshotStore, snapshot: SnapshotMeta | None, runs: Sequence[EntriesRun]
+            snapshots: SnapshotStore, snapshot: SnapshotMeta | None, runs: Sequence[EntriesRun], on_sealed: Callable
         ) -> tuple[Store, Replica]:
-            return replay(snapshots, snapshot, runs[:-1])
+            return replay(snapshots, snapshot, runs[:-1], on_sealed)
 
         with patch.object(new_cluster, "replay", without_end):
             return super().make_new_cluster()

@@ -4,10 +4,13 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Iterator
+from contextlib import AbstractContextManager
+from unittest.mock import patch
 
 import cbor2
 
 from fileserver.lab.simulation.cluster.server import AnyConnection
+from fileserver.store.files.runs import RunTable
 from fileserver.store.formats.snapshot_chunks import CHANGES, HISTORY, IN_RUNS, REPLACED, RUN, SPANS, WRITES
 from fileserver.store.store import Store
 from raftnode.sessions.replica import Machine
@@ -15,6 +18,7 @@ from tests.simulation.planted.buggy_machine import ApplicationBug, BuggyMachine
 from tests.simulation.planted.buggy_server import BuggyServer
 
 _ASKED_FOR = "faults=none past=0.5 think-us=100000 history-bytes=67108864 history-changes=1000"
+_LARGE = "faults=none big=0.3 think-us=500000 history-bytes=700000 history-changes=20"
 
 
 class HistoryMissingInSnapshots(ApplicationBug):
@@ -41,6 +45,27 @@ class ChangesForgottenEarly(BuggyServer):
         """Keep half of what the configuration says."""
         store.history.limit_bytes //= 2
         return super().make_machine(store)
+
+
+class LargeContentDisplacesSmall(BuggyServer):
+    """Somebody's upload ends everybody's undo."""
+
+    conditions = _LARGE
+
+    def patched(self) -> AbstractContextManager[object]:
+        """Count all content as small."""
+        return patch.object(RunTable, "is_large", lambda _table, _content: False)
+
+
+class LargeContentForgottenEarly(BuggyServer):
+    """A large file that was just overwritten can't be brought back."""
+
+    conditions = _LARGE
+
+    def patched(self) -> AbstractContextManager[object]:
+        """Keep none."""
+        trim_large = RunTable.trim_large
+        return patch.object(RunTable, "trim_large", lambda table, _limit, version: trim_large(table, 0, version))
 
 
 class LatestChangeMissingInLogs(BuggyServer):
