@@ -30,7 +30,7 @@ from fileserver.sync.paths import (
 )
 from fileserver.sync.remote import RemoteFile
 from fileserver.sync.target import Replacement, Target, Unrepresentable
-from fileserver.sync.transfer import SMALL_BYTES, Meter, Transfer, reason_for
+from fileserver.sync.transfer import SMALL_BYTES, Meter, Transfer, gathered, reason_for
 
 _ATTEMPTS: Final = 5
 _LINK_BYTES_MAX: Final = 4095
@@ -70,16 +70,25 @@ class Download:
         return attempt.is_complete
 
     async def _attempt(self) -> _Attempt:
+        partial = await self._partly_readable()
         listed = await self._transfer.remote_files()
+        partial |= await self._partly_readable()  # A permission may have been given or taken in the meantime.
         await self._check_sources(listed)
         self._known = {path: pair for path, pair in self._known.items() if path in listed}
         attempt = _Attempt(self._transfer, self.target, self._known)
         try:
-            await attempt.run(listed)
+            await attempt.run(listed, partial)
         finally:
             self.has_changed |= attempt.has_changed
             self.target.tidy()
         return attempt
+
+    async def _partly_readable(self) -> set[bytes]:
+        """Return the roots whose listings don't prove that a file is gone."""
+        transfer = self._transfer
+        roots = [*filter(is_directory, transfer.roots)] if transfer.rules.deletes else []
+        answers = await gathered(transfer.client.may_read_all, [transfer.roots[root] for root in roots])
+        return {root for root, may_read in zip(roots, answers, strict=True) if not may_read}
 
     async def _check_sources(self, listed: dict[bytes, RemoteFile]) -> None:
         """Refuse a source without files, which may be a typing error or a new cluster that is yet to be restored."""
@@ -122,7 +131,7 @@ class _Attempt:
         self._links: Final[dict[bytes, bytes]] = {}
         """The targets of links that are yet to be made."""
 
-    async def run(self, listed: dict[bytes, RemoteFile]) -> None:
+    async def run(self, listed: dict[bytes, RemoteFile], partial: set[bytes]) -> None:
         transfer = self._transfer
         # A folder exists even if all of its files are excluded.
         listed = dict.fromkeys(parents_of(filter(transfer.is_excluded, listed)) - {b""}, _BARE_FOLDER) | listed
@@ -135,6 +144,9 @@ class _Attempt:
         protected = self._scan()
         self._adopt_spellings(wanted)
         extra = [path for path in self._local if path and path not in wanted and path not in protected]
+        for root in sorted(partial.intersection(map(transfer.root_of, extra))):
+            self.fail(root, "nothing was deleted, because --delete needs the permission to read the whole folder")
+            extra = [path for path in extra if transfer.root_of(path) != root]
         if self._rules.deletes:
             self._delete([path for path in extra if _is_in_the_way(path, wanted)])
         permissions = self._permissions(directories)

@@ -82,6 +82,14 @@ class SyncClient(AsyncClient):
         except DeniedError:  # A permission for conf/ doesn't include conf.
             return False
 
+    async def may_read_all(self, folder: bytes) -> bool:
+        """Return whether the user may read all of a folder. Otherwise listings silently leave out files."""
+        try:
+            await self.find(folder or b"\0")  # The top has no name, so ask for one without a permission of its own.
+        except DeniedError:
+            return False
+        return True
+
     async def were_deleted(self, prefix: bytes, files: Collection[RemoteFile]) -> bool:
         """Return whether the history shows the end of each of these files."""
         try:

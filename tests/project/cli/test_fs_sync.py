@@ -557,3 +557,21 @@ def test_follow_forces_only_its_first_download(fs: Run, client: Client, running:
         write(client, {"t/b": b""})
         assert process.stdout.readline() == b"1 transferred (0 bytes), 1 unchanged\n"
         process.terminate()
+
+
+def test_get_keeps_the_files_that_the_user_may_no_longer_read(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(tmp_path)
+    make_files(Path("out"), {"t/hidden": b"x"})
+    with cluster() as own, Client(own.servers, auth=own.operator) as operator:
+        operator.users.add("root", admin=[""])
+        monkeypatch.setenv("QUINTET_TOKEN", operator.users.add("anna", read=["t/open/"]))
+        operator.users.remove("anyone")
+        operator.write("t/open/f", b"x")
+        get = ("fs", "--servers", own.servers[0], "--user", "anna", "get", "--delete")
+        for source in ("t/", ""):
+            done = invoke(*get, source, f"out/{source}", "--exec", "touch ran")
+            assert (done.returncode, b"read the whole folder" in done.stderr) == (5, True)
+            assert contents(tmp_path).keys() == {"out/t/hidden", "out/t/open/f"}
+        operator.users.change("anna", read=["t/"])
+        assert invoke(*get, "t/", "out/t").returncode == 0
+        assert contents(tmp_path).keys() == {"out/t/open/f"}
