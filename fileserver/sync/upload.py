@@ -49,6 +49,9 @@ class Upload:
         refused = self._refused(tree)
         extra = self._extra(refused) if self._rules.deletes else []
         refused |= await self._conflicts({*extra})
+        is_complete = all(self._was_never_stored(path, tree) for path in refused)
+        if extra and not is_complete:  # What is in the way will stay.
+            refused = await self._conflicts(set()) | refused
         for path, why in refused.items():
             if refused.keys().isdisjoint(ancestors_of(path)):
                 self._report.failed(path, why)
@@ -61,7 +64,7 @@ class Upload:
         self._parents = parents_of(accepted)
         # Directories go first, so that nobody gets the files of a private one without its mode.
         directories = {path: 0 for path in accepted if is_directory(path) and self._needs_marker(path)}
-        is_complete = await transfer.for_each(directories, self._put_directory)
+        is_complete &= await transfer.for_each(directories, self._put_directory)
         sizes = {path: tree.files[path].size_bytes for path in accepted if not is_directory(path)}
         is_complete &= await transfer.for_each(sizes, self._put_file)
         # After a failure, an extra file may be the only copy of one that was renamed.
@@ -82,6 +85,13 @@ class Upload:
         refused |= {path: reason_for(error) for path, error in tree.errors.items()}
         refused |= dict.fromkeys(tree.temporary, "it is an unfinished download")
         return refused | {path: why for path, file in tree.files.items() if (why := self._why_not(path, file))}
+
+    def _was_never_stored(self, path: bytes, tree: Tree) -> bool:
+        """Return whether a refused file is of a kind that the cluster can't have under an earlier name."""
+        if (file := tree.files.get(path)) is None:
+            return path in tree.temporary
+        is_impossible_link = stat.S_ISLNK(file.mode) and not self._transfer.client.keeps_attributes
+        return is_impossible_link or stat.S_IFMT(file.mode) in _KINDS
 
     def _why_not(self, path: bytes, file: LocalFile) -> str | None:
         if kind := _KINDS.get(stat.S_IFMT(file.mode)):
@@ -121,7 +131,9 @@ class Upload:
         staying = self._remote.keys() - extra
         staying |= parents_of(staying)
         new = [path for path in self._local if path not in staying]
-        advice = "it is excluded, so delete it with rm" if self._rules.deletes else "delete it, or use --delete"
+        advice = (
+            "--delete has to keep it, so delete it with rm" if self._rules.deletes else "delete it, or use --delete"
+        )
         advices = {path: advice for path in new if path and counterpart_of(path) in staying}
 
         async def is_taken(root: bytes) -> bool:

@@ -180,3 +180,16 @@ def test_a_trip_over_exfat_changes_no_mode_and_loses_no_link(fs: Run, exfat: Pat
     assert changes(fs("put", exfat / "trip", "t/", "--json", "--delete")) == ["put t/private/secret"]
     fs("get", "t/", "out")
     assert modes("out") == modes("in")
+
+
+@pytest.mark.parametrize(("name", "mode"), [("unreadable", 0), ("bad\udcff", 0o755)])
+def test_put_keeps_the_only_copy_of_what_was_renamed(
+    fs: Run, running: Cluster, client: Client, name: str, mode: int
+) -> None:
+    make_files(Path("in"), {"old/f": b"x", "other": b"x"})
+    fs("put", "in", "t/")
+    Path("in/old").rename(f"in/{name}").chmod(mode)
+    done = unprivileged(running, "put", "in", "t/", "--delete")
+    Path("in", name).chmod(0o755)
+    assert (done.returncode, b"nothing was deleted" in done.stderr) == (5, True)
+    assert paths(client) == ["t/old/f", "t/other"]

@@ -325,6 +325,8 @@ class World:
     def check_result(self, sync: Sync, source: Tree, before: Tree, after: Tree, failed: set[str]) -> None:
         """Check that the trees are equal, except for what the model expects to be impossible."""
         is_get = sync.command == "get"
+        if not is_get and failed > {""}:  # After a failure, put deletes nothing, and reports that for the top.
+            sync, failed = sync._replace(deletes=False), failed - {""}
         for path in failed:
             assert self.may_fail(sync, path, source, before), f"{path} has failed without a reason"
         for path, entry in source.items():
