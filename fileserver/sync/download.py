@@ -13,6 +13,8 @@ from typing import Final
 import attrs
 
 from fileserver.client import GoneError, NoSuchFileError
+from fileserver.model.files import Name
+from fileserver.model.names import name_of
 from fileserver.sync.checksums import FASTEST, Digests
 from fileserver.sync.comparison import has_same_content, has_same_time, is_foreign, needs_memo, remember
 from fileserver.sync.local import LocalFile
@@ -40,12 +42,13 @@ _BARE_FOLDER: Final = RemoteFile(b"", 0, 0, 0, None, None, False, None)
 class Download:
     """Runs of ``get`` with the same sources and target."""
 
-    def __init__(self, transfer: Transfer) -> None:
+    def __init__(self, transfer: Transfer, *, follows: bool) -> None:
         self.has_changed = False
         """Whether anything local was changed since the caller has reset this."""
         has_folders = any(map(is_directory, transfer.roots))
         self.target: Final = Target(transfer.directory, transfer.report.warn, may_unlock=has_folders)
         self._transfer = transfer
+        self._follows: Final = follows
         self._known: dict[bytes, tuple[RemoteFile, LocalFile | None]] = {}
         """Pairs that were found to be the same. Later runs needn't read them again."""
         self._last_files: dict[bytes, list[RemoteFile]] = {}
@@ -99,8 +102,12 @@ class Download:
         for root, source in transfer.roots.items():
             if found.get(root):
                 continue
-            if last := self._last_files.get(root):
-                if not await transfer.client.were_deleted(source, last):
+            last = self._last_files.get(root)
+            versions = {file.name: file.version for file in last or ()}
+            if last is None and root in found and self._follows and transfer.rules.deletes:
+                versions = dict.fromkeys(self._local_names(root), 0)  # They stand for the run before a restart.
+            if versions:
+                if not await transfer.client.were_deleted(source, versions):
                     what = source.decode() or "the cluster"
                     raise NoSuchFileError(f"{what} has no files now, but the history doesn't show their deletion")
             elif root not in found and last is None and (source or transfer.rules.deletes):
@@ -108,6 +115,14 @@ class Download:
                     f"there is no such file or folder: {source.decode()}" if source else "the cluster has no files"
                 )
         self._last_files = {root: found.get(root, []) for root in transfer.roots}
+
+    def _local_names(self, root: bytes) -> list[Name]:
+        """Return the names that the local files of a root would have in the cluster."""
+        transfer = self._transfer
+        with suppress(FileNotFoundError):
+            transfer.directory.open()
+        files = [path for path in transfer.local_files().files if not is_directory(path)]
+        return [name_of(transfer.remote_path(path)) for path in files if transfer.root_of(path) == root]
 
 
 class _Attempt:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import stat
-from collections.abc import Collection
+from collections.abc import Mapping
 from typing import NamedTuple
 
 from fileserver.client import AsyncClient, AsyncWatch, BadRequestError, DeniedError, GoneError, NoSuchFileError
@@ -90,14 +90,14 @@ class SyncClient(AsyncClient):
             return False
         return True
 
-    async def were_deleted(self, prefix: bytes, files: Collection[RemoteFile]) -> bool:
-        """Return whether the history shows the end of each of these files."""
+    async def were_deleted(self, prefix: bytes, versions: Mapping[Name, int]) -> bool:
+        """Return whether the history shows the end of each of these files, after its version."""
         try:
             changes = await self.log(_name_of_prefix(prefix))
         except (GoneError, BadRequestError):
             return False
         ends = {change.name: change.version for change in changes if change.what in ("delete", "expire")}
-        return all(ends.get(file.name, 0) > file.version for file in files)
+        return all(ends.get(name, 0) > version for name, version in versions.items())
 
     def track(self, prefix: bytes) -> AsyncWatch:
         """Watch a file or folder without receiving content. After a ``reset`` the watch has to be replaced."""

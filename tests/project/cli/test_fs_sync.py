@@ -575,3 +575,19 @@ def test_get_keeps_the_files_that_the_user_may_no_longer_read(tmp_path: Path, mo
         operator.users.change("anna", read=["t/"])
         assert invoke(*get, "t/", "out/t").returncode == 0
         assert contents(tmp_path).keys() == {"out/t/open/f"}
+
+
+def test_a_new_follower_of_an_empty_folder_needs_the_history_to_delete(
+    fs: Run, client: Client, running: Cluster
+) -> None:
+    make_files(Path("out"), {"not restored yet": b"x"})
+    write(client, {"t/": b""})
+    command = command_for(running, "get", "t/", "out", "--follow", "--delete", "-v")
+    with Process(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT) as process:
+        assert b"the local files are kept" in process.stdout.readline()
+        assert contents(Path("out")) == {"not restored yet": b"x"}
+        with client.transaction() as transaction:
+            transaction.write("t/not restored yet", b"x")
+            transaction.delete("t/not restored yet")
+        assert process.stdout.readline() == b"delete out/not restored yet\n"
+        process.terminate()

@@ -86,7 +86,7 @@ def get(context: click.Context, sources: Sequence[str], target: str | None, opti
     report, paths, local = run.report, [*map(os.fsencode, sources)], None if target is None else os.fsencode(target)
 
     async def download(transfer: Transfer) -> None:
-        runs = Download(transfer)
+        runs = Download(transfer, follows=options.follows)
         run.tidy = runs.target.tidy
 
         async def run_command(is_complete: bool) -> None:
