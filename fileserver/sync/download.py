@@ -260,14 +260,18 @@ class _Attempt:
 
     def _permissions(self, directories: set[bytes]) -> dict[bytes, int | None]:
         """Return the permissions of each directory; None if it keeps its own, or gets the default."""
-        with_modes = parents_of(path for path, file in self._remote.items() if file.permissions is not None)
+        implying = {path for path, file in self._remote.items() if file.implies_directories}
+        usual = parents_of(implying) - parents_of(
+            path for path in self._remote.keys() - implying if not is_directory(path)
+        )
         result: dict[bytes, int | None] = {}
         for path in sorted(directories):
             remote, local = self._remote.get(path), self._local.get(path)
             permissions = remote and remote.permissions
             if local is None or (not path and path in self._touched):
-                if permissions is None and path in with_modes:
-                    permissions = USUAL_DIRECTORY_PERMISSIONS
+                if permissions is None and path in usual:
+                    # The top may only be the folder of single files. It has just been created, so it shows the umask.
+                    permissions = USUAL_DIRECTORY_PERMISSIONS & (local.mode if local else 0o777)
             elif not path and permissions is not None:  # The user's own directory, which may be a home or /tmp.
                 permissions = None if local.mode & stat.S_ISVTX else permissions_of(local.mode) & (permissions | 0o1000)
             result[path] = permissions

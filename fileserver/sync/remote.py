@@ -15,7 +15,7 @@ from fileserver.model.names import is_too_long, name_of, path_of
 from fileserver.model.queries import Info, ListFiles, Stat
 from fileserver.model.versions import REAL_FILES_SINCE
 from fileserver.sync.checksums import Checksum, checksum_in
-from fileserver.sync.metadata import mode_in, parse_mtime, permissions_of
+from fileserver.sync.metadata import MODE_ATTRIBUTE, mode_in, parse_mtime, permissions_of
 from fileserver.sync.paths import is_directory
 
 
@@ -32,6 +32,8 @@ class RemoteFile(NamedTuple):
     permissions: int | None
     is_link: bool
     checksum: Checksum | None
+    implies_directories: bool = False
+    """Whether it is from a ``put`` that stores unusual modes of directories. Only that writes a leading zero."""
 
 
 class SyncClient(AsyncClient):
@@ -116,4 +118,7 @@ def _described(name: Name, file: File) -> RemoteFile:
     mode = mode_in(attributes, is_folder=is_directory(name))
     permissions, is_link = (None, False) if mode is None else (permissions_of(mode), stat.S_ISLNK(mode))
     checksum = checksum_in(attributes)
-    return RemoteFile(name, file.version, file.size, file.modified_us, mtime_ns, permissions, is_link, checksum)
+    implies_directories = mode is not None and attributes[MODE_ATTRIBUTE].startswith("0")
+    return RemoteFile(
+        name, file.version, file.size, file.modified_us, mtime_ns, permissions, is_link, checksum, implies_directories
+    )

@@ -591,3 +591,18 @@ def test_a_new_follower_of_an_empty_folder_needs_the_history_to_delete(
             transaction.delete("t/not restored yet")
         assert process.stdout.readline() == b"delete out/not restored yet\n"
         process.terminate()
+
+
+def test_the_umask_applies_to_directories_of_unknown_mode(fs: Run, client: Client) -> None:
+    make_files(Path("in"), {"new/f": b"x", "mixed/f": b"x"})
+    fs("put", "in", "t/")
+    for path in ("t/old/f", "t/mixed/old"):
+        client.write(path, b"x", attributes={"mode": "100644"})
+    fs("put", "in/new/f", "t/single/")
+    before = os.umask(0o77)
+    try:
+        assert fs("get", "t/", "out").returncode == fs("get", "t/single/", "single").returncode == 0
+    finally:
+        os.umask(before)
+    assert [modes("out")[path] for path in (".", "old", "mixed", "new")] == ["700", "700", "700", "755"]
+    assert modes("single")["."] == "700"
