@@ -143,6 +143,7 @@ class _Attempt:
         self._remote: dict[bytes, RemoteFile] = {}
         self._touched: Final[set[bytes]] = set()
         """What was created or changed in some way, but hasn't been reported yet."""
+        self._is_top_new = False
         self._links: Final[dict[bytes, bytes]] = {}
         """The targets of links that are yet to be made."""
 
@@ -194,6 +195,7 @@ class _Attempt:
                 self._transfer.directory.open()
         elif self._target.open(top and top.permissions):
             self._touched.add(b"")
+            self._is_top_new = True
         refused = {path: why for path, file in listed.items() if (why := self._why_not(path, file))}
         possible = {path: file for path, file in listed.items() if path not in refused}
         parents = parents_of(possible)
@@ -268,12 +270,17 @@ class _Attempt:
         for path in sorted(directories):
             remote, local = self._remote.get(path), self._local.get(path)
             permissions = remote and remote.permissions
-            if local is None or (not path and path in self._touched):
+            if local is None or (not path and self._is_top_new):
                 if permissions is None and path in usual:
                     # The top may only be the folder of single files. It has just been created, so it shows the umask.
                     permissions = USUAL_DIRECTORY_PERMISSIONS & (local.mode if local else 0o777)
             elif not path and permissions is not None:  # The user's own directory, which may be a home or /tmp.
-                permissions = None if local.mode & stat.S_ISVTX else permissions_of(local.mode) & (permissions | 0o1000)
+                if local.mode & stat.S_ISVTX:
+                    permissions = None
+                elif not self._rules.is_forced:
+                    permissions &= local.mode
+            elif path and permissions is None and path in usual and self._rules.is_forced:
+                permissions = USUAL_DIRECTORY_PERMISSIONS
             result[path] = permissions
         return result
 
@@ -306,7 +313,7 @@ class _Attempt:
 
     def _finish_directory(self, path: bytes, permissions: int | None, *, is_empty: bool) -> None:
         """Set a directory's metadata. It is only counted if it is empty or has changed; else its files stand for it."""
-        remote, is_new = self._remote.get(path), path not in self._local or not path
+        remote, is_new = self._remote.get(path), path not in self._local or (not path and self._is_top_new)
         try:
             local = self._local.get(path) if self._rules.is_dry_run else self._transfer.directory.find(path)
             if local is not None:
@@ -317,7 +324,7 @@ class _Attempt:
         except OSError as error:
             self._transfer.report.failed(path, reason_for(error))
             return
-        if path in self._touched and (is_empty or not is_new) and path:
+        if path in self._touched and (is_empty or not is_new):
             self._report(path)(None)
         elif is_empty and path:
             self._transfer.report.unchanged()

@@ -606,3 +606,19 @@ def test_the_umask_applies_to_directories_of_unknown_mode(fs: Run, client: Clien
         os.umask(before)
     assert [modes("out")[path] for path in (".", "old", "mixed", "new")] == ["700", "700", "700", "755"]
     assert modes("single")["."] == "700"
+
+
+def test_changes_of_the_target_itself_are_reported_and_force_sets_all_modes(fs: Run) -> None:
+    Path("in").mkdir(0o700)
+    fs("put", "in", "t/")
+    assert changes(fs("get", "t/", "new", "--json", "-n")) == changes(fs("get", "t/", "new", "--json")) == ["get new/"]
+    make_files(Path("in"), {"d/f": b"x"})
+    make_files(Path("out"), {"d/f": b"y"})
+    Path("out/d").chmod(0o700)
+    fs("put", "in", "t/")
+    for options in (["-n"], []):
+        assert changes(fs("get", "t/", "out", "--json", *options)) == ["get out/", "get out/d/f"]
+    Path("in").chmod(0o755)
+    fs("put", "in", "t/")
+    assert changes(fs("get", "t/", "out", "--json", "--force")) == ["get out/", "get out/d/", "get out/d/f"]
+    assert modes("out") == modes("in")
