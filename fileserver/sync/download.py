@@ -420,7 +420,7 @@ class _Attempt:
                 del self._links[path]
         for path, target in self._links.items():
             why = f"to {os.fsdecode(target)}, which may be outside the directory; --all-links allows that"
-            self._transfer.report.failed(path, f"it is a symbolic link {'with a NUL' if 0 in target else why}")
+            self.fail(path, f"it is a symbolic link {'with a NUL' if 0 in target else why}")
 
     def _is_allowed(self, link: bytes, target: bytes) -> bool:
         if b"\0" in target:

@@ -622,3 +622,10 @@ def test_changes_of_the_target_itself_are_reported_and_force_sets_all_modes(fs: 
     fs("put", "in", "t/")
     assert changes(fs("get", "t/", "out", "--json", "--force")) == ["get out/", "get out/d/", "get out/d/f"]
     assert modes("out") == modes("in")
+
+
+def test_exec_is_held_back_by_a_refused_link(fs: Run, client: Client) -> None:
+    write(client, {"t/f": b"x"})
+    client.write("t/link", b"../outside", attributes={"mode": "120777"})
+    done = fs("get", "t/", "out", "--exec", "touch ran")
+    assert (done.returncode, b"held back" in done.stderr, Path("ran").exists()) == (5, True, False)

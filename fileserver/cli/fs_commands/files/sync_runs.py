@@ -88,9 +88,15 @@ def get(context: click.Context, sources: Sequence[str], target: str | None, opti
     async def download(transfer: Transfer) -> None:
         runs = Download(transfer, follows=options.follows)
         run.tidy = runs.target.tidy
+        is_held_back = False
 
         async def run_command(is_complete: bool) -> None:
-            if options.command is None or options.is_dry_run or not runs.has_changed or not is_complete:
+            nonlocal is_held_back
+            if options.command is None or options.is_dry_run or not runs.has_changed:
+                return
+            if not is_complete and not is_held_back:
+                report.warn("--exec: the command is held back until a download has no failures")
+            if is_held_back := not is_complete:
                 return
             runs.has_changed = False
             # With --json, the command's output mustn't get between our lines.
