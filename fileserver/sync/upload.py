@@ -215,7 +215,9 @@ class Upload:
     async def _write(self, path: bytes, content: bytes | _Source, local: LocalFile, digests: Digests) -> None:
         transfer, mode, remote = self._transfer, local.mode, self._remote.get(path)
         remote_path = transfer.remote_path(path)
-        if remote and not remote.is_link and is_foreign(transfer, local) and not self._rules.is_forced:
+        if stat.S_ISLNK(mode):  # Programs that don't know links make a regular file with these permissions.
+            mode = stat.S_IFLNK | 0o644
+        elif remote and not remote.is_link and is_foreign(transfer, local) and not self._rules.is_forced:
             # A trip over a USB stick mustn't make a private file public.
             mode = mode if remote.permissions is None else stat.S_IFMT(mode) | remote.permissions
         attributes = attributes_for(remote_path, local.mtime_ns, mode) | digests.attributes()

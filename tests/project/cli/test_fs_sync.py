@@ -355,7 +355,7 @@ def test_links_are_kept_as_files_whose_content_is_the_target(fs: Run, client: Cl
         os.symlink(target, f"in/{path}")
     assert fs("put", "in", "t/").returncode == fs("get", "t/", "out").returncode == 0
     assert {path: os.readlink(f"out/{path}") for path in links} == links
-    assert stat.S_ISLNK(int(client.info("t/file").attributes["mode"], 8))
+    assert client.info("t/file").attributes["mode"] == "0120644", "rclone would make 777 a world-writable file"
     assert client.read("t/file").content == b"d/f"
     assert changes(fs("put", "out", "t/", "--json")) == changes(fs("get", "t/", "out", "--json")) == []
     client.write("t/file", b"d/f")
