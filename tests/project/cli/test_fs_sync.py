@@ -95,6 +95,7 @@ def test_a_file_is_found_if_its_name_ends_like_the_start_of_an_escape(fs: Run, c
 
 def test_mistakes_change_nothing(fs: Run, client: Client) -> None:
     make_files(Path("in"), {"f": b"x"})
+    make_files(Path(), {"a": b"", "b": b""})
     client.write("t/f", b"y")
     for status, text, *arguments in (
         (1, "No such file", "put", "missing", "t/", "--delete"),
@@ -110,6 +111,7 @@ def test_mistakes_change_nothing(fs: Run, client: Client) -> None:
         (2, "put in b/", "put", "in", "s3://b/"),
         (2, "put in t/x", "put", "in", "./t/x"),
         (2, "put in srv/site", "put", "in", "/srv/site"),
+        (2, "put a b in/f FOLDER/", "put", "a", "b", "in/f"),
         (2, "t/f is a file", "put", "in", "t/f"),
         (2, "t/f is a file", "put", "in/f", "t/f/deeper/"),
         (2, "t/f is a file", "put", "in", "in/f", "t/f"),

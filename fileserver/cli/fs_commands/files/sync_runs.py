@@ -20,7 +20,7 @@ from fileserver.cli.fs_commands.errors import EXIT_STATUS, explained_errors
 from fileserver.cli.fs_commands.files import sync_arguments
 from fileserver.cli.fs_commands.files.sync_arguments import Ends
 from fileserver.cli.fs_commands.files.sync_report import PrintedReport
-from fileserver.cli.fs_commands.files.targets import refuse_local_target
+from fileserver.cli.fs_commands.files.targets import command_line, refuse_local_target
 from fileserver.client import ClientError, OutcomeUnknownError
 from fileserver.sync.download import Download
 from fileserver.sync.exclusions import Exclusions
@@ -56,6 +56,11 @@ def put(context: click.Context, sources: Sequence[str], target: str | None, opti
     found = sync_arguments.local_sources([*map(os.fsencode, sources)], run.report)
     path = None if target is None else os.fsencode(target)
     if target is not None:
+        if len(sources) > 1 and os.path.isfile(target):
+            fail(
+                f"the last argument is the target, but {target} is a local file: add a folder, as in "
+                f"{command_line(context, 'put', *sources, target, 'FOLDER/')}, or end the target with /"
+            )
         refuse_local_target(context, sources, target)
 
     async def find_ends(client: SyncClient) -> list[Ends]:
