@@ -130,10 +130,10 @@ class Directory:
                         continue
                     raise
                 path = parent + name + b"/" * stat.S_ISDIR(file.mode)
-                if is_excluded(path):
-                    tree.excluded.add(path)
-                elif _TEMPORARY.fullmatch(name):
+                if _TEMPORARY.fullmatch(name):
                     tree.temporary.append(path)
+                elif is_excluded(path):
+                    tree.excluded.add(path)
                 else:
                     tree.files[path] = file
                     if stat.S_ISDIR(file.mode):

@@ -83,7 +83,9 @@ class Upload:
             if root not in tree.files and root not in tree.excluded
         }
         refused |= {path: reason_for(error) for path, error in tree.errors.items()}
-        refused |= dict.fromkeys(tree.temporary, "it is an unfinished download")
+        refused |= {
+            path: "it is an unfinished download" for path in tree.temporary if not self._transfer.is_excluded(path)
+        }
         return refused | {path: why for path, file in tree.files.items() if (why := self._why_not(path, file))}
 
     def _was_never_stored(self, path: bytes, tree: Tree) -> bool:

@@ -631,3 +631,10 @@ def test_exec_is_held_back_by_a_refused_link(fs: Run, client: Client) -> None:
     client.write("t/link", b"../outside", attributes={"mode": "120777"})
     done = fs("get", "t/", "out", "--exec", "touch ran")
     assert (done.returncode, b"held back" in done.stderr, Path("ran").exists()) == (5, True, False)
+
+
+def test_get_removes_its_temporary_files_even_if_they_are_excluded(fs: Run) -> None:
+    make_files(Path("out"), {"f": b"x", ".mine": b"x", ".quintet-9999999-0123456789ab.part": b""})
+    for arguments in (("put", "out", "t/"), ("get", "t/", "out")):
+        assert fs(*arguments, "--exclude", ".*").returncode == 0
+    assert contents(Path("out")).keys() == {"f", ".mine"}
