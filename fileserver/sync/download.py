@@ -369,7 +369,8 @@ class _Attempt:
         if self._known.get(path) == (remote, local):
             return True
         has_time = has_same_time(transfer, local, remote)
-        has_metadata = remote.is_link or (has_time and remote.permissions in (None, permissions_of(local.mode)))
+        permissions = None if remote.is_link else self._target.permissions_for(path, local, remote.permissions)
+        has_metadata = remote.is_link or (has_time and permissions in (None, permissions_of(local.mode)))
         # A change in place would also show through other hard links, and only the owner may make it.
         is_ours = local.links == 1 and (os.geteuid() in (0, local.owner) or is_foreign(transfer, local))
         try:
@@ -380,7 +381,7 @@ class _Attempt:
         except PermissionError:  # A file that can't be read can still be replaced.
             return False
         if not has_metadata:
-            self._update(path, local, remote.permissions, None if has_time else remote.mtime_ns)
+            self._update(path, local, permissions, None if has_time else remote.mtime_ns)
         self._target.include_in_flush(parent_of(path) if remote.is_link else path)
         self._known[path] = remote, local
         return True

@@ -28,6 +28,8 @@ _GROUP_FILES: Final = 1000
 _GROUP_BYTES: Final = 64 << 20
 _OPEN_FILES_MAX: Final = 32
 _ACL: Final = "system.posix_acl_access"
+_WRONG_GROUP: Final = "user.quintet.wrong-group"
+"""The extended attribute that tells later runs which group a file only has because its own couldn't be kept."""
 _REFUSALS: Final = frozenset((errno.EPERM, errno.EACCES, errno.EINVAL, errno.ENOSYS, errno.ENOTSUP, errno.EOVERFLOW))
 
 
@@ -91,9 +93,9 @@ class Target:
                 mode = 0o666 if new.permissions is None else 0o600
                 with FileIO(os.open(name, os.O_WRONLY | os.O_CREAT | os.O_EXCL, mode, dir_fd=directory), "w") as file:
                     yield file
-                    self._inherit(file.fileno(), new)
-                    status = self._set_metadata(file.fileno(), new.permissions, new.mtime_ns)
-                    self._check_metadata(status, new.permissions)
+                    permissions = self._inherit(file.fileno(), new)
+                    status = self._set_metadata(file.fileno(), permissions, new.mtime_ns)
+                    self._check_metadata(status, permissions)
                     self._written_files += 1
                     joins_group = self._written_files > _FEW_FILES and self._is_flushed_with_top(status.st_dev)
                     if not joins_group:
@@ -115,6 +117,9 @@ class Target:
                 if error.errno in _REFUSALS - {errno.EACCES}:
                     raise Unrepresentable("it is a symbolic link, and the local file system has none") from None
                 raise
+            if new.old is not None and os.geteuid() == 0:
+                with self._optional("owners of replaced files"):
+                    os.chown(name, new.old.owner, new.old.group, dir_fd=directory, follow_symlinks=False)
             if new.mtime_ns is not None:
                 with self._optional("times"):
                     os.utime(name, ns=(new.mtime_ns, new.mtime_ns), dir_fd=directory, follow_symlinks=False)
@@ -240,20 +245,40 @@ class Target:
         if permissions is not None and permissions_of(status.st_mode) != permissions & ~stat.S_ISGID:
             self._warn_once("permissions", "the file system ignores them")
 
-    def _inherit(self, descriptor: int, new: Replacement) -> None:
-        """Give a file the owner, group and access control list of the one that it replaces."""
+    def _inherit(self, descriptor: int, new: Replacement) -> int | None:
+        """Give a file the owner, group and access control list of the one that it replaces. Return its permissions."""
+        permissions = new.permissions
         if (old := new.old) is None or not stat.S_ISREG(old.mode):
-            return
+            return permissions
         status = os.fstat(descriptor)
         if status.st_gid != old.group:
             with self._optional("groups of replaced files"):
                 os.fchown(descriptor, -1, old.group)
+        group = os.fstat(descriptor).st_gid
+        if permissions is not None and (group != old.group or self._has_wrong_group(new.path, old)):
+            permissions = _without_group(permissions)
+            if hasattr(os, "setxattr"):
+                with suppress(OSError):
+                    os.setxattr(descriptor, _WRONG_GROUP, b"%d" % group)
         if status.st_uid != old.owner:
             with self._optional("owners of replaced files"):
                 os.fchown(descriptor, old.owner, -1)
         if hasattr(os, "getxattr"):
             with suppress(OSError), self._directory.read(new.path) as file:
                 os.setxattr(descriptor, _ACL, os.getxattr(file.fileno(), _ACL))
+        return permissions
+
+    def permissions_for(self, path: bytes, local: LocalFile, wanted: int | None) -> int | None:
+        """Return as much of the wanted permissions as an existing file may have."""
+        if wanted is not None and wanted != permissions_of(local.mode) and self._has_wrong_group(path, local):
+            return _without_group(wanted)
+        return wanted
+
+    def _has_wrong_group(self, path: bytes, local: LocalFile) -> bool:
+        if hasattr(os, "getxattr"):
+            with suppress(OSError), self._directory.read(path) as file:
+                return os.getxattr(file.fileno(), _WRONG_GROUP) == b"%d" % local.group
+        return False
 
     @contextmanager
     def _optional(self, what: str) -> Iterator[None]:
@@ -344,6 +369,11 @@ class Target:
 def _initial(permissions: int | None) -> int:
     """Return the mode with which to create a directory that we still have to fill."""
     return 0o777 if permissions is None else permissions | stat.S_IRWXU
+
+
+def _without_group(permissions: int) -> int:
+    """Return permissions that give the group no more than everybody has."""
+    return permissions & (~stat.S_IRWXG | (permissions & stat.S_IRWXO) << 3)
 
 
 def _flush(descriptor: int) -> None:

@@ -101,6 +101,24 @@ def test_a_replaced_file_keeps_its_owner_and_group(fs: Run, client: Client) -> N
     assert fs("get", "t/", "out").returncode == 0
     status = Path("out/key").stat()
     assert (status.st_uid, status.st_gid, Path("out/key").read_bytes()) == (4321, 4322, b"new")
+    for target in ("first", "second"):
+        client.write("t/key", target, attributes={"mode": "120644"})
+        assert changes(fs("get", "t/", "out", "--json")) == ["get out/key"]
+        assert (Path("out/key").lstat().st_uid, Path("out/key").lstat().st_gid) == (4321, 4322)
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="only root can give files away")
+def test_another_group_does_not_get_the_permissions_of_a_lost_one(fs: Run, running: Cluster, client: Client) -> None:
+    make_files(Path("out"), {"key": b"old"})
+    try:
+        os.setxattr("out/key", "user.test", b"")
+    except OSError:
+        pytest.skip("the file system has no extended attributes")
+    os.chown("out/key", -1, 4322)
+    for content in (b"new", b"new", b"newer"):
+        client.write("t/key", content, attributes={"mode": "100640"})
+        assert unprivileged(running, "get", "t/", "out").returncode == 0
+        assert (contents(Path("out")), modes("out")["key"]) == ({"key": content}, "600")
 
 
 def test_a_replaced_file_keeps_its_access_control_list(fs: Run, client: Client) -> None:
