@@ -34,6 +34,8 @@ from fileserver.service.uploads import Transfer
 
 METADATA_BYTES_MAX: Final = 16 << 20
 """Names and attributes can't be uploaded in pieces. This is enough for the longest ones in every request."""
+ATTRIBUTES_MAX: Final = 25_000
+"""Every server checks all of a transaction's attributes in one step."""
 _NOT_ALLOWED: Final = "only changes of files and checks can be part of a transaction; end it by commit or abort"
 _TOO_MANY_ATTRIBUTES: Final = "the transaction has too many attributes; split it"
 
@@ -43,6 +45,7 @@ class Transaction:
 
     __slots__ = (
         "_announced",
+        "_attributes",
         "_commands",
         "_content_bytes",
         "_error",
@@ -63,7 +66,7 @@ class Transaction:
         self._upload: Transfer | None = None
         self._announced: list[Error | None] = []  # The outcome of the request whose content is arriving, if any.
         self._error: Error | None = None  # What `commit` returns instead of the proposal.
-        self._content_bytes = self._metadata_bytes = self._held_bytes = 0
+        self._attributes = self._content_bytes = self._metadata_bytes = self._held_bytes = 0
 
     @property
     def size_bytes(self) -> int:
@@ -112,7 +115,8 @@ class Transaction:
         if len(self._commands) >= TRANSACTION_COMMANDS_MAX:
             return self._refuse(f"a transaction has at most {TRANSACTION_COMMANDS_MAX} requests")
         metadata_bytes = metadata_bytes_in(command)
-        if self._metadata_bytes + metadata_bytes > METADATA_BYTES_MAX:
+        self._attributes += len(getattr(command, "attributes", ()))
+        if self._metadata_bytes + metadata_bytes > METADATA_BYTES_MAX or self._attributes > ATTRIBUTES_MAX:
             return self._refuse(_TOO_MANY_ATTRIBUTES)
         # With an upload, even an empty write may get small content by `more`, which stays in memory.
         needs_memory = bool(size or metadata_bytes or self._upload)
@@ -181,7 +185,9 @@ class Transaction:
                 size = metadata_bytes_in(amended) - metadata_bytes_in(command)
                 self._metadata_bytes += size
                 self._hold(size)
-                return self._refuse(_TOO_MANY_ATTRIBUTES) if self._metadata_bytes > METADATA_BYTES_MAX else None
+                self._attributes += len(attributes) - len(command.attributes)
+                is_too_large = self._metadata_bytes > METADATA_BYTES_MAX or self._attributes > ATTRIBUTES_MAX
+                return self._refuse(_TOO_MANY_ATTRIBUTES) if is_too_large else None
         return self._refuse("trailer must follow write, cas or upload-part")
 
     def _refuse(self, why: str) -> Error:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from itertools import chain
 from typing import Final, NamedTuple, TypeAlias
 
 from fileserver.model.contents import Content
@@ -115,4 +116,5 @@ def is_changed_since(seconds: int, modified_us: int, renamed_us: int) -> bool:
 
 def attributes_bytes(attributes: Attributes) -> int:
     """Return how much attributes count against `ATTRIBUTES_BYTES_MAX`. Raises UnicodeError for a lone surrogate."""
-    return sum(len((key + text).encode()) for key, text in attributes if key != FLAGS_ATTRIBUTE)
+    flags = dict(attributes).get(FLAGS_ATTRIBUTE)
+    return len("".join(chain(*attributes)).encode()) - (0 if flags is None else len(FLAGS_ATTRIBUTE + flags))

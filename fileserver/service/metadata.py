@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from itertools import chain
 from typing import Final
 
 from fileserver.model.commands import Command
@@ -14,8 +15,8 @@ _ATTRIBUTE_BYTES: Final = 100
 def metadata_bytes(name: Name, attributes: Attributes) -> int:
     """Return the size of a name and attributes. A short name is part of the fixed cost of a request or a file."""
     size = max(0, len(name) - SHORT_NAME_BYTES_MAX)
-    for key, text in attributes:
-        size += len(key) + len(text) + _ATTRIBUTE_BYTES
+    if attributes:
+        size += sum(map(len, chain(*attributes))) + _ATTRIBUTE_BYTES * len(attributes)
     return size
 
 

@@ -33,6 +33,7 @@ from fileserver.store.uploads import Uploads
 from fileserver.store.users import UserTable
 
 _STEPS_PER_NAME: Final = 3
+_STEPS_PER_ATTRIBUTE: Final = 2
 _LIGHT_STEPS_MAX: Final = 100
 """A command with no more steps than this is executed however much work its batch has caused."""
 _Effect: TypeAlias = tuple[EventKind | None, Name, File | None, File | None]
@@ -199,7 +200,7 @@ class Changes:
 
     def _add(self, kind: EventKind | None, name: Name, old: File | None, new: File | None) -> None:
         if new is not None and len(new.attributes) > FEW_ATTRIBUTES:
-            self._spend(len(new.attributes))
+            self._spend(_STEPS_PER_ATTRIBUTE * len(new.attributes))
         self._effects.append((kind, name, old, new))
         self._overlay[name] = new
         if kind is not None:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import json
+
 from fileserver.model.contents import PART_BYTES
 from tests.stage4_cluster.conftest import MakeCluster
 from tests.stage4_cluster.harness import QUICK_ELECTIONS, noise
@@ -69,3 +71,13 @@ async def test_changes_by_prefix_of_several_clients_are_separate_entries(make_cl
         cluster.resume(1)
         assert [await each.reply() for each in (one, two, three)] == [b"OK 1\r\n"] * 3
         assert (await client.status())["last_index"] >= before + 3
+
+
+async def test_the_attributes_of_a_transaction_are_limited(make_cluster: MakeCluster) -> None:
+    cluster = make_cluster(1, **QUICK_ELECTIONS)
+    await cluster.start()
+    attributes = json.dumps({f"{number:04}": "" for number in range(2000)}).encode()
+    write = b"attributes %d\r\n%b\r\n" % (len(attributes), attributes) + change("write", "a", b"")
+    async with connected(cluster.port(1)) as client:
+        assert (await commit(client, [write] * 12)).startswith(b"OK")
+        assert b"too many attributes" in await commit(client, [write] * 13)

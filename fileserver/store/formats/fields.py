@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Mapping
-from itertools import pairwise
+from operator import lt
 from typing import Any, Final, get_args
 
 import attrs
@@ -46,13 +46,18 @@ def _is_short(field: Any) -> bool:
 
 def are_attributes(field: Any) -> bool:
     """Return whether a value consists of pairs of strings in order of key, and those that servers set are valid."""
-    return (
-        type(field) is tuple
-        and all(type(pair) is tuple and [*map(type, pair)] == [str, str] for pair in field)
-        and all(left[0] < right[0] for left, right in pairwise(field))
-        and all(_match_flags(text) and int(text) <= FLAGS_MAX for key, text in field if key == FLAGS_ATTRIBUTE)
-        and all(_match_date(text) for key, text in field[:1] if key == RENAMED_ATTRIBUTE)
-    )
+    if type(field) is not tuple or not field:
+        return type(field) is tuple
+    # A transaction can have over 100,000 pairs, so nothing here loops in Python.
+    if {*map(type, field)} != {tuple} or {*map(len, field)} != {2}:
+        return False
+    keys, texts = zip(*field, strict=True)
+    if {*map(type, keys + texts)} != {str} or not all(map(lt, keys, keys[1:])):
+        return False
+    if keys[0] == RENAMED_ATTRIBUTE and not _match_date(texts[0]):
+        return False
+    flags = texts[keys.index(FLAGS_ATTRIBUTE)] if FLAGS_ATTRIBUTE in keys else "1"
+    return _match_flags(flags) is not None and int(flags) <= FLAGS_MAX
 
 
 def _are_new_attributes(field: Any) -> bool:

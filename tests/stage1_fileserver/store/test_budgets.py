@@ -130,7 +130,7 @@ def test_only_a_change_that_removes_content_has_deleted_bytes() -> None:
     assert [*map(store.history.deleted_bytes, (1, 2, 3))] == [0, 2, 0]
 
 
-MANY = tuple((f"{number:04}", "") for number in range(2000))
+MANY = tuple((f"{number:04}", "") for number in range(1000))
 
 
 def test_a_batch_refuses_further_heavy_changes_for_now() -> None:
@@ -174,3 +174,12 @@ def test_a_replaced_run_leaves_with_a_write_from_before_the_upgrade() -> None:
     store.upgrade(3)
     run(store, *[write(b"filler", bytes(PART_BYTES))] * 2)
     assert (store.history.runs.large_bytes, store.history.replaced_runs) == (0, {})
+
+
+@pytest.mark.parametrize(
+    "attributes",
+    [[], (["a", "b"],), (("a",),), (("a", 1),), (("b", ""), ("a", "")), (("", "x"),), (("memcached-flags", "0"),)],
+)
+def test_the_log_takes_no_malformed_attributes(attributes: tuple) -> None:
+    with pytest.raises(ValueError, match="invalid attributes"):
+        run(new_store(), together(propose(Write(b"a", b"", 0, attributes))))
