@@ -29,7 +29,7 @@ class DiskUsage:
             await trio.sleep(CHECK_SECONDS)
 
     def has_room(self, size_bytes: int) -> bool:
-        """Return whether so many bytes may fit. Look again before saying no, since files may have just been deleted."""
+        """Return whether content may fit. Look again before saying no, since files may have just been deleted."""
         if self.free_bytes is not None and size_bytes > self.free_bytes:
             self._look()
         return self.free_bytes is None or size_bytes <= self.free_bytes

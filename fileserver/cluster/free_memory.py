@@ -138,7 +138,7 @@ def _used_bytes(group: Path, version: int) -> int:
     statistics = _statistics(group)
     cached_bytes = sum(statistics.get(f"total_{name}", statistics.get(name, 0)) for name in _CACHES)
     if version == 1:
-        # It doesn't say how much of the kernel's memory is caches. The rest is small enough for the server's reserve.
+        # Version 1 doesn't say how much kernel memory is caches. The rest is small enough for the server's reserve.
         cached_bytes += _number_in(group / "memory.kmem.usage_in_bytes") or 0
     used_bytes = _number_in(group / ("memory.usage_in_bytes" if version == 1 else "memory.current")) or 0
     return max(used_bytes - cached_bytes, 0)  # The numbers aren't from one instant.

@@ -45,7 +45,7 @@ class Backend(Protocol):
         """Execute proposals that may take long to apply, apart from any others. Other batches may overtake them."""
 
     def has_room(self, size_bytes: int) -> bool:
-        """Return False if so much more large content is known not to fit."""
+        """Return False if large content of this size is known not to fit."""
 
     def synchronize(self, batch: QueryBatch) -> None:
         """Complete the batch when its barrier has passed."""

@@ -22,7 +22,7 @@ _COMPARED_BYTES_MAX: Final = 1 << 20
 _MEMO: Final = "user.quintet.checksum"
 """The extended attribute of a local file that remembers the checksum of a remote version which has none."""
 _COARSEST_TICK_NS: Final = 2 * 10**9
-"""That of FAT."""
+"""The resolution of FAT."""
 
 
 def has_same_time(transfer: Transfer, local: LocalFile, remote: RemoteFile) -> bool:

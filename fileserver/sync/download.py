@@ -105,7 +105,7 @@ class Download:
             last = self._last_files.get(root)
             versions = {file.name: file.version for file in last or ()}
             if last is None and root in found and self._follows and transfer.rules.deletes:
-                versions = dict.fromkeys(self._local_names(root), 0)  # They stand for the run before a restart.
+                versions = dict.fromkeys(self._local_names(root), 0)  # These files stand for the run before a restart.
             if versions:
                 if not await transfer.client.were_deleted(source, versions):
                     what = source.decode() or "the cluster"

@@ -18,7 +18,7 @@ PERMISSIONS: Final = 0o777
 DIRECTORY_PERMISSIONS: Final = PERMISSIONS | stat.S_ISVTX
 """Without its sticky bit, a shared directory would let users delete each other's files."""
 USUAL_DIRECTORY_PERMISSIONS: Final = 0o755
-"""These aren't stored for a directory with files, so that most trees add nothing but their files to a listing."""
+"""Not stored for a directory with files, so that most trees add nothing but their files to a listing."""
 _TYPE_ATTRIBUTE: Final = "content-type"
 _S3FS_FOLDER_TYPE: Final = "application/x-directory"
 _NEWER_TYPES: Final = {

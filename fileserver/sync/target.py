@@ -320,7 +320,7 @@ class Target:
         self._unlocked.clear()
 
     def include_in_flush(self, path: bytes) -> None:
-        """Note a file that was already there. Whoever has written it may not have flushed it."""
+        """Note a file that was already there. Its writer may not have flushed it."""
         self._unflushed.update((path, parent_of(path)))
 
     async def flush(self) -> None:

@@ -196,7 +196,7 @@ class Node:
         self._attachments = self._saver.attachments = self._snapshots.attachments = attachments
 
     def set_saturated(self, is_saturated: bool) -> None:
-        """Note whether so many attachments are unsaved that applying further entries has to wait.
+        """Note whether the backlog of unsaved attachments is too long to apply further entries.
 
         Slowing down the log isn't enough: entries may be compressed, or may have been saved before a restart.
         """

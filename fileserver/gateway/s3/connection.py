@@ -243,7 +243,7 @@ class Connection(asyncio.Protocol):
         if not path.startswith(b"/"):  # Servers have to accept what clients send to proxies (RFC 9112, 3.2).
             host, _, rest = path.partition(b"://")[2].partition(b"/")
             path = b"/" + rest
-            if host:  # It overrides the header, and may name the bucket.
+            if host:  # This host overrides the header, and may name the bucket.
                 headers["host"] = host.decode("latin-1")
         request = Request(
             parser.get_method().decode(),

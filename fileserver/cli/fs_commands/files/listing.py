@@ -98,7 +98,7 @@ def _entries(client: Client, name: bytes, recursive: bool) -> tuple[bytes, Seque
     """Return the prefix of a folder and its entries, or else no prefix and the file of this name, or else None."""
     prefix = name and with_slash(name)
     if (entries := () if is_too_long(prefix) else client.dir(prefix, recursive=recursive)) or not name:
-        below = [each for each in entries if each.name != prefix]  # That file stands for the folder itself.
+        below = [each for each in entries if each.name != prefix]  # The marker stands for the folder itself.
         return prefix, _with_folders(prefix, below) if recursive else below
     with suppress(NoSuchFileError):
         return b"", [client.info(name)]

@@ -62,7 +62,8 @@ class _Selection(NamedTuple):
 _SOURCES: Final = click.argument("sources", nargs=-1, required=True, metavar="SOURCE...", shell_complete=complete_name)
 _TARGET: Final = click.argument("target", shell_complete=complete_name)
 _RECURSIVE_HELP: Final = "Include folders, with all below them."
-_REPLACE: Final = click.option("-f", "--force", is_flag=True, hidden=True, expose_value=False)  # It happens anyway.
+_REPLACE: Final = click.option("-f", "--force", is_flag=True, hidden=True, expose_value=False)
+"""Accepted for those who type it. Targets are always replaced."""
 _DRY_RUN: Final = click.option("-n", "--dry-run", is_flag=True, help="Only list what would be done.")
 _JSON: Final = click.option("--json", "as_json", is_flag=True, help="List what is done as JSON, one file per line.")
 _TARGETS: Final = """\b

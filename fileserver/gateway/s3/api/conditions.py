@@ -98,7 +98,7 @@ class Conditions:
             return self
         try:
             renamed_us = expect(Details, await call.sender.session.call(Info(name))).renamed_us_of(file)
-        except NoSuchFileError:  # It has just been deleted.
+        except NoSuchFileError:  # The object has just been deleted.
             renamed_us = DATE_US_MAX
         return attrs.evolve(self, renamed_us=renamed_us)
 

@@ -161,7 +161,7 @@ class HistoryChecker:
         if self._is_too_large(change.written) and version not in model.links:
             return True
         if version <= self._last_joint_version and version in model.replaced and self._may_be_large(change.written):
-            return True  # It may have been counted twice.
+            return True  # The upgrade may have counted its content twice.
         if any(
             each > version and self._may_be_large(model.changes[each].written)
             for each in model.equal_copies
