@@ -72,7 +72,7 @@ async def until_accepted(cluster: Cluster, content: bytes) -> None:
         await eventually("changes are accepted again", is_accepted, poll=0.2)
 
 
-@pytest.mark.parametrize(("file_bytes", "restarts"), [(5 * MIB, True), (100_000, False)])
+@pytest.mark.parametrize(("file_bytes", "restarts"), [(4 * MIB, True), (100_000, False)])
 async def test_deletes_make_room(mount: Mount, make_cluster: MakeCluster, file_bytes: int, *, restarts: bool) -> None:
     """All deleted content fits into the history, and the log is too short for a snapshot."""
     cluster = on_small_disks(mount, make_cluster(3, **QUICK_ELECTIONS), 56 * MIB)
