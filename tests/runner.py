@@ -72,8 +72,11 @@ UNMEASURED = {
     "tests/stage3_raftnode/network/test_messenger.py",
 }
 """Those among them that run the same lines over and over."""
-ALONE = ("tests/stage6_speed/test_growth.py",)
-"""A measurement, which other tests would disturb."""
+ALONE = (
+    "tests/stage5_evidence/test_torture_with_every_fault.py",
+    "tests/stage6_speed/test_growth.py",
+)
+"""Tests that measure time, which other tests would disturb."""
 INSTALLATION = "tests/project/test_installation.py"
 """It creates environments and installs packages, which is too slow for every run of ``bin/test``."""
 SEEDS = int(os.environ.get("SIMULATED_SEEDS", "300"))
@@ -131,7 +134,7 @@ def evidence_steps(workers: int, pytest_options: list[str]) -> list[tuple[str, l
     """Return the steps of ``bin/test evidence``."""
     files = (INSTALLATION, "tests/simulation/test_planted_bugs.py", PARTS["stage5"], PARTS["simulation"])
     return [
-        ("pytest: evidence", pytest(workers, "--no-loadscope-reorder", *files, *pytest_options)),
+        ("pytest: evidence", pytest(workers, "--no-loadscope-reorder", *files, *ignored(ALONE), *pytest_options)),
         ("measurements", pytest(1, *ALONE, *pytest_options)),
         (f"simulation of {SEEDS} seeds", ["fileserver.cli", "simulate", "--seeds", str(SEEDS), "--jobs", str(workers)]),
     ]
