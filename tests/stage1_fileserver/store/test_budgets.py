@@ -183,3 +183,9 @@ def test_a_replaced_run_leaves_with_a_write_from_before_the_upgrade() -> None:
 def test_the_log_takes_no_malformed_attributes(attributes: tuple) -> None:
     with pytest.raises(ValueError, match="invalid attributes"):
         run(new_store(), together(propose(Write(b"a", b"", 0, attributes))))
+
+
+def test_a_copy_replaces_other_content_of_the_same_size() -> None:
+    store = new_store()
+    run(store, write(b"a", b"1"), write(b"b", b"2"), copy(b"a", b"b"))
+    assert (content_of_file(store, b"b"), earlier(store, b"b", 2)) == (b"1", b"2")
