@@ -236,7 +236,7 @@ class World:
             with file_system("" if is_put else self.quirk, sync.killed_after):
                 done = invoke("fs", "--servers", self.running.servers[0], *arguments)
         except* Killed:
-            self.client.write("barrier", b"")  # The writes that were under way come before this one.
+            self.client.write("barrier", b"")  # The writes in flight come before this one.
         if done is None:
             return None
         *lines, _ = map(json.loads, done.stdout.splitlines())
