@@ -160,7 +160,7 @@ def parse(arguments: list[str]) -> tuple[argparse.Namespace, list[str]]:
     parser = argparse.ArgumentParser(
         prog="bin/test",
         description="Run ruff, mypy --strict and the tests, or only the named parts. "
-        "quick runs ruff and the most important tests in under two minutes. "
+        "quick runs ruff and the most important tests in about two minutes. "
         "tests leaves out the long-running evidence, and all runs everything.",
         epilog="Options after -- go to pytest, as in: bin/test stage1 -- -k parser -x",
     )
