@@ -22,12 +22,9 @@ FOLDERS = {
         "client",
         "backup",
         "sync",
-        "service",
-        "frontends",
-        "blobs",
-        "cluster",
-        "server",
+        "host",
         "gateway",
+        "server",
         "local_cluster",
         "testing",
         "pytest_plugin",
@@ -46,13 +43,12 @@ FOLDERS = {
     ),
     "fileserver.client": ("errors", "core", "drivers", "operations", "client"),
     "fileserver.server": (
-        "shutdown",
-        "programs",
-        "line_writer",
-        "server_log",
+        "service",
+        "frontends",
+        "blobs",
+        "resources",
+        "backend",
         "audit_log",
-        "ports",
-        "tls",
         "exposure",
         "directory",
         "monitoring",
@@ -175,6 +171,10 @@ def test_no_import_points_to_a_later_folder(package: str) -> None:
             if any(f"{name}.".startswith(f"{each}.") for each in later)
         ]
     assert found == []
+
+
+def test_the_two_processes_share_only_what_is_below_them() -> None:
+    assert findings("fileserver/server", lambda name: not f"{name}.".startswith("fileserver.gateway.")) == []
 
 
 def test_no_modules_import_each_other_in_a_circle() -> None:

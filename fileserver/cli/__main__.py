@@ -15,7 +15,7 @@ from functools import partial
 from importlib import import_module
 from typing import Final
 
-from fileserver.server.programs import as_typed
+from fileserver.host.programs import as_typed
 
 LAB: Final = frozenset({"bench", "simulate", "torture"})
 """Programs that test and measure the file server."""

@@ -19,7 +19,7 @@ import click
 from fileserver.build import full_version
 from fileserver.cli.terminal import one_line
 from fileserver.config import Address
-from fileserver.server.programs import as_typed
+from fileserver.host.programs import as_typed
 
 EXIT_UNUSABLE: Final = 2
 """The exit status for a wrong option, a wrong configuration, or a port in use."""

@@ -28,13 +28,12 @@ from fileserver.cli.common import CONTEXT_SETTINGS, EXIT_UNUSABLE, PathOption, P
 from fileserver.cli.fileserver_check import EXIT_DAMAGED, check
 from fileserver.cli.fileserver_recover import recover
 from fileserver.cli.joining import with_server
-from fileserver.cluster import heap
 from fileserver.config import Address, ClusterConfig, ConfigError, load_config
 from fileserver.config.addresses import is_host
+from fileserver.host import heap, ports, server_log, shutdown
 from fileserver.local_cluster.certificates import client_files
 from fileserver.local_cluster.local_server import LocalServer
 from fileserver.local_cluster.registry import remember_server
-from fileserver.server import ports, server_log, shutdown
 from fileserver.server.alone import serve_alone
 from fileserver.server.directory import pidfile
 from fileserver.server.exposure import SILENCE
@@ -218,7 +217,7 @@ async def until_stopped(stopped: Callable[[], None], serve_it: Serve, *arguments
     """Serve until a signal or a client asks to stop, and stop cleanly. A later signal ends the process at once.
 
     Args:
-        stopped: called when the server has stopped (:func:`fileserver.server.shutdown.handled_signals`).
+        stopped: called when the server has stopped (:func:`fileserver.host.shutdown.handled_signals`).
         serve_it: the task to run, which reports when it serves.
         arguments: its arguments.
 

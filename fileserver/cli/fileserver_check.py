@@ -11,9 +11,9 @@ import click
 from fileserver.cli.common import explain, fail
 from fileserver.cli.server_directories import DIRECTORY, DIRECTORY_OPTION, directories_of
 from fileserver.cli.terminal import visible
+from fileserver.host.programs import as_typed
 from fileserver.server.directory.check import Contents
 from fileserver.server.directory.check import check as check_directory
-from fileserver.server.programs import as_typed
 from raftnode.storage.errors import Corrupt, DirectoryInUse, StorageError, WrongDirectory
 
 EXIT_DAMAGED: Final = 1

@@ -15,12 +15,12 @@ from fileserver.cli.server_directories import DIRECTORY, DIRECTORY_OPTION, direc
 from fileserver.cli.terminal import visible
 from fileserver.client import Client, ClientError
 from fileserver.config import ConfigError, load_config
+from fileserver.host.programs import as_typed
 from fileserver.local_cluster.registry import tls_of
 from fileserver.server.directory import members_file, new_cluster
 from fileserver.server.directory.check import Contents
 from fileserver.server.directory.check import check as check_directory
 from fileserver.server.directory.members_file import Members, first_members
-from fileserver.server.programs import as_typed
 from raftnode.storage.errors import DirectoryInUse, DiskFull, StorageError, WrongDirectory
 from raftnode.storage.filesystem import OsFileSystem
 

@@ -9,9 +9,9 @@ import attrs
 
 from fileserver.client import Client, ClientError
 from fileserver.config import ClusterConfig, ConfigError
+from fileserver.host.programs import as_typed
 from fileserver.server.directory import members_file
 from fileserver.server.directory.members_file import Members, members_of_status
-from fileserver.server.programs import as_typed
 from raftnode.network.tls.files import CertificateError
 
 ANSWER_SECONDS: Final = 5.0

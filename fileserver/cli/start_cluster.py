@@ -12,11 +12,11 @@ import trio
 
 from fileserver.cli.common import CONTEXT_SETTINGS, DEFAULT_PORT, PathOption, Program, fail
 from fileserver.config import ClusterConfig, ConfigError, local_cluster
+from fileserver.host import shutdown
+from fileserver.host.line_writer import LineWriter
 from fileserver.local_cluster.directory import Request, Unusable, prepare, prepare_resizing
 from fileserver.local_cluster.supervisor import supervise
-from fileserver.server import shutdown
 from fileserver.server.exposure import SILENCE
-from fileserver.server.line_writer import LineWriter
 
 DEFAULT_NODES: Final = 5
 DEFAULT_HOST: Final = "127.0.0.1"

@@ -245,7 +245,7 @@ class Client:
 
         Args:
             members_index: the value of the present members in the status.
-            document: the new ones as JSON; see :mod:`fileserver.cluster.members`.
+            document: the new ones as JSON; see :mod:`fileserver.server.backend.members`.
 
         Raises:
             VersionError: the members have changed meanwhile.

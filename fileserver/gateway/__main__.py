@@ -1,4 +1,4 @@
-"""The web process of a server, which starts it: see :mod:`fileserver.server.http.web_process`."""
+"""The web process of a server, which starts it: see :mod:`fileserver.server.http.gateway_process`."""
 
 from __future__ import annotations
 
@@ -11,9 +11,8 @@ import stat
 import sys
 from typing import Final
 
-from fileserver.cluster import heap
 from fileserver.config import ConfigError
-from fileserver.server import server_log
+from fileserver.host import heap, server_log
 
 _PR_SET_PDEATHSIG: Final = 1
 

@@ -14,10 +14,10 @@ import h11
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
 from uvicorn.protocols.http.h11_impl import H11Protocol
 
-from fileserver.frontends.listeners import other_machine
-from fileserver.server.http.limits import REQUEST_SECONDS, UNAUTHENTICATED_BYTES_MAX, ConnectionLimits
-from fileserver.server.http.parser import new_parser
-from fileserver.server.monitoring.probes import NOT_HTTP, is_other_protocol
+from fileserver.host.http_limits import REQUEST_SECONDS, UNAUTHENTICATED_BYTES_MAX, ConnectionLimits
+from fileserver.host.http_parser import new_parser
+from fileserver.host.listeners import other_machine
+from fileserver.host.probes import NOT_HTTP, is_other_protocol
 
 CERTIFIED_USER: Final = "certified_user"
 """The key in the state of a request for the user whom the client's certificate names."""

@@ -15,12 +15,12 @@ from typing import Any, Final, NamedTuple
 import uvicorn
 
 from fileserver.config import ClusterConfig
-from fileserver.frontends.listeners import other_machine
-from fileserver.frontends.tls_acceptor import REFUSALS_MAX, TlsPort, user_of
 from fileserver.gateway.http_connection import CERTIFIED_USER, LINGER_SECONDS, HttpConnection
-from fileserver.server.http.limits import REQUEST_SECONDS, ConnectionLimits
-from fileserver.server.monitoring.probes import NEEDS_HTTPS
-from fileserver.server.tls import CHECK_SECONDS, Encryption, InUse
+from fileserver.host.http_limits import REQUEST_SECONDS, ConnectionLimits
+from fileserver.host.listeners import other_machine
+from fileserver.host.probes import NEEDS_HTTPS
+from fileserver.host.tls import CHECK_SECONDS, Encryption, InUse
+from fileserver.host.tls_acceptor import REFUSALS_MAX, TlsPort, user_of
 from raftnode.network.tls.tls_socket import FIRST_RECORD
 
 _PAUSE_SECONDS: Final = 0.1

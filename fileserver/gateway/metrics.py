@@ -13,7 +13,7 @@ from prometheus_client.metrics_core import CounterMetricFamily, GaugeMetricFamil
 from prometheus_client.registry import Collector
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
-from fileserver.server.monitoring.exposition import add_histogram, text_of
+from fileserver.host.exposition import add_histogram, text_of
 from raftnode.histogram import Histogram
 
 BOUNDS_US: Final = (

@@ -11,7 +11,7 @@ from typing import Final
 
 from fileserver.gateway.asyncio_channel import AsyncioChannel
 from fileserver.gateway.line_client import Requester
-from fileserver.server.http.introductions import send_introduction
+from fileserver.host.introductions import send_introduction
 
 _TURNS_MAX: Final = 100
 """How long to wait for the channel. Uvloop sends what was written only at the end of a turn of its loop."""

@@ -15,8 +15,8 @@ from starlette.types import Scope
 from fileserver.client.core.failures import NoReplyError
 from fileserver.gateway.line_client import LineClient, Refused
 from fileserver.gateway.server_status import ask_status
+from fileserver.host import event_streams
 from fileserver.model import errors
-from fileserver.server.http import event_streams
 
 _RETRY: Final = {"Retry-After": "1"}
 _PASSING: Final = (HTTPStatus.SERVICE_UNAVAILABLE, HTTPStatus.GATEWAY_TIMEOUT)

@@ -17,7 +17,7 @@ from fileserver.gateway.http_connection import TOO_MANY
 from fileserver.gateway.line_client import LineClient
 from fileserver.gateway.problems import Problem
 from fileserver.gateway.server_status import ask_status
-from fileserver.server.http.origins import Origins
+from fileserver.host.origins import Origins
 
 _LEARN_AGAIN_SECONDS: Final = 1.0
 _EXPOSED: Final = (
@@ -34,7 +34,7 @@ _OTHER_HOST: Final = "Destination has the host of another cluster or an unknown 
 
 
 class Guard:
-    """ASGI middleware that applies the rules of :mod:`fileserver.server.http.origins`.
+    """ASGI middleware that applies the rules of :mod:`fileserver.host.origins`.
 
     The web page of one server may use the others: it goes on with them when its own is down.
     """

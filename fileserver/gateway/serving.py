@@ -28,7 +28,7 @@ from fileserver.gateway.routes.probes import Probes
 from fileserver.gateway.s3.app import make_application
 from fileserver.gateway.s3.guard import guarded
 from fileserver.gateway.s3.port import S3Port
-from fileserver.server.http.limits import REQUEST_SECONDS, ConnectionLimits
+from fileserver.host.http_limits import REQUEST_SECONDS, ConnectionLimits
 
 HEARTBEAT_SECONDS: Final = 0.5
 LAST_RESPONSES_SECONDS: Final = 3

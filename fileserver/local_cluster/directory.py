@@ -14,17 +14,17 @@ from typing import Final
 
 import attrs
 
-from fileserver.cluster.members import as_member
 from fileserver.config import ClusterConfig, ServerConfig, load_config, with_s3
+from fileserver.host import ports
+from fileserver.host.programs import as_typed, module_command
+from fileserver.host.server_log import LEFT_CLUSTER, LOG_NAME
+from fileserver.host.tls import Encryption
 from fileserver.local_cluster.certificates import LOCAL_TLS, CertificatesError, refresh_certificates
 from fileserver.local_cluster.resizing import resized
-from fileserver.server import ports
+from fileserver.server.backend.members import as_member
 from fileserver.server.directory import identity, members_file, pidfile
 from fileserver.server.directory.durable_file import write_durably
 from fileserver.server.directory.members_file import first_members
-from fileserver.server.programs import as_typed, module_command
-from fileserver.server.server_log import LEFT_CLUSTER, LOG_NAME
-from fileserver.server.tls import Encryption
 
 CONFIG_NAME: Final = "cluster.json"
 PID_NAME: Final = "pid"

@@ -20,11 +20,11 @@ import attrs
 from fileserver.client.core.driver import run
 from fileserver.client.drivers.blocking import BlockingDriver
 from fileserver.config import Address, ClusterConfig
+from fileserver.host.programs import how_it_ended
+from fileserver.host.server_log import LOG_NAME
 from fileserver.local_cluster import directory as cluster_directory
 from fileserver.local_cluster.certificates import client_files
 from fileserver.local_cluster.readiness import Statuses, ask_status, awaiting_upgrade, why_no_leader
-from fileserver.server.programs import how_it_ended
-from fileserver.server.server_log import LOG_NAME
 
 READY_SECONDS = 60.0
 STOP_SECONDS = 30.0

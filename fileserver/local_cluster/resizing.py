@@ -10,11 +10,11 @@ from typing import Final
 import attrs
 
 from fileserver.client import BadRequestError, Client, VersionError
-from fileserver.cluster.members import as_member
 from fileserver.config import Address, ClusterConfig, ServerConfig, server_at
 from fileserver.local_cluster.certificates import client_files
 from fileserver.local_cluster.registry import operator_token_of
 from fileserver.model.users import OPERATOR
+from fileserver.server.backend.members import as_member
 from fileserver.server.directory.members_file import Members, members_of_status
 
 LEADER_SECONDS: Final = 30.0

@@ -26,6 +26,9 @@ import trio
 
 from fileserver.client import ClientError
 from fileserver.config import ClusterConfig, ServerConfig
+from fileserver.host import shutdown
+from fileserver.host.programs import how_it_ended, program
+from fileserver.host.server_log import LOG_NAME, STOPPED_BY_CLIENT
 from fileserver.local_cluster import registry
 from fileserver.local_cluster.certificates import client_files
 from fileserver.local_cluster.directory import (
@@ -41,11 +44,8 @@ from fileserver.local_cluster.directory import (
 from fileserver.local_cluster.readiness import wait_until_ready
 from fileserver.local_cluster.resizing import change_members
 from fileserver.local_cluster.restarted_server import POLL_SECONDS, RestartedServer
-from fileserver.server import shutdown
 from fileserver.server.directory import members_file, pidfile
 from fileserver.server.directory.durable_file import write_durably
-from fileserver.server.programs import how_it_ended, program
-from fileserver.server.server_log import LOG_NAME, STOPPED_BY_CLIENT
 
 STOP_SECONDS: Final = 20.0
 """A server that takes longer to stop is killed."""
@@ -68,7 +68,7 @@ async def supervise(
         config: as :func:`fileserver.local_cluster.directory.prepare` returned it.
         directory: the cluster's directory.
         report: called with each line for the user.
-        stopped: called when all servers have stopped (:func:`fileserver.server.shutdown.handled_signals`).
+        stopped: called when all servers have stopped (:func:`fileserver.host.shutdown.handled_signals`).
         wanted: the servers that the cluster is to have once it runs, if others.
 
     Returns:

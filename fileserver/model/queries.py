@@ -136,7 +136,7 @@ class ChangeMembers:
     members_index: int
     """Identifies the current members, as the status does."""
     document: bytes
-    """The new members in JSON (:mod:`fileserver.cluster.members`)."""
+    """The new members in JSON (:mod:`fileserver.server.backend.members`)."""
 
 
 @value

@@ -1,12 +1,14 @@
-"""One server process: what surrounds the client connections and the cluster.
+"""The server process: client connections, the replicated store and the server's files.
 
 :func:`~fileserver.server.server.serve` constructs all parts of a server and runs them. Start reading there. ``alone``
-runs a server without a cluster. The modules of each line may import those of the lines before it:
+runs a server without a cluster. Each folder may import those before it:
 
-* ``shutdown``, ``programs``: signals, and starting other programs
-* ``line_writer``, ``server_log``, ``audit_log``: the server's log and the audit log
-* ``ports``, ``tls``, ``exposure``: listening, the TLS settings of each port, and warnings about open ports
+* ``service``: what every protocol uses to execute requests
+* ``frontends``: client sockets, the line protocol and memcached
+* ``blobs``: large content on disk
+* ``resources``: free memory and disk space
+* ``backend``: executes the service's batches through the cluster
 * ``directory``: the server's files, apart from log and snapshots
-* ``monitoring``: probes and metrics
-* ``http``: the HTTP port, which a process of its own serves (:mod:`fileserver.gateway`)
+* ``monitoring``: metrics
+* ``http``: starts the gateway (:mod:`fileserver.gateway`), and stands in for it
 """

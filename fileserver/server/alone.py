@@ -13,22 +13,22 @@ from typing import Final
 
 import trio
 
-from fileserver.cluster.clock_waiters import ClockWaiters
-from fileserver.cluster.memory_watch import MemoryWatch
-from fileserver.cluster.status import versions_of
-from fileserver.frontends.client_loop import ClientLoop
-from fileserver.frontends.limits import Limits, raise_open_files_limit
+from fileserver.host.ports import listen
+from fileserver.host.shutdown import ANSWER_SECONDS, stop_in_order
 from fileserver.model.blobs import Extent
 from fileserver.model.errors import Error, Invalid, Reason
 from fileserver.model.files import MAX_FILE_BYTES_DEFAULT, MICROSECONDS
 from fileserver.model.queries import ChangeMembers, Compare, MoveLeader
 from fileserver.model.versions import SUPPORTED_VERSION
-from fileserver.server.ports import listen
-from fileserver.server.shutdown import ANSWER_SECONDS, stop_in_order
-from fileserver.service.answer_times import AnswerTimes
-from fileserver.service.backend import ClockCallback
-from fileserver.service.batches import ChangeBatch, QueryBatch
-from fileserver.service.service import Service
+from fileserver.server.backend.clock_waiters import ClockWaiters
+from fileserver.server.backend.status import versions_of
+from fileserver.server.frontends.client_loop import ClientLoop
+from fileserver.server.frontends.limits import Limits, raise_open_files_limit
+from fileserver.server.resources.memory_watch import MemoryWatch
+from fileserver.server.service.answer_times import AnswerTimes
+from fileserver.server.service.backend import ClockCallback
+from fileserver.server.service.batches import ChangeBatch, QueryBatch
+from fileserver.server.service.service import Service
 from fileserver.store.store import Store
 from raftnode.eventloop.loop import EventLoop
 from raftnode.node.trio_runtime import monotonic_us

@@ -14,9 +14,9 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import Final
 
-from fileserver.server.line_writer import LineWriter
-from fileserver.server.server_log import RateLimit
-from fileserver.service.access import AuditLog
+from fileserver.host.line_writer import LineWriter
+from fileserver.host.server_log import RateLimit
+from fileserver.server.service.access import AuditLog
 
 AUDIT_LOG_NAME: Final = "audit.log"
 

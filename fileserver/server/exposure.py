@@ -5,7 +5,7 @@ from __future__ import annotations
 from ipaddress import ip_address
 
 from fileserver.config import ClusterConfig
-from fileserver.server.programs import as_typed
+from fileserver.host.programs import as_typed
 
 SILENCE = "QUINTET_OPEN"
 """The environment variable for the option ``--open``, which the servers of a local cluster inherit."""

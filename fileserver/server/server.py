@@ -16,22 +16,21 @@ from typing import Final
 import attrs
 import trio
 
-from fileserver.blobs.blob_store import BlobStore
-from fileserver.blobs.directory import BlobDirectory
-from fileserver.blobs.options import BlobOptions
 from fileserver.build import build_id
-from fileserver.cluster.cluster_backend import ClusterBackend
-from fileserver.cluster.free_memory import usable_bytes
-from fileserver.cluster.machine import EARLIER, SUPPORTED
-from fileserver.cluster.members import addresses_of
-from fileserver.cluster.reclaimer import Reclaimer
-from fileserver.cluster.unavailability import redirect_to_successor
 from fileserver.config import Address, ClusterConfig, ServerConfig
-from fileserver.frontends.client_loop import STOPPING, ClientLoop
-from fileserver.frontends.limits import Limits, raise_open_files_limit
-from fileserver.frontends.memcached.conversation import MemcachedConversation
+from fileserver.host.ports import listen
+from fileserver.host.server_log import LOG_NAME
+from fileserver.host.shutdown import ANSWER_SECONDS, stop_in_order
+from fileserver.host.tls import Encryption
 from fileserver.model.errors import Error
 from fileserver.server.audit_log import audit_log
+from fileserver.server.backend.cluster_backend import ClusterBackend
+from fileserver.server.backend.machine import EARLIER, SUPPORTED
+from fileserver.server.backend.members import addresses_of
+from fileserver.server.backend.unavailability import redirect_to_successor
+from fileserver.server.blobs.blob_store import BlobStore
+from fileserver.server.blobs.directory import BlobDirectory
+from fileserver.server.blobs.options import BlobOptions
 from fileserver.server.directory import identity, members_file
 from fileserver.server.directory.member_watch import watch_members
 from fileserver.server.directory.members_file import Members, first_members
@@ -39,14 +38,15 @@ from fileserver.server.directory.operator_token import write_operator_token
 from fileserver.server.directory.quarantine import stop_if_different, stop_if_superseded
 from fileserver.server.directory.recovery import recover
 from fileserver.server.exposure import SILENCE, why_exposed
-from fileserver.server.http.web_process import WebProcess
+from fileserver.server.frontends.client_loop import STOPPING, ClientLoop
+from fileserver.server.frontends.limits import Limits, raise_open_files_limit
+from fileserver.server.frontends.memcached.conversation import MemcachedConversation
+from fileserver.server.http.gateway_process import WebProcess
 from fileserver.server.monitoring.metrics import Metrics
-from fileserver.server.ports import listen
-from fileserver.server.server_log import LOG_NAME
-from fileserver.server.shutdown import ANSWER_SECONDS, stop_in_order
-from fileserver.server.tls import Encryption
-from fileserver.service.access import AccessControl
-from fileserver.service.service import Service
+from fileserver.server.resources.free_memory import usable_bytes
+from fileserver.server.resources.reclaimer import Reclaimer
+from fileserver.server.service.access import AccessControl
+from fileserver.server.service.service import Service
 from fileserver.store.store import Store
 from raftnode.eventloop.loop import EventLoop
 from raftnode.network import links

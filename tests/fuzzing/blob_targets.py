@@ -8,11 +8,11 @@ from typing import Final
 
 from crc32c import crc32c
 
-from fileserver.blobs import directory, file_format, messages
-from fileserver.blobs.directory import BlobDirectory
-from fileserver.blobs.file_format import BlobDamaged, encode_footer
-from fileserver.blobs.messages import BlobMessage, Kind
 from fileserver.model.blobs import BlobId
+from fileserver.server.blobs import directory, file_format, messages
+from fileserver.server.blobs.directory import BlobDirectory
+from fileserver.server.blobs.file_format import BlobDamaged, encode_footer
+from fileserver.server.blobs.messages import BlobMessage, Kind
 from raftnode.attachments import ApplicationMessage
 from raftnode.storage.errors import DiskHealth
 from raftnode.storage.filesystem import OpenMode, write_all

@@ -10,17 +10,17 @@ import h11
 import trio
 
 from fileserver.config import Address, ConfigError, addresses, json_format, list_format, parse_config, servers, tls
-from fileserver.frontends.memcached import classic_commands, fields, meta_commands, meta_line
-from fileserver.frontends.memcached import parser as memcached_parser
-from fileserver.frontends.memcached.conversation import MemcachedConversation
+from fileserver.host import probes
+from fileserver.host.probes import Response, respond
 from fileserver.model.commands import Proposal
 from fileserver.model.values import replace
 from fileserver.protocol import grammar, input_buffer, parser
 from fileserver.protocol.parser import RequestParser
 from fileserver.protocol.requests import BadRequest, More, Request
+from fileserver.server.frontends.memcached import classic_commands, fields, meta_commands, meta_line
+from fileserver.server.frontends.memcached import parser as memcached_parser
+from fileserver.server.frontends.memcached.conversation import MemcachedConversation
 from fileserver.server.http import fallback
-from fileserver.server.monitoring import probes
-from fileserver.server.monitoring.probes import Response, respond
 from tests.fuzzing.containers import chunks
 from tests.fuzzing.target import Target, with_constants
 from tests.stage1_fileserver.fake_backend import Client

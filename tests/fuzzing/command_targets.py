@@ -8,8 +8,6 @@ from itertools import pairwise
 from random import Random
 from typing import Final
 
-from fileserver.cluster import machine
-from fileserver.cluster.machine import StoreMachine
 from fileserver.model import contents
 from fileserver.model.commands import (
     AbortUpload,
@@ -39,6 +37,8 @@ from fileserver.model.commands import (
 from fileserver.model.contents import Content, add_piece, content_of, cut, join_contents, pieces_of
 from fileserver.model.files import MAX_EXPTIME_SECONDS
 from fileserver.model.users import Author
+from fileserver.server.backend import machine
+from fileserver.server.backend.machine import StoreMachine
 from fileserver.store import changes, executor, handlers, store, uploads, writes
 from fileserver.store.files import file_table
 from fileserver.store.formats import batches, columns, fields, legacy

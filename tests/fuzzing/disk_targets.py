@@ -10,9 +10,9 @@ from struct import Struct
 from typing import Final
 from zlib import crc32
 
-from fileserver.cluster.machine import StoreMachine
 from fileserver.model.commands import SealUpload, Write
 from fileserver.model.users import Author
+from fileserver.server.backend.machine import StoreMachine
 from fileserver.store.formats import columns, history_chunks, results, shared_content, snapshot_chunks
 from fileserver.store.formats import snapshot as store_snapshot
 from fileserver.store.store import Store

@@ -6,18 +6,18 @@ from collections.abc import Callable, Mapping
 from io import BytesIO
 from typing import Any, Final
 
-from fileserver.frontends.client_loop import NewConversation
-from fileserver.frontends.line import LineConversation
 from fileserver.model.blobs import Extent
 from fileserver.model.commands import Command, Proposal
 from fileserver.model.errors import Error, Invalid, Reason
 from fileserver.model.queries import AdminQuery
 from fileserver.model.versions import SUPPORTED_VERSION
-from fileserver.service.access import AccessControl, AuditLog
-from fileserver.service.answer_times import AnswerTimes
-from fileserver.service.backend import ClockCallback
-from fileserver.service.batches import Barrier, ChangeBatch, QueryBatch
-from fileserver.service.service import Service
+from fileserver.server.frontends.client_loop import NewConversation
+from fileserver.server.frontends.line import LineConversation
+from fileserver.server.service.access import AccessControl, AuditLog
+from fileserver.server.service.answer_times import AnswerTimes
+from fileserver.server.service.backend import ClockCallback
+from fileserver.server.service.batches import Barrier, ChangeBatch, QueryBatch
+from fileserver.server.service.service import Service
 from fileserver.store.formats.batches import encode_batch
 from fileserver.store.store import Store
 

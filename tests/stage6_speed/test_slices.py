@@ -8,7 +8,7 @@ from __future__ import annotations
 import pytest
 
 from fileserver.model.commands import Write
-from fileserver.service.streams import PAGE_ITEMS
+from fileserver.server.service.streams import PAGE_ITEMS
 from tests.stage1_fileserver.fake_backend import Client, Server
 from tests.stage6_speed.counting import lines_run
 

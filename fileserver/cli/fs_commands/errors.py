@@ -10,7 +10,7 @@ from typing import Final
 from fileserver import client as library
 from fileserver.cli.common import fail
 from fileserver.cli.fs_commands.spelling import shown
-from fileserver.server.programs import as_typed
+from fileserver.host.programs import as_typed
 from raftnode.network.tls.files import CertificateError
 
 EXIT_STATUS: Final[dict[type[library.ClientError], int]] = {

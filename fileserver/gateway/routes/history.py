@@ -16,12 +16,12 @@ from fileserver.gateway.arguments import Prefix, checked_name, header_number, nu
 from fileserver.gateway.content_responses import content_response, headers_of
 from fileserver.gateway.line_client import LineConnection, Refused
 from fileserver.gateway.routes.lists import Item, change_of
+from fileserver.host.event_streams import MEDIA_TYPE
 from fileserver.model.answers import Details, Done, Entry, EventPage, Progress, Watching
 from fileserver.model.errors import NotFound
 from fileserver.model.files import remaining_seconds
 from fileserver.model.queries import GetProgress, Info, ReadEntry, Watch
 from fileserver.protocol.requests import Unwatch
-from fileserver.server.http.event_streams import MEDIA_TYPE
 
 KEEP_ALIVE_SECONDS: Final = 15.0
 """How often to send something, so that proxies keep the connection, and clients notice if the server has gone."""

@@ -12,7 +12,7 @@ from starlette.responses import PlainTextResponse, Response
 from starlette.routing import Route
 from starlette.types import Receive, Scope, Send
 
-from fileserver.server.monitoring.probes import METRICS_TYPE, PATHS, Metrics
+from fileserver.host.probes import METRICS_TYPE, PATHS, Metrics
 
 ANSWER_SECONDS: Final = 2.0
 NO_ANSWER: Final = f"the server process hasn't answered within {ANSWER_SECONDS:.0f} s"
@@ -27,7 +27,7 @@ quintet_healthy 0
 
 
 class Probes:
-    """Passes probes on to the server process; :mod:`fileserver.server.http.web_process` describes the channel.
+    """Passes probes on to the server process; :mod:`fileserver.server.http.gateway_process` describes the channel.
 
     If there is no answer, that is the answer.
     """

@@ -1,4 +1,4 @@
-"""Refuse requests that pages of other sites have caused; :mod:`fileserver.server.http.origins` says why.
+"""Refuse requests that pages of other sites have caused; :mod:`fileserver.host.origins` says why.
 
 The S3 port has no page of its own, so the rules are simpler: browsers may only download. Of what comes from other
 sites, only a presigned link that the user follows is accepted, since the page can't see where it leads. A signature
@@ -14,7 +14,7 @@ from typing import Final
 from fileserver.config import ClusterConfig
 from fileserver.gateway.s3.errors import S3Error, error_response
 from fileserver.gateway.s3.messages import Application, Request, Response
-from fileserver.server.http.origins import Origins
+from fileserver.host.origins import Origins
 
 _find_signature: Final = re.compile(rb"(?:^|&)(?:X-Amz-)?Signature=").search
 _FOREIGN: Final = "web pages can't use the S3 port, except to link to a presigned URL"

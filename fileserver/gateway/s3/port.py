@@ -10,13 +10,13 @@ from functools import partial
 from time import monotonic
 from typing import Final
 
-from fileserver.frontends.tls_acceptor import TlsPort
 from fileserver.gateway.https_connection import HttpsAcceptor
 from fileserver.gateway.metrics import RequestCounts
 from fileserver.gateway.s3.connection import Connection, Shared
 from fileserver.gateway.s3.messages import Application
-from fileserver.server.http.limits import ConnectionLimits
-from fileserver.server.ports import BACKLOG
+from fileserver.host.http_limits import ConnectionLimits
+from fileserver.host.ports import BACKLOG
+from fileserver.host.tls_acceptor import TlsPort
 
 _CHECK_SECONDS: Final = 0.25
 """How often to look for silent clients. A timer for each request would cost more."""

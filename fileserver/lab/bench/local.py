@@ -14,9 +14,9 @@ from typing import Any
 import attrs
 
 from fileserver.config import ClusterConfig, ConfigError, local_cluster, with_s3
+from fileserver.host import ports
 from fileserver.local_cluster import directory as cluster_directory
 from fileserver.local_cluster.processes import POLL_SECONDS, LocalCluster, NotReady
-from fileserver.server import ports
 
 _LEAST_PORT = 20_000
 _MOST_PORT = 30_000  # Linux uses higher ports for outgoing connections.

@@ -22,6 +22,7 @@ from fileserver.cli.common import (
 )
 from fileserver.client import ClientError
 from fileserver.config import Address
+from fileserver.host.programs import as_typed
 from fileserver.lab.bench import plot
 from fileserver.lab.bench.cpu import ProcessGone
 from fileserver.lab.bench.load import generator
@@ -40,7 +41,6 @@ from fileserver.lab.cli.bench_redis import redis
 from fileserver.lab.cli.bench_steps import steps
 from fileserver.lab.cli.bench_suite import suite
 from fileserver.local_cluster.processes import NotReady
-from fileserver.server.programs import as_typed
 
 PROGRAM = "bin/bench"
 EXIT_BAD = 1

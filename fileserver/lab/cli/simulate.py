@@ -21,6 +21,7 @@ from fileserver.cli.common import (
     ended_as_by_interrupt,
     fail,
 )
+from fileserver.host.programs import as_typed
 from fileserver.lab.simulation.diagram import Recording, draw
 from fileserver.lab.simulation.options import FaultKind
 from fileserver.lab.simulation.runs import settings
@@ -29,7 +30,6 @@ from fileserver.lab.simulation.runs.run import Failure, Outcome, Trial, run
 from fileserver.lab.simulation.runs.settings import BadSetting, Value
 from fileserver.lab.simulation.runs.shrink import Search
 from fileserver.lab.simulation.trace import Topic, Trace
-from fileserver.server.programs import as_typed
 
 EXIT_BAD = 1
 EXIT_INTERRUPTED = 130

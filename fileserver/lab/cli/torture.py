@@ -21,6 +21,7 @@ from rich.live import Live
 from rich.table import Table
 
 from fileserver.cli.common import CONTEXT_SETTINGS, FiniteRange, ProgramGroup, check_directory, explain, fail
+from fileserver.host.programs import as_typed, module_command
 from fileserver.lab.torture.clients import Record
 from fileserver.lab.torture.environment import make_environment
 from fileserver.lab.torture.failover import Failovers, measure_failovers
@@ -31,7 +32,6 @@ from fileserver.lab.torture.report import Report
 from fileserver.lab.torture.run import Options, keep, torture
 from fileserver.lab.torture.servers import TimedOut
 from fileserver.local_cluster.processes import NotReady
-from fileserver.server.programs import as_typed, module_command
 
 EXIT_BAD = 1
 EXIT_INTERRUPTED = 130

@@ -10,13 +10,13 @@ from collections.abc import Callable, Collection
 from functools import singledispatch
 from typing import Any
 
-from fileserver.blobs.messages import BlobMessage
 from fileserver.lab.simulation.checks.requests import Request, bytes_in
 from fileserver.lab.simulation.cluster.line_protocol import encode
 from fileserver.lab.simulation.watcher import Watcher
 from fileserver.lab.torture.network.shapes import Links
 from fileserver.model.commands import ANY_VERSION, KEEP_EXPTIME
 from fileserver.model.queries import ListFiles, Log, ReadEntry
+from fileserver.server.blobs.messages import BlobMessage
 from raftnode.attachments import ApplicationMessage
 from raftnode.network import codec
 from raftnode.network.codec import BadMessage

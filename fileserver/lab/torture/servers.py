@@ -18,10 +18,10 @@ import attrs
 import trio
 
 from fileserver.config import Address
+from fileserver.host.programs import module_command
 from fileserver.lab.replies import BadReply, ReplyBuffer
 from fileserver.lab.torture.network.networks import FaultyNetwork
 from fileserver.lab.torture.preload import Controls
-from fileserver.server.programs import module_command
 
 ASK_SECONDS = 2.0
 POLL_SECONDS = 0.05

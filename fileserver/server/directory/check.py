@@ -6,8 +6,8 @@ from pathlib import Path
 
 import attrs
 
-from fileserver.blobs.directory import BlobDirectory
 from fileserver.model.blobs import BlobId
+from fileserver.server.blobs.directory import BlobDirectory
 from fileserver.server.directory.content_check import Damage, find_damage
 from fileserver.server.directory.quarantine import require_sound
 from fileserver.server.directory.replay import replay

@@ -9,11 +9,11 @@ from typing import Final
 import attrs
 import trio
 
-from fileserver.cluster.members import as_member, members_of
 from fileserver.config import ClusterConfig
+from fileserver.host.server_log import LEFT_CLUSTER
+from fileserver.server.backend.members import as_member, members_of
 from fileserver.server.directory import identity, members_file
 from fileserver.server.directory.members_file import Members
-from fileserver.server.server_log import LEFT_CLUSTER
 from raftnode.network.transport import Transport
 from raftnode.node.node import Node
 from statemachine.interface.configuration import Configuration

@@ -1,8 +1,8 @@
 """Keep a server from serving data that its clients can't rely on.
 
-Either its files differ from those of most servers (:mod:`fileserver.cluster.comparison`), or they belong to a cluster
-that was founded by mistake (:func:`raftnode.network.handshake.supersedes`). A restart wouldn't help, so a mark in the
-directory also keeps the server from starting.
+Either its files differ from those of most servers (:mod:`fileserver.server.backend.comparison`), or they belong to a
+cluster that was founded by mistake (:func:`raftnode.network.handshake.supersedes`). A restart wouldn't help, so a mark
+in the directory also keeps the server from starting.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from typing import Final
 
 import trio
 
-from fileserver.cluster.comparison import Comparison
+from fileserver.server.backend.comparison import Comparison
 from fileserver.server.directory.durable_file import write_durably
 from fileserver.store.imports import SKIPPED_VERSIONS
 from fileserver.store.store import Store

@@ -8,9 +8,9 @@ from typing import Protocol
 
 import trio
 
-from fileserver.cluster.machine import StoreMachine
-from fileserver.cluster.members import configuration_of
 from fileserver.config import ClusterConfig
+from fileserver.server.backend.machine import StoreMachine
+from fileserver.server.backend.members import configuration_of
 from fileserver.server.directory import identity, members_file
 from fileserver.server.directory.members_file import Members
 from fileserver.server.directory.quarantine import require_sound

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 
-from fileserver.cluster.machine import SUPPORTED, StoreMachine
 from fileserver.model.blobs import Blob
+from fileserver.server.backend.machine import SUPPORTED, StoreMachine
 from fileserver.store.store import Store
 from raftnode.disk_tasks.snapshot_keeper import load_at_start
 from raftnode.sessions.replica import Replica

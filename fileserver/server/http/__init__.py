@@ -1,6 +1,5 @@
-"""The HTTP port, as the server process sees it.
+"""The HTTP and S3 ports, as the server process sees them.
 
-``web_process`` starts :mod:`fileserver.gateway`, which serves the port. While that doesn't work, ``fallback`` answers
-the probes. ``origins`` says which requests of browsers are accepted, and ``introductions`` on whose behalf the web
-process connects to the server. Both processes use ``parser``, ``limits`` and ``event_streams``.
+``gateway_process`` starts :mod:`fileserver.gateway`, which serves the ports. While the gateway doesn't work,
+``fallback`` answers the probes.
 """

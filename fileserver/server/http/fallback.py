@@ -23,11 +23,11 @@ import attrs
 import h11
 import trio
 
-from fileserver.frontends.listeners import other_machine
-from fileserver.frontends.tls_acceptor import TlsPort
-from fileserver.server.http.limits import REQUEST_SECONDS, UNAUTHENTICATED_BYTES_MAX, ConnectionLimits
-from fileserver.server.http.parser import new_parser
-from fileserver.server.monitoring.probes import NOT_HTTP, RETRY_SECONDS, Response, is_other_protocol, problem
+from fileserver.host.http_limits import REQUEST_SECONDS, UNAUTHENTICATED_BYTES_MAX, ConnectionLimits
+from fileserver.host.http_parser import new_parser
+from fileserver.host.listeners import other_machine
+from fileserver.host.probes import NOT_HTTP, RETRY_SECONDS, Response, is_other_protocol, problem
+from fileserver.host.tls_acceptor import TlsPort
 from raftnode.network.sockets.connection_slots import ConnectionSlots
 from raftnode.network.tls.tls_socket import FIRST_RECORD
 

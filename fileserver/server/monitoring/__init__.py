@@ -1,1 +1,1 @@
-"""What monitoring asks for: probes, and metrics for Prometheus. The web process imports it too."""
+"""What monitoring asks for: metrics for Prometheus, and the health check of containers."""

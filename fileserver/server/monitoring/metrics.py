@@ -23,13 +23,13 @@ from prometheus_client.metrics_core import (
 from prometheus_client.registry import Collector
 
 from fileserver import __version__
-from fileserver.cluster.cluster_backend import ClusterBackend
-from fileserver.frontends.client_loop import ClientLoop
+from fileserver.host.exposition import add_histogram, text_of
+from fileserver.host.probes import why_unhealthy
+from fileserver.host.tls import Encryption
 from fileserver.model.errors import Busy, NotApplied, OutcomeUnknown, Redirect
-from fileserver.server.monitoring.exposition import add_histogram, text_of
-from fileserver.server.monitoring.probes import why_unhealthy
-from fileserver.server.tls import Encryption
-from fileserver.service.answer_times import AnswerTimes
+from fileserver.server.backend.cluster_backend import ClusterBackend
+from fileserver.server.frontends.client_loop import ClientLoop
+from fileserver.server.service.answer_times import AnswerTimes
 from raftnode.network.transport import Transport
 from raftnode.node.node import Node
 from raftnode.storage.storage import Storage

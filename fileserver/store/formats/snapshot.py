@@ -4,7 +4,7 @@ Theory of operation
     :mod:`fileserver.store.formats.snapshot_chunks` describes the chunks. The header comes first, then the unfinished
     uploads by session and number, the multipart uploads, the clients, the users, the quotas, the files in order of name
     with their attributes, the history (:mod:`fileserver.store.formats.history_chunks`), and the end. Blobs are only
-    named; :mod:`fileserver.blobs` has their bytes.
+    named; :mod:`fileserver.server.blobs` has their bytes.
 
     A chunk has at most :data:`CHUNK_BYTES_MAX` bytes and takes less than 1 ms, so a server can save, send or restore a
     large snapshot while it serves requests. Chunks have no checksums: the storage of snapshots adds them.

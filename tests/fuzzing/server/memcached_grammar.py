@@ -5,8 +5,8 @@ from __future__ import annotations
 from base64 import b64encode
 from typing import Final
 
-from fileserver.frontends.memcached.classic_commands import KEYS_AT_ONCE, KEYS_MAX
-from fileserver.frontends.memcached.parser import LINE_BYTES_MAX
+from fileserver.server.frontends.memcached.classic_commands import KEYS_AT_ONCE, KEYS_MAX
+from fileserver.server.frontends.memcached.parser import LINE_BYTES_MAX
 from tests.fuzzing.server import templates
 from tests.fuzzing.server.templates import NUMBERS, WORDS, Field, Flood, Grammar, Template, around
 

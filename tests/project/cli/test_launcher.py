@@ -12,7 +12,7 @@ from types import FrameType, SimpleNamespace
 import pytest
 
 from fileserver.cli import __main__ as launcher
-from fileserver.server.programs import as_typed
+from fileserver.host.programs import as_typed
 
 ROOT = Path(__file__).resolve().parents[3]
 

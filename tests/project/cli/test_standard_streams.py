@@ -12,8 +12,8 @@ import trio
 from trio.testing import wait_all_tasks_blocked
 
 from fileserver.cli.fileserver import until_stopped
+from fileserver.host import shutdown
 from fileserver.lab.bench.local import free_cluster
-from fileserver.server import shutdown
 
 
 def in_shell(command: str, *arguments: str | Path) -> subprocess.CompletedProcess[str]:

@@ -16,9 +16,9 @@ import pytest
 
 from fileserver.client import Client, NotAppliedError
 from fileserver.config import Address, ClusterConfig, load_config
+from fileserver.host.shutdown import REPEAT_SECONDS
 from fileserver.lab.bench.local import free_cluster
 from fileserver.local_cluster.directory import Request, prepare
-from fileserver.server.shutdown import REPEAT_SECONDS
 from tests.processes import Process
 from tests.project.running import awaited, children, invoke, is_running
 

@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from fileserver.server import line_writer
-from fileserver.server.line_writer import LineWriter
+from fileserver.host import line_writer
+from fileserver.host.line_writer import LineWriter
 
 LOST = 'level=warning event="lines of this log were lost" count='
 

@@ -6,8 +6,8 @@ from collections.abc import Iterator
 import pytest
 
 from fileserver.config import Address, ServerConfig
+from fileserver.host.ports import PROBE_AFTER_SECONDS, check_free, listen, unreachable_from
 from fileserver.lab.bench.local import free_cluster
-from fileserver.server.ports import PROBE_AFTER_SECONDS, check_free, listen, unreachable_from
 
 
 def test_checking_a_port_accepts_no_connection() -> None:

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from fileserver.server.programs import program
+from fileserver.host.programs import program
 
 ROOT = Path(__file__).resolve().parents[3]
 

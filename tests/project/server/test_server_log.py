@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from fileserver.server import server_log
+from fileserver.host import server_log
 
 
 def test_a_line_has_time_level_context_and_fields(tmp_path: Path) -> None:

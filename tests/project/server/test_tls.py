@@ -14,8 +14,8 @@ import attrs
 import pytest
 
 from fileserver.config import ClusterConfig, ConfigError, local_cluster
+from fileserver.host.tls import Encryption
 from fileserver.local_cluster.certificates import LOCAL_TLS, make_certificates
-from fileserver.server.tls import Encryption
 from raftnode.network.tls.certificates import client_context
 from raftnode.network.tls.files import TlsFiles
 

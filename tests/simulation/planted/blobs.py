@@ -7,15 +7,15 @@ from contextlib import AbstractContextManager
 from pathlib import Path
 from unittest.mock import patch
 
-from fileserver.blobs import directory
-from fileserver.blobs.blob_store import BlobStore
-from fileserver.blobs.directory import DIRECTORY_NAME, BlobDirectory
-from fileserver.blobs.messages import BlobMessage, Kind
-from fileserver.blobs.scrubber import Scrubber
-from fileserver.blobs.writer import BlobWriter
 from fileserver.lab.simulation.cluster.blob_files import WatchedDirectory
 from fileserver.lab.simulation.cluster.disks import TimedDisk
 from fileserver.model.blobs import Blob
+from fileserver.server.blobs import directory
+from fileserver.server.blobs.blob_store import BlobStore
+from fileserver.server.blobs.directory import DIRECTORY_NAME, BlobDirectory
+from fileserver.server.blobs.messages import BlobMessage, Kind
+from fileserver.server.blobs.scrubber import Scrubber
+from fileserver.server.blobs.writer import BlobWriter
 from fileserver.server.directory.new_cluster import NewCluster
 from fileserver.store.formats.snapshot import StoreRestore
 from raftnode.attachments import ApplicationMessage

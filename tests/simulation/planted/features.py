@@ -9,9 +9,6 @@ from unittest.mock import patch
 
 import cbor2
 
-from fileserver.cluster import comparison
-from fileserver.cluster.machine import SUPPORTED
-from fileserver.frontends.transactions import Transaction
 from fileserver.lab.simulation.checks.model import proposals_in
 from fileserver.lab.simulation.cluster.server import AnyConnection
 from fileserver.model.commands import Checkpoint, Result
@@ -21,8 +18,11 @@ from fileserver.model.files import File
 from fileserver.model.queries import SignIn
 from fileserver.model.users import Author
 from fileserver.protocol import fields
-from fileserver.service.access import AccessControl
-from fileserver.service.caller import Caller
+from fileserver.server.backend import comparison
+from fileserver.server.backend.machine import SUPPORTED
+from fileserver.server.frontends.transactions import Transaction
+from fileserver.server.service.access import AccessControl
+from fileserver.server.service.caller import Caller
 from fileserver.store.files.history import History
 from fileserver.store.formats.batches import Payload
 from fileserver.store.formats.snapshot_chunks import CLIENTS

@@ -12,9 +12,9 @@ import attrs
 from fileserver.model.commands import Aborted, Command, Proposal, Result
 from fileserver.model.errors import Error
 from fileserver.model.users import Author
-from fileserver.service import batches as service_batches
-from fileserver.service import uploads
-from fileserver.service.scheduler import Scheduler
+from fileserver.server.service import batches as service_batches
+from fileserver.server.service import uploads
+from fileserver.server.service.scheduler import Scheduler
 from fileserver.store import executor
 from fileserver.store.changes import Changes
 from fileserver.store.clients import ClientTable

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from random import Random
 
-from fileserver.server.monitoring.probes import why_unhealthy
+from fileserver.host.probes import why_unhealthy
 from tests.simulation.scenarios.cluster import SECOND_US, Cluster, Settings
 from tests.simulation.scenarios.requests import read, write
 from tests.simulation.scenarios.seeds import scenario

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from fileserver.server.monitoring.probes import why_unhealthy
+from fileserver.host.probes import why_unhealthy
 from tests.simulation.scenarios.cluster import MILLISECOND_US, SECOND_US, Cluster, Settings
 from tests.simulation.scenarios.disks import lay_log
 from tests.simulation.scenarios.requests import read, write

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from fileserver.blobs.cache import BlobCache
 from fileserver.model.blobs import Blob, BlobId
+from fileserver.server.blobs.cache import BlobCache
 from fileserver.store.blob_table import BlobTable
 
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from fileserver.blobs.messages import BlobMessage, Kind
 from fileserver.model.blobs import BLOB_BYTES_MAX, BLOCK_BYTES, BlobId
+from fileserver.server.blobs.messages import BlobMessage, Kind
 from raftnode.attachments import ApplicationMessage
 from raftnode.network import codec
 

@@ -8,12 +8,12 @@ from types import SimpleNamespace
 import trio
 from crc32c import crc32c
 
-from fileserver.blobs.cache import BlobCache
-from fileserver.blobs.directory import BlobDirectory
-from fileserver.blobs.options import BlobOptions
-from fileserver.blobs.writer import BlobWriter
 from fileserver.model.blobs import BlobId
 from fileserver.model.versions import BLOBS_SINCE
+from fileserver.server.blobs.cache import BlobCache
+from fileserver.server.blobs.directory import BlobDirectory
+from fileserver.server.blobs.options import BlobOptions
+from fileserver.server.blobs.writer import BlobWriter
 from fileserver.store.store import Store
 from raftnode.node.trio_runtime import TrioRuntime
 from raftnode.storage.errors import DiskHealth

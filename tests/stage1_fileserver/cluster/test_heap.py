@@ -10,7 +10,7 @@ import pytest
 SCRIPT = """
 import sys, threading
 from pathlib import Path
-from fileserver.cluster.heap import use_one_arena
+from fileserver.host.heap import use_one_arena
 if sys.argv[1] == "one":
     use_one_arena()
 

@@ -10,13 +10,14 @@ import pytest
 import trio
 from trio.testing import MockClock
 
-from fileserver.cluster import heap, memory_watch
-from fileserver.cluster.free_memory import FreeMemory, Memory
-from fileserver.cluster.memory_watch import MemoryWatch, cache_bytes_max, resident_bytes
+from fileserver.host import heap
 from fileserver.model.commands import Append, Proposal, Write
 from fileserver.model.contents import cut
 from fileserver.model.errors import NotApplied, Reason
 from fileserver.server.alone import serve_alone
+from fileserver.server.resources import memory_watch
+from fileserver.server.resources.free_memory import FreeMemory, Memory
+from fileserver.server.resources.memory_watch import MemoryWatch, cache_bytes_max, resident_bytes
 from fileserver.store.executor import execute
 from fileserver.store.store import Store
 from tests.stage1_fileserver.protocol_client import close_clients, connect

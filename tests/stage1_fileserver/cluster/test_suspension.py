@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from fileserver.cluster.suspension import REFUSAL_US, Suspension
+from fileserver.server.backend.suspension import REFUSAL_US, Suspension
 
 LONGEST_US = 15_000_000
 

@@ -9,12 +9,12 @@ from typing import Final
 import trio
 import trio.testing
 
-from fileserver.frontends.client_loop import ClientLoop
-from fileserver.frontends.limits import Limits
-from fileserver.frontends.tls_acceptor import TlsPort
+from fileserver.host.ports import listen
+from fileserver.host.tls_acceptor import TlsPort
 from fileserver.server.alone import AloneBackend
-from fileserver.server.ports import listen
-from fileserver.service.service import Service
+from fileserver.server.frontends.client_loop import ClientLoop
+from fileserver.server.frontends.limits import Limits
+from fileserver.server.service.service import Service
 from raftnode.eventloop.loop import EventLoop
 from raftnode.node.trio_runtime import monotonic_us
 from tests.stage1_fileserver.fake_backend import ManualBackend

@@ -5,12 +5,12 @@ from __future__ import annotations
 from functools import partial
 from random import Random
 
-from fileserver.frontends.backlog import LOADED_AT_ONCE_BYTES
-from fileserver.frontends.line import LineConversation
-from fileserver.frontends.memcached.conversation import MemcachedConversation
 from fileserver.model.blobs import BLOB_BYTES_MAX, BLOCK_BYTES
 from fileserver.model.commands import Append, Write
 from fileserver.model.contents import as_content, extents_of
+from fileserver.server.frontends.backlog import LOADED_AT_ONCE_BYTES
+from fileserver.server.frontends.line import LineConversation
+from fileserver.server.frontends.memcached.conversation import MemcachedConversation
 from tests.stage1_fileserver.fake_backend import Client
 
 DATA = Random(0).randbytes(BLOB_BYTES_MAX + 3 * BLOCK_BYTES)

@@ -7,7 +7,7 @@ import socket
 
 import pytest
 
-from fileserver.frontends.limits import FILES_RESERVED, Limits, max_connections_default, raise_open_files_limit
+from fileserver.server.frontends.limits import FILES_RESERVED, Limits, max_connections_default, raise_open_files_limit
 from fileserver.server.http import fallback
 from raftnode.eventloop.polling import READABLE, WRITABLE, Poller, SelectorPoller, make_poller
 from raftnode.network.peer import TransportLimits

@@ -15,15 +15,15 @@ import pytest
 import trio
 import trio.testing
 
-from fileserver.frontends import client_loop
-from fileserver.frontends import listeners as listeners_module
-from fileserver.frontends.limits import Limits, raise_open_files_limit
+from fileserver.host import listeners as listeners_module
+from fileserver.host.ports import listen
 from fileserver.model.commands import Write
 from fileserver.model.contents import PART_BYTES, bytes_of
 from fileserver.model.errors import OutcomeUnknown, Reason, Redirect
-from fileserver.server.ports import listen
-from fileserver.service import scheduler
-from fileserver.service.uploads import PIECES_IN_FLIGHT_MAX
+from fileserver.server.frontends import client_loop
+from fileserver.server.frontends.limits import Limits, raise_open_files_limit
+from fileserver.server.service import scheduler
+from fileserver.server.service.uploads import PIECES_IN_FLIGHT_MAX
 from raftnode.eventloop import loop
 from raftnode.eventloop.polling import Poller, SelectorPoller
 from tests.stage1_fileserver.fake_backend import ManualBackend
@@ -777,10 +777,10 @@ async def test_a_file_written_past_the_connections_is_seen(server: Server, manua
     ("broken", "request_line"),
     [
         ("fileserver.protocol.parser.RequestParser.next_requests", b"stat x"),
-        ("fileserver.frontends.line.encode_results", b"delete x"),
-        ("fileserver.frontends.line.encode_answer", b"stat x"),
-        ("fileserver.service.streams.FilePage", b"list"),
-        ("fileserver.service.streams.EventPage", b"log"),
+        ("fileserver.server.frontends.line.encode_results", b"delete x"),
+        ("fileserver.server.frontends.line.encode_answer", b"stat x"),
+        ("fileserver.server.service.streams.FilePage", b"list"),
+        ("fileserver.server.service.streams.EventPage", b"log"),
     ],
 )
 async def test_a_bug_in_handling_a_request_costs_only_its_connection(

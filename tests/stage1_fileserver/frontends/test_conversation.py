@@ -8,17 +8,17 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from fileserver.frontends.client_loop import STOPPING
-from fileserver.frontends.conversation import (
-    INPUT_BYTES_MAX,
-    OUTPUT_BYTES_MAX,
-    SEND_BYTES,
-)
 from fileserver.model.commands import Proposal, Write
 from fileserver.model.contents import PART_BYTES
 from fileserver.model.errors import Busy, NotApplied, OutcomeUnknown, Reason
 from fileserver.protocol.replies import encode_error
-from fileserver.service.scheduler import BUDGET_MAX, BUDGET_MIN, CHANGE_COST, QUERY_COST
+from fileserver.server.frontends.client_loop import STOPPING
+from fileserver.server.frontends.conversation import (
+    INPUT_BYTES_MAX,
+    OUTPUT_BYTES_MAX,
+    SEND_BYTES,
+)
+from fileserver.server.service.scheduler import BUDGET_MAX, BUDGET_MIN, CHANGE_COST, QUERY_COST
 from tests.stage1_fileserver.fake_backend import Client, Server
 
 OVERLOAD = Busy(Reason.OVERLOADED, retry_seconds=2)

@@ -9,9 +9,9 @@ import pytest
 import trio
 import trio.testing
 
-from fileserver.frontends.limits import Limits
 from fileserver.model.contents import PART_BYTES
 from fileserver.model.users import hash_token
+from fileserver.server.frontends.limits import Limits
 from tests.stage1_fileserver.frontends.loop_server import Server
 from tests.stage1_fileserver.protocol_client import ProtocolClient, close_clients, connect
 

@@ -13,11 +13,11 @@ from pathlib import Path
 import pytest
 import trio
 
-from fileserver.frontends import tls_acceptor
-from fileserver.frontends.limits import Limits
-from fileserver.frontends.tls_acceptor import NEEDS_TLS, TlsPort
+from fileserver.host import tls_acceptor
+from fileserver.host.tls_acceptor import NEEDS_TLS, TlsPort
 from fileserver.local_cluster.certificates import make_certificates
 from fileserver.protocol.replies import encode_error
+from fileserver.server.frontends.limits import Limits
 from raftnode.network.tls.certificates import client_context, server_context
 from raftnode.network.tls.files import TlsFiles
 from tests.stage1_fileserver.frontends.loop_server import STOPPING, Server

@@ -9,7 +9,7 @@ import pytest
 from fileserver.model.commands import TRANSACTION_COMMANDS_MAX
 from fileserver.model.contents import PART_BYTES
 from fileserver.model.errors import NotApplied, Reason
-from fileserver.service.upload_memory import UPLOAD_MEMORY_BYTES
+from fileserver.server.service.upload_memory import UPLOAD_MEMORY_BYTES
 from tests.stage1_fileserver.fake_backend import Client
 
 

@@ -9,7 +9,7 @@ from contextlib import ExitStack
 import pytest
 
 from fileserver.gateway import http_connection
-from fileserver.server.monitoring.probes import NOT_HTTP
+from fileserver.host.probes import NOT_HTTP
 from tests.stage1_fileserver.gateway.web_server import Web, web_next_to
 
 

@@ -21,8 +21,8 @@ from fileserver.gateway.app import make_app
 from fileserver.gateway.asyncio_channel import AsyncioChannel, open_channel
 from fileserver.gateway.line_client import Requester
 from fileserver.gateway.serving import make_server
+from fileserver.host.http_limits import ConnectionLimits
 from fileserver.model.names import name_of
-from fileserver.server.http.limits import ConnectionLimits
 from tests.processes import Process
 
 ROOT: Final = Path(__file__).resolve().parent.parent.parent.parent
@@ -30,7 +30,7 @@ MAX_FILE_BYTES: Final = 3 << 20
 _ALONE: Final = f"""
 from functools import partial
 import trio
-from fileserver.frontends.limits import Limits
+from fileserver.server.frontends.limits import Limits
 from fileserver.server.alone import serve_alone
 
 async def main():

@@ -9,10 +9,10 @@ from collections.abc import AsyncIterator
 import pytest
 import trio
 
-from fileserver.frontends.limits import Limits
+from fileserver.host.ports import listen
 from fileserver.model.errors import Error
 from fileserver.server.alone import AloneBackend, serve_alone
-from fileserver.server.ports import listen
+from fileserver.server.frontends.limits import Limits
 from fileserver.store.store import Store
 from tests.stage1_fileserver.frontends.loop_server import STOPPING
 from tests.stage1_fileserver.protocol_client import ProtocolClient, close_clients, connect

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import pytest
 
-from fileserver.frontends.conversation import OUTPUT_BYTES_MAX
 from fileserver.model.commands import Delete, Write
 from fileserver.model.contents import PART_BYTES, as_content
 from fileserver.model.errors import Busy, NotApplied, Reason
 from fileserver.protocol.replies import encode_error
-from fileserver.service.streams import DUMPS_MAX, PAGE_BYTES, PAGE_ITEMS
+from fileserver.server.frontends.conversation import OUTPUT_BYTES_MAX
+from fileserver.server.service.streams import DUMPS_MAX, PAGE_BYTES, PAGE_ITEMS
 from tests.stage1_fileserver.fake_backend import SECOND_US, Client, ManualBackend, Server
 
 
@@ -148,7 +148,7 @@ def test_a_dump_that_takes_too_much_memory_ends(client: Client, monkeypatch: pyt
     backend.complete_reads()
     received = send_next(client) + send_next(client)
     client.service.tick()
-    monkeypatch.setattr("fileserver.service.streams.SAVED_BYTES_MAX", 100 * 4096)
+    monkeypatch.setattr("fileserver.server.service.streams.SAVED_BYTES_MAX", 100 * 4096)
     for number in range(1000, 1200):
         backend.apply(Write(b"%05d" % number, b""))
     client.service.tick()

@@ -9,7 +9,7 @@ import pytest
 
 from fileserver.model.commands import BY_PREFIX_FILES_MAX, TRANSACTION_COMMANDS_MAX, Write
 from fileserver.model.files import ATTRIBUTES_BYTES_MAX
-from fileserver.service.service import Service
+from fileserver.server.service.service import Service
 from fileserver.store.files.history import History
 from tests.stage1_fileserver.fake_backend import Client
 from tests.stage1_fileserver.protocol.test_details import attributes

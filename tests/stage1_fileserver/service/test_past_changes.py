@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import pytest
 
-from fileserver.frontends.conversation import OUTPUT_BYTES_MAX
 from fileserver.model.commands import Append, Delete, Write
 from fileserver.model.contents import PART_BYTES
-from fileserver.service.streams import COLLECTED_MAX
+from fileserver.server.frontends.conversation import OUTPUT_BYTES_MAX
+from fileserver.server.service.streams import COLLECTED_MAX
 from fileserver.store.files.history import History
 from tests.stage1_fileserver.fake_backend import SECOND_US, Client
 

@@ -9,7 +9,7 @@ import pytest
 from fileserver.model.commands import Write
 from fileserver.model.errors import NotApplied, Reason
 from fileserver.protocol.replies import encode_error
-from fileserver.service.batches import Barrier
+from fileserver.server.service.batches import Barrier
 from tests.stage1_fileserver.fake_backend import SECOND_US, Client, Server
 
 NO_LEADER = NotApplied(Reason.OTHER, ("no leader",))

@@ -2,7 +2,7 @@
 
 import pytest
 
-from fileserver.service.scheduler import (
+from fileserver.server.service.scheduler import (
     BUDGET_MAX,
     BUDGET_MIN,
     CHANGE_COST,

@@ -7,15 +7,15 @@ from random import Random
 
 import pytest
 
-from fileserver.frontends.memcached.conversation import MemcachedConversation
 from fileserver.model.blobs import Extent
 from fileserver.model.commands import Delete, SealUpload, SetQuota, StagePiece, Write
 from fileserver.model.contents import PART_BYTES, bytes_of, pieces_of, size_of
 from fileserver.model.errors import DENIED, OVER_QUOTA, UPLOAD_LOST, Busy, NotApplied, OutcomeUnknown, Reason
 from fileserver.model.users import hash_token
 from fileserver.protocol.replies import encode_error
-from fileserver.service.upload_memory import MEMORY_FULL, UPLOAD_MEMORY_BYTES
-from fileserver.service.uploads import PIECES_IN_FLIGHT_MAX, PIECES_QUEUED_MAX, UNCHECKED_BYTES_MAX
+from fileserver.server.frontends.memcached.conversation import MemcachedConversation
+from fileserver.server.service.upload_memory import MEMORY_FULL, UPLOAD_MEMORY_BYTES
+from fileserver.server.service.uploads import PIECES_IN_FLIGHT_MAX, PIECES_QUEUED_MAX, UNCHECKED_BYTES_MAX
 from tests.stage1_fileserver.fake_backend import SESSION, Client, Server
 
 BLOB_BYTES = 4 * PART_BYTES

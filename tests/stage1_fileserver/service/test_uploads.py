@@ -11,7 +11,7 @@ from fileserver.model.commands import DropUpload, StagePiece
 from fileserver.model.contents import PART_BYTES
 from fileserver.model.errors import Busy, Error, NotApplied, OutcomeUnknown, Reason
 from fileserver.protocol.replies import encode_error
-from fileserver.service.uploads import PIECES_IN_FLIGHT_MAX
+from fileserver.server.service.uploads import PIECES_IN_FLIGHT_MAX
 from tests.stage1_fileserver.fake_backend import SESSION, Client, Server
 
 CONTENT = Random(0).randbytes(5 * PART_BYTES + 7)

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import pytest
 
-from fileserver.frontends.conversation import OUTPUT_BYTES_MAX
 from fileserver.model.commands import Delete, Write
 from fileserver.model.contents import PART_BYTES, as_content
-from fileserver.service.streams import PAGE_BYTES
-from fileserver.service.watches import RECENT_MAX
+from fileserver.server.frontends.conversation import OUTPUT_BYTES_MAX
+from fileserver.server.service.streams import PAGE_BYTES
+from fileserver.server.service.watches import RECENT_MAX
 from fileserver.store.files.history import History
 from tests.stage1_fileserver.fake_backend import Client, Server
 

@@ -17,8 +17,8 @@ from fileserver.cli.fs_commands.connection import OPERATOR_NAME, auth_for, tls_f
 from fileserver.client import Client, ClientError, DeniedError
 from fileserver.client.core.servers import Auth
 from fileserver.config import Address
+from fileserver.host.programs import as_typed
 from fileserver.local_cluster.registry import operator_token_of
-from fileserver.server.programs import as_typed
 
 
 @contextmanager

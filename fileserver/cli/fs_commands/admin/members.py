@@ -27,8 +27,8 @@ from fileserver.client import (
     VersionError,
 )
 from fileserver.config import Address, ConfigError, ServerConfig, parse_servers, server_at
+from fileserver.host.programs import as_typed
 from fileserver.local_cluster.registry import SERVICE_DIRECTORY
-from fileserver.server.programs import as_typed
 
 POLL_SECONDS: Final = 0.1
 _MIB: Final = 1 << 20

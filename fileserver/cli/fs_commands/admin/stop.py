@@ -23,9 +23,9 @@ from fileserver.client.core.failures import AttemptError
 from fileserver.client.core.servers import Auth, Servers
 from fileserver.client.drivers.blocking import BlockingDriver
 from fileserver.config import Address
+from fileserver.host.programs import as_typed
 from fileserver.local_cluster.registry import operator_token_of, running_servers
 from fileserver.model.queries import Stop
-from fileserver.server.programs import as_typed
 from raftnode.network.tls.files import TlsFiles
 
 _REPLY_SECONDS: Final = 5.0

@@ -20,8 +20,8 @@ from fileserver.cli.terminal import is_terminal, visible
 from fileserver.cli.units import Count, Size
 from fileserver.client import BadRequestError, Client
 from fileserver.client.arguments import encode_prefix
+from fileserver.host.programs import as_typed
 from fileserver.model.users import ANYONE
-from fileserver.server.programs import as_typed
 
 _ANYONE = ANYONE.decode()
 

@@ -8,12 +8,12 @@ from contextlib import contextmanager
 from typing import Final
 
 from fileserver.config import Address
+from fileserver.host.programs import module_command
 from fileserver.lab.bench.cases import CASES, Case, CaseResult, Measured
 from fileserver.lab.bench.load import generator
 from fileserver.lab.bench.load.clients import connect_all
 from fileserver.lab.bench.local import free_cluster, wait_until
 from fileserver.local_cluster.processes import NotReady
-from fileserver.server.programs import module_command
 
 START_SECONDS: Final = 20.0
 

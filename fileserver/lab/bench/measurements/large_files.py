@@ -17,7 +17,6 @@ from pathlib import Path
 from threading import Event
 from typing import Final
 
-from fileserver.blobs.directory import DIRECTORY_NAME
 from fileserver.client import Client, ClientError
 from fileserver.lab.bench.cpu import CpuMeter
 from fileserver.lab.bench.load.noise import Noise, WrongContent
@@ -27,6 +26,7 @@ from fileserver.lab.bench.results import TextTable
 from fileserver.lab.bench.volatile_disk import VolatileDisk
 from fileserver.local_cluster.processes import READY_SECONDS, LocalCluster
 from fileserver.model.blobs import BLOB_BYTES_MAX
+from fileserver.server.blobs.directory import DIRECTORY_NAME
 
 MIB: Final = 1 << 20
 FILE_BYTES: Final = 16 * MIB

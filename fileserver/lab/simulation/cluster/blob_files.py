@@ -9,11 +9,6 @@ from pathlib import Path
 from random import Random
 from typing import Protocol
 
-from fileserver.blobs.blob_store import BlobStore
-from fileserver.blobs.directory import DIRECTORY_NAME, BlobDirectory
-from fileserver.blobs.file_format import encode_footer, file_name, footer_bytes, id_in
-from fileserver.blobs.messages import BlobMessage, Kind
-from fileserver.blobs.reader import ReadCallback
 from fileserver.lab.simulation.checks.requests import Violation
 from fileserver.lab.simulation.cluster.disks import TimedDisk
 from fileserver.lab.simulation.cluster.runtime import SimulatedRuntime
@@ -21,6 +16,11 @@ from fileserver.lab.simulation.environment import Cluster, Environment
 from fileserver.lab.simulation.options import RunOptions
 from fileserver.model.blobs import Blob, BlobId, Extent
 from fileserver.model.contents import cut
+from fileserver.server.blobs.blob_store import BlobStore
+from fileserver.server.blobs.directory import DIRECTORY_NAME, BlobDirectory
+from fileserver.server.blobs.file_format import encode_footer, file_name, footer_bytes, id_in
+from fileserver.server.blobs.messages import BlobMessage, Kind
+from fileserver.server.blobs.reader import ReadCallback
 from fileserver.store.store import Store
 from raftnode.node.node import Node
 from raftnode.storage.errors import DiskHealth

@@ -13,13 +13,13 @@ from collections.abc import Callable, Mapping
 from functools import partial
 from random import Random
 
-from fileserver.cluster.machine import SUPPORTED
-from fileserver.cluster.members import configuration_of
 from fileserver.lab.simulation.cluster.lost_majority import recover, servers_left
 from fileserver.lab.simulation.cluster.server import SimulatedServer
 from fileserver.lab.simulation.environment import Environment
 from fileserver.lab.simulation.options import FaultKind, RunOptions
 from fileserver.lab.torture.network.shapes import Links, Shape, stages
+from fileserver.server.backend.machine import SUPPORTED
+from fileserver.server.backend.members import configuration_of
 from raftnode.storage.simulated_disk import Call
 
 SECOND_US = 1_000_000

@@ -16,15 +16,6 @@ from typing import Any, TypeAlias, cast
 
 import attrs
 
-from fileserver.blobs.blob_store import BlobStore
-from fileserver.blobs.messages import BlobMessage
-from fileserver.cluster.cluster_backend import ClusterBackend
-from fileserver.cluster.machine import EARLIER, SUPPORTED, StoreMachine
-from fileserver.cluster.members import configuration_of
-from fileserver.cluster.reclaimer import Reclaimer
-from fileserver.frontends.conversation import Conversation
-from fileserver.frontends.line import LineConversation
-from fileserver.frontends.memcached.conversation import MemcachedConversation
 from fileserver.lab.simulation.checks.lost_majority import Log
 from fileserver.lab.simulation.checks.model import batch_in
 from fileserver.lab.simulation.checks.requests import Violation, in_one_piece, needs_upgrade
@@ -37,10 +28,19 @@ from fileserver.lab.simulation.environment import Cluster, Environment, config_o
 from fileserver.lab.simulation.options import RunOptions
 from fileserver.model.commands import Proposal, Result
 from fileserver.model.users import ANONYMOUS
+from fileserver.server.backend.cluster_backend import ClusterBackend
+from fileserver.server.backend.machine import EARLIER, SUPPORTED, StoreMachine
+from fileserver.server.backend.members import configuration_of
+from fileserver.server.blobs.blob_store import BlobStore
+from fileserver.server.blobs.messages import BlobMessage
 from fileserver.server.directory.new_cluster import NewCluster, make_new_cluster
-from fileserver.service.access import AccessControl
-from fileserver.service.batches import ChangeBatch
-from fileserver.service.service import Service
+from fileserver.server.frontends.conversation import Conversation
+from fileserver.server.frontends.line import LineConversation
+from fileserver.server.frontends.memcached.conversation import MemcachedConversation
+from fileserver.server.resources.reclaimer import Reclaimer
+from fileserver.server.service.access import AccessControl
+from fileserver.server.service.batches import ChangeBatch
+from fileserver.server.service.service import Service
 from fileserver.store.files.history import History
 from fileserver.store.formats.batches import Payload
 from fileserver.store.store import Store

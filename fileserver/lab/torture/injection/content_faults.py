@@ -9,11 +9,11 @@ from random import Random
 
 import trio
 
-from fileserver.blobs.directory import DIRECTORY_NAME
 from fileserver.lab.replies import Reply, ReplyBuffer
 from fileserver.lab.torture.clients import connect
 from fileserver.lab.torture.injection.faults import BACK_SECONDS, FaultFailed, Run
 from fileserver.lab.torture.injection.plan import Fault
+from fileserver.server.blobs.directory import DIRECTORY_NAME
 
 _CONTENT_BYTES = 512 * 1024
 """More than a server keeps in memory, so that reading it needs the disk."""

@@ -10,8 +10,8 @@ from pathlib import Path
 import attrs
 import pytest
 
-from fileserver.cluster.members import configuration_of
 from fileserver.config import ConfigError, local_cluster
+from fileserver.server.backend.members import configuration_of
 from fileserver.server.directory import members_file
 from fileserver.server.directory.members_file import Members, first_members
 from raftnode.storage.errors import DiskFailed

@@ -14,11 +14,11 @@ import trio
 import trio.testing
 from trio.testing import MockClock
 
-from fileserver.frontends.tls_acceptor import TlsPort
+from fileserver.host.http_limits import REQUEST_SECONDS, ConnectionLimits
+from fileserver.host.probes import NOT_HTTP, Response, respond
+from fileserver.host.tls_acceptor import TlsPort
 from fileserver.server.http import fallback
 from fileserver.server.http.fallback import serve_connection, serve_http
-from fileserver.server.http.limits import REQUEST_SECONDS, ConnectionLimits
-from fileserver.server.monitoring.probes import NOT_HTTP, Response, respond
 
 STATUS: dict[str, Any] = {"id": 2, "role": "follower", "leader": 1, "servers": [{"id": 1}, {"id": 2}]}
 METRICS = "quintet_term 7\n"

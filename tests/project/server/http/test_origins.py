@@ -6,7 +6,7 @@ import attrs
 import pytest
 
 from fileserver.config import Address, ServerConfig, local_cluster
-from fileserver.server.http.origins import Origins
+from fileserver.host.origins import Origins
 
 LOCAL = local_cluster(nodes=3, host="127.0.0.1", port=8080)
 SPREAD = attrs.evolve(

@@ -7,13 +7,13 @@ from functools import partial
 
 import pytest
 
-from fileserver.frontends.conversation import OUTPUT_BYTES_MAX
-from fileserver.frontends.memcached.conversation import MemcachedConversation
-from fileserver.frontends.memcached.fields import seconds_to_live
 from fileserver.model.commands import EXPIRE_NOW, Proposal, Write
 from fileserver.model.errors import Busy, Error, NotApplied, OutcomeUnknown, Reason, Redirect
 from fileserver.model.users import hash_token
-from fileserver.service.scheduler import BUDGET_MAX, ITEM_COST
+from fileserver.server.frontends.conversation import OUTPUT_BYTES_MAX
+from fileserver.server.frontends.memcached.conversation import MemcachedConversation
+from fileserver.server.frontends.memcached.fields import seconds_to_live
+from fileserver.server.service.scheduler import BUDGET_MAX, ITEM_COST
 from tests.stage1_fileserver.fake_backend import SECOND_US, Client, Server
 
 DAY = 24 * 3600

@@ -21,7 +21,7 @@ from fileserver.gateway.s3.errors import S3Error, error_response
 from fileserver.gateway.s3.guard import guarded
 from fileserver.gateway.s3.messages import Request, Response
 from fileserver.gateway.s3.port import S3Port
-from fileserver.server.http.limits import ConnectionLimits
+from fileserver.host.http_limits import ConnectionLimits
 
 PATIENCE = 60
 PIECE = bytes(1 << 16)

@@ -1,4 +1,0 @@
-"""Keeps a server's blobs (:mod:`fileserver.model.blobs`) on its disk, with memory as a cache.
-
-Start with :mod:`~fileserver.blobs.blob_store`, which connects the parts.
-"""

@@ -1,0 +1,43 @@
+"""Reads of files that are about to expire, which wait until the store has reached that time."""
+
+from __future__ import annotations
+
+from heapq import heapify, heappop, heappush
+from itertools import count
+
+from fileserver.model.errors import Error
+from fileserver.server.service.backend import ClockCallback
+
+
+class ClockWaiters:
+    """Callbacks by deadline on the cluster clock."""
+
+    __slots__ = ("_heap", "_numbers")
+
+    def __init__(self) -> None:
+        self._heap: list[tuple[int, int, int, ClockCallback]] = []
+        self._numbers = count()
+        """Keep callbacks with the same deadline in order."""
+
+    def __len__(self) -> int:
+        """Count the callbacks."""
+        return len(self._heap)
+
+    def add(self, deadline_us: int, callback: ClockCallback, give_up_at_us: int = 0) -> None:
+        """Call back when the clock has reached the deadline. ``give_up_at_us`` is on the server's own clock."""
+        heappush(self._heap, (deadline_us, next(self._numbers), give_up_at_us, callback))
+
+    def tell(self, clock_us: int) -> None:
+        """Call back everyone whose deadline has come."""
+        heap = self._heap
+        while heap and heap[0][0] <= clock_us:
+            heappop(heap)[3](None)
+
+    def give_up(self, now_us: int, error: Error) -> None:
+        """Pass the error to callbacks that have waited too long."""
+        overdue = [waiter for waiter in self._heap if waiter[2] <= now_us]
+        if overdue:
+            self._heap = [waiter for waiter in self._heap if waiter[2] > now_us]
+            heapify(self._heap)
+            for _, _, _, callback in sorted(overdue):
+                callback(error)

@@ -1,0 +1,175 @@
+"""Compares what this server has with what the others have, as ``bin/fs verify`` asks.
+
+A `Checkpoint` in the log tells all servers to hash their files as they are at that point, and to put the digest into
+the log. The program compares the digests, and tells the servers whose digest isn't that of the majority. Such a server
+stops, because its clients might get wrong content. It believes only the log, not the program.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from hashlib import blake2b
+from typing import Final
+
+from fileserver.model.blobs import Extent
+from fileserver.model.commands import DECLARATIONS, Proposal, ReportDigest
+from fileserver.model.contents import pieces_of
+from fileserver.model.errors import Error, Invalid, Reason
+from fileserver.model.files import File
+from fileserver.model.names import path_of
+from fileserver.server.backend.unavailability import upgrade_needed
+from fileserver.server.blobs.blob_store import BlobStore
+from fileserver.store.checkpoint import CheckpointState
+from fileserver.store.formats.batches import encode_batch
+from fileserver.store.store import Store
+from raftnode.node.node import Node
+from raftnode.runtime import Runtime
+from raftnode.sessions.submissions import Submission
+
+SLICE_FILES: Final = 500
+SLICE_BYTES: Final = 4 << 20
+UNREADABLE_PAUSE_US: Final = 1_000_000
+UNREADABLE_ATTEMPTS: Final = 120
+"""After this many failed reads, the comparison gives up: its view keeps deleted content from being freed."""
+DIGEST_BYTES: Final = 16
+DIGESTS_SINCE: Final = DECLARATIONS[ReportDigest].since
+
+
+class Comparison:
+    """Knows this server's digest at the last checkpoint."""
+
+    def __init__(self, store: Store, blobs: BlobStore, node: Node, runtime: Runtime) -> None:
+        """Begin without a checkpoint."""
+        self.checkpoint = b""
+        """The name of the last checkpoint."""
+        self.files = 0
+        """How many files have been hashed."""
+        self.large_bytes = 0
+        """How much content of blobs has been hashed, which shows progress within a large file."""
+        self.unreadable: bytes | None = None
+        """The name of a file whose content neither the disk nor another server has supplied."""
+        self.digest: str | None = None
+        """The digest; None until all files are hashed, and the other servers can know it."""
+        self.differs = runtime.signal()
+        """Set when this server turns out to have something else than most servers."""
+        self._noticed: CheckpointState | None = None
+        self._has_checkpoint = runtime.signal()
+        self._store = store
+        self._blobs = blobs
+        self._node = node
+        self._runtime = runtime
+        self._last_index_at_start = node.raft.log.last_index
+        self._is_replaying = node.replica.applied_index < self._last_index_at_start
+
+    def compare(self, name: bytes, digest: bytes) -> Error | None:
+        """Stop if most servers have this digest and this one hasn't. Return why that can't be decided, if so."""
+        checkpoint = self._store.checkpoint
+        if checkpoint is None or name != self.checkpoint or name != checkpoint.name or self.digest is None:
+            return Invalid(Reason.NO_CHECKPOINT)
+        if digest == self.digest.encode():
+            return None
+        if self._store.cluster_version < DIGESTS_SINCE:
+            return upgrade_needed(self._node, DIGESTS_SINCE)
+        witnesses = {server for server, reported in checkpoint.digests.items() if reported == digest}
+        if not self._node.raft.configuration.is_quorum(witnesses - {self._node.options.server_id}):
+            return Invalid(Reason.DIGEST_UNCONFIRMED)
+        self.differs.set()
+        return None
+
+    def status(self) -> dict[str, object] | None:
+        """Return what the status says of the last checkpoint, if there was one since the start."""
+        if not self.checkpoint:
+            return None
+        return {
+            "name": self.checkpoint.decode("utf-8", "replace"),
+            "files": self.files,
+            "large_bytes": self.large_bytes,
+            "unreadable": None if self.unreadable is None else path_of(self.unreadable).decode("utf-8", "replace"),
+            "digest": self.digest,
+        }
+
+    def notice_checkpoint(self) -> None:
+        """Wake `run` if the store has a new checkpoint. Call this after entries were applied.
+
+        Checkpoints from before the start are skipped. Content that was deleted after them may be gone from the disk.
+        """
+        checkpoint, node = self._store.checkpoint, self._node
+        if self._is_replaying:
+            self._is_replaying = node.replica.applied_index < min(self._last_index_at_start, node.raft.log.last_index)
+            self._noticed = checkpoint
+            if checkpoint is not None:
+                checkpoint.view.close()
+        elif checkpoint is not self._noticed:
+            self._noticed = checkpoint
+            self._has_checkpoint.set()
+
+    async def run(self) -> None:
+        """Hash the files at each checkpoint, until cancelled."""
+        while True:
+            await self._has_checkpoint.wait()
+            self._has_checkpoint = self._runtime.signal()
+            if self._noticed is not None:
+                await self._hash(self._noticed)
+
+    async def _hash(self, checkpoint: CheckpointState) -> None:
+        self.checkpoint, self.digest, self.files = checkpoint.name, None, 0
+        self.large_bytes, self.unreadable = 0, None
+        digest = blake2b(checkpoint.summary, digest_size=DIGEST_BYTES)
+        while files := checkpoint.view.next_slice(SLICE_FILES, SLICE_BYTES):
+            if not await self._add(digest, files, checkpoint):
+                checkpoint.view.close()
+                return
+            self.files += len(files)
+        if self._store.checkpoint is checkpoint:  # Otherwise a later one has ended the view.
+            self._report(checkpoint, digest.hexdigest())
+
+    async def _add(self, digest: blake2b, files: Sequence[tuple[bytes, File]], checkpoint: CheckpointState) -> bool:
+        """Hash files. Return False if one can't be read, or if there is a later checkpoint."""
+        pieces: list[bytes] = []
+        for name, file in files:
+            pieces.append(b"%d %b %d %d " % (len(name), name, file.version, file.size))
+            if checkpoint.covers_details:
+                # Not `repr`, which depends on the Unicode version of this Python.
+                pieces.append(b"%d %d %a " % (file.deadline_us, file.modified_us, file.attributes))
+            for piece in pieces_of(file.content):
+                if isinstance(piece, bytes):
+                    pieces.append(piece)
+                    continue
+                if (loaded := await self._load(name, piece, checkpoint)) is None:
+                    return False
+                self.large_bytes += len(piece)
+                await self._runtime.run_blocking(_update, digest, pieces + loaded)
+                pieces = []
+        await self._runtime.run_blocking(_update, digest, pieces)
+        return True
+
+    async def _load(self, name: bytes, extent: Extent, checkpoint: CheckpointState) -> list[bytes] | None:
+        """Read content. Damage on disk is no reason to differ from the others, so wait for a repair."""
+        for _ in range(UNREADABLE_ATTEMPTS):
+            if self._store.checkpoint is not checkpoint:
+                break
+            if (loaded := await self._blobs.load_and_check(extent)) is not None:
+                self.unreadable = None
+                return loaded
+            if self._blobs.is_gone(extent.blob.id):  # The file has been deleted since the checkpoint.
+                self.unreadable = None
+                break
+            self.unreadable = name
+            await self._runtime.sleep(UNREADABLE_PAUSE_US)
+        return None
+
+    def _report(self, checkpoint: CheckpointState, digest: str) -> None:
+        def reported(_results: object = None) -> None:
+            if self._store.checkpoint is checkpoint:
+                self.digest = digest
+
+        if self._store.cluster_version < DIGESTS_SINCE:
+            reported()
+        else:
+            proposal = Proposal((ReportDigest(checkpoint.name, self._node.options.server_id, digest.encode()),))
+            self._node.submit(Submission(encode_batch([proposal], self._store.cluster_version), reported))
+
+
+def _update(digest: blake2b, pieces: Sequence[bytes]) -> None:
+    for piece in pieces:
+        digest.update(piece)

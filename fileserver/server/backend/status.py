@@ -1,0 +1,123 @@
+"""What a server reports about itself, in the `status` reply and over HTTP."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Mapping
+
+from fileserver import __version__
+from fileserver.build import build_id
+from fileserver.config import ClusterConfig
+from fileserver.model.errors import IMPORTING, Explained, NotApplied, Reason
+from fileserver.server.backend.members import status_of_members
+from fileserver.server.backend.unavailability import election_obstacle
+from fileserver.server.blobs.blob_store import BlobStore
+from fileserver.server.resources.disk_usage import DiskUsage
+from fileserver.server.resources.memory_watch import MemoryWatch
+from fileserver.server.service.answer_times import AnswerTimes
+from fileserver.store.store import Store
+from raftnode.histogram import Histogram
+from raftnode.node.node import Node
+from statemachine.raft import Raft
+from statemachine.roles.role import Role
+
+
+def status_of(
+    config: ClusterConfig,
+    node: Node,
+    store: Store,
+    blobs: BlobStore,
+    clock_us: int,
+    memory: MemoryWatch,
+    usage: Mapping[str, object],
+) -> Mapping[str, object]:
+    """Return the values, ready for JSON. ``clock_us`` is the cluster clock as this server extrapolates it."""
+    raft = node.raft
+    failure = _failure(node, store, blobs)
+    return {
+        "id": raft.server_id,
+        "cluster": config.cluster,
+        "cluster_id": f"{node.replica.cluster_id:x}" if node.replica.cluster_id else None,
+        **versions_of(store, node.options.supported_version.number),
+        "role": _role(raft),
+        "leader": raft.leader_id,
+        "term": raft.current_term,
+        "commit_index": raft.commit_index,
+        "applied_index": node.replica.applied_index,
+        "first_index": raft.log.first_index,
+        "last_index": raft.log.last_index,
+        "version": store.version,
+        "files": store.files,
+        "bytes": store.bytes,
+        "max_file_bytes": config.max_file_bytes,
+        "clock": clock_us / 1_000_000,
+        "state_hash": store.state_hash(node.replica.history),
+        "disk_full": node.disk_space.is_full,
+        "read_only": node.refuses_changes,
+        "memory_full": memory.refusal is not None,
+        "failure": None if failure is None else failure.message,
+        "users": len(store.users.by_name),
+        "save_us": round(node.average_save_us),
+        **usage,
+        "content": _content_of(blobs),
+        "members_index": raft.configuration_index,
+        "servers": status_of_members(node, config),
+    }
+
+
+def versions_of(store: Store, supported_version: int) -> Mapping[str, object]:
+    """Return which software this server runs, and which cluster version is in use."""
+    return {
+        "release": __version__,
+        "build": build_id(),
+        "supported_version": supported_version,
+        "cluster_version": store.cluster_version,
+    }
+
+
+def usage_of(
+    times: AnswerTimes, statuses: Histogram, disk: DiskUsage, memory: MemoryWatch
+) -> Mapping[str, Mapping[str, float | None]]:
+    """Return how busy and how full this server is. ``statuses`` are the reads that don't count as such."""
+    return {
+        "reads": {
+            "count": times.reads.count - statuses.count,
+            "seconds": round(times.reads.sum_seconds - statuses.sum_seconds, 6),
+        },
+        "changes": {
+            "count": times.changes.count + times.big_changes.count,
+            "seconds": round(times.changes.sum_seconds + times.big_changes.sum_seconds, 6),
+        },
+        "disk": {"free_bytes": disk.free_bytes, "size_bytes": disk.size_bytes},
+        "memory": {"free_bytes": memory.free_bytes, "reserve_bytes": memory.reserve_bytes},
+    }
+
+
+def _content_of(blobs: BlobStore) -> Mapping[str, int]:
+    """Return where this server has its large content, and what it lacks."""
+    return {
+        "disk_bytes": blobs.writer.saved_bytes,
+        "cached_bytes": blobs.cache.size_bytes,
+        "unsaved_bytes": blobs.writer.unsaved_bytes,
+        "missing_bytes": 0 if blobs.progress is None else blobs.progress.missing_bytes,
+        "damaged_files": len(blobs.damaged),
+    }
+
+
+def _failure(node: Node, store: Store, blobs: BlobStore) -> Explained | None:
+    """Return what keeps this server from serving, if it knows of anything."""
+    if node.is_left_behind:
+        return NotApplied(Reason.LEFT_BEHIND)
+    if node.catching_up.look():
+        if (progress := blobs.progress) is not None:
+            fetched_bytes = progress.total_bytes - progress.missing_bytes
+            return NotApplied(Reason.FETCHING, (fetched_bytes >> 20, math.ceil(progress.total_bytes / (1 << 20))))
+        return NotApplied(Reason.CATCHING_UP)
+    obstacle = election_obstacle(node) if node.raft.leader_id is None else None
+    return obstacle or (None if store.unfinished_import is None else IMPORTING)
+
+
+def _role(raft: Raft) -> str:
+    if raft.server_id not in raft.configuration.electors:
+        return "learner"
+    return "candidate" if raft.role is Role.PRE_CANDIDATE else raft.role.value

@@ -1,0 +1,71 @@
+"""Why a server can't execute requests, as errors for its clients."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Final
+
+from fileserver.model.errors import Invalid, NotApplied, Reason, Redirect
+from fileserver.model.versions import FIRST_RELEASES
+from fileserver.server.backend.members import members_of
+from raftnode.node.node import Node
+from statemachine.raft import Raft
+
+SURELY_TOO_LONG: Final = 2
+"""Requests are refused at once if catching up will take more than this many times `request_timeout`."""
+
+
+def unavailability(node: Node, now_us: int, timeout_us: int) -> NotApplied | None:
+    """Return why this server can't answer any request in time; None if it probably can."""
+    if node.is_left_behind:
+        return NotApplied(Reason.LEFT_BEHIND)
+    left_us = node.catching_up.left_us(now_us)
+    if left_us <= SURELY_TOO_LONG * timeout_us:
+        return None
+    return NotApplied(Reason.CATCHING_UP_FOR, (left_us // 1_000_000,))
+
+
+def timeout_cause(node: Node) -> NotApplied:
+    """Return why a request wasn't answered in time."""
+    if node.raft.leader_id is None:
+        return election_obstacle(node) or NotApplied(Reason.NO_LEADER)
+    is_behind = node.catching_up.is_far_behind or node.catching_up.look()
+    return NotApplied(Reason.CATCHING_UP if is_behind else Reason.NO_MAJORITY)
+
+
+def election_obstacle(node: Node) -> NotApplied | None:
+    """Return what may keep the servers from electing a leader although a majority is running."""
+    raft = node.raft
+    if node.inbox.refusals:
+        return NotApplied(Reason.NO_LEADER_REFUSED, ("; ".join(sorted(set(node.inbox.refusals.values()))),))
+    if not raft.options.may_found and not raft.log.last_index:
+        return NotApplied(Reason.NO_LEADER_NO_DATA)
+    forgetful = raft.forgetful | ({raft.server_id} if raft.may_have_forgotten else set())
+    return NotApplied(Reason.NO_LEADER_FORGETFUL, (_listed(forgetful),)) if forgetful else None
+
+
+def redirect_to_leader(raft: Raft) -> Redirect | NotApplied:
+    """Tell a client to ask the leader."""
+    leader = None if raft.leader_id is None else members_of(raft.configuration).get(raft.leader_id)
+    return NotApplied(Reason.NO_LEADER) if leader is None else Redirect(str(leader.client))
+
+
+def redirect_to_successor(raft: Raft) -> Redirect | NotApplied:
+    """Tell a client of a removed server to ask the leader, or else any member. It may know no other address."""
+    others = members_of(raft.configuration)
+    others.pop(raft.server_id, None)
+    ranked = sorted(others, key=lambda member: (member != raft.leader_id, member not in raft.configuration.voters))
+    return Redirect(str(others[ranked[0]].client)) if ranked else NotApplied(Reason.NO_LEADER)
+
+
+def upgrade_needed(node: Node, cluster_version: int) -> Invalid:
+    """Return the error for a request that needs a higher cluster version than the one in use."""
+    old = [each for each in node.raft.configuration.members if (node.supported_version(each) or 0) < cluster_version]
+    versions = cluster_version, node.replica.version.number
+    if not old:
+        return Invalid(Reason.UPGRADING, versions)
+    return Invalid(Reason.NEEDS_UPGRADE, (*versions, _listed(old), FIRST_RELEASES[cluster_version]))
+
+
+def _listed(servers: Iterable[int]) -> str:
+    return ", ".join(f"server {server}" for server in sorted(servers))

@@ -1,0 +1,125 @@
+"""The directory with a server's blobs. All methods block, and reads may run in other threads than the rest.
+
+A blob is written under a temporary name, flushed and renamed. So a file with a blob's name was complete once.
+"""
+
+from __future__ import annotations
+
+import errno
+from collections.abc import Iterable, Sequence
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+from fileserver.model.blobs import BLOCK_BYTES, BlobId
+from fileserver.server.blobs.file_format import BlobDamaged, check_blocks, encode_footer, file_name, footer_bytes, id_in
+from raftnode.storage.errors import DiskHealth
+from raftnode.storage.filesystem import FileSystem, OpenMode
+
+DIRECTORY_NAME: Final = "content"
+_TEMPORARY_NAME: Final = "next.tmp"
+TEMPORARY_ERRORS: Final = frozenset({errno.EMFILE, errno.ENFILE, errno.ENOMEM})
+
+
+class BlobDirectory:
+    """The files of blobs. The directory is created with the first of them."""
+
+    def __init__(self, filesystem: FileSystem, server_directory: Path, health: DiskHealth) -> None:
+        self.path: Final = server_directory / DIRECTORY_NAME
+        self._filesystem: Final = filesystem
+        self._health: Final = health
+
+    def path_of(self, blob_id: BlobId) -> Path:
+        """Return where a blob's file is."""
+        return self.path / file_name(blob_id)
+
+    def ids(self) -> set[BlobId]:
+        """Return the blobs that have a file. Raises DiskFailed."""
+        try:
+            return {*filter(None, map(id_in, self._filesystem.list_directory(self.path)))}
+        except FileNotFoundError:
+            return set()
+        except OSError as error:
+            raise self._health.failed("listing", self.path, error) from error
+
+    def read(self, blob_id: BlobId, numbers: Iterable[int], mode: OpenMode = OpenMode.READ) -> dict[int, bytes]:
+        """Read and check blocks, and return them by number.
+
+        Raises:
+            BlobDamaged: the file is missing, damaged or unreadable.
+            OSError: the process lacks resources, which says nothing about the file.
+        """
+        filesystem = self._filesystem
+        try:
+            handle = filesystem.open(self.path_of(blob_id), mode)
+            try:
+                blocks = {n: filesystem.read(handle, blob_id.block_bytes(n), n * BLOCK_BYTES) for n in numbers}
+                footer = filesystem.read(handle, footer_bytes(blob_id), blob_id.size)
+            finally:
+                filesystem.close(handle)
+        except OSError as error:
+            if error.errno in TEMPORARY_ERRORS:
+                raise
+            raise BlobDamaged("it is missing" if isinstance(error, FileNotFoundError) else error.strerror) from error
+        check_blocks(blob_id, footer, blocks)
+        return blocks
+
+    def write(self, blob_id: BlobId, blocks: Sequence[bytes]) -> None:
+        """Create or replace a blob's file. It survives a power cut once the directory is flushed.
+
+        Raises:
+            BlobDamaged: the blocks don't match the id.
+            DiskFull, OSError: there is no room, the process lacks resources, or the file was removed. Try again later.
+            DiskFailed: nothing more can be written.
+        """
+        self._health.require()
+        filesystem, temporary = self._filesystem, self.path / _TEMPORARY_NAME
+        footer, handle = encode_footer(blob_id, blocks), None
+        try:
+            handle = self._create(temporary)
+            try:
+                filesystem.append(handle, [*blocks, footer], 0)
+            finally:
+                filesystem.close(handle)
+            filesystem.rename(temporary, self.path_of(blob_id))
+        except OSError as error:
+            with suppress(OSError):
+                filesystem.unlink(temporary)
+            was_removed = handle is not None and isinstance(error, FileNotFoundError)
+            if was_removed or error.errno in TEMPORARY_ERRORS:
+                raise
+            raise self._health.error_for("writing", temporary, error) from error
+
+    def _create(self, path: Path) -> int:
+        try:
+            return self._filesystem.open(path, OpenMode.CREATE)
+        except FileExistsError:  # A crash has left it behind.
+            self._filesystem.unlink(path)
+        except FileNotFoundError:
+            self._filesystem.make_directory(self.path)
+        return self._filesystem.open(path, OpenMode.CREATE)
+
+    def flush(self) -> None:
+        """Make the names of all files durable, and that of the directory. Raises DiskFailed."""
+        try:
+            with suppress(FileNotFoundError):
+                self._filesystem.flush_directory(self.path)
+            self._filesystem.flush_directory(self.path.parent)
+        except OSError as error:
+            raise self._health.failed("flushing", self.path, error) from error
+
+    def remove(self, ids: Iterable[BlobId]) -> None:
+        """Remove files if they exist. Raises DiskFailed."""
+        self._unlink(map(self.path_of, ids))
+
+    def remove_unfinished(self) -> None:
+        """Remove the file that was being written when the server ended, if any. Raises DiskFailed."""
+        self._unlink([self.path / _TEMPORARY_NAME])
+
+    def _unlink(self, paths: Iterable[Path]) -> None:
+        for path in paths:
+            try:
+                with suppress(FileNotFoundError):
+                    self._filesystem.unlink(path)
+            except OSError as error:
+                raise self._health.failed("removing", path, error) from error

@@ -1,0 +1,97 @@
+"""Reads blobs from disk in worker threads."""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable
+from typing import Final, TypeAlias
+
+from fileserver.model.blobs import Blob, BlobId, Extent
+from fileserver.server.blobs.cache import BlobCache
+from fileserver.server.blobs.condition import Condition
+from fileserver.server.blobs.directory import BlobDirectory
+from fileserver.server.blobs.file_format import BlobDamaged
+from fileserver.server.blobs.writer import RETRY_US, BlobWriter
+from raftnode.runtime import Runtime
+from raftnode.storage.filesystem import OpenMode
+
+READERS: Final = 4
+
+ReadCallback: TypeAlias = Callable[[list[bytes] | None], None]
+"""Gets the bytes of an extent in pieces, or None if they are unavailable."""
+
+
+class BlobReader:
+    """Reads what this server has, and reports what it should have and hasn't."""
+
+    def __init__(
+        self,
+        directory: BlobDirectory,
+        cache: BlobCache,
+        writer: BlobWriter,
+        runtime: Runtime,
+        on_damage: Callable[[Blob, str], None],
+    ) -> None:
+        self.read_bytes = 0
+        """How much has been read from disk since the start."""
+        self._directory: Final = directory
+        self._cache: Final = cache
+        self._writer: Final = writer
+        self._runtime: Final = runtime
+        self._on_damage: Final = on_damage
+        self._queue: Final[deque[tuple[Extent, ReadCallback, bool]]] = deque()
+        self._work: Final = Condition(runtime)
+
+    def read(self, extent: Extent, done: ReadCallback, *, caches: bool = True) -> None:
+        """Read an extent from memory or disk, and call back later."""
+        self._queue.append((extent, done, caches))
+        self._work.notify_all()
+
+    async def run(self) -> None:
+        """Execute one read after the other, until cancelled. Several tasks can do so."""
+        while True:
+            await self._work.wait_for(lambda: self._queue)
+            await self._execute(*self._queue.popleft())
+
+    async def _execute(self, extent: Extent, done: ReadCallback, caches: bool) -> None:
+        pieces = extent.from_memory()
+        if pieces is None and (blocks := await self.read_file(extent.blob, extent.block_numbers)):
+            pieces = extent.from_blocks(blocks)
+            if caches:
+                self.keep(extent.blob, blocks)
+        done(pieces or extent.from_memory())
+
+    async def read_distrusted(self, blob_id: BlobId) -> list[bytes] | None:
+        """Return the blocks of a file that was missing or damaged, if it is intact now."""
+        try:
+            blocks = await self._runtime.run_blocking(
+                self._directory.read, blob_id, blob_id.block_numbers, OpenMode.VERIFY
+            )
+        except (BlobDamaged, OSError):
+            return None
+        return [*blocks.values()]
+
+    def keep(self, blob: Blob, blocks: dict[int, bytes]) -> None:
+        """Put blocks into the cache, unless their file has turned out to be damaged since they were read."""
+        if blob.id in self._writer.saved:
+            self._cache.add(blob, blocks)
+
+    async def read_file(self, blob: Blob, numbers: range, mode: OpenMode = OpenMode.READ) -> dict[int, bytes] | None:
+        """Read blocks from their file even if they are in memory. Return None if there is no intact file."""
+        while blob.id in self._writer.saved:
+            try:
+                blocks: dict[int, bytes] = await self._runtime.run_blocking(
+                    self._directory.read, blob.id, numbers, mode
+                )
+            except BlobDamaged as damage:
+                if blob.id in self._writer.saved:  # Otherwise another read has reported it.
+                    self._on_damage(blob, str(damage))
+                return None
+            except OSError:
+                await self._runtime.sleep(RETRY_US)
+            else:
+                self.read_bytes += sum(map(len, blocks.values()))
+                return blocks
+        if blob.id not in self._writer.unsaved:
+            self._on_damage(blob, "it is missing")
+        return None

@@ -1,0 +1,405 @@
+"""Serves all client connections from one task, the event loop's.
+
+A task per connection would cost more than the requests do. Whenever client sockets are ready, the loop calls
+``_serve``, which passes what they have to their conversations in one pass of the service. The replies are sent
+after the turn of the backend that produces them (:meth:`ClientLoop.run_loop`).
+
+Other tasks accept clients and check the timeouts. The loop lets them run about once a millisecond while it is busy.
+
+A connection ends in two steps. After the last reply the server stops sending, but goes on receiving for up to
+`LINGER_SECONDS` and drops what arrives. Closing a socket with unread input would reset the connection, and the client
+could lose the reply. When the server stops, every connection ends with `STOPPING`. A client whose request was on its
+way finds that as the reply, and knows that the request was not executed.
+"""
+
+from __future__ import annotations
+
+import logging
+import socket
+from collections import Counter, deque
+from collections.abc import Callable, Mapping, Sequence
+from itertools import chain
+from operator import attrgetter
+from typing import Any, Final, TypeAlias
+
+import trio
+
+from fileserver.host.listeners import Listeners, RefusedClients, other_machine
+from fileserver.host.tls_acceptor import TlsAcceptor, TlsPort, user_of
+from fileserver.model.errors import Busy, Error, NotApplied, Reason
+from fileserver.model.users import BY_CERTIFICATE, Author
+from fileserver.protocol.replies import encode_error
+from fileserver.server.frontends.conversation import Conversation
+from fileserver.server.frontends.limits import Limits
+from fileserver.server.frontends.line import LineConversation
+from fileserver.server.frontends.socket_connection import ClientSocket, SocketConnection
+from fileserver.server.service.service import Service
+from raftnode.eventloop.loop import EventLoop
+from raftnode.eventloop.polling import READABLE, WRITABLE
+from raftnode.network.tls.tls_socket import RECORD_BYTES_MAX, TlsSocket
+
+RECEIVE_BYTES: Final = 64 * 1024
+PIECES_RECEIVED_AT_ONCE: Final = 4
+"""How often to receive large content from one client in a pass."""
+LINGER_SECONDS: Final = 2.0
+LAST_LINGER_SECONDS: Final = 0.1
+"""How long to linger when the server stops: long enough for requests that were in flight."""
+STOPPING: Final = NotApplied(Reason.STOPPING)
+
+_NO_PORT: Final = -1
+_RETRY_SECONDS: Final = 5
+
+NewConversation: TypeAlias = Callable[[Service, Callable[[], None], str, int], Conversation[Any]]
+"""Starts a conversation; it has the parameters of `LineConversation`."""
+
+_log: Final = logging.getLogger(__name__)
+
+
+class ClientLoop:
+    """Serves the clients of some listening sockets."""
+
+    def __init__(
+        self,
+        service: Service,
+        listeners: Sequence[socket.socket],
+        loop: EventLoop,
+        limits: Limits | None = None,
+        stop_server: Callable[[], None] = lambda: None,
+        others: Mapping[NewConversation, Sequence[socket.socket]] | None = None,
+        tls: Mapping[int, TlsPort] | None = None,
+    ) -> None:
+        """Take over listening sockets, which `run` closes in the end. The caller starts `run_loop` too.
+
+        ``stop_server`` is called when the service has let a client stop the server. The listeners in ``others`` speak
+        the protocol of their key. ``tls`` has the ports with TLS, by the descriptors of their listening sockets.
+        """
+        self.service: Final = service
+        self._stop_server: Final = stop_server
+        others = others or {}
+        self._protocols: Final = {each.fileno(): new for new, sockets in others.items() for each in sockets}
+        self._limits: Final = limits or Limits()
+        self._loop: Final = loop
+        self._poller: Final = loop.poller
+        self._now = 0.0  # When sockets were last served.
+        self._connections: Final[dict[int, SocketConnection]] = {}
+        self._updated: Final[deque[SocketConnection]] = deque()  # The connections that `_flush` has to look at.
+        self._listeners: Final = Listeners([*listeners, *chain.from_iterable(others.values())], self._welcome)
+        self._acceptor: Final = TlsAcceptor(tls or {}, self._let_in)
+        self._refused: Final = RefusedClients()
+        self._is_full = False
+        self._is_stopping = False
+        self._from_address: Final[Counter[str]] = Counter()  # Connections, if there is a limit.
+        self._one_ended = trio.Event()
+
+    @property
+    def connections(self) -> int:
+        """How many client connections are open."""
+        return len(self._connections)
+
+    @property
+    def connections_max(self) -> int:
+        """How many client connections there may be."""
+        return self._limits.max_connections
+
+    async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
+        """Serve until cancelled, then close every socket."""
+        try:
+            async with trio.open_nursery() as nursery:
+                await nursery.start(self._acceptor.run)
+                nursery.start_soon(self._listeners.run)
+                nursery.start_soon(self._check_timeouts)
+                self._loop.serve_clients(self._serve)
+                task_status.started()
+                await trio.sleep_forever()
+        finally:
+            self._loop.serve_clients(None)
+            self._listeners.close()
+            for connection in list(self._connections.values()):
+                self._drop(connection)
+            self._refused.close(self._now)
+
+    async def stop(self, grace_seconds: float, error: Error = STOPPING) -> None:
+        """Accept no more connections and requests, and wait until those in flight are answered, or the time is up.
+
+        Every conversation ends with ``error``.
+
+        `run` has to go on meanwhile, and to be cancelled afterwards.
+        """
+        self._now = trio.current_time()
+        self._listeners.close()
+        self._is_stopping = True
+        for connection in self._connections.values():
+            connection.conversation.end_with(error)
+        with trio.move_on_after(grace_seconds):
+            await self._acceptor.stop()
+            while any(connection.linger_until is None for connection in self._connections.values()):
+                await self._wait_for_an_end()
+            with trio.move_on_after(LAST_LINGER_SECONDS):
+                while self._connections:
+                    await self._wait_for_an_end()
+
+    async def _wait_for_an_end(self) -> None:
+        self._one_ended = trio.Event()
+        await self._one_ended.wait()
+
+    # Requests
+
+    def _serve(self, ready: list[tuple[int, int]]) -> None:
+        """Receive from every socket that is ready, and hand the requests to the service."""
+        self._now = now = self._loop.now_us() / 1e6
+        self.service.begin_pass()
+        connections = self._connections
+        for fd, mask in ready:
+            connection = connections.get(fd)
+            if connection is None:
+                continue  # It has just been closed.
+            if mask & WRITABLE:
+                self._updated.append(connection)
+                if mask == WRITABLE:
+                    continue
+            conversation = connection.conversation
+            if conversation.upload is not None and self._receive_content(connection):
+                continue
+            try:
+                data = connection.socket.recv(RECEIVE_BYTES)
+            except BlockingIOError:
+                continue
+            except OSError:
+                self._drop(connection)
+                continue
+            if not data and (conversation.ended or (conversation.closing and not conversation.unsent_bytes)):
+                self._drop(connection)
+                continue
+            connection.received_at = now
+            conversation.receive(data)
+            if conversation.has_input or not data:  # It may not want more.
+                self._updated.append(connection)
+        self.service.end_pass()
+        self._flush()
+
+    def _receive_content(self, connection: SocketConnection) -> bool:
+        """Receive large content in whole pieces, which needn't be copied. Return False if nothing has come."""
+        conversation = connection.conversation
+        has_come = False
+        for _ in range(PIECES_RECEIVED_AT_ONCE):
+            if conversation.upload is None or (has_come and conversation.is_input_full):
+                break
+            try:  # TLS would yield nothing for less than a record.
+                data = connection.socket.recv(max(conversation.upload.missing_bytes, RECORD_BYTES_MAX))
+            except OSError:  # If the connection is broken, the next call will tell, too.
+                break
+            if not data:
+                break
+            has_come, connection.received_at = True, self._now
+            conversation.receive(data)
+        self._updated.append(connection)
+        return has_come
+
+    async def run_loop(self, backend_turn: Callable[[], None], backend_deadline_us: Callable[[], int]) -> None:
+        """Run the event loop until cancelled. Each turn of the backend is followed by one of the service."""
+        service = self.service
+
+        def turn() -> None:
+            backend_turn()
+            if self._updated:
+                self._flush()
+            service.turn()
+            if self._updated:
+                self._flush()
+
+        def deadline_us() -> int:
+            own_us = service.scheduler.deadline_us()
+            return backend_deadline_us() if own_us is None else min(own_us, backend_deadline_us())
+
+        await self._loop.run(turn, deadline_us)
+
+    # Replies
+
+    def _flush(self) -> None:
+        """Send what conversations have to send, and watch their sockets for what they wait for now."""
+        updated = self._updated
+        while updated:
+            connection = updated.popleft()
+            conversation = connection.conversation
+            output = conversation.output
+            if output:
+                try:
+                    client = connection.socket
+                    size = client.send(output[0]) if len(output) == 1 else client.sendmsg(conversation.next_output())
+                except BlockingIOError:
+                    size = 0
+                except OSError:
+                    self._drop(connection)
+                    continue
+                conversation.sent(size)
+                if size or not connection.mask & WRITABLE:
+                    connection.sent_at = self._now
+            if conversation.closing and not conversation.unsent_bytes:
+                if not conversation.lost:
+                    self._end(connection)
+                continue
+            mask = 0 if conversation.ended or conversation.is_input_full else READABLE
+            if output:
+                mask |= WRITABLE
+            if mask != connection.mask:
+                self._watch(connection, mask)
+
+    def _watch(self, connection: SocketConnection, mask: int) -> None:
+        if mask & ~connection.mask & READABLE:
+            connection.received_at = self._now
+        connection.mask = mask
+        self._poller.modify(connection.fd, mask)
+
+    # Beginning and end of connections
+
+    def _welcome(self, client: socket.socket, listener_fd: int) -> None:
+        """Serve a new client, or refuse it. Raises OSError if the system can't watch another socket."""
+        if self._refuses(client, listener_fd):
+            return
+        address = other_machine(client) if self._limits.connections_per_address else ""
+        count = self._from_address[address] + self._acceptor.from_address[address]
+        if address and count >= self._limits.connections_per_address:
+            self._refuse(client, listener_fd, Reason.TOO_MANY_FROM_ADDRESS)
+            return
+        try:
+            client.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        except OSError:  # Either it isn't a TCP socket, or the client has disconnected, which `recv` will tell.
+            pass
+        if listener_fd in self._acceptor.ports:
+            self._acceptor.welcome(client, listener_fd, address)
+        else:
+            self._add(client, listener_fd)
+
+    def serve(self, client: socket.socket, address: str, user: bytes) -> None:
+        """Serve a client that is connected to another process of this server, which knows its address and user."""
+        if self._refuses(client):
+            return
+        connection = self._add(client, _NO_PORT, user, address)
+        conversation = connection.conversation
+        assert isinstance(conversation, LineConversation), "no listener has accepted it"
+        connection.is_relayed = conversation.is_relayed = True
+        if self._is_stopping:
+            conversation.end_with(STOPPING)
+
+    def _refuses(self, client: socket.socket, listener_fd: int = _NO_PORT) -> bool:
+        """Refuse a new client if there are too many connections."""
+        client.setblocking(False)
+        self._now = self._loop.now_us() / 1e6
+        count = len(self._connections) + self._acceptor.count
+        was_full, self._is_full = self._is_full, count >= self._limits.max_connections
+        if self._is_full:
+            if not was_full:
+                _log.warning("too many connections: refusing new ones", extra={"connections": count})
+            self._refuse(client, listener_fd, Reason.TOO_MANY_CONNECTIONS)
+        return self._is_full
+
+    def _refuse(self, client: socket.socket, listener_fd: int, reason: Reason) -> None:
+        reply = encode_error(Busy(reason, retry_seconds=_RETRY_SECONDS))
+        if not self._acceptor.refuse(client, listener_fd, reply):
+            self._refused.refuse(client, self._now, reply)
+
+    def _let_in(self, client: ClientSocket, listener_fd: int, error: Error | None) -> None:
+        """Serve a client of a port with TLS. Its first request may have arrived together with its handshake."""
+        user = user_of(client.peer_certificate) if isinstance(client, TlsSocket) else b""
+        connection = self._add(client, listener_fd, user)
+        if error or self._is_stopping:
+            connection.conversation.end_with(error or STOPPING)
+        self._serve([(connection.fd, READABLE)])
+
+    def _add(self, client: ClientSocket, listener_fd: int, user: bytes = b"", address: str = "") -> SocketConnection:
+        """Begin to serve a client. ``user`` is the name in its certificate."""
+        new_conversation = self._protocols.get(listener_fd, LineConversation)
+
+        def converse(notify: Callable[[], None]) -> Conversation[Any]:
+            return new_conversation(self.service, notify, address or _address_of(client), self._limits.max_file_bytes)
+
+        connection = SocketConnection(client, converse, self._updated.append, self._now)
+        if user:
+            connection.conversation.author = Author(user, BY_CERTIFICATE)
+        try:
+            self._poller.register(connection.fd, READABLE)
+        except OSError:
+            client.close()
+            raise
+        self._connections[connection.fd] = connection
+        if self._limits.connections_per_address and (address := other_machine(client)):
+            connection.counted_address = address
+            self._from_address[address] += 1
+        return connection
+
+    def _end(self, connection: SocketConnection) -> None:
+        """End a connection whose last reply has been sent."""
+        if connection.conversation.stops_server:
+            connection.conversation.stops_server = False
+            self._stop_server()
+        if connection.conversation.ended:
+            self._drop(connection)
+        elif connection.linger_until is None:
+            connection.linger_until = self._now + LINGER_SECONDS
+            self._watch(connection, READABLE)
+            try:
+                connection.socket.shutdown(socket.SHUT_WR)
+            except OSError:
+                self._drop(connection)
+            self._one_ended.set()
+
+    def _drop(self, connection: SocketConnection) -> None:
+        """Close the socket and forget the connection."""
+        connection.conversation.lose()
+        self._poller.unregister(connection.fd)
+        del self._connections[connection.fd]
+        if connection.counted_address:
+            self._from_address[connection.counted_address] -= 1
+            if not self._from_address[connection.counted_address]:
+                del self._from_address[connection.counted_address]
+        connection.socket.close()
+        self._one_ended.set()
+
+    # Timeouts
+
+    async def _check_timeouts(self) -> None:
+        """End connections that make no progress, until cancelled."""
+        limits, service = self._limits, self.service
+        while True:
+            await trio.sleep(limits.check_seconds)
+            now = self._now = trio.current_time()
+            needs_sign_in = service.access.must_sign_in()
+            for connection in list(self._connections.values()):
+                conversation = connection.conversation
+                if conversation.output:
+                    connection.check_progress(now)
+                must_sign_in = needs_sign_in and not service.access.user_of(conversation)
+                if connection.is_overdue(limits, now, must_sign_in=must_sign_in):
+                    if conversation.end_slow_watch():
+                        connection.sent_at = now  # It may still want to know where to continue.
+                    else:
+                        self._drop(connection)
+                elif connection.has_stalled(limits, now):
+                    conversation.end_stalled(limits.request_progress_timeout_seconds)
+            self._drop_unread_lists()
+            service.tick()
+            self._refused.close(now - LINGER_SECONDS)
+            self._flush()
+
+    def _drop_unread_lists(self) -> None:
+        """Disconnect clients that leave long lists unread, slowest first, until the others' lists are small enough.
+
+        The last one stays in any case, since a single list may have any length.
+        """
+        unread = {each: size for each in self._connections.values() if (size := each.conversation.unread_list_bytes)}
+        excess_bytes = sum(unread.values()) - self._limits.unread_lists_bytes
+        for connection in sorted(unread, key=attrgetter("sent_at"))[:-1]:
+            if excess_bytes <= 0:
+                return
+            _log.warning("disconnecting a client that does not read a long list", extra={"bytes": unread[connection]})
+            excess_bytes -= unread[connection]
+            self._drop(connection)
+
+
+def _address_of(client: ClientSocket) -> str:
+    """Return the IP address of a client; empty if it has none."""
+    try:
+        peer = client.getpeername()
+    except OSError:  # The client has disconnected.
+        return ""
+    return str(peer[0]) if isinstance(peer, tuple) else ""

@@ -1,0 +1,59 @@
+"""What clients are allowed: how many there may be, how much memory they may use, and how long they may take."""
+
+from __future__ import annotations
+
+import resource
+from typing import Final
+
+import attrs
+
+from fileserver.model.files import MAX_FILE_BYTES_DEFAULT
+from fileserver.server.service.upload_memory import UPLOAD_MEMORY_BYTES
+
+UNREAD_LISTS_BYTES: Final = 256 << 20
+"""A list may be thousands of times as long as the request for it."""
+FILES_RESERVED: Final = 320
+"""Open files that clients can't use up, since a server that can't open its log stops: 64 for the server itself and for
+other servers, 64 for HTTP, and the rest for connections to the peer port from unknown hosts."""
+
+
+def max_connections_default() -> int:
+    """Return how many client connections the limit on open files leaves room for."""
+    limit, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
+    return limit - min(FILES_RESERVED, limit * 7 // 8)
+
+
+def raise_open_files_limit(wanted: int = 65536) -> int:
+    """Raise this process's soft limit on open files to ``wanted``, or as far as possible, and return the result."""
+    soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
+    if soft == resource.RLIM_INFINITY or soft >= wanted:
+        return soft
+    soft = wanted if hard == resource.RLIM_INFINITY else min(wanted, hard)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (soft, hard))
+    return soft
+
+
+@attrs.frozen(slots=True, kw_only=True)
+class Limits:
+    """What clients are allowed."""
+
+    max_file_bytes: int = MAX_FILE_BYTES_DEFAULT
+    request_progress_timeout_seconds: float = 60.0
+    """How long a client may stop in the middle of a request, or of reading a reply."""
+    idle_timeout_seconds: float = 0.0
+    """How long a connection may be idle between requests; 0 = forever."""
+    upload_memory_bytes: int = UPLOAD_MEMORY_BYTES
+    """How much memory content may take before it is in a file (:mod:`fileserver.server.service.upload_memory`)."""
+    unread_lists_bytes: int = UNREAD_LISTS_BYTES
+    """How much memory lists may take that clients have not read yet, those of all clients together."""
+    max_connections: int = attrs.field(factory=max_connections_default)
+    connections_per_address: int = 0
+    """How many connections there may be from each other machine; 0 for any number."""
+    sign_in_seconds: float = 30.0
+    """How long a connection may be idle before it has signed in, if that is necessary."""
+
+    @property
+    def check_seconds(self) -> float:
+        """How often to look for clients that have taken too long."""
+        timeouts = (self.request_progress_timeout_seconds, self.idle_timeout_seconds)
+        return min(1.0, *(seconds / 4 for seconds in timeouts if seconds))

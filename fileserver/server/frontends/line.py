@@ -1,0 +1,455 @@
+"""The line protocol's front end: turns requests into calls of the service, and its results into replies."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Sequence
+from contextlib import closing
+from itertools import islice
+from typing import Final
+
+from fileserver.model.answers import Answer, Details, Done, EventPage, Part, Watching
+from fileserver.model.commands import Check, Proposal, Result
+from fileserver.model.contents import PART_BYTES
+from fileserver.model.errors import IMPORTING, Error, WatchTooSlow, invalid
+from fileserver.model.queries import (
+    AdminQuery,
+    Dump,
+    GetKey,
+    GetProgress,
+    GetStatus,
+    Info,
+    ListFiles,
+    Log,
+    Query,
+    Read,
+    ReadEntry,
+    ReadRange,
+    SignIn,
+    Stat,
+    Stop,
+    StreamQuery,
+    Watch,
+)
+from fileserver.model.users import Author
+from fileserver.protocol.parser import RequestParser
+from fileserver.protocol.replies import (
+    HELP_REPLY,
+    OK,
+    QUEUED,
+    encode_answer,
+    encode_error,
+    encode_events,
+    encode_results,
+    encode_stream,
+)
+from fileserver.protocol.requests import (
+    Abort,
+    ActAs,
+    BadRequest,
+    Begin,
+    Commit,
+    Help,
+    Introduce,
+    More,
+    Quit,
+    ReportSignature,
+    Request,
+    Trailer,
+    Unwatch,
+)
+from fileserver.server.frontends.conversation import (
+    OUTPUT_BYTES_MAX,
+    SIGN_IN_FIRST,
+    Conversation,
+    LongReply,
+    Reply,
+    Sink,
+    discard,
+)
+from fileserver.server.frontends.transactions import Transaction
+from fileserver.server.service.scheduler import QUERY_COST
+from fileserver.server.service.service import Service
+from fileserver.server.service.uploads import NO_ROOM
+from fileserver.server.service.watches import Subscription
+
+_READS: Final = frozenset({Read, Stat, Info, ReadRange, ReadEntry, ListFiles, Log})
+"""The queries that share a group. The others are rare, or change how later requests are treated."""
+_WATCHING: Final = encode_error(invalid("this connection is watching; send unwatch first"))
+_NOT_WATCHING: Final = encode_error(invalid("this connection isn't watching"))
+_NO_TRANSACTION: Final = encode_error(invalid("there is no transaction; start one with begin"))
+
+
+def _is_allowed_during(watch: Subscription, request: Request) -> bool:
+    is_status = watch.with_commits and isinstance(request, GetStatus)
+    return is_status or isinstance(request, (Unwatch, GetProgress, Quit, BadRequest))
+
+
+class LineConversation(Conversation[Request]):
+    """One client's conversation in the line protocol."""
+
+    __slots__ = (
+        "_counts_each",
+        "_is_answered",
+        "_is_counted",
+        "_max_file_bytes",
+        "_owed",
+        "_transaction",
+        "_was_collected",
+        "_watch",
+        "is_relayed",
+    )
+
+    def __init__(self, service: Service, notify: Callable[[], None], address: str, max_file_bytes: int) -> None:
+        super().__init__(service, RequestParser(max_file_bytes), notify, address)
+        self._max_file_bytes: Final = max_file_bytes
+        self._transaction: Transaction | None = None
+        self._owed: Sequence[bytes] = ()  # For each transaction in flight, the replies before that to its commit.
+        self._watch: Subscription | None = None
+        self._is_answered = False  # The request whose content is arriving was refused in advance.
+        self._was_collected = False  # The last long reply was built in memory.
+        self._is_counted = False  # The current HTTP request has been counted against the user's limit.
+        self._counts_each = False  # The gateway sends only the first request of each S3 request here.
+        self.is_relayed = False
+        """Whether the client is the gateway, which begins each HTTP request with `Introduce`."""
+
+    def _encode_error(self, error: Error) -> bytes:
+        return encode_error(error)
+
+    # Requests
+
+    def _begin_group(self, budget: int) -> None:
+        if self.is_relayed and self._transaction is None and self._watch is None and self._begin_transactions(budget):
+            return
+        request = self._requests.pop(0)
+        if self._transaction is not None:
+            self._continue_transaction(self._transaction, request)
+        elif self._watch is not None and not _is_allowed_during(self._watch, request):
+            self._reply_at_once(_WATCHING)
+        elif self.upload is not None and type(request) is Proposal:
+            self._propose_upload(self.upload, request)
+        elif self._is_answered and type(request) is Proposal:
+            self._is_answered = False
+        elif type(request) is Proposal and type(request.commands[0]) is not Check:
+            self._begin_changes(request, budget)
+        elif type(request) in _READS:
+            self._begin_reads(request, budget)
+        else:
+            self._begin_other(request)
+
+    def _sink_for(self, request: Request, size: int) -> Sink:
+        if self._transaction is not None:
+            upload = self._transaction.announce(request, size)
+        elif self._watch is None and isinstance(request, Proposal):
+            upload = self._open_upload(request)
+            upload.add_commands(request.commands, size)
+            if upload.lacks_room:  # A client that reads while it sends can save itself the rest.
+                self._close_upload()
+                self._reply_at_once(self._refuse(NO_ROOM))
+                self._is_answered = True
+        else:
+            upload = None
+        return discard if upload is None else upload.add
+
+    def _begin_changes(self, first: Proposal, budget: int) -> None:
+        service, requests = self._service, self._requests
+        is_restricted = service.is_restricted or self._follows_timeout
+        if is_restricted and (error := self._refusal(first)):
+            self._reply_at_once(self._refuse(error))
+            return
+        group = [first]
+        if requests:
+            budget -= service.cost_of(first)
+            for each in requests:
+                if type(each) is not Proposal or type(each.commands[0]) is Check:
+                    break
+                budget -= service.cost_of(each)
+                if budget < 0 or (is_restricted and self._refusal(each)):
+                    break
+                group.append(each)
+            del requests[: len(group) - 1]
+        self._in_flight = len(group)
+        service.propose(self, group)
+
+    def _begin_reads(self, first: Request, budget: int) -> None:
+        service, requests, queries = self._service, self._requests, self._queries
+        is_restricted = service.is_restricted or self._follows_timeout
+        if is_restricted and (error := self._refusal(None)):
+            self._reply_at_once(self._refuse(error))
+            return
+        queries.append(first)
+        if type(first) is not Read or first.version is not None:  # Plain reads are spared the call.
+            budget -= service.charge_search(self, first)
+        if requests and budget > 0:
+            for each in islice(requests, budget // QUERY_COST):
+                if budget <= 0 or type(each) not in _READS or (is_restricted and self._refusal(None)):
+                    break
+                queries.append(each)
+                if type(each) is not Read or each.version is not None:
+                    budget -= service.charge_search(self, each)
+            del requests[: len(queries) - 1]
+        self._in_flight = count = len(queries)
+        service.synchronize(self, count)
+
+    def _begin_other(self, request: Request) -> None:
+        match request:
+            case Introduce():
+                if self.author is None or not self.author.credential:
+                    self.author = Author(request.name)
+                self._is_counted = False
+                self._reply_at_once(OK)
+            case ActAs() | ReportSignature() | GetKey() if not self.is_relayed:
+                self._reply_at_once(encode_error(self._service.access.deny(self, "key", request.name)))
+            case ActAs():
+                self._service.access.act_as(self, Author(request.name, request.credential))
+                self._counts_each, self._is_counted = request.is_counted, not request.is_counted
+                self._reply_at_once(OK)
+            case ReportSignature():
+                self._service.access.record_wrong_signature(self, request.name, request.address)
+                self._reply_at_once(OK)
+            case Begin():
+                self._transaction = self._new_transaction()
+                self._reply_at_once(OK)
+            case Commit() | Abort() | More() | Trailer() | Proposal():  # The proposal is a check.
+                self._reply_at_once(_NO_TRANSACTION)
+            case Unwatch():
+                self._reply_at_once(_NOT_WATCHING if self._watch is None else OK)
+                self._end_watch()
+            case Help():
+                self._reply_at_once(HELP_REPLY)
+            case Quit():
+                self._close_after(OK)
+            case BadRequest():
+                (self._close_after if request.close else self._reply_at_once)(encode_error(invalid(request.why)))
+            case _:
+                self._begin_query(request)
+
+    def _begin_query(self, query: Query) -> None:
+        if isinstance(query, GetStatus):  # It tells what is wrong, and the gateway asks for it on its own behalf.
+            error = None if self.is_relayed else self._service.count_request(self)
+        elif isinstance(query, AdminQuery):
+            error = None
+        else:
+            error = self._refusal(None, is_counted=not isinstance(query, SignIn | GetKey))
+        if error is not None:
+            self._reply_at_once(self._refuse(error))
+            return
+        self._queries.append(query)
+        self._in_flight = 1
+        self._service.synchronize_for(self, query)
+
+    def _refusal(self, proposal: Proposal | None, *, is_counted: bool = True) -> Error | None:
+        """Count an HTTP request once, however many requests it takes."""
+        error = super()._refusal(proposal, is_counted=is_counted and not self._is_counted)
+        if self.is_relayed and is_counted and error is None:
+            self._is_counted = not self._counts_each
+        return error
+
+    # Transactions
+
+    def _new_transaction(self) -> Transaction:
+        return Transaction(self._service.upload_memory, self._max_file_bytes, self._open_upload)
+
+    def _begin_transactions(self, budget: int) -> bool:
+        """Begin the next transactions as one group, if they have arrived whole and are valid; return whether so.
+
+        Each of the gateway's S3 writes is a transaction. One by one, each would take a round of replication.
+        """
+        service, requests = self._service, self._requests
+        is_restricted = service.is_restricted or self._follows_timeout
+        group: list[Proposal] = []
+        owed: list[bytes] = []
+        start = 0
+        while start < len(requests) and (found := self._transaction_at(start)) is not None:
+            proposal, queued = found
+            budget -= service.cost_of(proposal)
+            if (group and budget < 0) or (is_restricted and self._refusal(proposal)):
+                break
+            group.append(proposal)
+            owed.append(OK + QUEUED * queued)
+            start += queued + 2
+        if group:
+            del requests[:start]
+            self._owed = owed
+            self._in_flight = len(group)
+            service.propose(self, group)
+        return bool(group)
+
+    def _transaction_at(self, start: int) -> tuple[Proposal, int] | None:
+        """Return the transaction that begins at this waiting request, and how many requests it queues.
+
+        Return None if there is no complete and valid one, or if it may need an upload.
+        """
+        if type(self._requests[start]) is not Begin:
+            return None
+        with closing(self._new_transaction()) as transaction:
+            for queued, request in enumerate(islice(self._requests, start + 1, None)):
+                if type(request) is Commit:
+                    proposal = transaction.commit(request.once)
+                    return (proposal, queued) if isinstance(proposal, Proposal) else None
+                is_large = type(request) is More or (type(request) is Proposal and request.content_bytes > PART_BYTES)
+                if is_large or transaction.add(request) is not None:
+                    break
+        return None
+
+    def _continue_transaction(self, transaction: Transaction, request: Request) -> None:
+        if isinstance(request, Quit):
+            self._close_after(OK)
+        elif isinstance(request, Abort):
+            self._end_transaction()
+            self._close_upload()
+            self._reply_at_once(OK)
+        elif isinstance(request, Commit):
+            self._end_transaction()
+            proposal = transaction.commit(request.once)
+            if not isinstance(proposal, Proposal):
+                self._close_upload()
+                self._reply_at_once(encode_error(proposal))
+            elif self.upload is None:
+                self._begin_changes(proposal, 0)
+            else:
+                self._propose_upload(self.upload, proposal)
+        else:
+            error = transaction.add(request)
+            reply = QUEUED if error is None else encode_error(error)
+            if transaction.size_bytes > PART_BYTES and self._service.access.must_sign_in(self):
+                self._close_after(encode_error(SIGN_IN_FIRST))
+            elif isinstance(request, BadRequest) and request.close:
+                self._close_after(reply)
+            else:
+                self._reply_at_once(reply)
+
+    def _end_transaction(self) -> None:
+        if self._transaction is not None:
+            self._transaction.close()
+            self._transaction = None
+
+    # Outcomes
+
+    def applied(self, proposals: Sequence[Proposal], results: Sequence[Result]) -> None:
+        """Reply to a group of changes."""
+        if self._owed:
+            self._complete_transactions(map(encode_results, zip(results), zip(proposals)))
+        else:
+            self._complete(encode_results(results, proposals))
+
+    def failed(self, error: Error) -> None:
+        """Reply to all requests in flight with an error."""
+        if self._owed:
+            self._note_failure(error, self._in_flight)
+            self._complete_transactions([encode_error(error)] * self._in_flight)
+        else:
+            super().failed(error)
+
+    def _complete_transactions(self, outcomes: Iterable[bytes]) -> None:
+        owed, self._owed = self._owed, ()
+        self._complete(b"".join(earlier + outcome for earlier, outcome in zip(owed, outcomes, strict=True)))
+
+    def _answer(self, request: Request) -> Reply | None:
+        query: Query = request  # type: ignore[assignment]  # only queries get here, and `cast` would cost a call
+        if type(query) is not Read:  # The most frequent query skips these comparisons.
+            match query:
+                case ListFiles() | Log() | Dump():
+                    self._was_collected = not isinstance(query, Dump)
+                    self._long_reply = self._stream(query)
+                    return b""
+                case Watch():
+                    return self._begin_watch(query)
+                case GetProgress():
+                    return _NOT_WATCHING if self._watch is None else self._report_progress(self._watch)
+        self._was_collected = False
+        answer = self._service.answer(self, query)
+        if answer is None:
+            return None
+        if type(answer) is Details and not self.is_relayed:  # Only the gateway's conditions need the date of a rename.
+            answer = Details(answer.name, answer.file, answer.clock_us)
+        if type(query) is Stop and type(answer) is Done:
+            self.stops_server = True
+            self._close_after(OK)
+        return encode_answer(answer) if isinstance(answer, Answer) else encode_error(answer)
+
+    def _stream(self, query: StreamQuery) -> LongReply:
+        with closing(self._service.stream(self, query)) as parts:
+            yield from encode_stream(query, map(self._inspect_part, parts))
+
+    def _inspect_part(self, part: Part | Error | None) -> Part | Error | None:
+        if isinstance(part, Error) and part != IMPORTING:  # As for a read, that is an answer and not a failure.
+            self._note_failure(part, 1)
+        return part
+
+    # Watches
+
+    def _begin_watch(self, query: Watch) -> Reply:
+        watch = self._service.watches.add(self, query, self._send_events)
+        if not isinstance(watch, Subscription):
+            return encode_error(watch)
+        self._watch = watch
+        return encode_answer(Watching(watch.last_sent))
+
+    def _report_progress(self, watch: Subscription) -> Reply | None:
+        progress = self._service.watches.progress(watch)
+        if isinstance(progress, Error):
+            self.end_with(progress)
+            return b""
+        return None if progress is None else encode_answer(progress)
+
+    def _send_events(self) -> None:
+        watch = self._watch
+        if watch is None:
+            return
+        if self.unsent_bytes > OUTPUT_BYTES_MAX:
+            self._awaits_room = True
+            return
+        page = self._service.watches.fetch(watch)
+        if isinstance(page, EventPage):
+            cost = self.account.cost
+            self._send(encode_events(page, with_content=watch.with_content))
+            self.account.cost = cost  # Watches aren't charged.
+            if watch.awaited is not None:
+                self.synchronized()
+        else:
+            self.end_with(page)
+
+    def end_with(self, error: Error) -> None:
+        """End the conversation with an error. A watcher gets it at once, also as the reply to a `progress` in flight.
+
+        On a server that has left the cluster, that request would never pass its barrier.
+        """
+        if self._watch is None:
+            super().end_with(error)
+        else:
+            self._close_after(encode_error(error))
+
+    def resume(self) -> None:
+        """Schedule a turn, also for the watch."""
+        super().resume()
+        if self._watch is not None:
+            self._service.watches.resume(self._watch)
+
+    def end_slow_watch(self) -> bool:
+        """End the conversation with a client that watches and doesn't read. Return False if it isn't watching."""
+        watch = self._watch
+        if watch is not None:
+            self.end_with(WatchTooSlow(watch.last_sent))
+        return watch is not None
+
+    def _end_watch(self) -> None:
+        if self._watch is not None:
+            self._service.watches.remove(self._watch)
+            self._watch = None
+
+    def _drop_input(self) -> None:
+        self._end_watch()
+        self._end_transaction()
+        super()._drop_input()
+
+    # What the owner needs to know
+
+    @property
+    def is_idle(self) -> bool:
+        """Whether neither side owes the other anything."""
+        return super().is_idle and self._watch is None
+
+    @property
+    def unread_list_bytes(self) -> int:
+        """How much memory a list takes that the client has not read yet."""
+        return self.unsent_bytes if self._was_collected else 0

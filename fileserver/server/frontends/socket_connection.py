@@ -1,0 +1,86 @@
+"""A client's socket with its conversation, and whether the client makes progress."""
+
+from __future__ import annotations
+
+import fcntl
+import socket
+import sys
+import termios
+from collections.abc import Callable
+from functools import partial
+from typing import Any, Final, TypeAlias
+
+from fileserver.server.frontends.conversation import Conversation
+from fileserver.server.frontends.limits import Limits
+from raftnode.eventloop.polling import READABLE
+from raftnode.network.tls.tls_socket import TlsSocket
+
+ClientSocket: TypeAlias = socket.socket | TlsSocket
+
+
+class SocketConnection:
+    """A client's connection. Times are in seconds of Trio's clock."""
+
+    __slots__ = (
+        "conversation",
+        "counted_address",
+        "fd",
+        "is_relayed",
+        "linger_until",
+        "mask",
+        "queued_bytes",
+        "received_at",
+        "sent_at",
+        "socket",
+    )
+
+    def __init__(
+        self,
+        client: ClientSocket,
+        converse: Callable[[Callable[[], None]], Conversation[Any]],
+        notify: Callable[[SocketConnection], None],
+        now: float,
+    ) -> None:
+        """``converse`` starts the conversation, given a function that passes this connection to ``notify``."""
+        self.socket: Final = client
+        self.fd: Final = client.fileno()
+        self.conversation: Final = converse(partial(notify, self))
+        self.mask = READABLE
+        """What the poller watches the socket for."""
+        self.received_at = now
+        """When the client last sent something, or the server became ready to receive again."""
+        self.sent_at = now
+        """When the client last took some of the output."""
+        self.queued_bytes = 0
+        """How much of the output was in the system's buffers at the last check."""
+        self.counted_address = ""
+        """Where the client comes from, if connections from there are counted."""
+        self.is_relayed = False
+        """Whether the gateway is the client. It times out its own clients, whose progress its buffers hide from us."""
+        self.linger_until: float | None = None
+        """When to close the socket, after the last reply."""
+
+    def check_progress(self, now: float) -> None:
+        """Notice that the client reads: it may take minutes to empty the system's buffers before more can be sent."""
+        queued_bytes = int.from_bytes(fcntl.ioctl(self.fd, termios.TIOCOUTQ, bytes(4)), sys.byteorder)
+        if queued_bytes != self.queued_bytes:
+            self.queued_bytes = queued_bytes
+            self.sent_at = now
+
+    def is_overdue(self, limits: Limits, now: float, *, must_sign_in: bool) -> bool:
+        """Return whether to close the connection: the client doesn't read, or has been idle for too long."""
+        conversation = self.conversation
+        if self.linger_until is not None:
+            return now >= self.linger_until
+        if conversation.output:
+            return not self.is_relayed and now - self.sent_at > limits.request_progress_timeout_seconds
+        idle_seconds = now - max(self.received_at, self.sent_at)
+        if must_sign_in and idle_seconds > limits.sign_in_seconds:
+            return conversation.is_idle or conversation.awaits_input
+        return 0 < limits.idle_timeout_seconds < idle_seconds and conversation.is_idle
+
+    def has_stalled(self, limits: Limits, now: float) -> bool:
+        """Return whether the client has stopped in the middle of a request."""
+        if now - max(self.received_at, self.sent_at) <= limits.request_progress_timeout_seconds:
+            return False
+        return self.conversation.awaits_input and bool(self.mask & READABLE)

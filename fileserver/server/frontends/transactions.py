@@ -1,0 +1,210 @@
+"""Collects the requests between `begin` and `commit` into one proposal.
+
+Content stays in the commands until one of them is large. From then on, all of it goes into an upload.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Final
+
+from fileserver.model.commands import (
+    TRANSACTION_COMMANDS_MAX,
+    Append,
+    Cas,
+    Command,
+    Proposal,
+    PutPart,
+    RequestId,
+    TransactionCommand,
+    Write,
+    content_in,
+)
+from fileserver.model.contents import PART_BYTES, bytes_of, join_contents, loaded_pieces, size_of
+from fileserver.model.errors import Error, invalid
+from fileserver.model.files import flags_of
+from fileserver.model.queries import AdminQuery
+from fileserver.model.values import replace
+from fileserver.protocol.details import attributes_of, parse_attributes
+from fileserver.protocol.requests import BadRequest, More, Request, Trailer
+from fileserver.server.service.metadata import metadata_bytes_in
+from fileserver.server.service.piece_queue import without_content
+from fileserver.server.service.upload_memory import MEMORY_FULL, UploadMemory
+from fileserver.server.service.uploads import Transfer
+
+METADATA_BYTES_MAX: Final = 16 << 20
+"""Names and attributes can't be uploaded in pieces. This is enough for the longest ones in every request."""
+ATTRIBUTES_MAX: Final = 25_000
+"""Every server checks all of a transaction's attributes in one step."""
+_NOT_ALLOWED: Final = "only changes of files and checks can be part of a transaction; end it by commit or abort"
+_TOO_MANY_ATTRIBUTES: Final = "the transaction has too many attributes; split it"
+
+
+class Transaction:
+    """The changes and checks that one client has queued."""
+
+    __slots__ = (
+        "_announced",
+        "_attributes",
+        "_commands",
+        "_content_bytes",
+        "_error",
+        "_held_bytes",
+        "_max_bytes",
+        "_memory",
+        "_metadata_bytes",
+        "_open_upload",
+        "_upload",
+    )
+
+    def __init__(self, memory: UploadMemory, max_bytes: int, open_upload: Callable[[Proposal], Transfer]) -> None:
+        """Count what it holds as upload memory until `close`. The content may have ``max_bytes`` in total."""
+        self._memory: Final = memory
+        self._max_bytes: Final = max_bytes
+        self._open_upload: Final = open_upload
+        self._commands: list[Command] = []
+        self._upload: Transfer | None = None
+        self._announced: list[Error | None] = []  # The outcome of the request whose content is arriving, if any.
+        self._error: Error | None = None  # What `commit` returns instead of the proposal.
+        self._attributes = self._content_bytes = self._metadata_bytes = self._held_bytes = 0
+
+    @property
+    def size_bytes(self) -> int:
+        """The size of the queued content, long names and attributes."""
+        return self._content_bytes + self._metadata_bytes
+
+    def announce(self, request: Request, size: int) -> Transfer | None:
+        """Queue a request whose large content is still to come. Return the upload to add it to; None to discard it.
+
+        Call `add` when the request is complete.
+        """
+        self._announced.append(self._add(request, size))
+        return None if self._error else self._upload
+
+    def add(self, request: Request) -> Error | None:
+        """Queue a request, or return why it is refused.
+
+        Requests that only read are refused without consequences. After any other refusal `commit` is refused, too:
+        clients that don't wait for replies must not get half a transaction.
+        """
+        if self._announced:
+            error = self._announced.pop()
+            if not isinstance(request, BadRequest):
+                return error
+        return self._add(request, 0)
+
+    def _add(self, request: Request, announced_bytes: int) -> Error | None:
+        if isinstance(request, Proposal):
+            return self._add_change(request, announced_bytes)
+        if isinstance(request, BadRequest):
+            return self._refuse(request.why)
+        if isinstance(request, More):
+            return self._add_content(request, announced_bytes)
+        if isinstance(request, Trailer):
+            return self._add_trailer(request)
+        return self._refuse(_NOT_ALLOWED) if isinstance(request, AdminQuery) else invalid(_NOT_ALLOWED)
+
+    def _add_change(self, request: Proposal, announced_bytes: int) -> Error | None:
+        (command,), size = request.commands, request.content_bytes
+        if not isinstance(command, TransactionCommand):
+            return self._refuse(_NOT_ALLOWED)
+        if request.once is not None:
+            return self._refuse("once belongs in front of commit, not in front of a change in a transaction")
+        if isinstance(command, Write) and flags_of(command.attributes):
+            return self._refuse("flags can't be set in a transaction")
+        if len(self._commands) >= TRANSACTION_COMMANDS_MAX:
+            return self._refuse(f"a transaction has at most {TRANSACTION_COMMANDS_MAX} requests")
+        metadata_bytes = metadata_bytes_in(command)
+        self._attributes += len(getattr(command, "attributes", ()))
+        if self._metadata_bytes + metadata_bytes > METADATA_BYTES_MAX or self._attributes > ATTRIBUTES_MAX:
+            return self._refuse(_TOO_MANY_ATTRIBUTES)
+        # With an upload, even an empty write may get small content by `more`, which stays in memory.
+        needs_memory = bool(size or metadata_bytes or self._upload)
+        if error := self._count_content(size + announced_bytes, needs_memory=needs_memory):
+            return error
+        self._commands.append(command)
+        self._metadata_bytes += metadata_bytes
+        self._hold(size + metadata_bytes)
+        if self._upload is not None or size + announced_bytes > PART_BYTES:
+            self._stream(announced_bytes)
+        return None
+
+    def _add_content(self, more: More, announced_bytes: int) -> Error | None:
+        command, size = self._commands[-1] if self._commands else None, size_of(more.content)
+        if not isinstance(command, Write | Cas | Append | PutPart):
+            return self._refuse("more must follow write, cas, append or upload-part")
+        is_held = self._upload is None and size_of(command.content) + size + announced_bytes <= PART_BYTES
+        if error := self._count_content(
+            size + announced_bytes, needs_memory=is_held, is_alone=len(self._commands) == 1
+        ):
+            return error
+        if is_held:
+            self._commands[-1] = replace(command, content=join_contents(command.content, more.content))
+            self._hold(size)
+        elif upload := self._stream(size + announced_bytes):
+            for piece in loaded_pieces(more.content):
+                upload.add(piece)
+        return None
+
+    def _count_content(self, size: int, *, needs_memory: bool, is_alone: bool = False) -> Error | None:
+        if self._content_bytes + size > self._max_bytes:
+            if is_alone:  # Clients use a transaction for one file of unknown size, too.
+                return self._refuse(f"content is larger than {self._max_bytes} bytes")
+            return self._refuse(f"the contents of a transaction have at most {self._max_bytes} bytes")
+        own_bytes = self._held_bytes + (0 if self._upload is None else self._upload.held_bytes)
+        if needs_memory and not self._memory.has_room(own_bytes):
+            self._fail(self._error or MEMORY_FULL)
+            return MEMORY_FULL
+        self._content_bytes += size
+        return None
+
+    def _hold(self, size: int) -> None:
+        self._held_bytes += size
+        self._memory.take(size)
+
+    def _stream(self, announced_bytes: int) -> Transfer | None:
+        """Move the content of the commands into the upload, and return that. It is discarded after an error."""
+        commands = self._commands
+        start = 0 if self._upload is None else len(commands) - 1
+        if self._error is None:
+            self._upload = self._upload or self._open_upload(Proposal(tuple(commands), is_transaction=True))
+            self._upload.add_commands(commands, announced_bytes)
+        self._hold(-sum(size_of(content_in(each)) for each in commands[start:]))
+        commands[start:] = map(without_content, commands[start:])
+        return self._upload
+
+    def _add_trailer(self, trailer: Trailer) -> Error | None:
+        for position in reversed(range(len(self._commands))):
+            command = self._commands[position]
+            if isinstance(command, Write | Cas | PutPart):
+                try:
+                    attributes = attributes_of(dict(command.attributes + parse_attributes(bytes_of(trailer.content))))
+                except ValueError as error:
+                    return self._refuse(str(error))
+                self._commands[position] = amended = replace(command, attributes=attributes)
+                size = metadata_bytes_in(amended) - metadata_bytes_in(command)
+                self._metadata_bytes += size
+                self._hold(size)
+                self._attributes += len(attributes) - len(command.attributes)
+                is_too_large = self._metadata_bytes > METADATA_BYTES_MAX or self._attributes > ATTRIBUTES_MAX
+                return self._refuse(_TOO_MANY_ATTRIBUTES) if is_too_large else None
+        return self._refuse("trailer must follow write, cas or upload-part")
+
+    def _refuse(self, why: str) -> Error:
+        if self._error in (None, MEMORY_FULL):  # Trying again wouldn't help.
+            self._fail(invalid(f"nothing was changed, because a request was refused: {why}"))
+        return invalid(why)
+
+    def _fail(self, error: Error) -> None:
+        self._error = error
+        if self._upload is not None:
+            self._upload.close()
+
+    def commit(self, once: RequestId | None) -> Proposal | Error:
+        """Return the proposal that executes everything, or the error that prevents it."""
+        return self._error or Proposal(tuple(self._commands), once, is_transaction=True)
+
+    def close(self) -> None:
+        """Stop counting what it holds. The owner of the upload has to close that."""
+        self._memory.release(self._held_bytes)
+        self._held_bytes = 0

@@ -1,0 +1,298 @@
+"""The web process, which serves the HTTP and S3 ports: start it, watch over it, and stand in for it.
+
+The server listens on these ports but doesn't accept. The first connection makes it start the web process
+(:mod:`fileserver.gateway`), so ports that nobody uses cost no memory. The connection meanwhile waits in the backlog.
+
+The two processes talk over a pair of Unix sockets:
+
+1. The web process sends an empty line when it is ready.
+2. The server sends the listening sockets, and a line with the configuration.
+3. The web process sends an empty line every half second, and a line for each probe, which the server answers
+   with one line. So probes always say how the server itself is.
+4. The web process also sends sockets: connections for the line protocol, each with the address and the user of the
+   client that it is for. Nobody else can say this, so the server can trust it.
+
+While the web process is silent, or waits to be started again after a crash, the server accepts connections as well. It
+then answers the probes, and everything else with 503.
+
+The web process ends with the server, however that ends, since the port must be free when the server is started again.
+"""
+
+from __future__ import annotations
+
+import json
+import logging
+import socket
+import subprocess
+from array import array
+from collections.abc import AsyncIterator, Callable, Mapping, Sequence
+from contextlib import asynccontextmanager, suppress
+from functools import partial
+from html import escape
+from http import HTTPStatus
+from pathlib import Path
+from typing import Final
+
+import h11
+import trio
+
+from fileserver.config import ClusterConfig
+from fileserver.host import event_streams
+from fileserver.host.http_limits import ConnectionLimits
+from fileserver.host.introductions import receive_introduction
+from fileserver.host.origins import Origins
+from fileserver.host.probes import RETRY_SECONDS, Metrics, Response, Status, problem, respond
+from fileserver.host.programs import how_it_ended, module_command
+from fileserver.host.tls import Encryption
+from fileserver.server.http.fallback import serve_http
+
+SILENCE_SECONDS: Final = 2.0
+"""The server stands in after this long without a heartbeat."""
+START_SECONDS: Final = 10.0
+"""How long the server waits for the first heartbeat of a new web process."""
+HANG_SECONDS: Final = 30.0
+"""A web process that is silent for this much longer is killed and started again."""
+STEADY_SECONDS: Final = 60.0
+"""After this long, an end of the web process counts as the first one."""
+PAUSE_SECONDS_MAX: Final = 60.0
+"""The longest pause before it is started again."""
+_END_SECONDS: Final = 2.0
+_RECEIVE_BYTES: Final = 16 * 1024
+_ANCILLARY_BYTES: Final = socket.CMSG_SPACE(64 * array("i").itemsize)
+
+_log: Final = logging.getLogger(__name__)
+
+
+class WebProcess:
+    """See the module's docstring."""
+
+    def __init__(
+        self,
+        config: ClusterConfig,
+        server_id: int,
+        listeners: Mapping[str, Sequence[socket.socket]],
+        log_file: Path,
+        status: Status,
+        metrics: Metrics,
+        serve_client: Callable[[socket.socket, str, bytes], None],
+        encryption: Encryption,
+    ) -> None:
+        """Prepare it. ``listeners`` are the sockets of the ports ``http`` and ``s3``, which `run` closes.
+
+        ``serve_client`` gets the connections for the line protocol, with the client's address and user.
+        """
+        self._config: Final = config
+        self._server_id: Final = server_id
+        self._listeners: Final = {each: port for port, sockets in listeners.items() for each in sockets}
+        self._log_file: Final = log_file
+        self._status: Final = status
+        self._metrics: Final = metrics
+        self._serve_client: Final = serve_client
+        self._encryption: Final = encryption
+        self._origins: Final = Origins(config)
+        self._limits: Final = ConnectionLimits.of(config)
+        self._running = trio.CancelScope()
+        self._process: subprocess.Popen[bytes] | None = None
+        self._is_stopping = False
+        self._ended: Final = trio.Event()
+        self._heard = trio.Event()
+        """Set, and replaced, when the web process sends something."""
+
+    # Its life
+
+    async def run(self) -> None:
+        """Start the web process when it is needed, and again whenever it ends.
+
+        This runs until cancelled, also after `stop`. Only then is the port free, so ``bin/fs stop`` can wait for that.
+        """
+        try:
+            async with trio.open_nursery() as connections:
+                with self._running:
+                    await self._first_connection()
+                    await self._supervise(connections)
+                self._ended.set()
+                await trio.sleep_forever()
+        finally:
+            for each in self._listeners:
+                each.close()
+
+    def stop(self) -> None:
+        """Let the web process finish its requests and end."""
+        self._is_stopping = True
+        if self._process is None:
+            self._running.cancel()
+        else:
+            self._process.terminate()
+
+    async def wait_ended(self) -> None:
+        """Wait for its end after `stop`."""
+        await self._ended.wait()
+
+    async def _first_connection(self) -> None:
+        async with trio.open_nursery() as nursery:
+
+            async def wait(listener: socket.socket) -> None:
+                await trio.lowlevel.wait_readable(listener)
+                nursery.cancel_scope.cancel()
+
+            for each in self._listeners:
+                nursery.start_soon(wait, each)
+
+    async def _supervise(self, connections: trio.Nursery) -> None:
+        ends = 0
+        while True:
+            started_at = trio.current_time()
+            why = await self._run_once(connections)
+            if self._is_stopping:
+                return
+            if trio.current_time() >= started_at + STEADY_SECONDS:
+                ends = 0
+            pause_seconds = min(2.0**ends - 1, PAUSE_SECONDS_MAX)
+            ends += 1
+            _log.warning(
+                "the web process has ended and is started again", extra={"why": why, "pause_seconds": pause_seconds}
+            )
+            if pause_seconds:
+                async with self._standing_in(f"the web process {why}: see {self._log_file.name}", connections):
+                    await trio.sleep(pause_seconds)
+
+    async def _run_once(self, connections: trio.Nursery) -> str:
+        """Start the web process and serve it until it ends; return how it ended."""
+        try:
+            process, channel = self._start()
+        except OSError as error:
+            return f"can't be started: {error.strerror or error}"
+        _log.info("started the web process", extra={"pid": process.pid})
+        self._process = process
+        has_ended = False
+
+        async def converse(scope: trio.CancelScope) -> None:
+            nonlocal has_ended
+            await self._converse(channel)
+            has_ended = True
+            scope.cancel()
+
+        try:
+            async with channel, trio.open_nursery() as nursery:
+                nursery.start_soon(converse, nursery.cancel_scope)
+                await self._watch(connections)
+                nursery.cancel_scope.cancel()
+        finally:
+            if not has_ended:
+                process.kill()
+            with trio.CancelScope(shield=True):
+                status = await trio.to_thread.run_sync(_wait_for, process)
+            self._process = None
+        return how_it_ended(status) if has_ended else "didn't respond, and was killed"
+
+    def _start(self) -> tuple[subprocess.Popen[bytes], trio.SocketStream]:
+        """Start the web process; return it and our end of the channel, whose other end is its standard input.
+
+        Trio would start it from a thread, and the kernel takes the end of that thread for the end of the server.
+        """
+        command = [*module_command("fileserver.gateway"), str(self._server_id)]
+        ours, theirs = socket.socketpair()
+        try:
+            with theirs, self._log_file.open("ab") as log:
+                # A session of its own keeps ^C from it. The server decides when it stops.
+                process = subprocess.Popen(
+                    command, stdin=theirs.fileno(), stdout=log, stderr=log, start_new_session=True
+                )
+        except OSError:
+            ours.close()
+            raise
+        return process, trio.SocketStream(trio.socket.from_stdlib_socket(ours))
+
+    async def _watch(self, connections: trio.Nursery) -> None:
+        """Stand in whenever the web process is silent. Return when it has been silent for too long."""
+        patience_seconds = START_SECONDS
+        while True:
+            if await self._is_silent(patience_seconds):
+                _log.warning("the web process doesn't respond")
+                async with self._standing_in("the web process doesn't respond", connections):
+                    if await self._is_silent(HANG_SECONDS):
+                        return
+                _log.info("the web process responds again")
+            patience_seconds = SILENCE_SECONDS
+
+    async def _is_silent(self, seconds: float) -> bool:
+        """Wait for a heartbeat; return whether there is none for this long.
+
+        There are two waits, because the first one is over at once if this process has been suspended itself.
+        """
+        for _ in range(2):
+            with trio.move_on_after(seconds / 2):
+                await self._heard.wait()
+                return False
+        return True
+
+    @asynccontextmanager
+    async def _standing_in(self, why: str, connections: trio.Nursery) -> AsyncIterator[None]:
+        """Accept connections during a ``with`` block."""
+        async with trio.open_nursery() as nursery:
+            for port, answer in (("http", self._answer_alone), ("s3", _s3_unavailable)):
+                if listeners := [each for each, its_port in self._listeners.items() if its_port == port]:
+                    tls = self._encryption.ports.get(port)
+                    nursery.start_soon(serve_http, listeners, partial(answer, why), connections, tls, self._limits)
+            yield
+            nursery.cancel_scope.cancel()
+
+    # What it asks
+
+    async def _converse(self, channel: trio.SocketStream) -> None:
+        """Send the web process what it needs, and answer its probes until it ends."""
+        unread = b""
+        has_listeners = False
+        with suppress(OSError, trio.BrokenResourceError):
+            while received := await self._receive(channel):
+                self._heard.set()
+                self._heard = trio.Event()
+                if not has_listeners:
+                    descriptors = array("i", [each.fileno() for each in self._listeners])
+                    await channel.socket.sendmsg([b"\n"], [(socket.SOL_SOCKET, socket.SCM_RIGHTS, descriptors)])
+                    ports = list(self._listeners.values())
+                    settings = [self._config.to_json(), str(self._config.directory), self._encryption.in_use, ports]
+                    await channel.send_all(json.dumps(settings).encode() + b"\n")
+                    has_listeners = True
+                *lines, unread = (unread + received).split(b"\n")
+                for line in filter(None, lines):
+                    method, _, target = line.partition(b" ")
+                    await channel.send_all(respond(method, target, self._status, self._metrics).to_line())
+
+    async def _receive(self, channel: trio.SocketStream) -> bytes:
+        """Receive what the web process sends. A socket among it is a connection for the line protocol."""
+        received, ancillary, _, _ = await channel.socket.recvmsg(_RECEIVE_BYTES, _ANCILLARY_BYTES)
+        for _, _, data in ancillary:
+            for descriptor in array("i", data):
+                client = socket.socket(fileno=descriptor)
+                self._serve_client(client, *receive_introduction(client))
+        return received
+
+    def _answer_alone(self, why: str, request: h11.Request) -> Response:
+        """Answer a request without the web process."""
+        headers = {name.decode("latin-1"): value.decode("latin-1") for name, value in request.headers}
+        method, path = request.method.decode(), request.target.partition(b"?")[0].decode()
+        self._origins.learn(self._status())
+        refusal = self._origins.refusal(method, path, headers)
+        if refusal is not None:
+            return problem(HTTPStatus.FORBIDDEN, refusal)
+        if event_streams.is_event_source(method, path, headers):
+            body = event_streams.retry_later(RETRY_SECONDS, why)
+            return Response(HTTPStatus.OK, body, event_streams.MEDIA_TYPE, {"Connection": "close"})
+        return respond(request.method, request.target, self._status, self._metrics, why)
+
+
+def _s3_unavailable(why: str, _: h11.Request) -> Response:
+    """Answer a request to the S3 port without the web process, with an error after which clients try again."""
+    error = f"<Error><Code>ServiceUnavailable</Code><Message>{escape(why)}</Message></Error>"
+    headers = {"Retry-After": str(RETRY_SECONDS), "Connection": "close"}
+    return Response(HTTPStatus.SERVICE_UNAVAILABLE, error.encode(), "application/xml", headers)
+
+
+def _wait_for(process: subprocess.Popen[bytes]) -> int:
+    """Wait until an ending process is gone; return its exit status."""
+    try:
+        return process.wait(_END_SECONDS)
+    except subprocess.TimeoutExpired:
+        process.kill()
+        return process.wait()

@@ -1,0 +1,174 @@
+"""How much memory this process can still use before it is refused more, or killed.
+
+Whichever limit leaves the least counts:
+
+* the machine's memory (``MemAvailable`` in /proc/meminfo), and what it may promise if it never promises too much,
+* a control group around the process, which containers and systemd's ``MemoryMax=`` and ``MemoryHigh=`` set,
+* the process's own limits, which ``ulimit`` and systemd's ``LimitAS=`` and ``LimitDATA=`` set.
+
+All of them can change at any time. The kernel's caches of files, inodes and names count as free, because it drops them
+when it needs memory. So do the holes in the heap for the process's own limits, which are on address space that stays
+reserved.
+
+Source: proc(5), getrlimit(2), cgroups(7), Linux's Documentation/admin-guide/cgroup-v2.rst, cgroup-v1/memory.rst and
+mm/overcommit-accounting.rst.
+"""
+
+from __future__ import annotations
+
+import errno
+import os
+import re
+import resource
+from collections.abc import Iterator
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+import attrs
+
+from fileserver.host import heap
+
+_CACHES: Final = ("active_file", "inactive_file", "slab_reclaimable")
+"""The names of caches in memory.stat. Version 1 also has sums for nested groups, prefixed with "total_"."""
+_USUAL_MOUNTS: Final = (
+    (2, "/", "/sys/fs/cgroup"),
+    (2, "/", "/sys/fs/cgroup/unified"),
+    (1, "/", "/sys/fs/cgroup/memory"),
+)
+_LIMIT_FILES: Final = {1: ("memory.limit_in_bytes",), 2: ("memory.max", "memory.high")}
+_NEVER_OVERCOMMIT: Final = "2"
+
+
+@attrs.frozen(slots=True)
+class Memory:
+    """What a limit leaves."""
+
+    free_bytes: int
+    total_bytes: int
+
+
+class FreeMemory:
+    """Reads the free memory."""
+
+    def __init__(self, root: Path = Path("/")) -> None:
+        """Read files below ``root`` instead of / in tests.
+
+        Raises:
+            OSError: this system doesn't provide the numbers.
+        """
+        self._root: Final = root
+        self._mounts: Final = [*_mounts(root)] or _USUAL_MOUNTS
+        self._of_machine()
+
+    def read(self) -> Memory:
+        """Return the memory of the tightest limit. This takes some hundred microseconds.
+
+        Raises:
+            OSError: the numbers can't be read.
+        """
+        return min(self.limits(), key=lambda memory: memory.free_bytes)
+
+    def limits(self) -> list[Memory]:
+        """Return what each limit leaves. Raises OSError."""
+        machine = self._of_machine()
+        limits = [machine, *self._of_process()]
+        for version, group in self._control_groups():
+            stated = [_number_in(group / name) for name in _LIMIT_FILES[version]]
+            if (
+                version == 1
+            ):  # A container can't see the groups around its own, but this has the lowest of their limits.
+                stated.append(_statistics(group).get("hierarchical_memory_limit"))
+            if binding := [each for each in stated if each is not None and each < machine.total_bytes]:
+                limits.append(_left(min(binding), _used_bytes(group, version)))
+        return limits
+
+    def _control_groups(self) -> Iterator[tuple[int, Path]]:
+        """Yield the version and the directory of this process's control groups, and of the visible ones around them."""
+        for line in _lines(self._root / "proc/self/cgroup"):
+            _, controllers, path = line.split(":", 2)
+            own_version = 1 if "memory" in controllers.split(",") else 0 if controllers else 2
+            for version, top, mount in self._mounts:
+                if version == own_version:
+                    # A container's mount begins at its own group, which the path may name as the host sees it.
+                    own = Path(path).relative_to(top if Path(path).is_relative_to(top) else "/")
+                    yield from ((version, self._root / mount.lstrip("/") / group) for group in (own, *own.parents))
+
+    def _of_machine(self) -> Memory:
+        kibibytes = _numbers(self._root / "proc/meminfo")
+        if "MemAvailable:" not in kibibytes:
+            raise OSError(errno.ENOTSUP, "no MemAvailable in /proc/meminfo")
+        free = kibibytes["MemAvailable:"]
+        with suppress(OSError):
+            if (self._root / "proc/sys/vm/overcommit_memory").read_text(encoding="ascii").strip() == _NEVER_OVERCOMMIT:
+                free = min(free, max(kibibytes["CommitLimit:"] - kibibytes["Committed_AS:"], 0))
+        return Memory(free * 1024, kibibytes["MemTotal:"] * 1024)
+
+    def _of_process(self) -> Iterator[Memory]:
+        for kind, position in ((resource.RLIMIT_AS, 0), (resource.RLIMIT_DATA, 5)):
+            limit_bytes, _ = resource.getrlimit(kind)
+            if limit_bytes != resource.RLIM_INFINITY:
+                pages = (self._root / "proc/self/statm").read_text(encoding="ascii").split()
+                yield _left(limit_bytes, int(pages[position]) * resource.getpagesize() - heap.reusable_bytes())
+
+
+def usable_bytes() -> int:
+    """Return how much memory this process may use in all."""
+    try:
+        return min(memory.total_bytes for memory in FreeMemory().limits())
+    except OSError:
+        return os.sysconf("SC_PHYS_PAGES") * resource.getpagesize()
+
+
+def _left(limit_bytes: int, used_bytes: int) -> Memory:
+    return Memory(max(limit_bytes - used_bytes, 0), limit_bytes)
+
+
+def _mounts(root: Path) -> Iterator[tuple[int, str, str]]:
+    """Yield the version, the topmost group and the mount point of each hierarchy that can limit memory."""
+    for line in _lines(root / "proc/self/mountinfo"):
+        fields = [re.sub(r"\\([0-7]{3})", lambda match: chr(int(match[1], 8)), each) for each in line.split(" ")]
+        kind, options = fields[-3], fields[-1].split(",")
+        if kind == "cgroup2" or (kind == "cgroup" and "memory" in options):
+            yield 2 if kind == "cgroup2" else 1, fields[3], fields[4]
+
+
+def _used_bytes(group: Path, version: int) -> int:
+    """Return what a control group uses, without the caches."""
+    statistics = _statistics(group)
+    cached_bytes = sum(statistics.get(f"total_{name}", statistics.get(name, 0)) for name in _CACHES)
+    if version == 1:
+        # Version 1 doesn't say how much kernel memory is caches. The rest is small enough for the server's reserve.
+        cached_bytes += _number_in(group / "memory.kmem.usage_in_bytes") or 0
+    used_bytes = _number_in(group / ("memory.usage_in_bytes" if version == 1 else "memory.current")) or 0
+    return max(used_bytes - cached_bytes, 0)  # The numbers aren't from one instant.
+
+
+def _statistics(group: Path) -> dict[str, int]:
+    """Return a group's memory.stat. Sandboxes such as gVisor have limits without it."""
+    try:
+        return _numbers(group / "memory.stat")
+    except OSError:
+        return {}
+
+
+def _number_in(path: Path) -> int | None:
+    """Return the number in a file; None if it is missing or says "max"."""
+    try:
+        return int(path.read_bytes())
+    except (OSError, ValueError):
+        return None
+
+
+def _lines(path: Path) -> list[str]:
+    """Return the lines of a file that not every kernel has."""
+    try:
+        return [os.fsdecode(line) for line in path.read_bytes().splitlines()]
+    except FileNotFoundError:
+        return []
+
+
+def _numbers(path: Path) -> dict[str, int]:
+    """Return the first number of each line by the line's first word."""
+    lines = (line.split() for line in path.read_text(encoding="ascii").splitlines())
+    return {line[0]: int(line[1]) for line in lines}

@@ -1,0 +1,151 @@
+"""Shrink the cache when memory gets short, and refuse changes that need memory before it runs out.
+
+The cache of large content takes only what leaves the reserve and a margin free. Other servers on the machine see the
+same free memory, so it grows by a part of that at a time.
+
+Names and small files are always in memory, and every server has the same ones. A server that the kernel kills would
+need as much memory to start again, and its clients would go on filling the next server. So while any server has little
+memory left, clients of the cluster can only read, delete and touch files.
+
+Memory of deleted files mostly stays with the process, which uses it again. So changes are accepted, however little the
+machine has left, while the files take clearly less than they once did. That is only an estimate, so it holds only as
+long as the free memory doesn't keep falling.
+"""
+
+from __future__ import annotations
+
+import logging
+from contextlib import suppress
+from typing import Final
+
+import attrs
+import trio
+
+from fileserver.host import heap
+from fileserver.model.contents import PART_BYTES
+from fileserver.model.errors import NotApplied, Reason
+from fileserver.model.versions import BLOBS_SINCE
+from fileserver.server.blobs.blob_store import BlobStore
+from fileserver.server.resources.free_memory import FreeMemory, Memory
+from fileserver.store.store import Store
+
+RESERVE_FRACTION: Final = 8
+RESERVE_BYTES_MIN: Final = 512 << 20
+RESERVE_BYTES_MAX: Final = 1 << 30
+"""The reserve is an eighth of the memory, within these limits, but never more than half. It covers the requests that
+arrive before the next check, and the log that the next start has to read."""
+FILE_BYTES: Final = 500
+"""The approximate overhead of a file."""
+REUSABLE_FRACTION: Final = 15 / 16
+"""The part of the most memory that files have taken which can surely be used again."""
+TOLERATED_FRACTION: Final = 7 / 8
+"""If the free memory falls to this part of what it was at the last refusal, memory evidently isn't being reused."""
+CACHE_GROWTH_FRACTION: Final = 8
+"""The cache may take an eighth of the spare memory between two checks."""
+CACHE_SHRINK_BYTES_MAX: Final = 256 << 20
+"""How much it gives up at once. The server does nothing else meanwhile."""
+RETURNED_BYTES_MIN: Final = 64 << 20
+"""Unless memory is short, the cache has to shrink by this much before the memory goes back to the system."""
+CHECK_SECONDS_MIN: Final = 0.1
+CHECK_SECONDS_MAX: Final = 1.0
+SECONDS_PER_RESERVE: Final = 0.05
+"""The next check is later the more memory is free, since each one costs as much as dozens of requests."""
+
+_log = logging.getLogger(__name__)
+
+
+@attrs.define
+class MemoryWatch:
+    """Knows whether there is memory for more files, as long as `watch` runs."""
+
+    refusal: NotApplied | None = attrs.field(default=None, init=False)
+    """The answer to changes while there is too little memory, else None."""
+    free_bytes: int | None = attrs.field(default=None, init=False)
+    """How much memory was free or cache at the last check; None if that isn't known."""
+    reserve_bytes: int | None = attrs.field(default=None, init=False)
+    """How much has to stay free."""
+    _most_bytes: int = attrs.field(default=0, init=False)
+    """The most memory that the files have taken."""
+    _trusted_free_bytes: int | None = attrs.field(default=None, init=False)
+    """The free memory at the last refusal; None unless memory has been short since."""
+    _most_cached_bytes: int = attrs.field(default=0, init=False)
+    """The largest size of the cache since memory was last returned to the system."""
+
+    async def watch(self, store: Store, blobs: BlobStore | None = None) -> None:
+        """Check the memory regularly until cancelled. Return if this system doesn't provide the numbers.
+
+        Without ``blobs``, the server has no disk, and keeps all content in memory.
+        """
+        try:
+            free = FreeMemory()
+        except OSError as error:
+            _log.warning("not watching how much memory is left", extra={"why": str(error)})
+            return
+        reserves = 0.0
+        while True:
+            # Reading fails while too many files are open, for example.
+            with suppress(OSError):
+                memory = free.read()
+                if blobs is None:
+                    reserves = self.update(memory, resident_bytes(store, has_disk=False))
+                else:
+                    reserves = self.update(memory, resident_bytes(store, has_disk=True), blobs.cache.size_bytes)
+                    self._resize_cache(blobs, memory)
+            await trio.sleep(min(max(SECONDS_PER_RESERVE * reserves, CHECK_SECONDS_MIN), CHECK_SECONDS_MAX))
+
+    def _resize_cache(self, blobs: BlobStore, memory: Memory) -> None:
+        """Adapt the cache to the free memory, and to what small files have left of its budget."""
+        cache = blobs.cache
+        self._most_cached_bytes = max(self._most_cached_bytes, cache.size_bytes)
+        blobs.cache_bytes_max = cache_bytes_max(memory, cache.size_bytes)
+        is_short = blobs.cache_bytes_max < cache.size_bytes
+        cache.trim()
+        if is_short or self._most_cached_bytes - cache.size_bytes >= RETURNED_BYTES_MIN:
+            self._most_cached_bytes = cache.size_bytes
+            heap.return_to_system()
+
+    def update(self, memory: Memory, files_bytes: int, cached_bytes: int = 0) -> float:
+        """Decide whether to refuse changes, and return how many times the reserve is free.
+
+        Args:
+            memory: what the system has.
+            files_bytes: what files take that have to stay in memory.
+            cached_bytes: what the cache takes, which it can give up.
+        """
+        reserve_bytes = _reserve_bytes(memory)
+        self.free_bytes, self.reserve_bytes = memory.free_bytes + cached_bytes, reserve_bytes
+        self._most_bytes = max(self._most_bytes, files_bytes)
+        is_short = self.free_bytes < reserve_bytes
+        if self.free_bytes < TOLERATED_FRACTION * (self._trusted_free_bytes or reserve_bytes):
+            self._most_bytes = files_bytes
+        is_full = is_short and files_bytes > REUSABLE_FRACTION * self._most_bytes
+        if is_full or not is_short:
+            self._trusted_free_bytes = max(self.free_bytes, 1) if is_full else None
+        if is_full != (self.refusal is not None):
+            _log.warning("memory is short" if is_full else "there is memory again", extra={"free": memory.free_bytes})
+            self.refusal = NotApplied(Reason.MEMORY_FULL) if is_full else None
+        return memory.free_bytes / reserve_bytes
+
+
+def _reserve_bytes(memory: Memory) -> int:
+    reserve_bytes = max(memory.total_bytes // RESERVE_FRACTION, RESERVE_BYTES_MIN)
+    return min(reserve_bytes, RESERVE_BYTES_MAX, memory.total_bytes // 2)
+
+
+def cache_bytes_max(memory: Memory, cached_bytes: int) -> int:
+    """Return how large a cache of this size may be until the next check."""
+    margin_bytes = min(memory.total_bytes // RESERVE_FRACTION, RESERVE_BYTES_MAX)
+    spare_bytes = memory.free_bytes - _reserve_bytes(memory) - margin_bytes
+    if spare_bytes >= 0:
+        return cached_bytes + spare_bytes // CACHE_GROWTH_FRACTION
+    return max(cached_bytes - min(-spare_bytes, CACHE_SHRINK_BYTES_MAX), 0)
+
+
+def resident_bytes(store: Store, *, has_disk: bool) -> int:
+    """Estimate the memory that files and multipart uploads take, apart from blobs on disk."""
+    multipart = store.multipart
+    overhead_bytes = (store.files + multipart.entries) * FILE_BYTES
+    if not has_disk or store.cluster_version < BLOBS_SINCE:
+        return overhead_bytes + store.bytes + multipart.content_bytes
+    small_parts_bytes = min(multipart.content_bytes, multipart.entries * PART_BYTES)
+    return overhead_bytes + store.table.resident_bytes + small_parts_bytes

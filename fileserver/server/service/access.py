@@ -1,0 +1,189 @@
+"""Signs clients in, enforces their request limits, and keeps the audit log.
+
+What clients may change is decided where changes are applied (:mod:`fileserver.store.changes`). What they may read is
+decided by the users of this server's store, once that is recent enough.
+"""
+
+from __future__ import annotations
+
+import hmac
+from collections import Counter
+from collections.abc import Callable, Sequence
+from typing import Final, TypeAlias
+
+from fileserver.model.commands import (
+    DECLARATIONS,
+    Aborted,
+    Command,
+    Copy,
+    EndImport,
+    Proposal,
+    RemoveUser,
+    Rename,
+    RenameAll,
+    Result,
+    SetKey,
+    SetUser,
+    name_in,
+)
+from fileserver.model.errors import DENIED, Busy, Denied, Reason
+from fileserver.model.files import MICROSECONDS, Name
+from fileserver.model.queries import SignIn
+from fileserver.model.users import ANYONE, BY_SERVER, NO_RIGHTS, OPERATOR, WITHOUT_USERS, Author, Rights
+from fileserver.server.service.caller import Caller, Recipient, guarded
+from fileserver.store.store import Store
+
+AuditLog: TypeAlias = Callable[[str, dict[str, str]], None]
+"""Records an event and its details, which never include tokens or content."""
+
+_WRONG_TOKEN: Final = Denied(Reason.WRONG_TOKEN)
+
+
+def is_operator(caller: Caller) -> bool:
+    """Return whether a client has signed in with this server's own token."""
+    return caller.author is not None and caller.author.credential == BY_SERVER
+
+
+def _names_in(command: Command) -> dict[str, Name]:
+    if isinstance(command, Copy | Rename | RenameAll):
+        return {"name": command.name, "target": command.target}
+    return {"name": name_in(command)}
+
+
+class AccessControl:
+    """Knows what the clients of one server may do."""
+
+    def __init__(self, store: Store, operator_token: bytes = b"", audit_log: AuditLog | None = None) -> None:
+        """``operator_token`` is in a file of this server, which only its operator can read."""
+        self._store: Final = store
+        self._operator_token: Final = operator_token
+        self._audit_log: Final = audit_log
+        self._failed_sign_ins: list[Caller] = []
+        self._older_failed_sign_ins: list[Caller] = []
+        self._second = 0
+        self._requests: Final[Counter[Name]] = Counter()  # By user, in this second.
+        self._has_limits = False
+        self._limits_digest = 0  # The digest of the users that `_has_limits` is valid for.
+
+    # Permissions
+
+    def rights(self, caller: Caller) -> Rights:
+        """Return what a client may do now."""
+        return self._store.users.rights(caller.author)
+
+    def must_sign_in(self, caller: Caller | None = None) -> bool:
+        """Return whether a client, by default a new one, may do nothing until it signs in."""
+        return self._store.users.rights(None if caller is None else caller.author) == NO_RIGHTS
+
+    def user_of(self, caller: Caller) -> Name:
+        """Return the user that a client is signed in as; empty if it isn't, or if that has been revoked."""
+        author = caller.author
+        if author is None or not author.credential:
+            return b""
+        user = self._store.users.by_name.get(author.name)
+        is_revoked = author.credential > 0 and (user is None or not user.has_credential(author.credential))
+        return b"" if is_revoked else author.name
+
+    # Signing in
+
+    def is_operator_token(self, token: bytes) -> bool:
+        """Return whether this is the operator's token at this server."""
+        return hmac.compare_digest(token, self._operator_token) and bool(token)
+
+    def sign_in(self, caller: Caller, query: SignIn) -> bool:
+        """Give a client the permissions of a user. If the token is wrong, return False, and fail the client later."""
+        users = self._store.users
+        if query.name == OPERATOR:
+            credential = BY_SERVER if self.is_operator_token(query.token) else 0
+        elif users.by_name:
+            credential = users.sign_in(query.name, query.token)
+        else:
+            return True  # Everything is allowed, also to programs that still have a token.
+        if credential:
+            caller.author = Author(query.name, credential)
+            self._record("signed in", caller, caller.author)
+        else:
+            self._record("sign-in failed", caller, caller.author, user=query.name)
+            self._failed_sign_ins.append(caller)
+        return bool(credential)
+
+    def act_as(self, caller: Caller, author: Author) -> None:
+        """Give a connection of the gateway the permissions of an S3 client, whose signature the gateway has checked."""
+        if author.credential or not self.user_of(caller):
+            caller.author = author
+        if author.credential and self.user_of(caller):
+            self._record("signed in", caller, author)
+
+    def record_wrong_signature(self, caller: Caller, name: Name, address: bytes) -> None:
+        """Record that the gateway has refused an S3 client."""
+        self._record("sign-in failed", caller, None, user=name, address=address)
+
+    def answer_failed_sign_ins(self) -> None:
+        """Answer the sign-ins that failed before the last call. Call this once a second, to slow down guessing."""
+        due, self._older_failed_sign_ins, self._failed_sign_ins = self._older_failed_sign_ins, self._failed_sign_ins, []
+        for caller in due:
+            guarded(caller, caller.failed, _WRONG_TOKEN)
+
+    # Request limits
+
+    @property
+    def has_limits(self) -> bool:
+        """Whether any user has a request limit."""
+        users = self._store.users
+        if users.digest != self._limits_digest:
+            self._limits_digest = users.digest
+            self._has_limits = any(user.requests_per_second for user in users.by_name.values())
+        return self._has_limits
+
+    def count_request(self, caller: Caller, clock_us: int) -> Busy | None:
+        """Count a request against its user's limit, or return that the limit is reached."""
+        users = self._store.users.by_name
+        user = users.get(self.user_of(caller)) or users.get(ANYONE)
+        if user is None or not user.requests_per_second or is_operator(caller):
+            return None
+        second = clock_us // MICROSECONDS
+        if second != self._second:
+            self._second = second
+            self._requests.clear()
+        if self._requests[user.name] >= user.requests_per_second:
+            return Busy(Reason.RATE_LIMIT, (user.name.decode("ascii", "replace"), user.requests_per_second))
+        self._requests[user.name] += 1
+        return None
+
+    # The audit log
+
+    def deny(self, caller: Caller, title: str, name: Name = b"") -> Denied:
+        """Record that a query was denied, and return the error."""
+        self._record("denied", caller, caller.author, request=title.encode(), name=name)
+        return DENIED
+
+    def audit(self, recipient: Recipient, proposals: Sequence[Proposal], results: Sequence[Result]) -> None:
+        """Record denied proposals, and changes to users."""
+        for proposal, result in zip(proposals, results, strict=True):
+            author, commands = proposal.author, proposal.commands
+            if isinstance(result.error if isinstance(result, Aborted) else result, Denied):
+                title = "change" if proposal.is_transaction else DECLARATIONS[type(commands[0])].title
+                # A reused request number can get the result of a longer transaction.
+                at = result.position if isinstance(result, Aborted) else len(commands) if proposal.is_transaction else 0
+                names = _names_in(commands[at]) if at < len(commands) else {"name": b""}
+                self._record("denied", recipient, author, request=title.encode(), **names)
+            elif type(result) is int and not proposal.is_transaction:
+                command = commands[0]
+                if isinstance(command, (SetUser, RemoveUser)):
+                    event = "user set" if isinstance(command, SetUser) else "user removed"
+                    self._record(event, recipient, author, name=command.name or b"*")
+                elif isinstance(command, SetKey):
+                    self._record("key set" if command.content else "key removed", recipient, author, name=command.name)
+                elif isinstance(command, EndImport) and (command.content or proposal.upload):
+                    self._record("users restored", recipient, author)
+
+    @property
+    def is_audited(self) -> bool:
+        """Whether there is an audit log."""
+        return self._audit_log is not None
+
+    def _record(self, event: str, client: Recipient, author: Author | None, **details: bytes) -> None:
+        if self._audit_log is not None:
+            user = author.name if author is not None and author.credential not in (0, WITHOUT_USERS) else b""
+            fields = {"user": user, "address": client.address.encode(), **details}
+            self._audit_log(event, {key: text.decode("utf-8", "replace") for key, text in fields.items()})

@@ -1,0 +1,281 @@
+"""Answers queries from a store that is recent enough."""
+
+from __future__ import annotations
+
+from functools import partial
+from itertools import islice
+from typing import Final, assert_never
+
+from fileserver.model.answers import (
+    DONE,
+    Answer,
+    Contents,
+    Details,
+    Done,
+    Entry,
+    Excerpt,
+    Files,
+    Key,
+    Metadata,
+    PartList,
+    Quotas,
+    Status,
+    UploadList,
+    Users,
+)
+from fileserver.model.contents import part_of, pieces_of
+from fileserver.model.errors import IMPORTING, NO_UPLOAD, NOT_FOUND, Error, Gone, Invalid, Reason
+from fileserver.model.events import Event
+from fileserver.model.files import Name, renamed_us_of
+from fileserver.model.multipart import LISTED_MAX
+from fileserver.model.queries import (
+    AdminQuery,
+    ChangeMembers,
+    Compare,
+    GetKey,
+    GetStatus,
+    Info,
+    ListParts,
+    ListQuotas,
+    ListUploads,
+    ListUsers,
+    MayWrite,
+    MoveLeader,
+    Read,
+    ReadEntry,
+    ReadMany,
+    ReadRange,
+    SignIn,
+    SimpleQuery,
+    Stat,
+    Stop,
+)
+from fileserver.server.service.access import AccessControl
+from fileserver.server.service.backend import Backend
+from fileserver.server.service.caller import Caller, guarded
+
+_TITLES: Final = {Stop: "stop", ChangeMembers: "members", MoveLeader: "leader", Compare: "compare"}
+_NAMES_SEARCHED_PER_COST: Final = 12
+_VERSIONS_SEARCHED_PER_COST: Final = 250
+_PIECES_SEARCHED_PER_COST: Final = 6
+
+
+class Reader:
+    """Answers the queries whose answer comes in one piece."""
+
+    def __init__(self, backend: Backend, access: AccessControl, *, may_stop: bool) -> None:
+        """``may_stop`` says whether clients can stop the server."""
+        self._backend: Final = backend
+        self._store: Final = backend.store
+        self._access: Final = access
+        self._may_stop: Final = may_stop
+        self._status: Status | None = None
+
+    def answer(self, caller: Caller, query: SimpleQuery) -> Answer | Error | None:  # noqa: C901 - a case for each
+        """Answer a query whose barrier has passed.
+
+        None means that it has to wait: the caller then gets ``synchronized`` and asks again, or gets ``failed``.
+        """
+        match query:
+            case Read():
+                return self._read(caller, query.name, query.version, "read")
+            case Stat():
+                found = self._read(caller, query.name, None, "stat")
+                return Metadata(found.file, found.clock_us) if isinstance(found, Contents) else found
+            case Info():
+                return (self._describe_replaced if query.is_replaced else self._describe)(caller, query.name)
+            case ReadMany():
+                return self._read_many(caller, query.names)
+            case ReadRange():
+                found = self._read(caller, query.name, query.version, "read")
+                if not isinstance(found, Contents):
+                    return found
+                content = part_of(found.file.content, query.start, query.start + query.length)
+                # The history doesn't know the dates of earlier versions.
+                current = self._store.lookup(query.name)
+                is_current = current is not None and current.version == found.file.version
+                file = self._store.dated(found.file) if is_current else found.file
+                return Excerpt(file, found.clock_us, content, query.with_details)
+            case ReadEntry():
+                return self._read_entry(caller, query.version)
+            case ListUploads():
+                return self._list_uploads(caller, query)
+            case ListParts():
+                return self._list_parts(caller, query)
+            case SignIn():
+                return DONE if self._access.sign_in(caller, query) else None
+            case ListUsers():
+                return self._list_users(caller)
+            case GetKey():
+                return self._get_key(query.name)
+            case MayWrite():
+                return self._may_write(caller, query)
+            case ListQuotas():
+                return self._list_quotas(caller)
+            case GetStatus():
+                self._status = self._status or Status(self._backend.status())
+                return self._status
+            case Stop() | ChangeMembers() | MoveLeader() | Compare():
+                return self._administer(caller, query) or DONE
+            case _:
+                assert_never(query)
+
+    def search_cost(self, query: object) -> int:
+        """Return what a query costs in addition because it searches the history, or the pieces of a file."""
+        history = self._store.history
+        changes = history.next_version - history.first_with_content
+        if isinstance(query, Info) and query.is_replaced:
+            return changes // _NAMES_SEARCHED_PER_COST
+        if not isinstance(query, Read | ReadRange):
+            return 0
+        file = self._store.lookup(query.name)
+        cost = 0 if file is None else len(pieces_of(file.content)) // _PIECES_SEARCHED_PER_COST
+        if query.version and (file is None or file.version != query.version) and not history.has_content(query.version):
+            cost += changes // _VERSIONS_SEARCHED_PER_COST
+        return cost
+
+    def forget_status(self) -> None:
+        """Compute the status anew for the next query. Those of one barrier share it, since thousands may ask."""
+        self._status = None
+
+    # Files
+
+    def _read(self, caller: Caller, name: Name, version: int | None, title: str) -> Contents | Error | None:
+        store = self._store
+        if store.unfinished_import is not None:
+            return IMPORTING  # Files that haven't been loaded yet would appear to be missing.
+        if store.users.by_name and not name.startswith(store.users.rights(caller.author).read):
+            return self._access.deny(caller, title, name)
+        file = store.lookup(name)
+        if version is not None and (file is None or file.version != version):
+            return self._read_past(name, version)
+        if file is None:
+            return NOT_FOUND
+        if not file.deadline_us:
+            return Contents(file, 0)
+        clock_us = self._backend.clock_us()
+        if file.deadline_us > clock_us:
+            return Contents(file, clock_us)
+        self._wait_for_expiry(caller, file.deadline_us)
+        return None
+
+    def _describe(self, caller: Caller, name: Name) -> Details | Error | None:
+        found = self._read(caller, name, None, "info")
+        if not isinstance(found, Contents):
+            return found
+        return Details(name, self._store.dated(found.file), found.clock_us, renamed_us_of(found.file.attributes))
+
+    def _read_many(self, caller: Caller, names: tuple[Name, ...]) -> Files | Error | None:
+        store = self._store
+        if store.unfinished_import is not None:
+            return IMPORTING
+        if store.users.by_name:
+            readable = self._access.rights(caller).read
+            for name in names:
+                if not name.startswith(readable):
+                    return self._access.deny(caller, "read", name)
+        files, clock_us = [*map(store.lookup, names)], self._backend.clock_us()
+        due = [file.deadline_us for file in files if file is not None and 0 < file.deadline_us <= clock_us]
+        if not due:
+            return Files(files, clock_us)
+        self._wait_for_expiry(caller, max(due))
+        return None
+
+    def _wait_for_expiry(self, caller: Caller, deadline_us: int) -> None:
+        """Wait until the store has removed a file. Only the log decides when it is gone, not this server's clock."""
+        self._backend.wait_for_clock(deadline_us, partial(guarded, caller, _end_wait, caller))
+
+    # Multipart uploads
+
+    def _list_uploads(self, caller: Caller, query: ListUploads) -> UploadList | Error:
+        prefixes = self._access.rights(caller).readable(query.prefix)
+        if not prefixes:
+            return self._access.deny(caller, "uploads", query.prefix)
+        uploads = self._store.multipart.scan(prefixes, query.start, query.after)
+        return UploadList([*islice(uploads, min(query.limit, LISTED_MAX))], self._backend.clock_us())
+
+    def _list_parts(self, caller: Caller, query: ListParts) -> PartList | Error:
+        if not query.name.startswith(self._access.rights(caller).read):
+            return self._access.deny(caller, "parts", query.name)
+        upload = self._store.multipart.get(query.name, query.upload)
+        if upload is None:
+            return NO_UPLOAD
+        limit = min(query.limit, LISTED_MAX)
+        numbers = sorted(number for number in upload.parts if number > query.after)[:limit]
+        parts = {number: upload.parts[number] for number in numbers}
+        return PartList(upload._replace(parts=parts), self._backend.clock_us())
+
+    # The history
+
+    def _read_past(self, name: Name, version: int) -> Contents | Error:
+        if file := self._store.history.replaced_file(name, version):
+            return Contents(file, 0)
+        event = self._event(version)
+        if not isinstance(event, Event):
+            return event
+        file = self._store.history.file(version) if event.name == name else None
+        return NOT_FOUND if file is None else Contents(file, event.clock_us)
+
+    def _describe_replaced(self, caller: Caller, name: Name) -> Details | Error | None:
+        # No file has version 0, but the permission is checked all the same.
+        found = self._read(caller, name, self._store.history.replaced_version(name), "info")
+        return Details(name, found.file, found.clock_us) if isinstance(found, Contents) else found
+
+    def _read_entry(self, caller: Caller, version: int) -> Entry | Error:
+        event = IMPORTING if self._store.unfinished_import is not None else self._event(version)
+        if not isinstance(event, Event):
+            return event
+        is_readable = event.name.startswith(self._access.rights(caller).read)
+        return Entry(event) if is_readable else self._access.deny(caller, "entry", event.name)
+
+    def _event(self, version: int) -> Event | Error:
+        history = self._store.history
+        if not 0 < version <= self._store.version:
+            return NOT_FOUND
+        if version < history.first_with_content:
+            return Gone(history.first_with_content)
+        event = next(history.changes(version, version + 1))
+        return Gone(version + 1) if event.content is None else event
+
+    # Administration
+
+    def _list_users(self, caller: Caller) -> Users | Error:
+        if self._store.unfinished_import is not None:
+            return IMPORTING
+        rights, own_name = self._access.rights(caller), self._access.user_of(caller)
+        users = [user for _, user in sorted(self._store.users.by_name.items())]
+        visible = [user for user in users if user.name == own_name or rights.cover(user.permissions)]
+        return self._access.deny(caller, "users") if users and not visible else Users(visible)
+
+    def _get_key(self, name: Name) -> Key | Done | Error:
+        """Reveal a secret. The front end has made sure that the caller is this server's gateway."""
+        users = self._store.users.by_name
+        if not users:
+            return DONE
+        user = users.get(name)
+        return Key(user.key_credential, user.key) if user is not None and user.key else NOT_FOUND
+
+    def _may_write(self, caller: Caller, query: MayWrite) -> Done | Error:
+        name, writable = query.name, self._access.rights(caller).write
+        is_allowed = name.startswith(writable) or (query.is_prefix and any(each.startswith(name) for each in writable))
+        return DONE if is_allowed else self._access.deny(caller, "change", name)
+
+    def _list_quotas(self, caller: Caller) -> Quotas | Error:
+        if self._store.unfinished_import is not None:
+            return IMPORTING
+        rights = self._access.rights(caller)
+        return Quotas([quota for quota in self._store.quotas if rights.readable(quota.prefix)])
+
+    def _administer(self, caller: Caller, query: AdminQuery) -> Error | None:
+        if isinstance(query, Stop) and not self._may_stop:
+            return Invalid(Reason.MAY_NOT_STOP)
+        if not self._access.rights(caller).has_all:
+            return self._access.deny(caller, _TITLES[type(query)])
+        return None if isinstance(query, Stop) else self._backend.administer(query)
+
+
+def _end_wait(caller: Caller, error: Error | None) -> None:
+    if error is None:
+        caller.synchronized()
+    else:
+        caller.failed(error)

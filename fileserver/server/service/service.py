@@ -1,0 +1,275 @@
+"""The one interface through which all protocols execute requests."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable, Sequence
+from functools import partial
+from typing import Final
+
+from fileserver.model.blobs import BLOB_BYTES_MAX, Extent
+from fileserver.model.commands import (
+    BY_PREFIX_FILES_MAX,
+    DECLARATIONS,
+    Append,
+    Command,
+    CompleteUpload,
+    Copy,
+    CopyPart,
+    DeleteAll,
+    Extend,
+    Prepend,
+    Proposal,
+    Rename,
+    RenameAll,
+    Result,
+    Write,
+)
+from fileserver.model.contents import PART_BYTES, pieces_of
+from fileserver.model.errors import Busy, Error, NotApplied, Reason
+from fileserver.model.files import SHORT_NAME_BYTES_MAX
+from fileserver.model.queries import AdminQuery, Compare, GetStatus, Query, SignIn, Stop
+from fileserver.model.users import OPERATOR
+from fileserver.model.versions import SUPPORTED_VERSION
+from fileserver.server.service.access import AccessControl, is_operator
+from fileserver.server.service.backend import Backend
+from fileserver.server.service.batches import Barrier, ChangeBatch, QueryBatch
+from fileserver.server.service.caller import Caller
+from fileserver.server.service.metadata import metadata_bytes_in
+from fileserver.server.service.reader import Reader
+from fileserver.server.service.scheduler import (
+    BUDGET_MAX,
+    CHANGE_COST,
+    QUERY_COST,
+    REPLICATED_BYTES_PER_COST,
+    Scheduler,
+)
+from fileserver.server.service.streams import Streams
+from fileserver.server.service.upload_memory import UPLOAD_MEMORY_BYTES, UploadMemory
+from fileserver.server.service.uploads import Uploads
+from fileserver.server.service.watches import Watches
+
+_MEMORY_REASONS: Final = (Reason.MEMORY_FULL, Reason.MEMORY_FULL_ELSEWHERE)
+_BY_PREFIX: Final = (RenameAll, DeleteAll)
+_SLOW: Final = (*_BY_PREFIX, CopyPart, CompleteUpload)
+"""How many files or pieces these commands touch is only known when they are applied."""
+_BUILD_ON_FILE: Final = (Append, Extend, Prepend, CopyPart, Copy, Rename)
+_PIECES_PER_COST: Final = 5
+
+
+class Service:
+    """Executes the requests of one server's clients.
+
+    A connection passes a group of changes to `propose`. For a group of queries it calls `synchronize`, and when it is
+    told that the store is recent enough, it gets the answers from `answer`, `stream` and `watches`.
+    Content that is still arriving goes to `uploads`.
+
+    Front ends receive requests between `begin_pass` and `end_pass`. All requests of a pass share one batch of
+    changes and one read barrier, so batches grow with the load. It also calls `turn` after each turn of the backend,
+    at the latest at ``scheduler.deadline_us``, and `tick` about once a second.
+    """
+
+    def __init__(
+        self,
+        backend: Backend,
+        now_us: Callable[[], int],
+        wake: Callable[[], None],
+        access: AccessControl | None = None,
+        *,
+        may_stop: bool = False,
+        upload_memory_bytes: int = UPLOAD_MEMORY_BYTES,
+        blob_bytes: int = BLOB_BYTES_MAX,
+    ) -> None:
+        """``wake`` asks for a turn. ``may_stop`` says whether clients can stop the server.
+
+        Uploads are sealed in blobs of ``blob_bytes``, rounded up to whole pieces.
+        """
+        self.store: Final = backend.store
+        """For reading only."""
+        self.clock_us: Final = backend.clock_us
+        self.access: Final = access or AccessControl(backend.store)
+        self.scheduler: Final = Scheduler(now_us, wake, backend.is_busy)
+        self.upload_memory: Final = UploadMemory(upload_memory_bytes)
+        self.watches: Final = Watches(backend, self.access, self.scheduler)
+        self.failures: Final[Counter[type[Error]]] = Counter()
+        """How many requests were refused or timed out since the server started, for monitoring."""
+        self.is_restricted = False
+        """Whether requests have to pass `refusal` and `count_request` now. Usually they can skip both."""
+        self._backend: Final = backend
+        self._may_stop: Final = may_stop
+        self._reader: Final = Reader(backend, self.access, may_stop=may_stop)
+        self._streams: Final = Streams(backend, self.access)
+        self.answer: Final = self._reader.answer
+        self.stream: Final = self._streams.open
+        self._new_batch: Final = partial(ChangeBatch, self._observe)
+        self.uploads: Final = Uploads(backend, self.scheduler, self.upload_memory, self._new_batch, blob_bytes)
+        self._changes = self._new_batch()
+        self._reads = QueryBatch(Barrier.READ, self._observe_barrier)
+        self._other_queries: dict[Barrier, QueryBatch] = {}
+        self._refusal: Error | None = None
+        self._seen_version = self.store.version
+        self._own_commands = 0  # Applied since `_seen_version`.
+
+    # For the owner
+
+    def begin_pass(self) -> None:
+        """Start collecting requests."""
+        self.scheduler.begin_pass()
+        self._refusal = self._backend.refusal()
+        is_upgraded = self.store.cluster_version >= SUPPORTED_VERSION
+        self.is_restricted = self._refusal is not None or self.access.has_limits or not is_upgraded
+
+    def end_pass(self) -> None:
+        """Hand the requests to the backend."""
+        if self._changes.proposals:
+            changes, self._changes = self._changes, self._new_batch()
+            self._backend.submit(changes)
+        if self._reads.callers:
+            reads, self._reads = self._reads, QueryBatch(Barrier.READ, self._observe_barrier)
+            self._backend.synchronize(reads)
+        if self._other_queries:
+            others, self._other_queries = self._other_queries, {}
+            for batch in others.values():
+                self._backend.synchronize(batch)
+
+    def turn(self) -> None:
+        """React to changes of the store, and let connections continue that had to wait."""
+        version = self.store.version
+        if version != self._seen_version:
+            remote_changes = version - self._seen_version - self._own_commands
+            if remote_changes > 0:
+                self.scheduler.note_remote_changes(remote_changes)
+            self._seen_version = version
+            self.watches.index_events()
+        self._own_commands = 0
+        if self.scheduler.has_work:
+            self.begin_pass()
+            self.scheduler.run()
+            self.end_pass()
+
+    def tick(self) -> None:
+        """Do the housekeeping."""
+        self._streams.limit_memory()
+        self.uploads.tick()
+        self.access.answer_failed_sign_ins()
+
+    # For connections
+
+    def refusal(self, proposal: Proposal) -> Error | None:
+        """Return why a proposal can't be accepted now, if so."""
+        declarations = [DECLARATIONS[type(command)] for command in proposal.commands]
+        since = proposal.needed_version
+        if since > self.store.cluster_version:
+            return self._backend.upgrade_needed(since)
+        refusal = self._refusal
+        if isinstance(refusal, NotApplied) and refusal.reason in _MEMORY_REASONS:
+            return refusal if not declarations or any(each.needs_memory for each in declarations) else None
+        if isinstance(refusal, NotApplied | Busy) and refusal.reason is Reason.DISK_FULL:
+            if not declarations or any(each.needs_disk for each in declarations):
+                return NotApplied(Reason.DISK_FULL)
+            return refusal if isinstance(refusal, Busy) else None
+        return refusal
+
+    def cost_of(self, proposal: Proposal) -> int:
+        """Return what a proposal costs in a group. One that needs an upload or may be slow exceeds every budget."""
+        size, cost = proposal.content_bytes, CHANGE_COST
+        if size > PART_BYTES:
+            return BUDGET_MAX + 1
+        for each in proposal.commands:
+            if type(each) is not Write or each.attributes or len(each.name) > SHORT_NAME_BYTES_MAX:
+                if isinstance(each, _SLOW):
+                    return BUDGET_MAX + 1
+                size += metadata_bytes_in(each)
+                cost += self._work_of(each)
+        return cost + size // REPLICATED_BYTES_PER_COST
+
+    def _work_of(self, command: Command) -> int:
+        """Estimate the cost of going through the files of a prefix, or the pieces and attributes of a file."""
+        if isinstance(command, _BY_PREFIX):
+            return CHANGE_COST * min(self.store.count(command.name), BY_PREFIX_FILES_MAX)
+        if isinstance(command, _BUILD_ON_FILE) and (file := self.store.lookup(command.name)):
+            pieces = 0 if isinstance(command, Copy | Rename) else len(pieces_of(file.content))
+            return pieces // _PIECES_PER_COST + len(file.attributes)
+        return 0
+
+    def count_request(self, caller: Caller) -> Error | None:
+        """Count a request against its user's limit, or return that the limit is reached."""
+        return self.access.count_request(caller, self.clock_us())
+
+    def propose(self, caller: Caller, proposals: Sequence[Proposal]) -> None:
+        """Execute proposals in order. One whose content is larger than `PART_BYTES` must be the only one."""
+        author, size, commands, metadata_bytes, work, is_slow = caller.author, 0, 0, 0, 0, False
+        for proposal in proposals:
+            proposal.author = author
+            size += proposal.content_bytes
+            commands += len(proposal.commands) or 1
+            for each in proposal.commands:
+                if type(each) is not Write or each.attributes or len(each.name) > SHORT_NAME_BYTES_MAX:
+                    metadata_bytes += metadata_bytes_in(each)
+                    work += self._work_of(each)
+                    is_slow = is_slow or isinstance(each, _SLOW)
+        if size > PART_BYTES and len(proposals) == 1:
+            caller.account.cost += work
+            self.uploads.open(caller, is_transaction=proposals[0].is_transaction).propose(proposals[0])
+            return
+        size += metadata_bytes
+        caller.account.cost += commands * CHANGE_COST + size // REPLICATED_BYTES_PER_COST + work
+        if is_slow or work > BUDGET_MAX:
+            batch = self._new_batch()
+            batch.add(caller, proposals, commands, size)
+            self._backend.submit_slow(batch)
+        else:
+            self._changes.add(caller, proposals, commands, size)
+
+    def synchronize(self, caller: Caller, count: int) -> None:
+        """Wait until the store has every acknowledged change, for ``count`` queries about files, users or quotas."""
+        batch = self._reads
+        batch.callers.append(caller)
+        batch.queries += count
+        caller.account.cost += count * QUERY_COST
+
+    def load(self, extent: Extent, done: Callable[[list[bytes] | None], None]) -> None:
+        """Get content that isn't in memory (:data:`fileserver.server.service.backend.Load`)."""
+        self._backend.load(extent, done)
+
+    def charge_search(self, caller: Caller, query: object) -> int:
+        """Charge a caller if its query has to search the history, and return the cost."""
+        cost = self._reader.search_cost(query)
+        caller.account.cost += cost
+        return cost
+
+    def synchronize_for(self, caller: Caller, query: Query) -> None:
+        """Wait until the store is recent enough for one query of any kind."""
+        barrier = self._barrier(caller, query)
+        if barrier is Barrier.READ:
+            self.synchronize(caller, 1)
+            return
+        caller.account.cost += QUERY_COST
+        if barrier is None:
+            caller.synchronized()
+            return
+        batch = self._other_queries.setdefault(barrier, QueryBatch(barrier, self._observe_barrier))
+        batch.callers.append(caller)
+        batch.queries += 1
+
+    def _barrier(self, caller: Caller, query: Query) -> Barrier | None:
+        """Return what a query waits for. The operator needs no cluster to sign in and stop a server."""
+        if isinstance(query, GetStatus):
+            return Barrier.STATUS
+        if isinstance(query, SignIn):
+            return None if query.name == OPERATOR else Barrier.SIGN_IN
+        if not isinstance(query, AdminQuery):
+            return Barrier.READ
+        is_forbidden = isinstance(query, Stop) and not self._may_stop
+        return None if is_forbidden or (is_operator(caller) and not isinstance(query, Compare)) else Barrier.ADMIN
+
+    def _observe(self, batch: ChangeBatch, results: Sequence[Result]) -> None:
+        self.scheduler.note_replies()
+        self._own_commands += batch.commands
+        if type(results) is not range and self.access.is_audited:  # A range means plain writes that succeeded.
+            for recipient, proposals, own_results in batch.split(results):
+                self.access.audit(recipient, proposals, own_results)
+
+    def _observe_barrier(self) -> None:
+        self.scheduler.note_replies()
+        self._reader.forget_status()

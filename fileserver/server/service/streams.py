@@ -1,0 +1,211 @@
+"""Lists, dumps and logs, which are produced page by page while the store keeps changing.
+
+A stream is a generator that the connection advances in its turns. It yields a part, or an error as its last item, or
+None when it has to wait for the caller's ``resume``. Closing it releases what it holds.
+
+Lists and dumps show the files as they were at one instant, through a view (:mod:`fileserver.store.files.views`). An
+open view slows down every change, and needs memory for files that change before it gets to them. So their number is
+limited.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Generator, Iterator
+from contextlib import closing
+from functools import partial
+from itertools import islice
+from typing import Final, TypeAlias, assert_never
+
+from fileserver.model.answers import DumpHead, EventPage, FilePage, LostFile, Part
+from fileserver.model.contents import extents_of
+from fileserver.model.errors import IMPORTING, Busy, Error, Gone, Reason
+from fileserver.model.files import File, Name
+from fileserver.model.queries import Dump, ListFiles, Log, StreamQuery
+from fileserver.model.settings import ClusterSettings
+from fileserver.server.service.access import AccessControl
+from fileserver.server.service.backend import Backend
+from fileserver.server.service.caller import Caller
+from fileserver.server.service.metadata import metadata_bytes
+from fileserver.server.service.scheduler import ITEM_COST
+from fileserver.store.files.views import StoreView
+
+PAGE_ITEMS: Final = 300
+PAGE_BYTES: Final = 256 * 1024
+COLLECTED_MAX: Final = 4
+"""How many lists and logs are produced at a time. Protocols collect them in memory to learn their size."""
+DUMPS_MAX: Final = 4
+SAVED_BYTES_MAX: Final = 1 << 30
+"""How much memory all dumps together may take for old content."""
+_LOG_PAGE_ITEMS: Final = PAGE_ITEMS // 2
+"""An event takes about twice as long as a file."""
+_DETAILS_COST: Final = 4
+"""How many times as long a file takes in JSON."""
+_METADATA_BYTES_PER_COST: Final = 100
+_OPENING_COST: Final = 20 * ITEM_COST
+_RETRY_SECONDS: Final = 10
+_TITLES: Final = {ListFiles: "list", Dump: "dump", Log: "log"}
+
+Stream: TypeAlias = Generator[Part | Error | None, None, None]
+_Pages: TypeAlias = Generator[Part | None, None, Error | None]
+
+
+class Streams:
+    """The streams of one server's clients."""
+
+    def __init__(self, backend: Backend, access: AccessControl) -> None:
+        self._backend: Final = backend
+        self._store: Final = backend.store
+        self._access: Final = access
+        self._queue: Final[list[Caller]] = []  # The first `COLLECTED_MAX` are being served.
+        self._dumps: Final[list[StoreView]] = []
+
+    def open(self, caller: Caller, query: StreamQuery) -> Stream:
+        """Answer a query whose barrier has passed."""
+        caller.account.cost += _OPENING_COST
+        rights = self._access.rights(caller)
+        prefixes = rights.readable(query.prefix)
+        if self._store.unfinished_import is not None:
+            yield IMPORTING
+        elif not prefixes or (isinstance(query, Dump) and query.with_settings and not rights.has_all):
+            yield self._access.deny(caller, _TITLES[type(query)], query.prefix)
+        elif not isinstance(query, Log) and (error := (yield from self._wait_for_expiry(caller, prefixes))):
+            yield error
+        else:
+            match query:
+                case ListFiles():
+                    yield from self._queued(caller, self._list(caller, query, prefixes))
+                case Log():
+                    if error := (yield from self._queued(caller, self._log(caller, query, prefixes))):
+                        yield error  # Only after leaving the queue: the client may not read it for a long time.
+                case Dump():
+                    yield from self._dump(caller, query, prefixes)
+                case _:
+                    assert_never(query)
+
+    def _wait_for_expiry(self, caller: Caller, prefixes: tuple[Name, ...]) -> Generator[None, None, Error | None]:
+        """Wait until the store has removed the files that are due. Those that fall due later have one second left."""
+        due_us = self._store.last_due_us(prefixes, self._backend.clock_us())
+        if not due_us:
+            return None
+        outcome: list[Error | None] = []
+
+        def end_wait(error: Error | None) -> None:
+            outcome.append(error)
+            caller.resume()
+
+        self._backend.wait_for_clock(due_us, end_wait)
+        while not outcome:
+            yield None
+        return outcome[0]
+
+    def _queued(self, caller: Caller, stream: _Pages) -> _Pages:
+        queue = self._queue
+        queue.append(caller)
+        try:
+            while caller not in queue[:COLLECTED_MAX]:
+                yield None
+            return (yield from stream)
+        finally:
+            queue.remove(caller)
+            for each in queue[:COLLECTED_MAX]:
+                each.resume()
+
+    def _list(self, caller: Caller, query: ListFiles, prefixes: tuple[Name, ...]) -> _Pages:
+        clock_us = self._backend.clock_us()
+        left = self._store.files if query.limit is None else query.limit
+        # A page without a start repeats its prefix there, which as a path may come after some of its files.
+        start = b"" if query.start == query.prefix else query.start
+        cost = ITEM_COST * (_DETAILS_COST if query.with_details else 1)
+        items = PAGE_ITEMS // _DETAILS_COST if query.with_details else PAGE_ITEMS
+        with closing(self._store.table.view_by_path(prefixes, start)) as view:
+            read = partial(view.next_entries, prefix=query.prefix) if query.with_folders else view.next_slice
+            while left and (files := read(min(items, left))):
+                left -= len(files)
+                caller.account.cost += cost * len(files)
+                yield from self._pages(caller, query, FilePage(files, clock_us))
+        return None
+
+    def _pages(self, caller: Caller, query: ListFiles | Dump, whole: FilePage) -> Iterator[FilePage]:
+        """Add dates to a page if the query asks for them, and split it if its attributes take long to encode."""
+        if not query.with_details:
+            yield whole
+            return
+        page: list[tuple[Name, File]] = []
+        size = 0
+        for count, (name, file) in enumerate(whole.files, 1):
+            page.append((name, self._store.dated(file)))
+            size += metadata_bytes(name, file.attributes)
+            if size >= PAGE_BYTES or count == len(whole.files):
+                caller.account.cost += size // _METADATA_BYTES_PER_COST
+                yield FilePage(page, whole.clock_us)
+                page, size = [], 0
+
+    def _log(self, caller: Caller, query: Log, prefixes: tuple[Name, ...]) -> _Pages:
+        store, clock_us = self._store, self._backend.clock_us()
+        oldest = store.history.first_version
+        if 0 < query.first < oldest:
+            return Gone(oldest)
+        start, end = query.first or oldest, min(query.last or store.version, store.version) + 1
+        # A log of several pages needs a copy, since the history moves on. Most of the copy is shared.
+        events = (store.history if end - start < _LOG_PAGE_ITEMS else store.history.copy()).changes(start, end)
+        while page := [*islice(events, _LOG_PAGE_ITEMS)]:
+            caller.account.cost += 2 * ITEM_COST * len(page)
+            yield EventPage([event for event in page if event.name.startswith(prefixes)], clock_us)
+        return None
+
+    def _dump(self, caller: Caller, query: Dump, prefixes: tuple[Name, ...]) -> Stream:
+        if len(self._dumps) >= DUMPS_MAX:
+            yield Busy(Reason.TOO_MANY_DUMPS, (DUMPS_MAX,), _RETRY_SECONDS)
+            return
+        store, clock_us = self._store, self._backend.clock_us()
+        settings = ClusterSettings.of(store.users.by_name, store.quotas).encode() if query.with_settings else b""
+        view = store.view(prefixes)
+        self._dumps.append(view)
+        try:
+            yield DumpHead(store.version, sum(map(store.count, prefixes)), settings)
+            while files := view.next_slice(PAGE_ITEMS, PAGE_BYTES):
+                caller.account.cost += ITEM_COST * len(files)
+                readable = (yield from self._without_lost(caller, files)) if query.skips_lost else files
+                yield from self._pages(caller, query, FilePage(readable, clock_us))
+            if view not in self._dumps:
+                yield Busy(Reason.DUMP_TOO_SLOW, retry_seconds=_RETRY_SECONDS)
+        finally:
+            self._end_dump(view)
+
+    def _without_lost(
+        self, caller: Caller, files: list[tuple[Name, File]]
+    ) -> Generator[Part | None, None, list[tuple[Name, File]]]:
+        """Yield the files whose content can't be read, and return the others.
+
+        All content is tried first, because a file that has begun can only be cut short by closing the connection.
+        """
+        lost = set()
+        outcomes: list[bool] = []
+
+        def loaded(pieces: list[bytes] | None) -> None:
+            outcomes.append(pieces is not None)
+            caller.resume()
+
+        for name, file in files:
+            for extent in () if type(file.content) is bytes else extents_of(file.content):
+                if extent.blob.is_in_memory:
+                    continue
+                self._backend.load(extent, loaded)
+                while not outcomes:
+                    yield None
+                if not outcomes.pop():
+                    lost.add(name)
+                    yield LostFile(name)
+                    break
+                yield FilePage([], 0)  # Reading a large file takes longer than a client waits in silence.
+        return [each for each in files if each[0] not in lost] if lost else files
+
+    def _end_dump(self, view: StoreView) -> None:
+        view.close()
+        if view in self._dumps:
+            self._dumps.remove(view)
+
+    def limit_memory(self) -> None:
+        """End the dumps that take the most memory until the others take little enough. Call this regularly."""
+        while sum(view.saved_bytes for view in self._dumps) > SAVED_BYTES_MAX:
+            self._end_dump(max(self._dumps, key=lambda view: view.saved_bytes))

@@ -1,5 +1,0 @@
-"""What every protocol uses to execute requests: batches, read barriers, permissions, uploads and one scheduler.
-
-Start with :class:`~fileserver.service.service.Service`. It takes and returns the types of :mod:`fileserver.model`, and
-knows nothing of any protocol. Below it, a :class:`~fileserver.service.backend.Backend` orders the changes.
-"""
