@@ -10,8 +10,8 @@ from hypothesis import settings
 
 from fileserver.config import local_cluster
 from fileserver.local_cluster.certificates import make_certificates
-from tests.client_kinds import every_kind, make_client  # noqa: F401 - fixtures
-from tests.running_clock import RunningClock
+from tests.support.client_kinds import every_kind, make_client  # noqa: F401 - fixtures
+from tests.support.running_clock import RunningClock
 
 # The same examples in every run, so that a failure is a finding of the change under test and not of the dice. No
 # deadline: the suite shares its cores with five-server clusters.

@@ -15,7 +15,7 @@ from collections.abc import Iterable
 from pathlib import Path
 
 from fileserver import __version__
-from tests.processes import run_with_limit
+from tests.support.processes import run_with_limit
 
 ROOT = Path(__file__).resolve().parent.parent
 PARTS = {
@@ -32,24 +32,27 @@ PARTS = {
 STEPS = ("quick", "lint", "types", "tests", "evidence", "all")
 DEFAULT = ("lint", "types", "tests")
 QUICK = (
-    *(f"tests/stage4_cluster/test_{name}.py" for name in ("failures", "protocol_everywhere", "transactions")),
+    *(
+        f"tests/stage4_cluster/replication/test_{name}.py"
+        for name in ("failures", "protocol_everywhere", "transactions")
+    ),
     PARTS["stage1"],
     PARTS["stage2"],
     "tests/test_layering.py",
 )
 """A single server with all its protocols, Raft, and a cluster of real processes that are killed."""
 COVERED = (
-    "tests/stage1_fileserver/service/test_dumps.py",
-    "tests/stage1_fileserver/service/test_folders.py",
-    "tests/stage1_fileserver/service/test_multipart.py",
-    "tests/stage1_fileserver/service/test_past_changes.py",
-    "tests/stage1_fileserver/service/test_permissions.py",
-    "tests/stage1_fileserver/service/test_streaming.py",
-    "tests/stage1_fileserver/frontends/test_transactions.py",
-    "tests/stage1_fileserver/service/test_watches.py",
-    "tests/stage1_fileserver/blobs",
-    "tests/stage1_fileserver/frontends/memcached",
-    "tests/stage1_fileserver/frontends/test_backlog.py",
+    "tests/stage1_fileserver/server/service/test_dumps.py",
+    "tests/stage1_fileserver/server/service/test_folders.py",
+    "tests/stage1_fileserver/server/service/test_multipart.py",
+    "tests/stage1_fileserver/server/service/test_past_changes.py",
+    "tests/stage1_fileserver/server/service/test_permissions.py",
+    "tests/stage1_fileserver/server/service/test_streaming.py",
+    "tests/stage1_fileserver/server/frontends/test_transactions.py",
+    "tests/stage1_fileserver/server/service/test_watches.py",
+    "tests/stage1_fileserver/server/blobs",
+    "tests/stage1_fileserver/server/frontends/memcached",
+    "tests/stage1_fileserver/server/frontends/test_backlog.py",
     "tests/stage1_fileserver/gateway/s3/test_integrity.py",
     "tests/stage1_fileserver/gateway/s3/test_signatures.py",
     "tests/stage1_fileserver/model",
@@ -63,7 +66,7 @@ COVERED = (
     "tests/stage3_raftnode/storage/test_log_index.py",
     "tests/stage3_raftnode/storage/test_snapshots.py",
     "tests/stage3_raftnode/storage/test_storage_damage.py",
-    "tests/project/test_config.py",
+    "tests/stage1_fileserver/config/test_config.py",
 )
 """Tests of pure modules. They run by themselves, because measuring coverage slows tests down."""
 UNMEASURED = {

@@ -11,7 +11,7 @@ import pytest
 import trio
 from playwright.sync_api import Browser, ConsoleMessage, Page, expect, sync_playwright
 
-from tests.stage4_cluster.harness import Cluster
+from tests.support.clusters import Cluster
 
 ARGUMENTS: Final = (
     "--disable-background-networking",

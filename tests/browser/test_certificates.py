@@ -9,7 +9,7 @@ from playwright.sync_api import Browser, expect
 
 from fileserver.client import TlsFiles
 from raftnode.network.tls.certificates import client_context
-from tests.stage4_cluster.harness import Cluster
+from tests.support.clusters import Cluster
 
 
 def test_the_page_shows_whom_the_certificate_names(browser: Browser, certificates: Path, tmp_path: Path) -> None:

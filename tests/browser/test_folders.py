@@ -17,7 +17,7 @@ from fileserver import testing
 from fileserver.client import Client
 from tests.browser.conftest import PATIENCE_SECONDS, Visit
 from tests.browser.test_page import http
-from tests.stage4_cluster.harness import Cluster
+from tests.support.clusters import Cluster
 
 
 def target(path: str) -> str:

@@ -11,9 +11,9 @@ import trio
 from playwright.sync_api import Response, expect
 
 from tests.browser.conftest import Visit
-from tests.stage4_cluster.harness import Cluster, eventually
-from tests.stage4_cluster.line_client import connected
-from tests.stage4_cluster.test_members import change, pairs, voters_are
+from tests.stage4_cluster.operations.test_members import change, pairs, voters_are
+from tests.support.clusters import Cluster, eventually
+from tests.support.line_client import connected
 
 
 @pytest.fixture

@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 from playwright.sync_api import Browser, Page
 
-from tests.stage1_fileserver.gateway.web_server import alone, web_next_to
+from tests.support.gateway import alone, web_next_to
 
 
 @pytest.fixture(scope="module")

@@ -13,7 +13,7 @@ from threading import Thread
 import pytest
 from playwright.sync_api import Browser
 
-from tests.stage4_cluster.harness import Cluster
+from tests.support.clusters import Cluster
 
 TAGS = {
     "image": '<img src="{url}" referrerpolicy="{policy}">',

@@ -15,8 +15,8 @@ import trio
 from playwright.sync_api import expect
 
 from tests.browser.conftest import Visit
-from tests.stage4_cluster.harness import ROOT, Cluster, noise
-from tests.stage4_cluster.line_client import change, connected
+from tests.support.clusters import ROOT, Cluster, noise
+from tests.support.line_client import change, connected
 
 PICTURE = ROOT / "docs" / "images" / "page.png"
 

@@ -20,8 +20,8 @@ from playwright.sync_api import Browser, Page, expect
 
 from fileserver.client import Client
 from fileserver.server.directory.operator_token import read_operator_token
-from tests.processes import Process
-from tests.stage4_cluster.harness import ROOT, Cluster, eventually
+from tests.support.clusters import ROOT, Cluster, eventually
+from tests.support.processes import Process
 
 PROXIES = ("nginx", "haproxy")
 StartProxy = Callable[[str, str], int]

@@ -23,8 +23,8 @@ from fileserver.server.frontends.memcached.conversation import MemcachedConversa
 from fileserver.server.http import fallback
 from tests.fuzzing.containers import chunks
 from tests.fuzzing.target import Target, with_constants
-from tests.stage1_fileserver.fake_backend import Client
 from tests.stage1_fileserver.store.store_commands import restored
+from tests.support.fake_backend import Client
 
 # ---------------------------------------------------------------------------------------- line protocol
 

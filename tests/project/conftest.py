@@ -13,8 +13,8 @@ import pytest
 
 from fileserver.config import Address
 from fileserver.lab.bench.local import free_cluster
-from tests.processes import Process
-from tests.project.running import Run, invoke
+from tests.support.processes import Process
+from tests.support.programs import Run, invoke
 
 
 @pytest.fixture(scope="module")

@@ -38,7 +38,7 @@ from fileserver.lab.bench.load.load import (
 from fileserver.lab.bench.load.outcome import Outcome
 from fileserver.lab.cli.bench_output import remarks
 from fileserver.server.alone import serve_alone
-from tests.processes import Process
+from tests.support.processes import Process
 
 
 @pytest.mark.parametrize(

@@ -8,8 +8,8 @@ import sys
 from fileserver.client import Client
 from fileserver.config import Address
 from fileserver.lab.cli.bench_output import in_lines
-from tests.processes import Process
-from tests.project.running import program
+from tests.support.processes import Process
+from tests.support.programs import program
 
 
 def test_bench_with_a_running_server(alone: Address) -> None:

@@ -11,8 +11,8 @@ import pytest
 from fileserver.client import Client
 from fileserver.lab.bench.local import free_cluster, local_servers
 from fileserver.local_cluster.processes import LocalCluster
-from tests.processes import Process
-from tests.project.running import awaited, is_running
+from tests.support.processes import Process
+from tests.support.programs import awaited, is_running
 
 
 def test_they_are_stopped_at_the_end(tmp_path: Path) -> None:

@@ -18,7 +18,7 @@ from packaging.requirements import Requirement
 
 from bin import _make_environment
 from bin._make_environment import Python
-from tests.processes import Process
+from tests.support.processes import Process
 
 ROOT = Path(__file__).resolve().parent.parent.parent
 INSTALLING = "quintet: installing the dependencies into .venv, which takes about half a minute "

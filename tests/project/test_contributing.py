@@ -9,10 +9,10 @@ import sys
 import textwrap
 from pathlib import Path
 
-from tests.stage4_cluster.harness import ROOT, program_environment
+from tests.support.clusters import ROOT, program_environment
 
 CHECK = r"""
-from tests.stage1_fileserver.fake_backend import Client
+from tests.support.fake_backend import Client
 
 def test_the_example():
     client, attributes = Client(), b'{"checksum-md5": "00", "content-type": "text/plain"}'
@@ -22,7 +22,7 @@ def test_the_example():
     assert replies.startswith(b"OK 1\r\nOK 2\r\nCONTENTS 2 2 0\r\nhe\r\n")
     assert replies.endswith(b'"attributes": {"content-type": "text/plain"}}\r\n')
 """
-PERMISSIONS = "tests/stage1_fileserver/service/test_permissions.py"
+PERMISSIONS = "tests/stage1_fileserver/server/service/test_permissions.py"
 
 
 def insert(file: Path, before: str, code: str) -> None:

@@ -14,8 +14,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.processes import Process
-from tests.stage4_cluster.ports import reserve
+from tests.support.ports import reserve
+from tests.support.processes import Process
 
 pytestmark = pytest.mark.timeout(900)
 ROOT = Path(__file__).resolve().parents[2]

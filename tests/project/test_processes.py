@@ -6,9 +6,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.processes import Process, run_with_limit
 from tests.runner import pytest as pytest_command
 from tests.runner import run_all
+from tests.support.processes import Process, run_with_limit
 
 FAILS_ONCE = """
 from pathlib import Path

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.processes import Process
+from tests.support.processes import Process
 
 ROOT = Path(__file__).parents[2]
 PROGRAM = """

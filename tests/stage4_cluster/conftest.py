@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from tests.stage4_cluster.harness import ROOT, Cluster
+from tests.support.clusters import ROOT, Cluster
 
 MakeCluster = Callable[..., Cluster]
 Mount = Callable[[Path, int], None]

@@ -13,8 +13,8 @@ import pytest
 import trio
 
 from fileserver.lab.torture.network import namespaces
-from tests.stage4_cluster.harness import eventually, program_command, program_environment
 from tests.stage5_evidence.torturing import torture
+from tests.support.clusters import eventually, program_command, program_environment
 
 pytestmark = pytest.mark.slow
 

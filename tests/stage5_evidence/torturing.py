@@ -6,7 +6,7 @@ import subprocess
 from pathlib import Path
 
 from fileserver.lab.torture.injection.plan import FaultKind
-from tests.stage4_cluster.harness import program_command, program_environment
+from tests.support.clusters import program_command, program_environment
 
 RUN_SECONDS = 200.0
 ALL_KINDS = {kind.value for kind in FaultKind}

@@ -22,10 +22,10 @@ import attrs
 import pytest
 import trio
 
-from tests.stage4_cluster.accounts import OK, set_user, signed_in
-from tests.stage4_cluster.harness import READY_SECONDS, Cluster, eventually, noise
-from tests.stage4_cluster.line_client import LineClient, change, connected
 from tests.stage6_speed.counted_server import counts_of
+from tests.support.accounts import OK, set_user, signed_in
+from tests.support.clusters import READY_SECONDS, Cluster, eventually, noise
+from tests.support.line_client import LineClient, change, connected
 
 ROUNDS = 5
 """How many requests each client sends in one measurement."""

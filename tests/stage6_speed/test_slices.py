@@ -9,8 +9,8 @@ import pytest
 
 from fileserver.model.commands import Write
 from fileserver.server.service.streams import PAGE_ITEMS
-from tests.stage1_fileserver.fake_backend import Client, Server
 from tests.stage6_speed.counting import lines_run
+from tests.support.fake_backend import Client, Server
 
 FILES = 10_000
 OTHERS = 63

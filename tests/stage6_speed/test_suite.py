@@ -23,7 +23,7 @@ from fileserver.lab.cli.bench import measure_one
 from fileserver.lab.cli.bench_output import ProgressLine, describe, remarks
 from fileserver.lab.cli.bench_suite import NAMES, suite
 from fileserver.lab.pages import write_part
-from tests.stage4_cluster.harness import program_command, program_environment
+from tests.support.clusters import program_command, program_environment
 
 ROUND = Measured(per_second=1000.0, p50_us=500, p99_us=1500, server_us=20.0, generator_us=5.0, errors=0)
 

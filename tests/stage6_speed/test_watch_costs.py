@@ -10,8 +10,8 @@ from collections.abc import Callable
 import pytest
 
 from fileserver.model.commands import Write
-from tests.stage1_fileserver.fake_backend import Client, Server
 from tests.stage6_speed.counting import lines_run
+from tests.support.fake_backend import Client, Server
 
 FEW, MANY = 10, 300
 BATCHES, BATCH = 2, 64

@@ -15,7 +15,7 @@ from tests.fuzzing.server import s3_grammar, s3_signing
 from tests.fuzzing.server.conversations import signed_in
 from tests.fuzzing.server.line_grammar import token_setting
 from tests.fuzzing.server.templates import KEYS, MAX_FILE_BYTES
-from tests.stage4_cluster.harness import READY_SECONDS, Cluster, eventually
+from tests.support.clusters import READY_SECONDS, Cluster, eventually
 
 SERVER: Final = 1
 _PERMISSIONS: Final = {b"root": b"admin ", b"anna": b"admin a/\nread b/", b"slow": b"write \nrequests 3"}

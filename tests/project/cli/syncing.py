@@ -18,7 +18,7 @@ import pytest
 
 from fileserver.client import Client, name_of
 from fileserver.testing import Cluster, cluster
-from tests.project.running import Run, invoke
+from tests.support.programs import Run, invoke
 
 FILE_BYTES_MAX = 32 << 20
 

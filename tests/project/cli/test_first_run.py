@@ -6,7 +6,7 @@ import sys
 import pytest
 
 from fileserver.lab.bench.local import free_cluster
-from tests.processes import Process
+from tests.support.processes import Process
 
 
 def test_fs_waits_for_a_cluster_that_was_started_together_with_it(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -12,8 +12,8 @@ from pathlib import Path
 import pytest
 
 from fileserver.config import Address
-from tests.processes import Process
-from tests.project.running import Run, invoke, on_terminal, one_line, redirected, typed
+from tests.support.processes import Process
+from tests.support.programs import Run, invoke, on_terminal, one_line, redirected, typed
 
 
 def test_fs_preserves_any_bytes(fs: Run) -> None:

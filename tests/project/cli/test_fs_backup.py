@@ -13,9 +13,9 @@ from pathlib import Path
 import pytest
 
 from fileserver.config import Address
-from tests.processes import Process
 from tests.project.conftest import standalone_server
-from tests.project.running import Run, awaited, invoke, one_line, program
+from tests.support.processes import Process
+from tests.support.programs import Run, awaited, invoke, one_line, program
 
 LARGE = os.urandom(3 * 2**20)
 

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from fileserver.config import local_cluster
-from tests.project.running import invoke, one_line
+from tests.support.programs import invoke, one_line
 
 
 def names(files: bytes) -> list[str]:

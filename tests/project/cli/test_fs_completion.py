@@ -10,8 +10,8 @@ import sys
 import pytest
 
 from fileserver.client import Client
-from tests.processes import Process
-from tests.project.running import invoke
+from tests.support.processes import Process
+from tests.support.programs import invoke
 
 SHELLS = {
     "bash": (["--norc"], 'eval "$(bin/fs completion bash)"'),

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from fileserver.config import Address
-from tests.project.running import Run, one_line, redirected, typed
+from tests.support.programs import Run, one_line, redirected, typed
 
 HINT = "Type the content, then press ^D.\n"
 CHANGES = pytest.mark.parametrize("change", [["write", "in/x"], ["append", "in/x"], ["cas", "in/x", "{version}"]])

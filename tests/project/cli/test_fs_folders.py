@@ -10,7 +10,7 @@ import pytest
 from fileserver.cli import fs as program
 from fileserver.client import Client, name_of
 from fileserver.model.commands import BY_PREFIX_FILES_MAX
-from tests.project.running import one_line
+from tests.support.programs import one_line
 
 TREE = ("a/b/b/x", "a/b/x", "a/e/", "a/x", "a2/x", "d/y", "f", "g h", "g%20h")
 

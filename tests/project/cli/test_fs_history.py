@@ -10,8 +10,8 @@ import sys
 import pytest
 
 from fileserver.config import Address
-from tests.processes import Process
-from tests.project.running import Run, on_terminal, one_line
+from tests.support.processes import Process
+from tests.support.programs import Run, on_terminal, one_line
 
 
 def write(fs: Run, name: str, content: str) -> str:

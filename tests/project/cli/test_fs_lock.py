@@ -19,8 +19,8 @@ import pytest
 
 from fileserver.client import Client
 from fileserver.config import Address
-from tests.processes import Process
-from tests.project.running import Run, one_line
+from tests.support.processes import Process
+from tests.support.programs import Run, one_line
 
 
 @pytest.mark.parametrize(

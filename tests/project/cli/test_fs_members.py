@@ -1,10 +1,10 @@
-"""What ``bin/fs members`` refuses before it asks a cluster. tests/stage4_cluster/test_members.py has the rest."""
+"""What ``bin/fs members`` refuses before it asks a cluster. Stage 4 has the rest."""
 
 from __future__ import annotations
 
 import pytest
 
-from tests.project.running import Run, one_line
+from tests.support.programs import Run, one_line
 
 
 def test_a_server_that_runs_alone_has_no_members(fs: Run) -> None:

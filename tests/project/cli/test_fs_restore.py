@@ -14,9 +14,9 @@ import pytest
 
 from fileserver.client import Client
 from fileserver.config import Address
-from tests.processes import Process
 from tests.project.conftest import standalone_server
-from tests.project.running import Run, invoke, on_terminal, one_line, program
+from tests.support.processes import Process
+from tests.support.programs import Run, invoke, on_terminal, one_line, program
 
 LARGE = os.urandom(2**20)
 FILES = 1200

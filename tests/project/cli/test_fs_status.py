@@ -15,7 +15,7 @@ import pytest
 from fileserver.cli.fs_commands.admin import status_table
 from fileserver.cli.fs_commands.admin.status_table import Row, ask_all, table
 from fileserver.config import Address
-from tests.project.running import on_terminal
+from tests.support.programs import on_terminal
 
 REFUSED = "Connection refused"
 

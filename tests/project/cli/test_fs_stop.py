@@ -8,7 +8,7 @@ import pytest
 
 from fileserver.config import Address, parse_config
 from fileserver.local_cluster import registry
-from tests.project.running import Run, invoke, one_line
+from tests.support.programs import Run, invoke, one_line
 
 
 def test_a_server_that_clients_may_not_stop(fs: Run) -> None:

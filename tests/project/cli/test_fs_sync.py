@@ -18,10 +18,10 @@ import pytest
 
 from fileserver.client import Client
 from fileserver.testing import Cluster, cluster
-from tests.processes import Process
 from tests.project.cli.syncing import FILE_BYTES_MAX, changes, client, command_for, fs, modes, paths, running, s3, write  # noqa: F401 - fixtures
-from tests.project.running import Run, awaited, invoke, typed
-from tests.trees import contents, described, make_files, make_real_tree
+from tests.support.processes import Process
+from tests.support.programs import Run, awaited, invoke, typed
+from tests.support.trees import contents, described, make_files, make_real_tree
 
 # ruff: noqa: F811
 

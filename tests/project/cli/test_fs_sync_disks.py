@@ -24,8 +24,8 @@ from tests.project.cli.syncing import (  # noqa: F401 - fixtures
     running,
     write,
 )
-from tests.project.running import Run
-from tests.trees import contents, make_files
+from tests.support.programs import Run
+from tests.support.trees import contents, make_files
 
 # ruff: noqa: F811
 

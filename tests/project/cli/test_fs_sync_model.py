@@ -24,7 +24,7 @@ from hypothesis import strategies as st
 from fileserver.client import Client
 from fileserver.testing import Cluster
 from tests.project.cli.syncing import client, exfat, running, s3  # noqa: F401 - fixtures
-from tests.project.running import invoke
+from tests.support.programs import invoke
 
 # ruff: noqa: F811
 

@@ -9,8 +9,8 @@ import pytest
 from fileserver.cli.common import AddressList
 from fileserver.client import Address, name_of
 from tests.project.cli.test_fs_folders import client, fill, lines, objects  # noqa: F401 - `client` is a fixture
-from tests.project.running import on_terminal, one_line
-from tests.project.running import typed as at_keyboard
+from tests.support.programs import on_terminal, one_line
+from tests.support.programs import typed as at_keyboard
 
 # The tests use the imported fixture.
 # ruff: noqa: F811

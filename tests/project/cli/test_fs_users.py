@@ -11,7 +11,7 @@ import pytest
 from fileserver.client import Client, DeniedError
 from fileserver.config import Address
 from tests.project.conftest import standalone_server
-from tests.project.running import Run, invoke, one_line
+from tests.support.programs import Run, invoke, one_line
 
 
 @pytest.fixture

@@ -15,8 +15,8 @@ from fileserver.build import full_version
 from fileserver.cli import start_cluster
 from fileserver.config import Address
 from fileserver.lab.bench.local import free_cluster
-from tests.project.running import invoke, one_line, program, redirected
-from tests.stage4_cluster.ports import reserve
+from tests.support.ports import reserve
+from tests.support.programs import invoke, one_line, program, redirected
 
 ROOT = Path(__file__).resolve().parents[3]
 PROGRAMS = ("start_cluster", "fileserver", "fs", "bench")

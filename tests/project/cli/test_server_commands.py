@@ -11,8 +11,8 @@ import pytest
 from fileserver.lab.bench.local import free_cluster
 from fileserver.server.directory import identity
 from raftnode.storage.filesystem import OsFileSystem
-from tests.project.running import invoke, one_line
-from tests.released_data import ARCHIVES, unpack
+from tests.support.programs import invoke, one_line
+from tests.support.released_data import ARCHIVES, unpack
 
 
 @pytest.fixture

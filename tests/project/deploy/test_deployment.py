@@ -22,9 +22,9 @@ import yaml
 
 from fileserver.client import Client
 from fileserver.config import load_config, parse_config
-from tests.processes import Process
-from tests.project.running import awaited
-from tests.stage4_cluster.harness import program_command, program_environment
+from tests.support.clusters import program_command, program_environment
+from tests.support.processes import Process
+from tests.support.programs import awaited
 
 ROOT: Final = Path(__file__).resolve().parents[3]
 DEPLOY: Final = ROOT / "deploy"

@@ -8,7 +8,7 @@ import trio
 
 from fileserver.local_cluster.restarted_server import RestartedServer, is_running
 from fileserver.server.directory import pidfile
-from tests.processes import Process
+from tests.support.processes import Process
 
 
 async def test_killing_a_restarted_server_without_a_process_id_fails(tmp_path: Path) -> None:

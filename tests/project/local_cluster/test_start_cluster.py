@@ -19,8 +19,8 @@ from fileserver.config import Address, ClusterConfig, load_config
 from fileserver.host.shutdown import REPEAT_SECONDS
 from fileserver.lab.bench.local import free_cluster
 from fileserver.local_cluster.directory import Request, prepare
-from tests.processes import Process
-from tests.project.running import awaited, children, invoke, is_running
+from tests.support.processes import Process
+from tests.support.programs import awaited, children, invoke, is_running
 
 NODES = 2
 """As few as show that all are treated alike. Each takes half a second of processor time to start."""

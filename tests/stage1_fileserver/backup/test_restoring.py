@@ -11,7 +11,7 @@ from fileserver.backup.restoring import restore
 from fileserver.client.bulk import BulkClient
 from fileserver.client.errors import DeniedError
 from tests.stage1_fileserver.backup.test_saving import Count
-from tests.stage1_fileserver.client.scripted_server import Script, in_thread, scripted
+from tests.support.scripted_server import Script, in_thread, scripted
 
 
 def backup(data: bytes, *, has_details: bool = False) -> BytesIO:

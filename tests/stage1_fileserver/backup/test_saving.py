@@ -11,7 +11,7 @@ import pytest
 from fileserver.backup.archive import ArchiveReader
 from fileserver.backup.saving import ATTEMPTS, save
 from fileserver.client.bulk import BulkClient, Interrupted
-from tests.stage1_fileserver.client.scripted_server import Script, in_thread, scripted
+from tests.support.scripted_server import Script, in_thread, scripted
 
 FILE = b"FILE 1 3 0 a\r\nabc\r\n"
 STOPPED = b"DUMP 3 9\r\n" + FILE + b"ERR_BUSY 0 closes\r\n"

@@ -12,7 +12,7 @@ from fileserver.client.bulk import BulkClient, Interrupted
 from fileserver.config import Address
 from fileserver.model.commands import Write
 from fileserver.model.files import MICROSECONDS, File
-from tests.stage1_fileserver.client.scripted_server import Script, in_thread, scripted
+from tests.support.scripted_server import Script, in_thread, scripted
 
 CHANGES = [Write(name, b"x") for name in (b"a", b"b")]
 SENT = b"write a 1\r\nx\r\nwrite b 1\r\nx\r\n"

@@ -12,7 +12,7 @@ from fileserver.config import Address
 from fileserver.protocol.reply_buffer import LINE_BYTES_MAX
 from fileserver.server.alone import serve_alone
 from fileserver.server.frontends.limits import Limits
-from tests.stage1_fileserver.client.scripted_server import Script, in_thread, scripted
+from tests.support.scripted_server import Script, in_thread, scripted
 
 pytestmark = pytest.mark.usefixtures("every_kind")
 

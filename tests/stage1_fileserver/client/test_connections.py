@@ -16,7 +16,7 @@ import trio
 from fileserver.client import Client
 from fileserver.client.core import connection
 from fileserver.config import Address
-from tests.stage1_fileserver.client.scripted_server import HEALTHY, in_thread
+from tests.support.scripted_server import HEALTHY, in_thread
 
 
 class EchoServer:

@@ -10,7 +10,7 @@ from fileserver.client import Client, NotAppliedError
 from fileserver.client.bulk import BulkClient
 from fileserver.model.commands import Write
 from fileserver.model.errors import Reason
-from tests.stage1_fileserver.client.scripted_server import HEALTHY, Script, in_thread, scripted
+from tests.support.scripted_server import HEALTHY, Script, in_thread, scripted
 
 MIB = 1 << 20
 SIZE = 128 * MIB

@@ -24,7 +24,7 @@ from fileserver.client import (
 from fileserver.client.lease import Lease
 from fileserver.config import Address
 from fileserver.server.alone import serve_alone
-from tests.stage1_fileserver.client.scripted_server import Script, in_thread, scripted
+from tests.support.scripted_server import Script, in_thread, scripted
 
 
 @pytest.fixture

@@ -8,7 +8,7 @@ import pytest
 from fileserver import client as library
 from fileserver.client import Address, Client, File, ListedFile
 from fileserver.config import ConfigError
-from tests.stage1_fileserver.client.scripted_server import Script, in_thread, scripted
+from tests.support.scripted_server import Script, in_thread, scripted
 
 
 @pytest.mark.parametrize(

@@ -15,7 +15,7 @@ from fileserver.client.drivers import system
 from fileserver.client.drivers.asynchronous import AnyioDriver
 from fileserver.client.drivers.blocking import BlockingDriver
 from fileserver.config import Address
-from tests.stage1_fileserver.client.scripted_server import HEALTHY, HastyServer, Script, SlowServer, in_thread, scripted
+from tests.support.scripted_server import HEALTHY, HastyServer, Script, SlowServer, in_thread, scripted
 
 pytestmark = pytest.mark.usefixtures("every_kind")
 

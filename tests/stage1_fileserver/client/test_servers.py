@@ -12,7 +12,7 @@ from fileserver import client as library
 from fileserver.client import Address, Client, File
 from fileserver.client.core import retries
 from fileserver.client.drivers import lookups
-from tests.stage1_fileserver.client.scripted_server import Script, in_thread, scripted
+from tests.support.scripted_server import Script, in_thread, scripted
 
 pytestmark = pytest.mark.usefixtures("every_kind")
 

@@ -14,7 +14,7 @@ import pytest
 from fileserver import client as library
 from fileserver.client import Address, Client, File
 from fileserver.client.core import retries
-from tests.stage1_fileserver.client.scripted_server import HEALTHY
+from tests.support.scripted_server import HEALTHY
 
 pytestmark = pytest.mark.usefixtures("every_kind")
 

@@ -11,7 +11,7 @@ import trio
 from fileserver.client import BadRequestError, Client, NoSuchFileError, VersionError
 from fileserver.config import Address
 from fileserver.server.alone import serve_alone
-from tests.stage1_fileserver.client.scripted_server import Script, in_thread, scripted
+from tests.support.scripted_server import Script, in_thread, scripted
 
 pytestmark = pytest.mark.usefixtures("every_kind")
 

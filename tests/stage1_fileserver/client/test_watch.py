@@ -14,7 +14,7 @@ import fileserver.client
 from fileserver.client import BadRequestError, Change, Client, GoneError, NoSuchFileError, Watch, subscription, watch
 from fileserver.config import Address
 from fileserver.server.alone import serve_alone
-from tests.stage1_fileserver.client.scripted_server import Script, in_thread, scripted
+from tests.support.scripted_server import Script, in_thread, scripted
 
 pytestmark = pytest.mark.usefixtures("every_kind")
 

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.stage1_fileserver.gateway.web_server import Web, alone, web_next_to
+from tests.support.gateway import Web, alone, web_next_to
 
 
 @pytest.fixture(scope="session")

@@ -15,7 +15,7 @@ import pytest
 
 from fileserver.client import Client
 from fileserver.gateway import zip_writer
-from tests.stage1_fileserver.gateway.web_server import Web
+from tests.support.gateway import Web
 
 
 def archive(web: Web, prefix: str) -> ZipFile:

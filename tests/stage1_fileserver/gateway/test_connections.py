@@ -10,7 +10,7 @@ import pytest
 
 from fileserver.gateway import http_connection
 from fileserver.host.probes import NOT_HTTP
-from tests.stage1_fileserver.gateway.web_server import Web, web_next_to
+from tests.support.gateway import Web, web_next_to
 
 
 def everything_said(web: Web, *sent: bytes) -> bytes:

@@ -10,7 +10,7 @@ from urllib.parse import quote
 import pytest
 
 from fileserver.client import Client
-from tests.stage1_fileserver.gateway.web_server import MAX_FILE_BYTES, Web
+from tests.support.gateway import MAX_FILE_BYTES, Web
 
 
 def test_a_file_from_its_beginning_to_its_end(web: Web, path: str) -> None:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.stage1_fileserver.gateway.web_server import Web
+from tests.support.gateway import Web
 
 OTHER_SERVER = "http://localhost:1"
 """The origin of a page from the HTTP port in the configuration."""

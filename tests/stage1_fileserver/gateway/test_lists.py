@@ -9,7 +9,7 @@ from urllib.parse import quote
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from tests.stage1_fileserver.gateway.web_server import Answer, Web
+from tests.support.gateway import Answer, Web
 
 
 def names(answer: Answer) -> list[str]:

@@ -8,7 +8,7 @@ from urllib.parse import quote
 import pytest
 
 from fileserver.model.commands import TRANSACTION_COMMANDS_MAX
-from tests.stage1_fileserver.gateway.web_server import Web
+from tests.support.gateway import Web
 
 LONG_AGO = "Sat, 01 Jan 2000 00:00:00 GMT"
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 import socket
 
-from tests.stage1_fileserver.gateway.web_server import Web, alone, web_next_to
+from tests.support.gateway import Web, alone, web_next_to
 
 
 def test_everything_the_page_refers_to_is_there(web: Web) -> None:

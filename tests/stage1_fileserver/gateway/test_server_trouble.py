@@ -10,7 +10,7 @@ from contextlib import contextmanager, suppress
 
 import pytest
 
-from tests.stage1_fileserver.gateway.web_server import Web, web_next_to
+from tests.support.gateway import Web, web_next_to
 
 NOT_FOUND = b"ERR_FILE_NOT_FOUND\r\n"
 LARGE_BYTES = 1 << 30

@@ -10,7 +10,7 @@ from functools import partial
 import pytest
 
 from fileserver.model.users import hash_token
-from tests.stage1_fileserver.gateway.web_server import Web, alone, web_next_to
+from tests.support.gateway import Web, alone, web_next_to
 
 
 def basic(user: str, token: str) -> str:

@@ -15,7 +15,7 @@ from typing import Any
 import pytest
 
 from fileserver.gateway.routes import history
-from tests.stage1_fileserver.gateway.web_server import Web
+from tests.support.gateway import Web
 
 Event = dict[str, str]
 

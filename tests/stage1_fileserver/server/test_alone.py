@@ -14,8 +14,8 @@ from fileserver.model.errors import Error
 from fileserver.server.alone import AloneBackend, serve_alone
 from fileserver.server.frontends.limits import Limits
 from fileserver.store.store import Store
-from tests.stage1_fileserver.frontends.loop_server import STOPPING
-from tests.stage1_fileserver.protocol_client import ProtocolClient, close_clients, connect
+from tests.stage1_fileserver.server.frontends.loop_server import STOPPING
+from tests.support.protocol_client import ProtocolClient, close_clients, connect
 
 LIMITS = Limits(max_file_bytes=1000, max_connections=50)
 

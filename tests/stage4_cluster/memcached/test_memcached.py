@@ -5,8 +5,8 @@ from __future__ import annotations
 import trio
 
 from tests.stage4_cluster.conftest import MakeCluster
-from tests.stage4_cluster.harness import Cluster, eventually
-from tests.stage4_cluster.line_client import connected
+from tests.support.clusters import Cluster, eventually
+from tests.support.line_client import connected
 
 
 async def ask(cluster: Cluster, server_id: int, said: bytes) -> bytes:

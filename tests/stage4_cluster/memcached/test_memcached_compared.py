@@ -17,10 +17,10 @@ import pytest
 import trio
 
 from tests.stage4_cluster.conftest import MakeCluster
-from tests.stage4_cluster.harness import eventually
-from tests.stage4_cluster.line_client import ANSWER_SECONDS
 from tests.stage4_cluster.memcached.generated_requests import CAS, Generated, generate
 from tests.stage4_cluster.memcached.text_client import TextClient, memcached_port, started, text_client
+from tests.support.clusters import eventually
+from tests.support.line_client import ANSWER_SECONDS
 
 REQUESTS = int(os.environ.get("MEMCACHED_REQUESTS", "3000"))
 MAX_FILE_BYTES = 1 << 20

@@ -14,8 +14,8 @@ import pytest
 import trio
 
 from tests.stage4_cluster.conftest import MakeCluster
-from tests.stage4_cluster.harness import ROOT, Cluster
 from tests.stage4_cluster.memcached.text_client import memcached_port, started
+from tests.support.clusters import ROOT, Cluster
 
 VISITORS = 12
 DJANGO_SITE = """

@@ -6,8 +6,8 @@ from contextlib import ExitStack
 
 from fileserver.client import Client
 from tests.stage4_cluster.conftest import MakeCluster
-from tests.stage4_cluster.harness import noise
 from tests.stage4_cluster.memcached.text_client import memcached_port, set_request, started, text_client
+from tests.support.clusters import noise
 
 MIB = 1 << 20
 

@@ -12,8 +12,8 @@ import trio
 
 from fileserver.client import Client
 from tests.stage4_cluster.conftest import MakeCluster
-from tests.stage4_cluster.harness import Cluster
 from tests.stage4_cluster.memcached.text_client import get_reply, memcached_port, set_request, started, text_client
+from tests.support.clusters import Cluster
 
 STORED = b"STORED\r\n"
 END = b"END\r\n"

@@ -9,8 +9,8 @@ from contextlib import contextmanager
 import trio
 
 from tests.stage4_cluster.conftest import MakeCluster
-from tests.stage4_cluster.harness import Cluster
-from tests.stage4_cluster.line_client import ANSWER_SECONDS
+from tests.support.clusters import Cluster
+from tests.support.line_client import ANSWER_SECONDS
 
 
 class TextClient:

@@ -1,0 +1,180 @@
+"""Dumps show one version however long they take, and need little memory."""
+
+from __future__ import annotations
+
+import pytest
+
+from fileserver.model.commands import Delete, Write
+from fileserver.model.contents import PART_BYTES, as_content
+from fileserver.model.errors import Busy, NotApplied, Reason
+from fileserver.protocol.replies import encode_error
+from fileserver.server.frontends.conversation import OUTPUT_BYTES_MAX
+from fileserver.server.service.streams import DUMPS_MAX, PAGE_BYTES, PAGE_ITEMS
+from tests.support.fake_backend import SECOND_US, Client, ManualBackend, Server
+
+
+@pytest.fixture
+def client() -> Client:
+    return Client()
+
+
+def write_large(backend: ManualBackend, name: bytes, pieces: int) -> bytes:
+    """Write a file of this many pieces, and return its content."""
+    content = bytes(PART_BYTES) * pieces
+    backend.apply(Write(name, as_content(content)))
+    return content
+
+
+def file(name: bytes, version: int, content: bytes = b"x", exptime: int = 0) -> bytes:
+    return b"FILE %d %d %d %b\r\n%b\r\n" % (version, len(content), exptime, name, content)
+
+
+def send_next(client: Client) -> bytes:
+    """Let the server produce what it wants to without the client's help, and return what the client can take now."""
+    client.server.settle()
+    taken = b"".join(client.conversation.next_output())
+    client.conversation.sent(len(taken))
+    return taken
+
+
+def test_a_dump_has_names_versions_contents_and_expiry(client: Client) -> None:
+    client.backend.apply(Write(b"b", b"\r\n"))
+    large = write_large(client.backend, b"a", 3)
+    client.backend.apply(Write(b"c", b"", 60))
+    client.backend.now_us = 10 * SECOND_US
+    client.sends(b"dump\r\nstat a\r\n")
+    files = file(b"a", 2, large) + file(b"b", 1, b"\r\n") + file(b"c", 3, b"", 50)
+    assert client.takes_all() == b"DUMP 3 3\r\n" + files + b"END\r\nSTAT 2 %d 0\r\n" % len(large)
+
+
+def test_a_dump_has_the_flags_of_its_moment(client: Client) -> None:
+    client.sends(b"flags 5 write a 1\r\nx\r\nflags 6 write b 1\r\nx\r\nwrite c 1\r\nx\r\n")
+    client.takes_all()
+    large = write_large(client.backend, b"0", 16)  # The dump waits for its reader after this file.
+    client.sends(b"dump\r\n")
+    client.server.complete_all()
+    client.backend.apply(Write(b"a", b"new"))
+    files = file(b"0", 4, large) + file(b"a 5", 1) + file(b"b 6", 2) + file(b"c", 3)
+    assert client.takes_all() == b"DUMP 4 4\r\n" + files + b"END\r\n"
+
+
+def test_a_dump_of_a_prefix(client: Client) -> None:
+    for name in (b"a", b"b", b"b\xf4\x8f\xbf\xbf", b"bc", b"c"):
+        client.backend.apply(Write(name, b"x"))
+    client.sends(b"dump b\r\ndump x\r\n")
+    files = file(b"b", 2) + file(b"bc", 4) + file(b"b\xf4\x8f\xbf\xbf", 3)
+    assert client.takes_all() == b"DUMP 5 3\r\n" + files + b"END\r\n" + b"DUMP 5 0\r\nEND\r\n"
+
+
+def test_a_dump_shows_one_version_and_waits_for_its_reader(client: Client) -> None:
+    """What the server holds ready is bounded, and so is each step."""
+    backend, count = client.backend, 10 * PAGE_ITEMS
+    for number in range(count):
+        backend.apply(Write(b"%05d" % number, b"x" * 4096))
+    client.sends(b"dump\r\n")
+    backend.complete_reads()
+    received = b""
+    while not received.endswith(b"END\r\n"):
+        part = send_next(client)
+        assert client.conversation.unsent_bytes <= OUTPUT_BYTES_MAX + PAGE_BYTES + 100 * PAGE_ITEMS
+        received += part
+        backend.apply(Delete(b"%05d" % (count - 1)))
+        backend.apply(Write(b"%05d" % (count - 2), b"new"))
+        backend.apply(Write(b"new", b"new"))
+    files = b"".join(file(b"%05d" % number, number + 1, b"x" * 4096) for number in range(count))
+    assert received == b"DUMP %d %d\r\n" % (count, count) + files + b"END\r\n"
+
+
+def test_a_dump_begins_when_expired_files_are_gone(client: Client) -> None:
+    client.backend.apply(Write(b"a", b"x", 10))
+    client.backend.apply(Write(b"b", b"x", 99))
+    client.backend.now_us = 10 * SECOND_US
+    client.sends(b"dump\r\n")
+    assert client.takes_all() == b""
+    client.backend.tick()
+    assert client.takes_all() == b"DUMP 3 1\r\n" + file(b"b", 2, exptime=89) + b"END\r\n"
+
+
+def test_the_reader_of_a_dump_may_disconnect(client: Client) -> None:
+    """The store doesn't keep old contents for it any longer, so others can have their dumps."""
+    for number in range(3 * PAGE_ITEMS):
+        client.backend.apply(Write(b"%05d" % number, b"x" * 4096))
+    for _ in range(DUMPS_MAX + 1):
+        leaver = Client(client.server)
+        leaver.sends(b"dump\r\n")
+        client.backend.complete_reads()
+        assert send_next(leaver).startswith(b"DUMP")
+        leaver.conversation.lose()
+        client.server.settle()
+    client.sends(b"dump\r\n")
+    assert client.takes_all().startswith(b"DUMP")
+
+
+def test_the_reader_of_a_dump_may_disconnect_before_it_begins(client: Client) -> None:
+    client.backend.apply(Write(b"a", b"x", 10))
+    client.backend.now_us = 10 * SECOND_US
+    for _ in range(DUMPS_MAX + 1):
+        leaver = Client(client.server)
+        leaver.sends(b"dump\r\n")
+        client.server.complete_all()
+        leaver.conversation.lose()
+    client.backend.tick()
+    client.sends(b"dump\r\n")
+    assert client.takes_all() == b"DUMP 2 0\r\nEND\r\n"
+
+
+def test_few_dumps_are_read_at_the_same_time() -> None:
+    server = Server()
+    large = write_large(server.backend, b"a", 16)
+    clients = [Client(server) for _ in range(DUMPS_MAX + 1)]
+    for each in clients:
+        each.sends(b"dump\r\n")
+    server.complete_all()
+    assert clients[-1].takes() == b"ERR_BUSY 10 4 other clients are reading dumps from this server\r\n"
+    assert server.service.failures == {Busy: 1}
+    assert clients[0].takes_all() == b"DUMP 1 1\r\n" + file(b"a", 1, large) + b"END\r\n"
+    clients[-1].sends(b"dump\r\n")
+    assert clients[-1].takes_all().startswith(b"DUMP")
+
+
+def test_a_dump_that_takes_too_much_memory_ends(client: Client, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Files that change before their turn are kept for it. The other dumps go on."""
+    backend, content = client.backend, b"x" * 4096
+    for number in range(4000):
+        backend.apply(Write(b"%05d" % number, content))
+    other = Client(client.server)
+    client.sends(b"dump\r\n")
+    other.sends(b"dump 00\r\n")
+    backend.complete_reads()
+    received = send_next(client) + send_next(client)
+    client.service.tick()
+    monkeypatch.setattr("fileserver.server.service.streams.SAVED_BYTES_MAX", 100 * 4096)
+    for number in range(1000, 1200):
+        backend.apply(Write(b"%05d" % number, b""))
+    client.service.tick()
+    received += client.takes_all()
+    assert received.endswith(b"x\r\nERR_BUSY 10 the files change faster than the client reads them\r\n")
+    assert client.service.failures == {Busy: 1}
+    assert other.takes_all().endswith(b"END\r\n")
+
+
+def test_a_dump_fails_with_the_wait_for_expired_files(client: Client) -> None:
+    client.backend.apply(Write(b"a", b"x", 10))
+    client.backend.now_us = 10 * SECOND_US
+    client.sends(b"dump\r\n")
+    client.server.complete_all()
+    client.backend.tick(NotApplied(Reason.OTHER, ("no leader",)))
+    assert client.takes_all() == b"ERR_INTERNAL not applied: no leader\r\n"
+
+
+@pytest.mark.parametrize("request_line", [b"dump\r\n", b"list\r\n"])
+def test_a_timeout_is_counted_and_fails_the_requests_behind_it(client: Client, request_line: bytes) -> None:
+    """Otherwise each pipelined request would wait for a timeout of its own."""
+    client.backend.apply(Write(b"a", b"x", 10))
+    client.backend.now_us = 10 * SECOND_US
+    client.sends(request_line + b"list\r\nwrite b 1\r\nx\r\n")
+    client.server.complete_all()
+    timeout = NotApplied(Reason.OTHER, ("no leader",), waited_seconds=15)
+    client.backend.tick(timeout)
+    assert client.takes_all() == encode_error(timeout) + 2 * encode_error(NotApplied(Reason.EARLIER_TIMEOUT))
+    assert client.service.failures == {NotApplied: 3}

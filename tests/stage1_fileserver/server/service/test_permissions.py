@@ -1,0 +1,356 @@
+"""What clients may do once there are users: every request of the line protocol."""
+
+from __future__ import annotations
+
+import pytest
+
+from fileserver.model.contents import PART_BYTES
+from fileserver.model.users import hash_token
+from fileserver.model.versions import SUPPORTED_VERSION
+from fileserver.protocol.grammar import RULES
+from tests.support.fake_backend import OPERATOR_TOKEN, Client, Server
+
+FILES = (b"conf", b"conf/a", b"conf/b/c", b"conf2", b"other")
+OK = b"OK\r\n"
+DENIED = b"ERR_DENIED this needs a permission: sign in, or ask an admin for it\r\n"
+WRONG_TOKEN = b"ERR_DENIED there is no such user, or the token is wrong\r\n"
+SIGN_IN_FIRST = b"ERR_DENIED sign in first: auth <user> <token>\r\n"
+
+
+def user(command: bytes, name: bytes, *settings: bytes) -> bytes:
+    content = b"\n".join((b"token salt " + hash_token(b"salt", b"token-of-" + name), *settings))
+    return b"%b %b %d\r\n%b\r\n" % (command, name, len(content), content)
+
+
+def ask(client: Client, request: bytes) -> bytes:
+    """Send a request, and return the reply once everything has been carried out."""
+    client.sends(request if request.endswith(b"\n") else request + b"\r\n")
+    return client.takes_all()
+
+
+def signed_in(server: Server, name: bytes) -> Client:
+    client = Client(server)
+    assert ask(client, b"auth %b token-of-%b" % (name, name)) == OK
+    return client
+
+
+@pytest.fixture
+def events() -> list[tuple[str, dict[str, str]]]:
+    """The audit log."""
+    return []
+
+
+@pytest.fixture(params=[1, SUPPORTED_VERSION], ids="cluster version {}".format)
+def root(request: pytest.FixtureRequest, events: list[tuple[str, dict[str, str]]]) -> Client:
+    """An admin of a server with some files, on which everybody has to sign in."""
+    client = Client(Server(cluster_version=request.param, audit_log=lambda *event: events.append(event), may_stop=True))
+    for name in FILES:
+        ask(client, b"write %b 1\r\nx\r\n" % name)
+    assert ask(client, user(b"add-user", b"root", b"admin")) == OK
+    assert ask(client, b"auth root token-of-root") == OK
+    assert ask(client, b"remove-user anyone") == OK
+    return client
+
+
+@pytest.fixture
+def anna(root: Client) -> Client:
+    """Someone who may read what begins with ``conf/``, and write one file."""
+    assert ask(root, user(b"add-user", b"anna", b"read conf/", b"write conf/b/")) == OK
+    return signed_in(root.server, b"anna")
+
+
+OPEN_TO_ALL = {b"status", b"help", b"quit", b"client", b"auth", b"unwatch", b"progress", b"begin", b"commit", b"abort"}
+REQUESTS = {
+    b"read": b"read other",
+    b"write": b"write other 1\r\nx\r\n",
+    b"cas": b"cas other 0 1\r\nx\r\n",
+    b"append": b"append other 1\r\nx\r\n",
+    b"delete": b"delete other",
+    b"touch": b"touch other 5",
+    b"stat": b"stat other",
+    b"range": b"range other 0 1",
+    b"fetch": b"fetch other 0 1",
+    b"info": b"info other",
+    b"info-replaced": b"info-replaced other",
+    b"dir": b"dir other",
+    b"dir-page": b"dir-page 5 a other",
+    b"info-page": b"info-page 5 a other",
+    b"uploads": b"uploads 5 other",
+    b"parts": b"parts other id 5",
+    b"export": b"export other",
+    b"export-all": b"export-all",
+    b"may-write": b"may-write other 1",
+    b"salvage": b"salvage 0 other",
+    b"list": b"list other",
+    b"page": b"page 5 a other",
+    b"dump": b"dump other",
+    b"log": b"log 1 9 other",
+    b"entry": b"entry 5",
+    b"watch": b"watch 0 other",
+    b"follow": b"follow 0 other",
+    b"subscribe": b"subscribe 0 other",
+    b"track": b"track 0 other",
+    b"users": b"users",
+    b"add-user": user(b"add-user", b"eve", b"read"),
+    b"change-user": user(b"change-user", b"root", b"read"),
+    b"remove-user": b"remove-user root",
+    b"set-quota": b"set-quota 5 5",
+    b"members": b"members 0 2\r\n{}\r\n",
+    b"leader": b"leader 2",
+    b"checkpoint": b"checkpoint now",
+    b"compare": b"compare now 5",
+    b"backup": b"backup",
+    b"import": b"import backup 5",
+    b"import-file": b"import-file x 1 1\r\nx\r\n",
+    b"import-end": b"import-end backup 0\r\n\r\n",
+}
+
+SINCE_VERSION_2 = {
+    b"copy": b"copy other conf/b/x",
+    b"rename": b"rename conf/b/c other",
+    b"rename-all": b"rename-all conf/ conf/b/x/",
+    b"rename-all-new": b"rename-all-new conf/ new/",
+    b"delete-all": b"delete-all conf/",
+    b"set-key": b"set-key root 0\r\n\r\n",
+    b"check-some": b"check-some other",
+    b"check-none": b"check-none others",
+    b"upload-begin": b"upload-begin other id",
+    b"attributes": b'attributes 9\r\n{"a":"b"}\r\nwrite other 1\r\nx\r\n',
+}
+WITH_UPLOAD = {
+    b"upload-part": b"upload-part conf/a id 1 1\r\nx\r\n",
+    b"upload-copy": b"upload-copy other * 0 1 conf/b/c id 1",
+    b"upload-complete": b"upload-complete conf/a id 1 1\r\n1\r\n",
+    b"upload-abort": b"upload-abort conf/a id",
+}
+
+FOR_THE_GATEWAY = {
+    b"get-key": b"get-key root",
+    b"act-as": b"act-as root 1",
+    b"continue-as": b"continue-as root 1",
+    b"wrong-signature": b"wrong-signature root 127.0.0.1",
+}
+
+
+@pytest.mark.parametrize("command", FOR_THE_GATEWAY)
+def test_not_even_admins_can_do_what_the_gateway_does(root: Client, command: bytes) -> None:
+    stranger = Client(root.server)
+    assert ask(root, FOR_THE_GATEWAY[command]) == ask(stranger, FOR_THE_GATEWAY[command]) == DENIED
+    assert ask(stranger, b"read other") == DENIED
+    assert ask(Client(Server()), FOR_THE_GATEWAY[command]) == DENIED
+
+
+def test_the_requests_below_are_all_there_are() -> None:
+    others = b"check", b"more", b"trailer", b"stop", b"members", b"quotas"
+    assert {*REQUESTS, *SINCE_VERSION_2, *WITH_UPLOAD, *OPEN_TO_ALL, *FOR_THE_GATEWAY, *others} == {*RULES}
+
+
+@pytest.mark.parametrize("command", REQUESTS)
+def test_other_files_are_out_of_reach(anna: Client, root: Client, command: bytes) -> None:
+    before = root.backend.store.state_hash()
+    stranger = Client(root.server)
+    assert ask(stranger, REQUESTS[command]) == DENIED
+    if command != b"users":  # Everybody may see their own permissions.
+        assert ask(anna, REQUESTS[command]) == DENIED
+    assert root.backend.store.state_hash() == before
+    assert DENIED not in ask(root, REQUESTS[command])
+
+
+@pytest.mark.parametrize("command", SINCE_VERSION_2)
+def test_both_names_need_a_permission(anna: Client, root: Client, command: bytes) -> None:
+    before, request = root.backend.store.state_hash(), SINCE_VERSION_2[command]
+    is_upgraded = root.backend.store.cluster_version >= 2
+    assert ask(anna, request).startswith(DENIED if is_upgraded else b"ERR_CMD_ERR this needs cluster version")
+    assert root.backend.store.state_hash() == before
+    assert ask(root, request).startswith(b"OK") == is_upgraded
+
+
+@pytest.mark.parametrize("root", [2], indirect=True)
+@pytest.mark.parametrize("command", WITH_UPLOAD)
+def test_an_upload_has_the_permissions_of_its_file(anna: Client, root: Client, command: bytes) -> None:
+    for name in (b"conf/a", b"conf/b/c", b"conf2"):
+        assert ask(root, b"upload-begin %b id\r\nupload-part %b id 1 0\r\n\r\n" % (name, name)) == b"OK\r\nOK 1\r\n"
+    before = root.backend.store.state_hash()
+    assert ask(anna, WITH_UPLOAD[command]) == DENIED
+    assert root.backend.store.state_hash() == before
+    assert [line.split()[0] for line in ask(anna, b"uploads 9").splitlines()[1:-1]] == [b"conf/a", b"conf/b/c"]
+    assert ask(root, WITH_UPLOAD[command]).startswith(b"OK")
+
+
+@pytest.mark.parametrize("root", [2], indirect=True)
+def test_the_audit_log_has_both_names(anna: Client, events: list[tuple[str, dict[str, str]]]) -> None:
+    ask(anna, b"rename conf/b/c other")
+    ask(anna, b"begin\r\ndelete conf/b/c\r\ncopy conf/a conf2\r\ncommit")
+    denied = [(each["request"], each["name"], each["target"]) for event, each in events if event == "denied"]
+    assert denied == [("rename", "conf/b/c", "other"), ("change", "conf/a", "conf2")]
+
+
+@pytest.mark.parametrize("name", [b"conf", b"conf2", b"other", b"con", b"missing"])
+def test_names_that_only_resemble_the_prefix(anna: Client, name: bytes) -> None:
+    for request in (b"read %b", b"stat %b", b"read %b 1", b"range %b 0 1", b"delete %b"):
+        assert ask(anna, request % name) == DENIED
+    assert ask(anna, b"read conf/a") == b"CONTENTS 2 1 0\r\nx\r\n"
+    assert ask(anna, b"read conf/missing") == b"ERR_FILE_NOT_FOUND\r\n"
+
+
+def test_lists_have_what_may_be_read(anna: Client, root: Client) -> None:
+    def names(client: Client, request: bytes) -> list[bytes]:
+        return [line.split()[0] for line in ask(client, request).splitlines()[1:] if line]
+
+    assert names(anna, b"list") == names(anna, b"list con") == [b"conf/a", b"conf/b/c"]
+    assert names(anna, b"list conf/b") == [b"conf/b/c"]
+    assert ask(root, user(b"change-user", b"anna", b"read conf/", b"read o", b"read conf2")) == OK
+    anna = signed_in(anna.server, b"anna")
+    assert names(anna, b"list") == [b"conf/a", b"conf/b/c", b"conf2", b"other"]
+    assert names(anna, b"page 2 conf/b") == [b"conf/b/c", b"conf2"]
+    assert [line.split()[2] for line in ask(anna, b"log").splitlines()[1:] if line] == [*FILES[1:]]
+    dump = ask(anna, b"dump")
+    assert dump.startswith(b"DUMP 5 4\r\n")
+    assert b" conf\r\n" not in dump
+
+
+def test_entries_of_files_that_may_be_read(anna: Client) -> None:
+    assert ask(anna, b"entry 2") == b"ENTRY 2 write 1 conf/a\r\nx\r\n"
+    assert ask(anna, b"entry 1") == ask(anna, b"entry 5") == DENIED
+
+
+def test_a_transaction_needs_all_permissions(anna: Client, root: Client) -> None:
+    begin = b"begin\r\nwrite conf/b/new 1\r\ny\r\n"
+    assert ask(anna, begin + b"write other 1\r\ny\r\ncommit").endswith(DENIED[:-2] + b" other\r\n")
+    assert ask(anna, begin + b"check other 5\r\ncommit").endswith(DENIED[:-2] + b" other\r\n")
+    assert ask(root, b"read conf/b/new") == b"ERR_FILE_NOT_FOUND\r\n"
+    assert ask(anna, begin + b"check conf/a 2\r\ncommit").endswith(b"OK 6\r\n")
+
+
+def test_watches_show_what_may_be_read_and_end_with_the_permission(anna: Client, root: Client) -> None:
+    assert ask(anna, b"watch 3") == b"WATCH 3\r\n"
+    ask(root, b"write conf/a 1\r\ny\r\n")
+    ask(root, b"write conf2 1\r\nz\r\n")
+    assert anna.takes_all() == b"EVENT 6 write 1 0 root conf/a\r\ny\r\n"
+    assert ask(root, b"remove-user anna") == OK
+    ask(root, b"write conf/a 6\r\nsecret\r\n")
+    assert anna.takes_all() == DENIED
+    assert anna.conversation.closing
+
+
+@pytest.mark.parametrize("root", [2], indirect=True)
+def test_a_subscription_ends_when_other_files_become_readable(anna: Client, root: Client) -> None:
+    assert ask(anna, b"subscribe") == b"WATCH 5\r\n"
+    assert ask(root, b"add-user anyone 10\r\nread other") == OK
+    assert ask(anna, b"progress") == b"ERR_GONE 6\r\n"
+    assert anna.conversation.closing
+
+
+def test_a_user_who_is_removed_while_connected(anna: Client, root: Client) -> None:
+    assert ask(anna, b"write conf/b/c 1\r\ny\r\n") == b"OK 6\r\n"
+    anna.sends(b"write conf/b/c 1\r\nz\r\nread conf/a\r\n")
+    late, anna.backend.batches = anna.backend.batches, []
+    assert ask(root, b"remove-user anna") == OK
+    anna.backend.batches = late
+    assert anna.takes_all() == DENIED * 2
+    assert ask(root, b"stat conf/b/c") == b"STAT 6 1 0\r\n"
+
+
+def test_a_wrong_token_is_answered_late_and_leaves_the_connection_as_it_was(anna: Client, root: Client) -> None:
+    client = signed_in(root.server, b"anna")
+    for name, token in ((b"root", b"wrong"), (b"nobody", b"x"), (b"anyone", b""), (b"operator", b"x")):
+        assert ask(client, b"auth %b %b\r\nread conf/a\r\nread other" % (name, token or b"-")) == b""
+        root.service.tick()
+        assert client.takes() == b""
+        root.service.tick()
+        assert client.takes_all() == WRONG_TOKEN + b"CONTENTS 2 1 0\r\nx\r\n" + DENIED
+    assert ask(client, b"auth anna token-of-anna\r\nread conf/a") == OK + b"CONTENTS 2 1 0\r\nx\r\n"
+
+
+def test_strangers_get_little_memory(root: Client) -> None:
+    stranger = Client(root.server)
+    stranger.sends(b"write x 1000000\r\n" + b"x" * PART_BYTES)
+    stranger.sends(b"x")
+    assert stranger.takes_all() == SIGN_IN_FIRST
+    assert stranger.conversation.closing
+
+
+def test_signing_in_together_with_a_large_file(root: Client) -> None:
+    client = Client(root.server)
+    content = b"x" * 3 * PART_BYTES
+    reply = ask(client, b"auth root token-of-root\r\nwrite x %d\r\n%b\r\nstat x" % (len(content), content))
+    assert reply == b"OK\r\nOK 6\r\nSTAT 6 %d 0\r\n" % len(content)
+
+
+def test_the_operator_can_always_sign_in(root: Client) -> None:
+    client = Client(root.server)
+    assert ask(client, b"auth operator %b\r\nwrite other 1\r\ny\r\n" % OPERATOR_TOKEN) == b"OK\r\nOK 6\r\n"
+    assert ask(client, b"log 6").split()[-1] == b"operator"
+
+
+def test_users_see_their_own_permissions_and_admins_all(anna: Client, root: Client) -> None:
+    own = b"anna read conf/\nanna write conf/b/\nanna token\n"
+    assert ask(anna, b"users") == b"USERS %d\r\n%b\r\n" % (len(own), own)
+    everyone = own + b"root admin\nroot token\n"
+    assert ask(root, b"users") == b"USERS %d\r\n%b\r\n" % (len(everyone), everyone)
+
+
+def test_tokens_are_accepted_while_there_are_no_users() -> None:
+    client = Client()
+    assert ask(client, b"auth anna x\r\nwrite x 1\r\nx\r\n") == b"OK\r\nOK 1\r\n"
+
+
+def test_only_admins_change_and_stop_servers(anna: Client) -> None:
+    assert ask(anna, b"members 1 2\r\n{}\r\n") == DENIED
+    assert ask(anna, b"leader 2") == DENIED
+    assert ask(anna, b"compare now 5") == DENIED
+    client = Client(anna.server)
+    assert ask(client, b"stop") == DENIED
+    assert ask(client, b"auth anna token-of-anna\r\nstop") == OK + DENIED
+    assert ask(client, b"auth root token-of-root\r\nstop") == OK + OK
+
+
+def test_sign_ins_refusals_and_changes_to_users_are_recorded(
+    root: Client, events: list[tuple[str, dict[str, str]]]
+) -> None:
+    events.clear()
+    client = Client(root.server)
+    ask(client, user(b"add-user", b"eve", b"read"))
+    ask(client, b"auth root token-of-root")
+    ask(client, user(b"add-user", b"eve", b"read conf/"))
+    ask(client, b"auth eve wrong")
+    for _ in range(2):
+        root.service.tick()
+    ask(client, b"auth eve token-of-eve\r\nread other\r\nread conf/a\r\nwrite other 1\r\nx\r\n")
+    ask(client, b"begin\r\nwrite other 1\r\nx\r\ncommit")
+    ask(client, b"delete other")
+    ask(root, b"remove-user eve")
+
+    def event(what: str, user: str, **details: str) -> tuple[str, dict[str, str]]:
+        return what, {"user": user, "address": "", **details}
+
+    assert events == [
+        event("denied", "", request="set user", name="eve"),
+        event("signed in", "root"),
+        event("user set", "root", name="eve"),
+        event("sign-in failed", "eve"),
+        event("signed in", "eve"),
+        event("denied", "eve", request="read", name="other"),
+        event("denied", "eve", request="write", name="other"),
+        event("denied", "eve", request="change", name="other"),
+        event("denied", "eve", request="delete", name="other"),
+        event("user removed", "root", name="eve"),
+    ]
+
+
+def test_requests_per_second(anna: Client, root: Client) -> None:
+    assert ask(root, b"change-user anna 10\r\nrequests 3\r\n") == OK
+    busy = b"ERR_BUSY 1 anna may send 3 requests per second to each server\r\n"
+    read = b"CONTENTS 2 1 0\r\nx\r\n"
+    assert ask(anna, b"read conf/a\r\n" * 5) == read * 3 + busy * 2
+    transaction = b"begin\r\nwrite conf/b/x 1\r\nx\r\ncommit\r\n"
+    assert ask(anna, transaction) == b"OK\r\nQUEUED\r\n" + busy
+    assert ask(root, b"read conf/a\r\n" * 5) == read * 5
+    root.backend.now_us += 1_000_000
+    assert ask(anna, transaction + b"read conf/a\r\n" * 3) == b"OK\r\nQUEUED\r\nOK 6\r\n" + read * 2 + busy
+
+
+def test_quotas_are_listed_with_what_is_used(root: Client) -> None:
+    assert ask(root, b"set-quota 100 3 conf/") == OK
+    assert ask(root, b"quotas") == b"QUOTAS 16\r\n100 3 2 2 conf/\n\r\n"
+    assert ask(root, b"set-quota 1000000000001 3").startswith(b"ERR_CMD_ERR a quota is at most")

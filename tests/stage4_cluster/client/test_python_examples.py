@@ -1,0 +1,159 @@
+"""Run every Python block of README.md and docs/ against a real server, with only the addresses replaced.
+
+New blocks are found and run automatically. One that imports nothing of Quintet is a fragment, and gets a ``client``.
+If a block needs files or other names, or never ends, give it an entry in `SCENARIOS`.
+"""
+
+import ast
+import inspect
+import re
+import shutil
+import subprocess
+import sys
+import textwrap
+
+import attrs
+import pytest
+
+from fileserver import testing
+from fileserver.client import Client
+from tests.support.clusters import ROOT
+from tests.support.processes import Process
+
+BLOCK = re.compile(r"^( *)(```|~~~) *py\w*.*\n((?s:.*?))^\1\2", re.MULTILINE | re.IGNORECASE)
+CLIENT_ADDRESS = re.compile(r"(127\.0\.0\.1|10\.0\.0\.\d+|localhost):808\d")
+ANY_ADDRESS = re.compile(r"""[\w.]+:\d{4,5}\b""")
+
+
+@attrs.frozen
+class Scenario:
+    """What surrounds an example."""
+
+    before: dict[str, str] = attrs.Factory(dict)
+    """The files that exist at first."""
+    given: str = ""
+    """Code that defines the names that a fragment uses."""
+    after: dict[str, str] = attrs.Factory(dict)
+    """Files that have to exist in the end."""
+    prints: str = ""
+    is_endless: bool = False
+    """Whether to end the program once it has printed that."""
+    then: str = ""
+    """Code that uses what the example has defined."""
+
+
+SCENARIOS = {
+    ("README.md", '"greeting"'): Scenario(before={"greeting": "good day"}, prints="b'good day'"),
+    ("client.md", '"counter"'): Scenario(before={"counter": "4"}, prints="b'5'"),
+    ("client.md", "squares/"): Scenario(after={"squares/99": "9801"}, prints="b'144'"),
+    ("client.md", "shop/currency"): Scenario(prints="b'shop/price' b'3'\nb'shop/currency' b'EUR'"),
+    ("client.md", "video.mp4"): Scenario(
+        given="from pathlib import Path; Path('video.mp4').write_bytes(video := b'frame' * 500_000)",
+        then="assert Path('copy.mp4').read_bytes() == video",
+    ),
+    ("client.md", "drafts/"): Scenario(after={"letters/to%20do": "call the bank"}, prints="to%20do letters/to do"),
+    ("client.md", "client.scan"): Scenario(before={"videos/a": "123", "videos/b": "45", "z": "6"}, prints="5 bytes"),
+    ("files.md", "site/index.html"): Scenario(after={"www/index.html": "<h1>Hello</h1>"}, prints="text/html"),
+    ("files.md", "staging/"): Scenario(before={"nginx/a": "old", "staging/a": "new"}, after={"nginx/a": "new"}),
+    ("locks.md", "lock.check()"): Scenario(
+        given="shops = ['north', 'south']; close_the_books = lambda shop, version: print(shop, version > 0)",
+        prints="south True",
+    ),
+    ("locks.md", "except LockLostError"): Scenario(
+        then="print(await client.read('books'))", prints="closed under lock"
+    ),
+    ("locks.md", "client.election"): Scenario(prints="b'host-a'"),
+    ("locks.md", "async for leader"): Scenario(
+        given="await client.write('scheduler', 'host-a', expires_in_seconds=600)",
+        prints="send the jobs to host-a",
+        is_endless=True,
+    ),
+    ("security.md", "TlsFiles"): Scenario(then="print(client.write('a', 'x'))", prints="1"),
+    ("transactions.md", "def move"): Scenario(
+        before={"account/anna": "70", "account/bob": "30"}, after={"account/anna": "60", "account/bob": "40"}
+    ),
+    ("transactions.md", "changes.check"): Scenario(after={"shop/orders": "3 apples\n", "shop/last-customer": "anna"}),
+    ("transactions.md", "changes.rename_all"): Scenario(
+        before={"site/live/index": "old", "site/staged/index": "new"}, after={"site/live/index": "new"}
+    ),
+    ("watching.md", "config.snapshot()"): Scenario(prints="b'3' b'EUR'"),
+    ("watching.md", "in group"): Scenario(prints="['shop/price', 'shop/currency']"),
+    ("watching.md", "config.get("): Scenario(before={"shop/config": "red"}, prints="using b'red'", is_endless=True),
+    ("watching.md", "last_version"): Scenario(
+        given="last_version = client.write('orders/1', 'old'); client.write('orders/2', 'new'); handle = print",
+        prints="orders/2",
+        is_endless=True,
+    ),
+}
+"""By the page, and a piece of text that only one of its blocks has."""
+ELSEWHERE = [("memcached.md", "FailoverCache"), ("s3.md", "import boto3")]
+"""``memcached/test_memcached_examples.py`` and ``test_s3_recipes.py`` run these."""
+EXAMPLES = [
+    (page.name, textwrap.dedent(match[3]))
+    for page in (ROOT / "README.md", *sorted((ROOT / "docs").rglob("*.md")))
+    for match in BLOCK.finditer(page.read_text())
+]
+
+
+def matches(key, page, code):
+    return key[0] == page and key[1] in code
+
+
+def program_of(code, scenario, cluster):
+    """Return a whole program that talks to the cluster, and to nothing else."""
+    assert not ANY_ADDRESS.search(CLIENT_ADDRESS.sub("", code)), "use 127.0.0.1:8080 to 8084 in examples"
+    body = "\n".join([scenario.given, CLIENT_ADDRESS.sub(cluster.servers[0], code), scenario.then])
+    if "fileserver" in code:
+        return body
+    head = "from fileserver.client import *\n"
+    if compile(body, "example", "exec", ast.PyCF_ALLOW_TOP_LEVEL_AWAIT).co_flags & inspect.CO_COROUTINE:
+        head += f"import trio\nasync def main():\n  async with AsyncClient({cluster.servers}) as client:\n"
+        return f"{head}{textwrap.indent(body, '    ')}\ntrio.run(main)"
+    return f"{head}with Client({cluster.servers}) as client:\n{textwrap.indent(body, '    ')}"
+
+
+@pytest.fixture(scope="module")
+def shared_cluster():
+    with testing.cluster() as cluster:
+        yield cluster
+
+
+@pytest.mark.quintet(tls=True)
+@pytest.mark.parametrize(
+    ("page", "code"),
+    [each for each in EXAMPLES if not any(matches(key, *each) for key in ELSEWHERE)],
+    ids=lambda value: value if value.endswith(".md") else "",
+)
+def test_example(page, code, request, tmp_path):
+    scenario = next((value for key, value in SCENARIOS.items() if matches(key, page, code)), Scenario())
+    cluster = request.getfixturevalue("quintet_cluster" if "ca.pem" in code else "shared_cluster")
+    if cluster.tls:
+        shutil.copy(cluster.tls.ca, tmp_path)
+    (tmp_path / "example.py").write_text(program_of(code, scenario, cluster))
+    runner = ["-m", "pytest", "-p", "fileserver.pytest_plugin"] if "def test_" in code else []
+    with Client(cluster.servers, tls=cluster.tls) as client:
+        for file in client.list():
+            client.delete(file.name)
+        for name, content in scenario.before.items():
+            client.write(name, content)
+        command = [sys.executable, "-u", *runner, "example.py"]
+        with Process(command, cwd=tmp_path, stdout=subprocess.PIPE, text=True) as process:
+            if scenario.is_endless:
+                assert any(scenario.prints in line for line in process.stdout)
+                process.kill()
+            else:
+                output = process.stdout.read()
+                assert process.wait() == 0, output
+                assert scenario.prints in output
+        assert {name: client.read(name).content.decode() for name in scenario.after} == scenario.after
+
+
+@pytest.mark.parametrize("key", [*SCENARIOS, *ELSEWHERE], ids=" ".join)
+def test_each_scenario_has_one_example(key):
+    assert sum(matches(key, *each) for each in EXAMPLES) == 1
+
+
+def test_no_python_hides_in_other_blocks():
+    for page in (ROOT / "README.md", *(ROOT / "docs").rglob("*.md")):
+        rest = BLOCK.sub("", page.read_text())
+        assert not re.search(r"^\s*(>>> |from \S+ import |import \w+$|(async )?with \w+[.(].*:$)", rest, re.MULTILINE)

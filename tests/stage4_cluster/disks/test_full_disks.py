@@ -1,0 +1,232 @@
+"""Deletes on full disks, which make room for further changes."""
+
+from __future__ import annotations
+
+import json
+from contextlib import closing, suppress
+from pathlib import Path
+
+import boto3
+import pytest
+from botocore.config import Config
+from botocore.exceptions import ClientError
+
+from tests.stage4_cluster.conftest import MakeCluster, Mount
+from tests.support.clusters import QUICK_ELECTIONS, Cluster, eventually, noise, run_program
+from tests.support.gateway import Web
+from tests.support.line_client import change, connected
+from tests.support.scraping import scrape
+
+MIB = 1 << 20
+NO_ROOM = b"ERR_INTERNAL not applied: no room on the disk"
+
+
+def on_small_disks(mount: Mount, cluster: Cluster, size_bytes: int) -> Cluster:
+    for server_id in cluster.ids:
+        cluster.place(server_id).mkdir()
+        mount(cluster.place(server_id), size_bytes)
+    return cluster
+
+
+def take_the_rest(directory: Path) -> None:
+    """Use up the free space, as another program would."""
+    with (directory / "other").open("ab", buffering=0) as file, suppress(OSError):
+        while True:
+            file.write(bytes(MIB))
+
+
+async def fill(cluster: Cluster, file_bytes: int) -> list[str]:
+    """Write files until every server refuses changes, and return their names."""
+    names: list[str] = []
+    async with connected(cluster.port(1)) as client:
+        while True:
+            name = f"f/{len(names)}"
+            reply = await client.ask(change("write", name, noise(len(names), file_bytes)))
+            if reply.startswith(b"OK "):
+                names.append(name)
+            else:
+                assert reply.startswith(NO_ROOM)
+                return names
+
+
+async def until_read_only(cluster: Cluster) -> None:
+    """Write until the cluster refuses changes for good: at first, it finds some space by itself."""
+    async with connected(cluster.port(1)) as client:
+
+        async def is_read_only() -> bool:
+            for server_id in cluster.ids:
+                take_the_rest(cluster.place(server_id))
+            await client.ask(change("append", "filler", noise(0, 20_000)))
+            statuses = await cluster.statuses()
+            return statuses is not None and all(each["disk_full"] and each["read_only"] for each in statuses.values())
+
+        await eventually("all disks are full", is_read_only, poll=0)
+
+
+async def until_accepted(cluster: Cluster, content: bytes) -> None:
+    async with connected(cluster.port(2)) as client:
+
+        async def is_accepted() -> bool:
+            return (await client.ask(change("write", "again", content))).startswith(b"OK ")
+
+        await eventually("changes are accepted again", is_accepted, poll=0.2)
+
+
+@pytest.mark.parametrize(("file_bytes", "restarts"), [(4 * MIB, True), (100_000, False)])
+async def test_deletes_make_room(mount: Mount, make_cluster: MakeCluster, file_bytes: int, *, restarts: bool) -> None:
+    """All deleted content fits into the history, and the log is too short for a snapshot."""
+    cluster = on_small_disks(mount, make_cluster(3, **QUICK_ELECTIONS), 56 * MIB)
+    await cluster.start()
+    async with connected(cluster.port(1)) as client:
+        good = await client.write("state", b"good")
+        await client.write("state", b"bad")
+    names = await fill(cluster, file_bytes)
+    assert len(names) * file_bytes >= 10 * MIB
+    if restarts:
+        await until_read_only(cluster)
+        cluster.kill(*cluster.ids)
+        await cluster.start()
+        await until_read_only(cluster)
+    async with connected(cluster.port(3)) as client:
+        await client.send(b"".join(b"delete %b\r\n" % name.encode() for name in names[1:]))
+        assert {*await client.replies(len(names) - 1)} == {b"OK\r\n"}
+        await until_accepted(cluster, noise(0, 2 * MIB))
+        await cluster.same_everywhere()
+        cluster.kill(*cluster.ids)
+    await cluster.start()
+    async with connected(cluster.port(3)) as client:
+        assert [*await client.list("f/")] == names[:1]
+        assert (await client.ask(b"read state %d\r\n" % good)).endswith(b"\r\ngood\r\n")
+        assert (await client.read(names[0])).content == noise(0, file_bytes)
+    assert not any("content is damaged" in cluster.log(server_id) for server_id in cluster.ids)
+
+
+async def test_a_server_that_was_left_behind_notices_deletes(mount: Mount, make_cluster: MakeCluster) -> None:
+    cluster = make_cluster(3, history_bytes=0, snapshot_log_bytes=4 * MIB, **QUICK_ELECTIONS)
+    cluster.place(3).mkdir()
+    mount(cluster.place(3), 96 * MIB)
+    await cluster.start()
+    content = noise(0, 4 * MIB)
+    async with connected(cluster.port(1)) as client:
+
+        async def is_far_behind() -> bool:
+            others = await client.status()
+            await client.ask(change("write", f"f/{others['version']}", content))  # It fails while server 3 hands over.
+            status = await cluster.status(3)
+            is_left_behind = status is not None and "have gone on without it" in (status["failure"] or "")
+            return is_left_behind and status["last_index"] < others["first_index"]
+
+        await eventually("the others go on", is_far_behind, poll=0)
+        await client.write("kept", content)
+        assert (await client.ask(b"delete-all f/\r\n")).startswith(b"OK")
+    async with connected(cluster.port(3)) as client:
+
+        async def has_caught_up() -> bool:
+            is_found = (await client.ask(b"stat kept\r\n")).startswith(b"STAT ")
+            return is_found and not (await client.status())["disk_full"]
+
+        await eventually("the server has room, and serves", has_caught_up)
+        assert (await client.read("kept")).content == content
+    assert (await scrape(cluster, 3)).value("quintet_content_damage_total") == 0
+
+
+async def test_only_deletes_and_renewals_are_accepted(mount: Mount, make_cluster: MakeCluster) -> None:
+    cluster = on_small_disks(mount, make_cluster(3, **QUICK_ELECTIONS), 4 * MIB)
+    await cluster.start()
+    port = cluster.port(await cluster.follower())
+    async with connected(port) as client, connected(port + 200) as memcached:
+        for name in ("line", "all/a", "together", "memcached", "http", "program", "kept"):
+            await client.write(name, b"x")
+        assert (await client.ask(b"upload-begin kept id\r\n")).startswith(b"OK")
+        await until_read_only(cluster)
+        for request in (change("write", "new", b""), b"copy kept new\r\n"):
+            assert (await client.ask(request)).startswith(NO_ROOM)
+        await client.send(b"begin\r\ndelete kept\r\n%bcommit\r\n" % change("write", "new", b""))
+        assert (await client.replies(4))[-1].startswith(NO_ROOM)
+
+        for request in (b"delete line\r\n", b"delete-all all/\r\n", b"upload-abort kept id\r\n", b"touch kept 100\r\n"):
+            assert (await client.ask(request)).startswith(b"OK")
+        await client.send(b"begin\r\ncheck new 0\r\ndelete together\r\ncommit\r\n")
+        assert (await client.replies(4))[-1].startswith(b"OK ")
+        assert await memcached.ask(b"delete memcached\r\n") == b"DELETED\r\n"
+        assert Web(port + 100, port)("DELETE", "/files/http").status == 204
+        done = run_program("fs", "--servers", f"127.0.0.1:{port}", "delete", "program")
+        assert done.returncode == 0, done.stderr
+        assert {*await client.list()} - {"filler"} == {"kept"}
+
+
+async def test_locks_are_renewed(mount: Mount, make_cluster: MakeCluster) -> None:
+    cluster = on_small_disks(mount, make_cluster(1, **QUICK_ELECTIONS), 4 * MIB)
+    await cluster.start()
+    async with connected(cluster.port(1)) as client, connected(cluster.port(1) + 200) as memcached:
+        version = await client.write("lock", b"holder", 60)
+        await until_read_only(cluster)
+        for _ in range(1000):
+            await client.send(b"begin\r\ncheck lock %d\r\ntouch lock 600\r\ncommit\r\n" % version)
+            assert (await client.replies(4))[-1].startswith(b"OK ")
+        assert await memcached.ask(b"touch lock 900\r\n") == b"TOUCHED\r\n"
+
+
+async def test_a_file_that_cannot_fit_is_refused_before_it_is_sent(mount: Mount, make_cluster: MakeCluster) -> None:
+    cluster = on_small_disks(mount, make_cluster(1, **QUICK_ELECTIONS), 16 * MIB)
+    await cluster.start()
+    port, content = cluster.port(1), bytes(20 * MIB)
+    async with connected(port) as client, connected(port + 200) as memcached:
+        assert (await client.ask(b"write large %d\r\n" % len(content))).startswith(NO_ROOM)
+        await client.send(content + b"\r\n")
+        assert await client.write("small", b"x") == 1
+        await client.send(b"begin\r\n%bcommit\r\n" % change("write", "large", content))
+        assert (await client.replies(3))[-1].startswith(NO_ROOM)
+        assert (await memcached.ask(b"set large 0 0 %d\r\n%b\r\n" % (len(content), content))).startswith(
+            b"SERVER_ERROR"
+        )
+        assert Web(port + 100, port)("PUT", "/files/large", content).status == 503
+    assert "the disk is full" not in cluster.log(1)
+
+
+async def test_s3_accepts_only_deletes(
+    mount: Mount, make_cluster: MakeCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("AWS_EC2_METADATA_DISABLED", "true")
+    cluster = on_small_disks(mount, make_cluster(1), 4 * MIB)
+    config, address = json.loads(cluster.config_file.read_text()), f"127.0.0.1:{cluster.port(1) + 300}"
+    config["servers"][0]["s3"] = address
+    cluster.config_file.write_text(json.dumps(config))
+    await cluster.start()
+    keys = {"aws_access_key_id": "any", "aws_secret_access_key": "any"}
+    options = Config(retries={"total_max_attempts": 1}, proxies={})
+    with closing(boto3.client("s3", "us-east-1", endpoint_url=f"http://{address}", config=options, **keys)) as s3:
+        s3.create_bucket(Bucket="bucket")
+        for key in "abc":
+            s3.put_object(Bucket="bucket", Key=key, Body=b"x")
+        upload = s3.create_multipart_upload(Bucket="bucket", Key="d")["UploadId"]
+        await until_read_only(cluster)
+        with pytest.raises(ClientError, match="not applied"):
+            s3.put_object(Bucket="bucket", Key="new", Body=b"x")
+        assert s3.get_object(Bucket="bucket", Key="a")["Body"].read() == b"x"
+        s3.delete_object(Bucket="bucket", Key="a")
+        assert "Errors" not in s3.delete_objects(Bucket="bucket", Delete={"Objects": [{"Key": "b"}, {"Key": "c"}]})
+        s3.abort_multipart_upload(Bucket="bucket", Key="d", UploadId=upload)
+        s3.delete_bucket(Bucket="bucket")
+        assert not s3.list_buckets()["Buckets"]
+
+
+async def test_deletes_leave_room_for_elections(mount: Mount, make_cluster: MakeCluster) -> None:
+    cluster = on_small_disks(mount, make_cluster(3, **QUICK_ELECTIONS), 3 * MIB)
+    leader = await cluster.start()
+    async with connected(cluster.port(leader)) as client:
+        await client.write("kept", b"x")
+        await until_read_only(cluster)
+        for number in range(1000):
+            names = (noise(100 * number + each, 100).hex().encode() for each in range(100))
+            await client.send(b"begin\r\n%bcommit\r\n" % b"".join(b"delete %b\r\n" % name for name in names))
+            reply = (await client.replies(102))[-1]
+            if not reply.startswith(b"ERR_FILE_NOT_FOUND"):
+                break
+        assert reply.startswith(NO_ROOM)
+        assert b"not even for deletes" in reply
+    for _ in range(2):
+        cluster.kill(leader)
+        async with connected(cluster.port(await cluster.leader())) as client:
+            assert await client.read("kept")
+        leader = await cluster.start(leader)

@@ -1,0 +1,152 @@
+"""Data directories of earlier releases can still be opened: archives from make_released_data.py, and new ones."""
+
+from __future__ import annotations
+
+import hashlib
+import json
+import time
+from pathlib import Path
+
+import pytest
+import trio
+
+from tests.stage4_cluster.conftest import MakeCluster
+from tests.support.accounts import set_user, signed_in
+from tests.support.clusters import ROOT, Cluster, noise, program_command, program_environment, run_program
+from tests.support.dates import date_of_upgrade
+from tests.support.line_client import change, connected
+from tests.support.released_data import ARCHIVES, unpack
+
+WHENS = (b"before", b"after")
+"""Changes are made before a snapshot, and after it."""
+TEST_SECONDS_MAX = 120
+CLOCK_SAVED_EVERY_SECONDS = 1
+
+
+@pytest.mark.parametrize("archive", ARCHIVES, ids=lambda path: path.name.partition(".")[0])
+async def test_released_data_opens(make_cluster: MakeCluster, archive: Path) -> None:
+    cluster = make_cluster(nodes=3)
+    configuration = cluster.config_file.read_text()
+    unpack(archive, cluster.directory)
+    cluster.config_file.write_text(configuration)
+    expected = json.loads((cluster.directory / "expected.json").read_text())
+    files = expected["files"]
+    started = int(time.time())
+    await cluster.start()
+    upgraded = await date_of_upgrade(cluster, [*files])
+    assert started <= upgraded <= time.time()
+    for server_id in cluster.ids:
+        async with connected(cluster.port(server_id)) as client:
+            assert list(await client.list()) == list(files)
+            for name, (version, size_bytes, digest, seconds_left) in files.items():
+                file = await client.read(name)
+                assert file is not None
+                assert (file.version, file.size_bytes) == (version, size_bytes), name
+                assert hashlib.sha256(file.content).hexdigest() == digest, name
+                if seconds_left:
+                    # The cluster's clock doesn't advance while all servers are down.
+                    latest = seconds_left + CLOCK_SAVED_EVERY_SECONDS
+                    assert seconds_left - TEST_SECONDS_MAX < file.seconds_left <= latest, name
+                else:
+                    assert file.seconds_left == 0, name
+            assert (await client.status())["version"] == expected["version"]
+    async with connected(cluster.port(1)) as client:
+        assert await client.write("new", b"") == expected["version"] + 1
+    await cluster.stop(*cluster.ids)
+    await cluster.start()
+    assert await date_of_upgrade(cluster, [*files]) == upgraded
+    await cluster.same_everywhere()
+
+
+async def use_every_feature(cluster: Cluster, when: str) -> None:
+    """Make changes of each kind that release 0.2.0 has."""
+    async with signed_in(cluster, "operator") as client:
+        await client.write(f"{when}/edited", b"first")
+        await client.write(f"{when}/edited", noise(1, 200_000))
+        await client.append(f"{when}/log", b"line")
+        await client.send(b"flags 42 " + change("write", f"{when}/flagged", b"7"))
+        await client.send(b"begin\r\n%bcommit\r\n" % change("write", f"{when}/together", b"1"))
+        await client.send(f"once {when} 1 ".encode() + change("append", f"{when}/log", b"once"))
+        await client.send(set_user("add-user", when, "admin") + f"set-quota 0 9 {when}/\r\n".encode())
+        assert {reply.split()[0] for reply in await client.replies(7)} == {b"OK", b"QUEUED"}
+
+
+async def use_features_of_release_0_3(cluster: Cluster, when: str) -> None:
+    """Make changes that need cluster version 2: attributes, long paths, shared blobs, multipart uploads and keys."""
+    uploads = f"{when}/joined", f"unfinished/{when}"  # No quota counts the second, which a backup omits.
+    requests = [
+        f'attributes 9\r\n{{"a":"b"}}\r\nwrite {when}/{"long%20" * 60} 1\r\nx',
+        f"copy {when}/edited {when}/copy",
+        f"append {when}/copy 4\r\ntail",
+        f"rename {when}/copy {when}/renamed",
+        *(f"upload-begin {name} id" for name in uploads),
+        *(f"upload-copy {when}/edited * 5 150000 {name} id 1" for name in uploads),
+        f"upload-complete {when}/joined id 1 1\r\n1",
+        f"copy {when}/edited {when}/deleted",
+        f"delete {when}/deleted",
+        f"set-key {when} 16\r\n0123456789abcdef",
+    ]
+    async with signed_in(cluster, "operator") as client:
+        for request in (f"set-quota 0 20 {when}/", *requests):
+            assert (await client.ask(f"{request}\r\n".encode())).startswith(b"OK"), request
+
+
+async def everything_in(cluster: Cluster, *, with_past: bool) -> list[bytes]:
+    """Return what clients can see, without the parts that depend on the time or on the last version."""
+    async with signed_in(cluster, "before") as client:
+        seen = [await client.ask(request) for request in (b"list\r\n", b"users\r\n", b"quotas\r\n")]
+        seen += [await client.ask(f"read {name}\r\n".encode()) for name in await client.list()]
+        if with_past:
+            last = (await client.status())["version"]
+            seen += [await client.ask(b"entry %d\r\n" % version) for version in range(1, last + 1)]
+    if with_past:
+        async with signed_in(cluster, "operator") as client:
+            seen += [await client.ask(f"once {when} 1 delete x\r\n".encode()) for when in ("before", "after")]
+    async with connected(cluster.port(1) + 200) as memcached:
+        await memcached.send(b"get before/flagged after/flagged\r\n")
+        return [*seen, *await memcached.replies(5)]
+
+
+async def details_in(cluster: Cluster, *, with_uploads: bool) -> list[bytes]:
+    async with signed_in(cluster, "before") as client:
+        seen = [await client.ask(f"info {name}\r\n".encode()) for name in await client.list()]
+        if with_uploads:
+            seen += [(await client.ask(b"parts unfinished/%b id 9\r\n" % when)).splitlines()[2] for when in WHENS]
+    return seen
+
+
+@pytest.mark.parametrize("release", ["previous", "release_0_3"], ids=["0.2.0", "0.3.0"])
+async def test_a_cluster_and_a_backup_of_an_earlier_release_open(
+    make_cluster: MakeCluster, release: str, request: pytest.FixtureRequest, tmp_path: Path
+) -> None:
+    cluster, has_details = make_cluster(1, snapshot_log_bytes=300_000), release != "previous"
+    cluster.checkout = previous = request.getfixturevalue(release)
+    await cluster.start()
+    for when in WHENS:
+        await use_every_feature(cluster, when.decode())
+        if has_details:
+            await use_features_of_release_0_3(cluster, when.decode())
+        async with connected(cluster.port(1)) as client:
+            while "snapshot made" not in cluster.log(1):
+                await client.write("filler", noise(2, 50_000))
+    details = await details_in(cluster, with_uploads=True) if has_details else []
+    whole, present = await everything_in(cluster, with_past=True), await everything_in(cluster, with_past=False)
+    assert b"VALUE before/flagged 42 1\r\n" in present
+    await trio.run_process(
+        program_command("fs", "--servers", f"127.0.0.1:{cluster.port(1)}", "backup", tmp_path / "backup"),
+        env=program_environment(previous) | {"QUINTET_USER": "before", "QUINTET_TOKEN": "token-of-before"},
+        capture_stdout=True,
+    )
+    cluster.checkout = ROOT
+    for _ in range(2):  # The second start finds the raised cluster version.
+        await cluster.stop(1)
+        await cluster.start(1)
+        assert await everything_in(cluster, with_past=True) == whole
+        assert not has_details or await details_in(cluster, with_uploads=True) == details
+
+    restored = make_cluster(1)
+    await restored.start()
+    done = run_program("fs", "--servers", f"127.0.0.1:{restored.port(1)}", "restore", tmp_path / "backup")
+    assert done.returncode == 0, done.stderr
+    assert await everything_in(restored, with_past=False) == present
+    assert not has_details or await details_in(restored, with_uploads=False) == details[: -len(WHENS)]

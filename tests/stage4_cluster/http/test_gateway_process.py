@@ -1,0 +1,183 @@
+"""The process that serves a server's HTTP port: when it runs, and what happens without it."""
+
+from __future__ import annotations
+
+import os
+import resource
+import shutil
+import signal
+from collections.abc import Callable
+from contextlib import closing
+from http.client import HTTPSConnection
+from pathlib import Path
+
+import pytest
+import trio
+
+from fileserver.client import TlsFiles
+from fileserver.local_cluster.restarted_server import is_running
+from raftnode.network.tls.certificates import client_context
+from tests.stage4_cluster.conftest import MakeCluster
+from tests.support.clusters import ROOT, Cluster, eventually
+from tests.support.gateway import Answer, Web
+from tests.support.programs import children
+
+
+def web_of(cluster: Cluster) -> Web:
+    """Return the HTTP port of server 1."""
+    return Web(cluster.port(1) + 100, cluster.port(1))
+
+
+async def answer_that(is_expected: Callable[[Answer], bool], web: Web, path: str) -> Answer:
+    """Send requests until the answer is the expected one."""
+
+    async def ask() -> Answer | None:
+        answer = await trio.to_thread.run_sync(web, "GET", path)
+        return answer if is_expected(answer) else None
+
+    return await eventually(f"the expected answer to {path}", ask)
+
+
+async def test_it_starts_with_the_first_connection_and_again_when_it_is_killed(make_cluster: MakeCluster) -> None:
+    cluster = make_cluster(1)
+    await cluster.start()
+    web = web_of(cluster)
+    assert children(cluster.pid(1)) == []
+    assert web("PUT", "/files/x", b"1").status == 201
+    (first,) = children(cluster.pid(1))
+    os.kill(first, signal.SIGKILL)
+    assert (await answer_that(lambda answer: answer.status == 200, web, "/files/x")).body == b"1"
+    assert first not in children(cluster.pid(1))
+    assert 'why="was killed by SIGKILL"' in cluster.log(1)
+
+
+@pytest.mark.parametrize(
+    ("library", "why"),
+    [
+        ("raise ImportError('broken')", "ended with exit status 1"),
+        (
+            "import os; os.write(0, b'\\n'); os.kill(os.getpid(), 9)",
+            "was killed by SIGKILL",
+        ),  # after it has said that it is ready
+    ],
+)
+async def test_a_server_works_without_the_libraries_for_http(
+    make_cluster: MakeCluster, tmp_path: Path, library: str, why: str
+) -> None:
+    (tmp_path / "starlette.py").write_text(library)
+    cluster = make_cluster(1)
+    cluster.prefix = ("env", f"PYTHONPATH={tmp_path}:{ROOT}")
+    await cluster.start()
+    web = web_of(cluster)
+    health = await answer_that(lambda answer: b"without files" in answer.body, web, "/health")
+    assert health.status == 200
+    assert f"{why}: see server.log" in health.body.decode()
+    assert ("why=broken" in cluster.log(1)) == ("broken" in library)
+    refusal = await answer_that(lambda answer: answer.status == 503, web, "/files/x")
+    assert int(refusal.headers["retry-after"]) > 0
+    assert why in refusal.json["detail"]
+    assert web("GET", "/files", Host="evil.example").status == 403
+
+
+async def test_a_server_survives_that_it_can_start_no_process(make_cluster: MakeCluster) -> None:
+    """Because its clients use all the files that it may open."""
+    cluster = make_cluster(1)
+    await cluster.start()
+
+    async def has_made_its_files() -> bool:  # Clients can't use up the descriptors that are reserved for these.
+        return len(cluster.segments(1)) == 2 and (cluster.place(1) / "birth-mark").exists()
+
+    await eventually("the server has switched its log to the new cluster version", has_made_its_files)
+    web, server = web_of(cluster), cluster.pid(1)
+    limits = resource.prlimit(server, resource.RLIMIT_NOFILE)
+    resource.prlimit(server, resource.RLIMIT_NOFILE, (max(map(int, os.listdir(f"/proc/{server}/fd"))), limits[1]))
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(trio.to_thread.run_sync, web, "GET", "/livez")
+
+        async def is_logged() -> bool:
+            return "can't be started: Too many open files" in cluster.log(1)
+
+        await eventually("the log names the reason", is_logged)
+        resource.prlimit(server, resource.RLIMIT_NOFILE, limits)
+    await answer_that(lambda answer: answer.status == 200, web, "/files")
+
+
+async def test_probes_while_one_of_the_two_processes_is_suspended(make_cluster: MakeCluster) -> None:
+    """This takes as long as the processes wait for each other."""
+    cluster = make_cluster(1)
+    await cluster.start()
+    web = web_of(cluster)
+    assert web("GET", "/readyz").body == b"ok\n"
+    (process,) = children(cluster.pid(1))
+
+    os.kill(process, signal.SIGSTOP)
+    assert web("GET", "/health").body == b"ok, but without files over HTTP: the web process doesn't respond\n"
+    assert web("GET", "/files").status == 503
+    os.kill(process, signal.SIGCONT)
+    await answer_that(lambda answer: answer.status == 200, web, "/files")
+    assert children(cluster.pid(1)) == [process]
+
+    cluster.pause(1)
+    answers = {}
+
+    async def ask(path: str) -> None:
+        answers[path] = await trio.to_thread.run_sync(web, "GET", path)
+
+    async with trio.open_nursery() as nursery:
+        for path in ("/livez", "/readyz", "/metrics"):
+            nursery.start_soon(ask, path)
+    cluster.resume(1)
+    assert [answer.status for _, answer in sorted(answers.items())] == [503, 200, 503]
+    assert "hasn't answered" in answers["/livez"].body.decode()
+    assert b"quintet_healthy 0\n" in answers["/metrics"].body
+    assert web("GET", "/livez").body == b"ok\n"
+
+
+async def test_it_ends_with_a_killed_server_which_can_then_be_restarted(make_cluster: MakeCluster) -> None:
+    """Even if it is suspended, and can't do anything about it."""
+    cluster = make_cluster(1)
+    await cluster.start()
+    web = web_of(cluster)
+    assert web("GET", "/livez").status == 200
+    (process,) = children(cluster.pid(1))
+    os.kill(process, signal.SIGSTOP)
+    cluster.kill(1)
+    await cluster.start(1)
+    assert not is_running(process)
+    assert web("GET", "/readyz").body == b"ok\n"
+
+
+async def test_it_stops_with_the_server(make_cluster: MakeCluster) -> None:
+    cluster = make_cluster(1)
+    await cluster.start()
+    web = web_of(cluster)
+    with web.connect() as watcher:
+        watcher.sendall(b"GET /watch HTTP/1.1\r\nHost: localhost\r\n\r\n")
+        assert b" 200 " in watcher.recv(1000)
+        (process,) = children(cluster.pid(1))
+        await cluster.stop(1)
+        assert not is_running(process)
+        while watcher.recv(1000):
+            pass
+
+
+async def test_a_certificate_that_has_been_lost_since_the_server_started(
+    make_cluster: MakeCluster, certificates: Path, tmp_path: Path
+) -> None:
+    """The server still has it in memory, and gives it to the web process."""
+    copies = shutil.copytree(certificates, tmp_path / "copies")
+    paths = {"cert": f"{copies}/server-{{id}}.pem", "key": f"{copies}/server-{{id}}.key", "ca": f"{copies}/ca.pem"}
+    cluster = make_cluster(1, tls=paths)
+    cluster.tls = client_context(TlsFiles(ca=certificates / "ca.pem"))
+    await cluster.start()
+    (copies / "server-1.pem").unlink()
+
+    with closing(HTTPSConnection("127.0.0.1", cluster.port(1) + 100, context=cluster.tls, timeout=30)) as client:
+        client.request("GET", "/files")
+        assert client.getresponse().status == 200
+
+    async def names_the_trouble() -> bool:
+        return "keeping the old ones" in cluster.log(1)
+
+    await eventually("the server reports the missing file", names_the_trouble)
+    assert "server-1.pem" in cluster.log(1)

@@ -1,0 +1,53 @@
+"""A new cluster of one server's files, after the others are lost for good."""
+
+from __future__ import annotations
+
+import json
+import shutil
+
+from tests.stage4_cluster.conftest import MakeCluster
+from tests.stage4_cluster.operations.test_members import change, pairs, voters_are
+from tests.support.clusters import RARE_ELECTIONS, eventually, run_program
+from tests.support.line_client import connected
+
+
+async def test_one_server_goes_on_alone_and_others_join_it(make_cluster: MakeCluster) -> None:
+    cluster = make_cluster(3, **RARE_ELECTIONS)
+    leader = await cluster.start()
+    survivor, other = (server for server in cluster.ids if server != leader)
+    async with connected(cluster.port(leader)) as client:
+        version = await client.write("precious", b"acknowledged")
+    await cluster.same_everywhere()
+    cluster.kill(survivor)
+    recover = "fileserver", "recover", "--yes", cluster.place(survivor)
+    refused = run_program(*recover)
+    assert refused.returncode == 2
+    assert f"the cluster works without server {survivor}: server {leader} leads it" in refused.stderr
+    cluster.kill(leader, other)
+
+    done = run_program(*recover)
+    assert done.returncode == 0, done.stderr
+    assert "files: 1," in done.stdout
+    assert await cluster.start(survivor) == survivor
+    async with connected(cluster.port(survivor)) as client:
+        file = await client.read("precious")
+        assert file is not None
+        assert (file.version, file.content) == (version, b"acknowledged")
+        assert await client.write("new", b"") > version + 10**12
+
+    cluster.launch(other)  # with its old files
+
+    async def is_refused() -> bool:
+        return "data of another cluster" in cluster.log(other) and "data of another cluster" in cluster.log(survivor)
+
+    await eventually("the old server and the new cluster refuse each other", is_refused)
+    await voters_are(cluster, survivor, survivor)()
+    cluster.kill(other)
+    shutil.rmtree(cluster.place(other))
+    change(cluster, (survivor,), "add", *pairs(cluster, other))
+    config = json.loads(cluster.config_file.read_bytes())
+    config["servers"] = [server for server in config["servers"] if server["id"] == survivor]
+    cluster.config_file.write_text(json.dumps(config))
+    cluster.launch(other)
+    await eventually("the empty server has a vote", voters_are(cluster, survivor, *sorted((survivor, other))))
+    await cluster.same_everywhere()

@@ -1,0 +1,111 @@
+"""The dashboard and the alerts in deploy/, with the metrics that running servers export."""
+
+from __future__ import annotations
+
+import json
+import re
+import shutil
+from collections.abc import Iterator
+from contextlib import closing
+from http import HTTPStatus
+from http.client import HTTPConnection
+from pathlib import Path
+from typing import Any, Final
+from urllib.parse import urlencode
+
+import attrs
+import pytest
+import trio
+
+from tests.support.clusters import ROOT, Cluster, eventually
+from tests.support.scraping import scrape_leader
+
+DASHBOARD: Final = ROOT / "deploy/grafana/quintet.json"
+RULES: Final = ROOT / "deploy/prometheus/quintet.rules.yml"
+VARIABLES: Final = {"$job": "quintet", "$instance": ".*", "$__rate_interval": "2s"}
+ADDED_BY_PROMETHEUS: Final = {"job", "instance"}
+
+
+@attrs.frozen
+class Query:
+    """What a panel of the dashboard shows."""
+
+    panel: str
+    expression: str
+    legend: str
+
+
+def queries() -> Iterator[Query]:
+    for panel in json.loads(DASHBOARD.read_text())["panels"]:
+        for target in panel.get("targets", ()):
+            expression = target["expr"]
+            for name, value in VARIABLES.items():
+                expression = expression.replace(name, value)
+            yield Query(panel["title"], expression, target.get("legendFormat", ""))
+
+
+def needs(program: str) -> pytest.MarkDecorator:
+    return pytest.mark.skipif(shutil.which(program) is None, reason=f"{program} isn't installed")
+
+
+@needs("promtool")
+@pytest.mark.parametrize(
+    ("command", "file"), [("check config", "prometheus.yml"), ("test rules", "quintet.rules.test.yml")]
+)
+async def test_promtool_accepts_the_configuration_and_the_alerts(command: str, file: str) -> None:
+    check = await trio.run_process(
+        ["promtool", *command.split(), RULES.with_name(file)], capture_stdout=True, capture_stderr=True, check=False
+    )
+    assert check.returncode == 0, (check.stdout + check.stderr).decode()
+
+
+async def test_dashboard_and_alerts_use_metrics_that_exist(five: Cluster) -> None:
+    exported = await scrape_leader(five)
+    for text in (RULES.read_text(), *(query.expression for query in queries())):
+        for name, matchers in re.findall(r"\b((?:quintet|process)_\w+)(?:\{(.*?)\})?", text):
+            assert name in exported, text
+            assert {*re.findall(r"(\w+)[!=]", matchers)} <= exported.labels(name) | ADDED_BY_PROMETHEUS, text
+        labels = {label for name in exported for label in exported.labels(name)} | ADDED_BY_PROMETHEUS
+        for grouping in re.findall(r"\b(?:by|on) \((.*?)\)", text):
+            assert {*grouping.split(", ")} <= labels, text
+
+
+def test_the_manual_has_every_alert() -> None:
+    manual = (ROOT / "docs/operations.md").read_text()
+    assert re.findall(r"- alert: (\w+)", RULES.read_text()) == re.findall(
+        r"^\| `(Quintet\w+)` \|", manual, re.MULTILINE
+    )
+
+
+@needs("prometheus")
+async def test_every_panel_shows_something(five: Cluster, tmp_path: Path, nursery: trio.Nursery) -> None:
+    servers = [f"127.0.0.1:{five.port(server_id) + 100}" for server_id in five.ids]
+    scraping = {"job_name": "quintet", "scrape_interval": "200ms", "static_configs": [{"targets": servers}]}
+    (tmp_path / "prometheus.yml").write_text(json.dumps({"scrape_configs": [scraping]}))
+    address = f"127.0.0.1:{five.port(10)}"
+    options = ("--config.file=prometheus.yml", "--storage.tsdb.path=data", f"--web.listen-address={address}")
+    nursery.start_soon(_run_quietly, ["prometheus", *options], tmp_path)
+
+    def ask(query: Query) -> list[dict[str, Any]]:
+        with closing(HTTPConnection(address, timeout=10)) as connection:
+            connection.request("GET", f"/api/v1/query?{urlencode({'query': query.expression})}")
+            response = connection.getresponse()
+            return json.load(response)["data"]["result"] if response.status == HTTPStatus.OK else []
+
+    for query in queries():
+
+        async def shows_something(query: Query = query) -> bool:
+            try:
+                series = await trio.to_thread.run_sync(ask, query)
+            except OSError:  # Prometheus is still starting.
+                return False
+            legend = {*re.findall(r"{{(\w+)}}", query.legend)}
+            return bool(series) and all(legend <= each["metric"].keys() for each in series)
+
+        await eventually(f"{query.panel}: {query.expression}", shows_something)
+    nursery.cancel_scope.cancel()
+
+
+async def _run_quietly(command: list[str], directory: Path) -> None:
+    """Run a program until cancelled."""
+    await trio.run_process(command, cwd=directory, capture_stdout=True, capture_stderr=True)

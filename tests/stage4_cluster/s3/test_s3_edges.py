@@ -1,0 +1,359 @@
+"""The S3 port uses every part of a request, checks permissions before bodies, and keeps buckets and modes."""
+
+import hashlib
+import socket
+import zlib
+from base64 import b64encode
+from contextlib import ExitStack, closing
+from http.client import HTTPConnection, HTTPResponse
+from urllib.parse import urlsplit
+
+import boto3
+import pytest
+from botocore.config import Config
+
+from fileserver import testing
+from fileserver.client import Client
+from tests.stage4_cluster.s3.test_s3_api import error_of, raw, s3_client
+
+MIB = 1 << 20
+
+
+@pytest.fixture(scope="module")
+def cluster():
+    with (
+        pytest.MonkeyPatch.context() as patch,
+        testing.cluster(http_hosts=["example.com", "S3.example.com"]) as running,
+    ):
+        patch.setenv("AWS_EC2_METADATA_DISABLED", "true")
+        yield running
+
+
+@pytest.fixture
+def files(cluster):
+    """The operator of a cluster without users, which has the file ``b/k`` and no other."""
+    with Client(cluster.servers, auth=cluster.operator) as client:
+        client.users.remove_all()
+        for prefix in {each.path[0] for each in client.list()}:
+            client.delete_all(prefix)
+        client.write("b/k", b"old")
+        yield client
+
+
+@pytest.fixture
+def s3(cluster):
+    with closing(s3_client(cluster)) as client:
+        yield client
+
+
+def names(files):
+    return [each.path for each in files.list()]
+
+
+def add_user(files, name="anna", **permissions):
+    files.users.add("root", admin=[""])
+    files.users.remove("anyone")
+    files.users.add(name, **permissions)
+    return name, files.users.new_key(name)
+
+
+def begin(cluster, line, *headers):
+    """Send the head of a request, and return the socket."""
+    host, _, port = str(cluster.address(1, "s3")).rpartition(":")
+    connection = socket.create_connection((host, int(port)), 60)
+    connection.sendall("\r\n".join((f"{line} HTTP/1.1", f"Host: {host}:{port}", *headers, "", "")).encode())
+    return connection
+
+
+def first_status(connection):
+    return int(connection.recv(4096).split()[1])
+
+
+# The bucket in the host name
+
+
+@pytest.mark.parametrize(
+    ("host", "name"),
+    [
+        ("photos.localhost:8380", "photos/b/k"),
+        ("PHOTOS.LocalHost.", "photos/b/k"),
+        ("photos.example.com", "photos/b/k"),
+        ("photos.s3.example.com", "photos/b/k"),
+        ("my.photos.s3.example.com:443", "my.photos/b/k"),
+        ("s3.example.com", "b/k"),
+        ("example.com", "b/k"),
+        ("localhost", "b/k"),
+        ("[::1]:80", "b/k"),
+    ],
+)
+def test_the_host_chooses_the_bucket(cluster, files, host, name):
+    everything = {"b/k", "b/other", "my.photos/b/k", "my.photos/other", "photos/b/k", "photos/other", "s3/b/k"}
+    for each in everything:
+        files.write(each, each)
+    assert raw(cluster, "GET", "/b/k", {"Host": host})[2] == name.encode()
+    assert raw(cluster, "DELETE", "/b/k", {"Host": host})[0] == 204
+    assert {*names(files)} == everything - {name}
+
+
+@pytest.mark.parametrize(
+    ("host", "status"), [("b.notexample.com", 403), ("b.localhost.evil", 403), ("b/k.localhost", 400)]
+)
+def test_other_hosts_are_refused(cluster, files, host, status):
+    assert raw(cluster, "DELETE", "/b/k", {"Host": host})[0] == status
+    assert names(files) == ["b/k"]
+
+
+def test_a_star_allows_all_hosts_but_ends_no_bucket():
+    with testing.cluster(http_hosts=["*"]) as anywhere, Client(anywhere.servers) as client:
+        assert raw(anywhere, "PUT", "/", {"Host": "photos.localhost"})[0] == 200
+        assert raw(anywhere, "PUT", "/a", {"Host": "photos.localhost"}, b"")[0] == 200
+        assert raw(anywhere, "PUT", "/photos/b", {"Host": "files.example.org"}, b"")[0] == 200
+        assert names(client) == ["photos/", "photos/a", "photos/b"]
+
+
+@pytest.mark.parametrize("signature", ["s3v4", "s3"])
+def test_signatures_cover_the_bucket_in_the_host(cluster, files, signature):
+    user, key = add_user(files, write=[""])
+    config = Config(signature_version=signature, s3={"addressing_style": "virtual"}, proxies={})
+    keys = {"aws_access_key_id": user, "aws_secret_access_key": key}
+
+    def send_to_loopback(request, **_):
+        url = urlsplit(request.url)
+        request.headers["Host"] = url.netloc
+        request.url = url._replace(netloc=str(cluster.address(1, "s3"))).geturl()
+
+    with closing(boto3.client("s3", "us-east-1", endpoint_url="http://example.com", config=config, **keys)) as s3:
+        s3.meta.events.register("before-send.s3", send_to_loopback)
+        s3.create_bucket(Bucket="photos")
+        s3.put_object(Bucket="photos", Key="a b", Body=b"cat")
+        s3.copy_object(Bucket="photos", Key="copy", CopySource="b/k")
+        assert [each["Key"] for each in s3.list_objects(Bucket="photos")["Contents"]] == ["a b", "copy"]
+        upload = {"Bucket": "photos", "Key": "parts"}
+        upload["UploadId"] = s3.create_multipart_upload(**upload)["UploadId"]
+        parts = [{"PartNumber": 1, "ETag": s3.upload_part(**upload, PartNumber=1, Body=b"x")["ETag"]}]
+        done = s3.complete_multipart_upload(**upload, MultipartUpload={"Parts": parts})
+        assert done["Location"] == "http://photos.example.com/parts"
+        url = urlsplit(s3.generate_presigned_url("get_object", {"Bucket": "photos", "Key": "a b"}))
+    assert url.netloc == "photos.example.com"
+    assert raw(cluster, "GET", f"{url.path}?{url.query}", {"Host": url.netloc})[2] == b"cat"
+    assert raw(cluster, "GET", f"{url.path}?{url.query}", {"Host": "b.example.com"})[0] == 403
+
+
+# Checksums
+
+
+def crc32(content):
+    return b64encode(zlib.crc32(content).to_bytes(4)).decode()
+
+
+def md5(content):
+    return b64encode(hashlib.md5(content, usedforsecurity=False).digest()).decode()
+
+
+def put_in_chunks(cluster, content, header, trailer):
+    with begin(cluster, "PUT /b/k", "Transfer-Encoding: chunked", header) as connection:
+        connection.sendall(b"%x\r\n%b\r\n0\r\n%b\r\n\r\n" % (len(content), content, trailer.encode()))
+        with HTTPResponse(connection) as response:
+            response.begin()
+            return response.status
+
+
+@pytest.mark.parametrize("size", [5, 2 * MIB])
+@pytest.mark.parametrize("header", ["x-amz-trailer", "Trailer"])
+def test_a_checksum_in_a_plain_trailer_is_verified(cluster, files, size, header):
+    content, header = b"x" * size, f"{header}: x-amz-checksum-crc32"
+    assert put_in_chunks(cluster, content, header, f"x-amz-checksum-crc32: {crc32(b'other')}") == 400
+    assert files.read("b/k").content == b"old"
+    assert put_in_chunks(cluster, content, header, f"X-Amz-Checksum-CRC32: {crc32(content)}\r\nTook: 1") == 200
+    assert files.info("b/k").attributes["checksum-crc32"] == crc32(content)
+
+
+@pytest.mark.parametrize(
+    ("header", "trailer"),
+    [
+        ("Accept: */*", f"x-amz-checksum-crc32: {crc32(b'other')}"),
+        ("Trailer: Content-MD5", f"Content-MD5: {md5(b'other')}"),
+        ("Accept: */*", 'If-Match: "other"'),
+        ("x-amz-decoded-content-length: 4", "Took: 1"),
+    ],
+)
+def test_nothing_else_about_a_chunked_body_is_ignored(cluster, files, header, trailer):
+    assert put_in_chunks(cluster, b"new", header, trailer) == 400
+    assert files.read("b/k").content == b"old"
+
+
+@pytest.mark.parametrize(
+    ("query", "headers", "status"),
+    [
+        ("?Content-Md5=" + "A" * 22 + "==", {}, 400),
+        ("?content-range=bytes%200-0/3", {}, 501),
+        ("", {"Content-Digest": "sha-256=:AAAA:"}, 501),
+        ("", {"x-amz-copy-source": "b/source", "Content-MD5": md5(b"other")}, 501),
+    ],
+)
+def test_checksums_and_ranges_in_other_places(cluster, files, query, headers, status):
+    files.write("b/source", b"new")
+    assert raw(cluster, "PUT", f"/b/k{query}", headers, b"")[0] == status
+    assert files.read("b/k").content == b"old"
+
+
+def test_the_host_in_an_absolute_target_overrides_the_header(cluster, files):
+    files.write("one/b/k", b"other")
+    assert raw(cluster, "DELETE", "http://one.localhost/b/k", {"Host": "127.0.0.1"})[0] == 204
+    assert (files.list("one/b/"), files.read("b/k").content) == ((), b"old")
+
+
+def test_a_copy_with_a_body_is_refused(cluster, files, s3):
+    files.write("b/source", b"new")
+    source, upload = {"x-amz-copy-source": "b/source"}, s3.create_multipart_upload(Bucket="b", Key="k")["UploadId"]
+    for path in "/b/k", f"/b/k?partNumber=1&uploadId={upload}":
+        assert [raw(cluster, "PUT", path, source, body)[0] for body in (b"body", iter([b"body"]))] == [400, 400]
+    assert files.read("b/k").content == b"old"
+    assert raw(cluster, "PUT", "/b/k", source, iter([]))[0] == 200
+    s3.abort_multipart_upload(Bucket="b", Key="k", UploadId=upload)
+
+
+# Permissions and limits
+
+
+@pytest.mark.parametrize("expect", ["Expect: 100-continue", "Accept: */*"])
+def test_no_body_is_awaited_from_those_who_may_only_read(cluster, files, s3, expect):
+    upload = s3.create_multipart_upload(Bucket="b", Key="k")["UploadId"]
+    files.users.add("root", admin=[""])
+    files.users.change("anyone", read=[""])
+    lines = ["PUT /b/k", "PUT /new", "PUT /b/k?acl", "POST /b?delete"]
+    for line in (*lines, f"PUT /b/k?partNumber=1&uploadId={upload}", f"POST /b/k?uploadId={upload}"):
+        with begin(cluster, line, "Content-Length: 1000000", expect) as connection:
+            assert first_status(connection) == 403, line
+
+
+def test_strangers_cannot_use_up_the_memory_for_uploads(cluster, files):
+    with ExitStack() as stack:
+        files.users.add("anna", admin=[""])
+        files.users.change("anyone", write=["b/inbox/"])
+        s3 = stack.enter_context(closing(s3_client(cluster, "anna", files.users.new_key("anna"))))
+        statuses = []
+        for _ in range(130):
+            stranger = begin(cluster, "PUT /b/inbox/a", f"Content-Length: {2 * MIB}", "Expect: 100-continue")
+            statuses.append(first_status(stack.enter_context(stranger)))
+        assert statuses == [100] * 16 + [503] * 114
+        s3.put_object(Bucket="b", Key="k", Body=bytes(2 * MIB))
+
+
+def test_without_users_nobody_is_a_stranger(cluster, files):
+    with ExitStack() as stack:
+        for _ in range(20):
+            client = begin(cluster, "PUT /b/a", f"Content-Length: {2 * MIB}", "Expect: 100-continue")
+            assert first_status(stack.enter_context(client)) == 100
+
+
+# Buckets
+
+
+def delete_all(s3, keys):
+    answer = s3.delete_objects(Bucket="b", Delete={"Objects": [{"Key": key} for key in keys]})
+    assert len(answer["Deleted"]) == len(keys)
+
+
+def test_a_bucket_outlasts_its_last_object(files, s3):
+    files.write("b/other", b"")
+    s3.delete_object(Bucket="b", Key="other")
+    s3.delete_object(Bucket="b", Key="missing")
+    assert names(files) == ["b/k"]
+    s3.delete_object(Bucket="b", Key="k", IfMatch=s3.head_object(Bucket="b", Key="k")["ETag"])
+    assert names(files) == ["b/"]
+    s3.delete_bucket(Bucket="b")
+    assert error_of(s3.delete_object, Bucket="b", Key="k") == "NoSuchBucket"
+    assert names(files) == []
+
+
+@pytest.mark.parametrize("count", [2, 998, 999, 1000])
+def test_a_bucket_outlasts_the_deletion_of_many_objects(files, s3, count):
+    delete_all(s3, ["k", *map(str, range(1, count))])
+    assert names(files) == ["b/"]
+
+
+def test_a_full_quota_has_room_for_the_marker(files, s3):
+    files.write("full/k", b"")
+    files.users.set_quota("full/", files_max=1)
+    s3.delete_object(Bucket="full", Key="k")
+    assert names(files) == ["b/k", "full/"]
+
+
+def test_a_user_with_a_part_of_a_bucket_can_delete_its_last_object(cluster, files):
+    with closing(s3_client(cluster, *add_user(files, write=["b/k"]))) as s3:
+        s3.delete_object(Bucket="b", Key="k")
+    assert names(files) == []
+
+
+def test_a_bucket_without_a_marker_has_the_date_of_its_first_file(files, s3):
+    files.write("deep/a/b/c", b"")
+    dates = [each["CreationDate"] for each in s3.list_buckets()["Buckets"]]
+    assert dates == [files.info(name).modified.replace(microsecond=0) for name in ("b/k", "deep/a/b/c")]
+
+
+# Modes, and the same questions for the HTTP port
+
+
+def test_a_copy_with_new_metadata_keeps_the_mode(files, s3):
+    files.write("b/k", b"secret", attributes={"mode": "0100600", "colour": "red"})
+    for metadata, expected in (({}, {"mode": "0100600"}), ({"mode": "0100640"}, {"mode": "0100640"})):
+        s3.copy_object(Bucket="b", Key="k", CopySource="b/k", MetadataDirective="REPLACE", Metadata=metadata)
+        assert files.info("b/k").attributes == expected
+
+
+def http(cluster, method, path, headers=(), body=None):
+    with closing(HTTPConnection(str(cluster.address(1, "http")), timeout=60)) as connection:
+        connection.request(method, path, body, dict(headers))
+        return connection.getresponse().status
+
+
+@pytest.mark.parametrize(
+    ("mode", "headers", "expected"),
+    [
+        ("0100600", {}, {"mode": "0100600"}),
+        ("33152", {"Content-Type": "a/b"}, {"mode": "33152", "content-type": "a/b"}),
+        ("0120777", {}, {}),
+        ("0100600", {"File-Mode": "0640"}, {"mode": "0100640"}),
+        ("0100600", {"Keep-Attributes": "true"}, {"mode": "0100600", "content-type": "text/css"}),
+    ],
+)
+def test_a_put_over_http_keeps_the_mode(cluster, files, mode, headers, expected):
+    old = {"mode": mode, "content-type": "text/css", "mtime": "1", "checksum-crc32": crc32(b"old")}
+    files.write("b/k", b"old", attributes=old)
+    assert http(cluster, "PUT", "/files/b/k", headers, b"new") == 200
+    assert files.info("b/k").attributes == expected
+
+
+def test_the_address_bar_keeps_modes_and_conditions(cluster, files):
+    version = files.write("b/k", b"old", attributes={"mode": "0100600"})
+    for path in ("/set?key=b/k&val=new", "/delete?key=b/k"):
+        assert http(cluster, "GET", path, {"If-Match": f'"{version - 1}"'}) == 412
+    assert http(cluster, "GET", "/set?key=b/k&val=new", {"If-Match": f'"{version}"'}) == 200
+    assert files.info("b/k").attributes == {"mode": "0100600"}
+
+
+@pytest.mark.parametrize("size", [0, 5, 2 * MIB])
+@pytest.mark.parametrize("is_chunked", [False, True])
+def test_the_http_port_verifies_checksums(cluster, files, size, is_chunked):
+    content = b"x" * size
+
+    def put(headers):
+        return http(cluster, "PUT", "/files/b/k", headers, iter([content]) if is_chunked else content)
+
+    sha256 = b64encode(hashlib.sha256(content).digest()).decode()
+    assert put({"Content-MD5": md5(b"other")}) == 400
+    assert put({"Content-Digest": f"sha-512=:{sha256}:"}) == 400
+    assert put({"Digest": f"md5={md5(b'other')}"}) == 400
+    assert put({"Repr-Digest": "unknown=:AAAA:"}) == 400
+    assert files.read("b/k").content == b"old"
+    assert put({"Digest": f"SHA-256={sha256},MD5={md5(content)}"}) == 200
+    assert put({"Content-MD5": md5(content), "Content-Digest": f"unknown=:AAAA:, sha-256=:{sha256}:"}) == 200
+    assert files.read("b/k").content == content
+
+
+@pytest.mark.usefixtures("files")
+def test_an_endless_document_is_refused_before_its_end(cluster):
+    with begin(cluster, "POST /b?delete", "Transfer-Encoding: chunked") as connection:
+        connection.sendall(b"%x\r\n%b\r\n" % (MIB, bytes(MIB)) * 10)
+        assert first_status(connection) == 400

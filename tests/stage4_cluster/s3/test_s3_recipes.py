@@ -1,0 +1,196 @@
+"""Follow the recipes of docs/s3.md with the real programs, where they are installed. Only the port is replaced."""
+
+import os
+import re
+import shlex
+import shutil
+import subprocess
+import sys
+import time
+from contextlib import contextmanager, suppress
+
+import pytest
+
+from fileserver.client import Client, NoSuchFileError
+from fileserver.testing import cluster
+from tests.support.clusters import ROOT, program_command, program_environment
+from tests.support.processes import Process
+from tests.support.programs import awaited
+
+PAGE = (ROOT / "docs" / "s3.md").read_bytes()
+BLOCKS = re.findall(r"^```\w+\n(.*?)^```", PAGE.decode(), re.MULTILINE | re.DOTALL)
+SLOW_RESOURCE = """
+variable "run" {}
+resource "terraform_data" "slow" {
+  triggers_replace = var.run
+  provisioner "local-exec" {
+    command = "echo begin ${var.run} >>../runs; until [ -e ../go ]; do sleep 0.05; done; echo end ${var.run} >>../runs"
+  }
+}
+"""
+
+
+def needs(*programs):
+    missing = [each for each in programs if not shutil.which(each)]
+    return pytest.mark.skipif(bool(missing), reason=f"not installed: {', '.join(missing)}")
+
+
+class Reader:
+    """Somebody with a home directory of their own, who uses one server."""
+
+    def __init__(self, servers, home, server=1):
+        self.home, self._port = home, servers.address(server, "s3").port
+        (home / "docs").mkdir(parents=True)
+        (home / "docs" / "s3.md").write_bytes(PAGE)
+        # Settings of whoever runs the tests could lead the programs to a real account.
+        foreign = ("AWS_", "RCLONE_", "RESTIC_", "TF_", "XDG_", "QUINTET_")
+        self._environment = {
+            name: value
+            for name, value in program_environment().items()
+            if not name.startswith(foreign) and not name.lower().endswith("_proxy")
+        } | {
+            "HOME": str(home),
+            "AWS_EC2_METADATA_DISABLED": "true",
+            "QUINTET_DIR": str(servers.directory),
+            "TF_CLI_ARGS": "-no-color",
+        }
+
+    def block(self, text):
+        """Return the only block of the page that has this text."""
+        (block,) = (each for each in BLOCKS if text in each)
+        return block.replace(":8380", f":{self._port}")
+
+    def start(self, script, **options):
+        script = self.block("AWS_ENDPOINT_URL") + script.replace("bin/fs", shlex.join(program_command("fs")))
+        return Process(["sh", "-ec", script], cwd=self.home, env=self._environment, text=True, **options)
+
+    def run(self, script, answer="", status=0):
+        with self.start(script, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.STDOUT) as process:
+            output, _ = process.communicate(answer)
+        assert process.returncode == status, output
+        return output
+
+    def follow(self, text, answer=""):
+        return self.run(self.block(text), answer)
+
+    def python(self, text):
+        """Return the command that runs a block of Python."""
+        return shlex.join([sys.executable, "-c", self.block(text)])
+
+
+@pytest.fixture(scope="module")
+def servers():
+    with cluster() as running:
+        yield running
+
+
+@pytest.fixture
+def reader(servers, tmp_path):
+    return Reader(servers, tmp_path)
+
+
+@pytest.fixture
+def client(servers):
+    with Client(servers.servers) as connected:
+        yield connected
+
+
+@needs("aws")
+def test_aws_cli(reader):
+    version = tuple(map(int, re.search(r"aws-cli/(\d+)\.(\d+)", reader.run("aws --version")).groups()))
+    if version < (1, 29) or (2, 0) <= version < (2, 13):
+        pytest.skip("this aws CLI ignores AWS_ENDPOINT_URL, and would contact Amazon")
+    output = reader.follow("aws s3 sync")
+    assert f" {len(PAGE)} s3.md\n" in output
+    assert PAGE.decode() in output
+
+
+@pytest.mark.quintet
+def test_boto3_with_a_user(quintet_cluster, tmp_path):
+    reader = Reader(quintet_cluster, tmp_path)
+    output = reader.run(reader.block("users key") + reader.python("import boto3"))
+    assert output.endswith("PreconditionFailed\n")
+    with Client(quintet_cluster.servers, auth=quintet_cluster.operator) as operator:
+        assert operator.read("shop/price").content == b"4"
+        assert operator.log()[-1].client == "anna"
+
+
+@needs("restic")
+def test_restic(reader, client):
+    reader.follow("restic init")
+    assert (reader.home / "restored" / "docs" / "s3.md").read_bytes() == PAGE
+    assert len(client.list("backups/snapshots/")) == 1
+
+
+@needs("rclone")
+def test_rclone(reader, client):
+    output = reader.follow("rclone sync")
+    assert "1 matching files" in output
+    assert "could not be checked" not in output
+    assert client.read("shared/docs/s3.md").content == PAGE
+
+
+@contextmanager
+def mounted(reader, script):
+    """Run a script whose last line mounts ``mnt``, and yield whether it could."""
+    *before, last = script.splitlines()
+    with reader.start("\n".join([*before, f"exec {last}"])) as process:
+        while not os.path.ismount(reader.home / "mnt") and process.poll() is None:
+            time.sleep(0.02)
+        yield process.poll() is None
+        process.terminate()
+
+
+@needs("rclone", "fusermount3")
+def test_rclone_mount(reader, client):
+    with mounted(reader, "mkdir mnt\nrclone mount docs mnt") as has_fuse:
+        if not has_fuse:
+            pytest.skip("FUSE can't be used here")
+
+    def stored():
+        with suppress(NoSuchFileError):
+            return client.read("shared/mine").content
+
+    reader.follow("rclone sync")
+    with mounted(reader, reader.block("rclone mount")) as is_mounted:
+        assert is_mounted
+        assert reader.run("cat mnt/docs/s3.md") == PAGE.decode()
+        reader.run("echo one >mnt/mine; echo two >>mnt/mine")
+        while stored() != b"one\ntwo\n":
+            time.sleep(0.02)
+        client.write("shared/theirs", "three")
+        assert reader.run("until [ -e mnt/theirs ]; do sleep 0.05; done; cat mnt/theirs") == "three"
+
+
+@needs("tofu")
+def test_opentofu(reader, client):
+    (reader.home / "main.tf").write_text(reader.block('backend "s3"') + 'output "colour" { value = "mauve" }')
+    reader.follow("tofu init", "yes\n")
+    assert [file.path for file in client.list("tofu/")] == ["tofu/", "tofu/prod.tfstate"]
+    assert b"mauve" in client.read("tofu/prod.tfstate").content
+
+
+@needs("tofu")
+@pytest.mark.quintet(nodes=3)
+def test_two_runs_of_opentofu_exclude_each_other_while_the_leader_is_killed(quintet_cluster, tmp_path):
+    leader, runs = quintet_cluster.leader(), tmp_path / "runs"
+    first, second = (Reader(quintet_cluster, tmp_path / str(i), i) for i in quintet_cluster.ids if i != leader)
+    first.run("bin/fs write tofu/ ''")
+    for each in (first, second):
+        (each.home / "main.tf").write_text(each.block('backend "s3"') + SLOW_RESOURCE)
+        each.run("tofu init")
+    apply = "exec tofu apply -auto-approve -var run="
+    with first.start(f"{apply}first") as holder:
+        try:
+            awaited(runs.exists, holder)
+            with second.start(f"{apply}second -lock-timeout=100s", stdout=subprocess.PIPE) as waiter:
+                assert any("Acquiring state lock" in line for line in waiter.stdout)
+                quintet_cluster.kill(leader)
+                assert "PreconditionFailed" in second.run(f"{apply}impatient", status=1)
+                (tmp_path / "go").touch()
+                output = waiter.stdout.read()
+        finally:
+            (tmp_path / "go").touch()
+    assert (holder.returncode, waiter.returncode) == (0, 0)
+    assert runs.read_text().splitlines() == ["begin first", "end first", "begin second", "end second"]
+    assert "1 added, 0 changed, 1 destroyed" in output  # It has seen the state that the first run left.
