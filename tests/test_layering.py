@@ -21,7 +21,6 @@ FOLDERS = {
         "protocol",
         "client",
         "backup",
-        "sync",
         "host",
         "gateway",
         "server",
@@ -41,7 +40,7 @@ FOLDERS = {
         "list_format",
         "loading",
     ),
-    "fileserver.client": ("errors", "core", "drivers", "operations", "client"),
+    "fileserver.client": ("errors", "core", "drivers", "operations", "sync", "client"),
     "fileserver.server": (
         "service",
         "frontends",

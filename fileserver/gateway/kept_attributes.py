@@ -11,7 +11,7 @@ from starlette.datastructures import Headers
 
 from fileserver.gateway.problems import Problem
 from fileserver.model.files import ATTRIBUTES_BYTES_MAX, CHECKSUM_PREFIX, MTIME_ATTRIBUTE, Attributes, attributes_bytes
-from fileserver.sync.metadata import MODE_ATTRIBUTE, format_mode, mode_in
+from fileserver.model.metadata import MODE_ATTRIBUTE, format_mode, mode_in
 
 MODE_HEADER: Final = "File-Mode"
 MODE_PATTERN: Final = "0[0-7]{3,6}"

@@ -21,9 +21,9 @@ from fileserver.gateway.problems import Problem
 from fileserver.gateway.zip_writer import Entry, ZipWriter
 from fileserver.model.contents import bytes_of
 from fileserver.model.files import MICROSECONDS, MTIME_ATTRIBUTE, File, Name
+from fileserver.model.metadata import mode_in, parse_mtime
 from fileserver.model.names import path_of
 from fileserver.model.queries import Dump
-from fileserver.sync.metadata import mode_in, parse_mtime
 
 _DIRECTORY_IN_MEMORY_BYTES: Final = 1 << 20
 _UNSAFE_BYTE: Final = re.compile(rb"[\\\0]|(?<=^[A-Za-z]):")

@@ -25,9 +25,9 @@ from fileserver.client import Client, DeniedError, FileInfo, NoSuchFileError, Un
 from fileserver.client.arguments import encode_name
 from fileserver.client.bulk import BulkClient
 from fileserver.client.results import described
+from fileserver.model.metadata import shown_mode
 from fileserver.model.names import is_too_long
 from fileserver.protocol.replies import encode_listed_files
-from fileserver.sync.metadata import shown_mode
 
 HUMAN_READABLE: Final = click.option(
     "-h", "--human-readable", "is_short", is_flag=True, help="Show sizes such as 1.5M, in powers of 1,024."

@@ -12,10 +12,10 @@ import click
 
 from fileserver.cli.common import EXIT_UNUSABLE, fail
 from fileserver.client import BadRequestError, NoSuchFileError
+from fileserver.client.sync.paths import ancestors_of, as_folder, is_directory, is_plain, last_of
+from fileserver.client.sync.remote import SyncClient
+from fileserver.client.sync.transfer import Report, gathered, reason_for
 from fileserver.model.names import path_of
-from fileserver.sync.paths import ancestors_of, as_folder, is_directory, is_plain, last_of
-from fileserver.sync.remote import SyncClient
-from fileserver.sync.transfer import Report, gathered, reason_for
 
 
 class Ends(NamedTuple):

@@ -22,14 +22,14 @@ from fileserver.cli.fs_commands.files.sync_arguments import Ends
 from fileserver.cli.fs_commands.files.sync_report import PrintedReport
 from fileserver.cli.fs_commands.files.targets import command_line, refuse_local_target
 from fileserver.client import ClientError, OutcomeUnknownError
-from fileserver.sync.download import Download
-from fileserver.sync.exclusions import Exclusions
-from fileserver.sync.follow import follow
-from fileserver.sync.local import Directory
-from fileserver.sync.paths import as_folder, is_directory
-from fileserver.sync.remote import SyncClient
-from fileserver.sync.transfer import Rules, Transfer, reason_for
-from fileserver.sync.upload import Upload
+from fileserver.client.sync.download import Download
+from fileserver.client.sync.exclusions import Exclusions
+from fileserver.client.sync.follow import follow
+from fileserver.client.sync.local import Directory
+from fileserver.client.sync.paths import as_folder, is_directory
+from fileserver.client.sync.remote import SyncClient
+from fileserver.client.sync.transfer import Rules, Transfer, reason_for
+from fileserver.client.sync.upload import Upload
 
 _EXIT_PARTLY_DONE: Final = EXIT_STATUS[OutcomeUnknownError]
 

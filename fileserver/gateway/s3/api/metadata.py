@@ -20,8 +20,8 @@ from fileserver.gateway.s3 import xml
 from fileserver.gateway.s3.errors import S3Error
 from fileserver.model.checksums import ALGORITHMS
 from fileserver.model.files import CHECKSUM_PREFIX, FLAGS_ATTRIBUTE, MICROSECONDS, Attributes, File
+from fileserver.model.metadata import MODE_ATTRIBUTE
 from fileserver.model.multipart import PARTS_MAX
-from fileserver.sync.metadata import MODE_ATTRIBUTE
 
 ETAG_ATTRIBUTE: Final = f"{CHECKSUM_PREFIX}etag"
 """The ETag without its quotation marks."""

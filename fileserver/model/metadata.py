@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import mimetypes
-import os
 import re
 import stat
 from collections.abc import Mapping
 from functools import cache
+from posixpath import splitext
 from typing import Final
 
 from fileserver.model.files import MTIME_ATTRIBUTE
@@ -44,7 +44,7 @@ def attributes_for(path: bytes, mtime_ns: int, mode: int) -> dict[str, str]:
         MTIME_ATTRIBUTE: f"{'-' if mtime_ns < 0 else ''}{seconds}.{fraction:09}",
         MODE_ATTRIBUTE: format_mode(mode),
     }
-    if stat.S_ISREG(mode) and (media_type := _media_types().get(os.path.splitext(path)[1].decode().lower())):
+    if stat.S_ISREG(mode) and (media_type := _media_types().get(splitext(path)[1].decode().lower())):
         attributes[_TYPE_ATTRIBUTE] = media_type
     return attributes
 

@@ -10,15 +10,15 @@ from io import FileIO
 from typing import Final
 
 from fileserver.client import GoneError, NoSuchFileError, NotAppliedError, VersionError
+from fileserver.client.sync.checksums import STORED, Digests
+from fileserver.client.sync.comparison import downloaded_checksum, has_same_content, has_same_time, is_foreign
+from fileserver.client.sync.local import LocalFile, Tree
+from fileserver.client.sync.paths import ancestors_of, counterpart_of, is_directory, parent_of, parents_of
+from fileserver.client.sync.remote import RemoteFile
+from fileserver.client.sync.transfer import SMALL_BYTES, Meter, Transfer, gathered, reason_for
 from fileserver.model.files import PATH_BYTES_MAX
+from fileserver.model.metadata import USUAL_DIRECTORY_PERMISSIONS, attributes_for, permissions_of
 from fileserver.model.names import name_of
-from fileserver.sync.checksums import STORED, Digests
-from fileserver.sync.comparison import downloaded_checksum, has_same_content, has_same_time, is_foreign
-from fileserver.sync.local import LocalFile, Tree
-from fileserver.sync.metadata import USUAL_DIRECTORY_PERMISSIONS, attributes_for, permissions_of
-from fileserver.sync.paths import ancestors_of, counterpart_of, is_directory, parent_of, parents_of
-from fileserver.sync.remote import RemoteFile
-from fileserver.sync.transfer import SMALL_BYTES, Meter, Transfer, gathered, reason_for
 
 _KINDS: Final = {
     stat.S_IFIFO: "a named pipe",

@@ -10,11 +10,11 @@ import attrs
 
 from fileserver.client import BadRequestError, ClientError
 from fileserver.client.core.pipelining import BATCH_COMMANDS_MAX, CONNECTIONS
+from fileserver.client.sync.exclusions import Exclusions
+from fileserver.client.sync.local import Directory, Tree
+from fileserver.client.sync.paths import ancestors_of, is_directory, last_of
+from fileserver.client.sync.remote import RemoteFile, SyncClient
 from fileserver.model.errors import Reason
-from fileserver.sync.exclusions import Exclusions
-from fileserver.sync.local import Directory, Tree
-from fileserver.sync.paths import ancestors_of, is_directory, last_of
-from fileserver.sync.remote import RemoteFile, SyncClient
 
 SMALL_BYTES: Final = 256 << 10
 """Files up to this size are held in memory and pipelined. Larger ones are streamed."""

@@ -12,10 +12,10 @@ from io import FileIO
 from typing import Final
 
 from fileserver.client import GoneError, NoSuchFileError
-from fileserver.sync.checksums import FASTEST, Checksum, Digests
-from fileserver.sync.local import LocalFile
-from fileserver.sync.remote import RemoteFile
-from fileserver.sync.transfer import SMALL_BYTES, Transfer
+from fileserver.client.sync.checksums import FASTEST, Checksum, Digests
+from fileserver.client.sync.local import LocalFile
+from fileserver.client.sync.remote import RemoteFile
+from fileserver.client.sync.transfer import SMALL_BYTES, Transfer
 
 _COMPARED_BYTES_MAX: Final = 1 << 20
 """Without a checksum, content up to this size is downloaded for each comparison."""

@@ -13,8 +13,8 @@ from typing import Final, NoReturn
 import anyio
 
 from fileserver.client import AsyncWatch, BadRequestError, ClientError, NoSuchFileError
-from fileserver.sync.download import Download
-from fileserver.sync.transfer import Transfer, reason_for
+from fileserver.client.sync.download import Download
+from fileserver.client.sync.transfer import Transfer, reason_for
 
 _QUIET_SECONDS: Final = 0.1
 """Changes belong to one group until there is such a pause,"""

@@ -10,7 +10,7 @@ import re
 from collections.abc import Iterable
 from typing import Final, NamedTuple
 
-from fileserver.sync.paths import parent_of
+from fileserver.client.sync.paths import parent_of
 
 _TOKEN: Final = re.compile(
     r"""

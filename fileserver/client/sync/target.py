@@ -17,10 +17,10 @@ from typing import Final, NamedTuple
 import anyio
 import anyio.to_thread
 
-from fileserver.sync.file_systems import flush_whole
-from fileserver.sync.local import Directory, LocalFile, temporary_name, writer_of
-from fileserver.sync.metadata import permissions_of
-from fileserver.sync.paths import is_directory, last_of, parent_of
+from fileserver.client.sync.file_systems import flush_whole
+from fileserver.client.sync.local import Directory, LocalFile, temporary_name, writer_of
+from fileserver.client.sync.paths import is_directory, last_of, parent_of
+from fileserver.model.metadata import permissions_of
 
 _FEW_FILES: Final = 16
 """Up to this many are flushed one by one, because flushing a whole file system also waits for other programs' data."""

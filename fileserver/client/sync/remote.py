@@ -8,15 +8,15 @@ from typing import NamedTuple
 
 from fileserver.client import AsyncClient, AsyncWatch, BadRequestError, DeniedError, GoneError, NoSuchFileError
 from fileserver.client.core.messages import expect
+from fileserver.client.sync.checksums import Checksum, checksum_in
+from fileserver.client.sync.paths import is_directory
 from fileserver.client.watch import Watcher
 from fileserver.model.answers import Details, FilePage, Metadata
 from fileserver.model.files import MTIME_ATTRIBUTE, File, Name
+from fileserver.model.metadata import MODE_ATTRIBUTE, mode_in, parse_mtime, permissions_of
 from fileserver.model.names import is_too_long, name_of, path_of
 from fileserver.model.queries import Info, ListFiles, Stat
 from fileserver.model.versions import REAL_FILES_SINCE
-from fileserver.sync.checksums import Checksum, checksum_in
-from fileserver.sync.metadata import MODE_ATTRIBUTE, mode_in, parse_mtime, permissions_of
-from fileserver.sync.paths import is_directory
 
 
 class RemoteFile(NamedTuple):

@@ -13,13 +13,10 @@ from typing import Final
 import attrs
 
 from fileserver.client import GoneError, NoSuchFileError
-from fileserver.model.files import Name
-from fileserver.model.names import name_of
-from fileserver.sync.checksums import FASTEST, Digests
-from fileserver.sync.comparison import has_same_content, has_same_time, is_foreign, needs_memo, remember
-from fileserver.sync.local import LocalFile
-from fileserver.sync.metadata import USUAL_DIRECTORY_PERMISSIONS, permissions_of
-from fileserver.sync.paths import (
+from fileserver.client.sync.checksums import FASTEST, Digests
+from fileserver.client.sync.comparison import has_same_content, has_same_time, is_foreign, needs_memo, remember
+from fileserver.client.sync.local import LocalFile
+from fileserver.client.sync.paths import (
     ancestors_of,
     counterpart_of,
     folded,
@@ -30,9 +27,12 @@ from fileserver.sync.paths import (
     parent_of,
     parents_of,
 )
-from fileserver.sync.remote import RemoteFile
-from fileserver.sync.target import Replacement, Target, Unrepresentable
-from fileserver.sync.transfer import SMALL_BYTES, Meter, Transfer, gathered, reason_for
+from fileserver.client.sync.remote import RemoteFile
+from fileserver.client.sync.target import Replacement, Target, Unrepresentable
+from fileserver.client.sync.transfer import SMALL_BYTES, Meter, Transfer, gathered, reason_for
+from fileserver.model.files import Name
+from fileserver.model.metadata import USUAL_DIRECTORY_PERMISSIONS, permissions_of
+from fileserver.model.names import name_of
 
 _ATTEMPTS: Final = 5
 _LINK_BYTES_MAX: Final = 4095
