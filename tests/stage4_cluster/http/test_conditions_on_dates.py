@@ -37,11 +37,9 @@ def test_a_rollback_by_rename_is_a_change() -> None:
 
         for web, path in (Web(http, line), "/files/app/current"), (Web(s3, line), "/app/current"):
             assert web("GET", path).headers["last-modified"] == EARLIER
-            assert [web("GET", path, If_Modified_Since=each).status for each in (EARLIER, LATER, FUTURE)] == [
-                304,
-                200,
-                304,
-            ]
+            assert [web("GET", path, If_Modified_Since=each).status for each in (EARLIER, LATER)] == [304, 200]
+            is_s3 = path == "/app/current"  # Like Amazon, S3 ignores a date in the future.
+            assert web("GET", path, If_Modified_Since=FUTURE).status == (200 if is_s3 else 304)
             assert web("GET", path, If_Unmodified_Since=LATER).status == 412
             assert web("PUT", path, b"edited", If_Unmodified_Since=LATER).status == 412
             assert web("DELETE", path, If_Unmodified_Since=LATER).status == 412

@@ -237,6 +237,9 @@ def test_conditional_reads(bucket):
         ({"IfNoneMatch": etag, "IfModifiedSince": earlier}, "304"),
         ({"IfNoneMatch": '"other"', "IfModifiedSince": date}, None),
         ({"IfModifiedSince": date}, "304"),
+        ({"IfModifiedSince": date + timedelta(days=1)}, None),
+        ({"IfMatch": f"W/{etag}"}, "PreconditionFailed"),
+        ({"IfNoneMatch": f"W/{etag}"}, "304"),
     ):
         assert error_of(bucket.get, "k", **conditions) == expected, conditions
         on_source = {f"CopySource{name}": value for name, value in conditions.items()}
@@ -252,6 +255,7 @@ def test_conditional_changes(bucket):
     for change in (bucket.put_object, copy):
         assert error_of(change, Key="k", IfNoneMatch="*") == "PreconditionFailed"
         assert error_of(change, Key="k", IfMatch='"other"') == "PreconditionFailed"
+        assert error_of(change, Key="k", IfMatch=f"W/{etag}") == "PreconditionFailed"
     for condition in ({"IfMatch": '"other"'}, {"IfMatchSize": 2}, {"IfMatchLastModifiedTime": "2020-01-01"}):
         assert error_of(bucket.delete_object, Key="k", **condition) == "PreconditionFailed"
     assert bucket.get("k") == b"1"

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from calendar import timegm
 from collections.abc import Awaitable, Callable, Iterator, Mapping
 from datetime import datetime
@@ -51,9 +52,12 @@ def required_date(name: str, text: str) -> int:
 
 
 def matches(tags: str, file: File) -> bool:
-    """Return whether a list of ETags, with or without quotation marks, has that of a file or is ``*``."""
+    """Return whether a list of ETags, with or without quotation marks, has that of a file or is ``*``.
+
+    The comparison is strong: a tag that begins with ``W/`` matches nothing.
+    """
     wanted = ("*", etag_of(file).strip('"'))
-    return any(tag.strip().removeprefix("W/").strip('"') in wanted for tag in tags.split(","))
+    return any(tag.strip().strip('"') in wanted for tag in tags.split(","))
 
 
 def failed(condition: str) -> S3Error:
@@ -90,6 +94,8 @@ class Conditions:
             else required_date(name, headers[name])
             for name in names[2:]
         )
+        if since is not None and since > time.time():  # Amazon ignores such a date, which would hide every change.
+            since = None
         return cls(headers.get(names[0]), headers.get(names[1]), since, until, prefix)
 
     async def for_object(self, call: S3Call, name: Name, file: File) -> Conditions:
@@ -116,7 +122,7 @@ class Conditions:
     def is_known(self, file: File) -> bool:
         """Return whether ``If-None-Match`` or ``If-Modified-Since`` says that the client has the object already."""
         if self.none_match is not None:
-            return matches(self.none_match, file)
+            return matches(self.none_match.replace("W/", ""), file)
         return self.modified_since is not None and not self._is_changed(file, self.modified_since)
 
     def check(self, file: File) -> None:
