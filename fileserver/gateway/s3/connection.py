@@ -236,6 +236,9 @@ class Connection(asyncio.Protocol):
             why = "the only supported Transfer-Encoding is chunked"
             self.refuse(S3Error("NotImplemented", why, Header="Transfer-Encoding"))
             return
+        if ("host" not in headers) if is_current else ("transfer-encoding" in headers):  # RFC 9112, 3.2 and 6.1
+            self.refuse(S3Error("InvalidRequest", "HTTP/1.1 needs Host, and HTTP/1.0 has no Transfer-Encoding"))
+            return
         self._is_in_head, self._framing_bytes, self._deadline = False, 0, math.inf
         awaits_continue = "expect" in headers and is_current and headers["expect"].lower() == "100-continue"
         body = self._body = _Body(int(headers.get("content-length", "").lstrip("0") or 0), awaits_continue)

@@ -69,6 +69,23 @@ def first_status(connection):
     return int(connection.recv(4096).split()[1])
 
 
+@pytest.mark.parametrize(
+    "sent",
+    [
+        b"PUT /b/k HTTP/1.1\r\nContent-Length: 3\r\n\r\nnew",
+        b"PUT /b/k HTTP/1.0\r\nConnection: keep-alive\r\nTransfer-Encoding: chunked\r\n\r\n3\r\nnew\r\n0\r\n\r\n",
+    ],
+    ids=["without a host", "chunked in HTTP/1.0"],
+)
+def test_a_request_that_contradicts_its_version_of_http_is_refused(cluster, files, sent):
+    host, _, port = str(cluster.address(1, "s3")).rpartition(":")
+    with socket.create_connection((host, int(port)), 60) as connection, HTTPResponse(connection) as response:
+        connection.sendall(sent)
+        response.begin()
+        assert (response.status, response.will_close) == (400, True)
+    assert files.read("b/k").content == b"old"
+
+
 # The bucket in the host name
 
 

@@ -107,7 +107,8 @@ def port() -> Iterator[Port]:
 
 
 def head(line: str, *fields: str) -> bytes:
-    return "\r\n".join([f"{line} HTTP/1.1", *fields, "", ""]).encode()
+    host = [] if any(each.startswith("Host:") for each in fields) else ["Host: localhost"]
+    return "\r\n".join([f"{line} HTTP/1.1", *host, *fields, "", ""]).encode()
 
 
 def response_on(client: socket.socket, method: str = "GET") -> HTTPResponse:
