@@ -37,12 +37,22 @@ _is_active: Final = re.compile(r"html|[/+]xml$|xsl|script|/css$|wasm|flash|^mult
 """Whether a browser would run such content, or the web page could load it as a script or style."""
 DOWNLOADED: Final = ("application/pdf", "audio/", "video/")
 """Browsers would open these in a viewer, which `HEADERS` blocks."""
+_VIEWER_HEADERS: Final = HEADERS | {
+    "Content-Security-Policy": "default-src 'none'; media-src 'self'; object-src 'self'"
+}
+"""Without a sandbox, in which Chromium's player can't load its content. Scripts are still forbidden."""
 
 
 def _essence(media_type: str) -> str | None:
     """Return a type in lower case and without its parameters; None if it is malformed or says nothing."""
     match = _match_type(media_type) if len(media_type) <= _TYPE_BYTES_MAX else None
     return None if match is None or match[1].lower() in _DEFAULTS else match[1].lower()
+
+
+def protection_for(media_type: str) -> dict[str, str]:
+    """Return the headers that let a browser show content of any type, but not run it."""
+    essence = _essence(media_type) or ""
+    return _VIEWER_HEADERS if essence.startswith(DOWNLOADED) and not _is_active(essence) else HEADERS
 
 
 def attributes_for(media_type: str | None) -> Attributes:

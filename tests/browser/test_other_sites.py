@@ -6,13 +6,18 @@ have the name of another machine here.
 
 from __future__ import annotations
 
+import io
+import time
+import wave
 from collections.abc import Iterator
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from threading import Thread
 
 import pytest
-from playwright.sync_api import Browser
+from playwright.sync_api import Browser, expect
 
+from fileserver import testing
+from fileserver.client import Client
 from tests.support.clusters import Cluster
 
 TAGS = {
@@ -71,3 +76,17 @@ def test_only_people_who_type_the_address_change_files(
     names = {file["name"] for file in files}
     assert "typed" in names
     assert names.isdisjoint(f"{tag}-{policy}" for tag, policy in parts.values())
+
+
+def test_a_presigned_link_to_a_recording_plays(browser: Browser, other_site: OtherSite) -> None:
+    with wave.open(content := io.BytesIO(), "wb") as recording:
+        recording.setparams((1, 1, 8000, 0, "NONE", ""))
+        recording.writeframes(bytes(16_000))
+    with testing.cluster() as cluster, Client(cluster.servers) as client, browser.new_context() as context:
+        client.write("talks/first", content.getvalue(), attributes={"content-type": "audio/wav"})
+        signature = f"AWSAccessKeyId=any&Expires={int(time.time()) + 600}&Signature=any"
+        other_site.html = f'<a href="http://{cluster.address(1, "s3")}/talks/first?{signature}">Listen</a>'
+        page = context.new_page()
+        page.goto(f"http://other.test:{other_site.server_port}/")
+        page.get_by_text("Listen").click()
+        expect(page.locator("video")).to_have_js_property("duration", 2)

@@ -309,6 +309,27 @@ def test_a_bucket_without_a_marker_has_the_date_of_its_first_file(files, s3):
     assert dates == [files.info(name).modified.replace(microsecond=0) for name in ("b/k", "deep/a/b/c")]
 
 
+# Browsers
+
+
+@pytest.mark.parametrize(
+    ("stored", "query", "is_sandboxed"),
+    [
+        ("video/mp4", "", False),
+        ("Audio/Ogg; codecs=opus", "", False),
+        ("text/html", "?response-content-type=application/pdf", False),
+        ("video/mp4", "?response-content-type=text/html", True),
+        ("video/mp4, text/html", "", True),
+        ("video/a+xml", "", True),
+    ],
+)
+def test_only_what_needs_a_viewer_leaves_the_sandbox(cluster, files, stored, query, is_sandboxed):
+    files.write("b/k", b"<script>", attributes={"content-type": stored})
+    policy = raw(cluster, "GET", f"/b/k{query}")[1]["Content-Security-Policy"]
+    assert "default-src 'none'" in policy
+    assert ("sandbox" in policy, "media-src" not in policy) == (is_sandboxed, is_sandboxed)
+
+
 # Modes, and the same questions for the HTTP port
 
 

@@ -75,12 +75,11 @@ def _headers(call: S3Call, file: File) -> dict[str, str]:
     headers["ETag"] = metadata.etag_of(file)
     headers["Last-Modified"] = metadata.http_date(file.modified_us)
     headers["Accept-Ranges"] = "bytes"
-    headers |= content_types.HEADERS
     if call.query:
         for key, name in metadata.CONTENT_HEADERS.items():
             if (text := call.query.get(f"response-{key}")) is not None:
                 headers[name] = metadata.header_value(text)
-    return headers
+    return headers | content_types.protection_for(headers["Content-Type"])
 
 
 def _checksum_headers(call: S3Call, file: File, size: int) -> dict[str, str]:
