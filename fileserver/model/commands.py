@@ -401,35 +401,36 @@ class ForgetDeleted:
 
 @command(20, "upload")
 class StagePiece:
-    """Add the next piece to an upload. Upload numbers belong to the proposing server's session."""
+    """Add the next piece to a staging. Staging numbers belong to the proposing server's session."""
 
-    upload: int
+    staging: int
     content: Content
 
 
 @command(33, "upload", since=2)
-class SealUpload:
-    """Turn the last ``size`` bytes of an upload into a blob, so that they don't have to stay in memory.
+class SealStaging:
+    """Turn the last ``size`` bytes of a staging into a blob, so that they don't have to stay in memory.
 
-    They must all belong to one file's large content. Nothing happens unless the upload ends with that many loose bytes.
+    They must all belong to one file's large content. Nothing happens unless the staging ends with that many loose
+    bytes.
     """
 
-    upload: int
+    staging: int
     size: int
 
 
 @command(21, "upload")
-class DropUpload:
-    """Discard an upload, if it exists."""
+class DropStaging:
+    """Discard a staging, if it exists."""
 
-    upload: int
+    staging: int
 
 
 @command(34, "upload", since=2)
-class CopyUpload:
-    """Begin the upload ``target`` with the content of another, if that exists. So several proposals can use it."""
+class CopyStaging:
+    """Begin the staging ``target`` with the content of another, if that exists. So several proposals can use it."""
 
-    upload: int
+    staging: int
     target: int
 
 
@@ -478,9 +479,9 @@ Command: TypeAlias = (
     | ForgetContent
     | ForgetDeleted
     | StagePiece
-    | SealUpload
-    | DropUpload
-    | CopyUpload
+    | SealStaging
+    | DropStaging
+    | CopyStaging
     | RefuseOverQuota
 )
 
@@ -505,7 +506,7 @@ class RequestId:
 
 
 @value
-class Upload:
+class Staged:
     """Content that is too large for one log entry, and was sent ahead with `StagePiece` commands."""
 
     number: int
@@ -524,8 +525,8 @@ class Proposal:
     """If true, the result is the store's version afterwards, or `Aborted`."""
     author: Author | None = None
     """Set by the service, so that no protocol can get it wrong."""
-    upload: Upload | None = None
-    """If set, the commands' own content is empty. The proposal uses up the upload even if it is refused."""
+    staged: Staged | None = None
+    """If set, the commands' own content is empty. The proposal uses up the staging even if it is refused."""
 
     @property
     def content_bytes(self) -> int:

@@ -36,7 +36,7 @@ class Reason(Enum):
     NOT_A_NUMBER = "the file doesn't contain a number"
     NUMBER_PASSED = "this client has made its change number {} already; numbers must increase"
     CLIENT_UNKNOWN = "the cluster doesn't remember this client; go on under a new name, from number 1"
-    UPLOAD_LOST = "part of the content was lost; send it again"
+    STAGING_LOST = "part of the content was lost; send it again"
     CONTENT_DAMAGED = "the content is damaged on this server's disk, and no other server has sent it; see its log"
     CONTENT_GONE = "this server fell behind, and the file has changed since"
     IMPORTING = "a backup is being restored; if that was interrupted, restore it again"
@@ -58,7 +58,7 @@ class Reason(Enum):
     MEMORY_FULL_ELSEWHERE = "the memory of another server is nearly full: delete files, or give it more (see status)"
     DISK_FULL = "no room on the disk of the leader, or on a majority's"
     DISK_EXHAUSTED = "no room on the disk of the leader, or on a majority's, not even for deletes: make room there"
-    UPLOAD_MEMORY_FULL = "other transactions and large files use all memory for uploads"
+    STAGING_MEMORY_FULL = "other transactions and large files use all memory for uploads"
     TOO_MANY_DUMPS = "{} other clients are reading dumps from this server"
     DUMP_TOO_SLOW = "the files change faster than the client reads them"
     TOO_MANY_CONNECTIONS = "too many connections"
@@ -194,7 +194,7 @@ DENIED: Final = Denied(Reason.NO_PERMISSION)
 TOO_LARGE: Final = Invalid(Reason.TOO_LARGE)
 OVER_QUOTA: Final = Invalid(Reason.OVER_QUOTA)
 NO_UPLOAD: Final = Invalid(Reason.NO_UPLOAD)
-UPLOAD_LOST: Final = NotApplied(Reason.UPLOAD_LOST)
+STAGING_LOST: Final = NotApplied(Reason.STAGING_LOST)
 OVERLOADED: Final = Busy(Reason.OVERLOADED)
 IMPORTING: Final = Busy(Reason.IMPORTING, retry_seconds=5)
 

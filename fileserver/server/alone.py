@@ -187,7 +187,7 @@ async def _serve_alone(
     limits = limits or Limits()
     loop = EventLoop(monotonic_us)
     backend = AloneBackend(loop.now_us, loop.wake, max_file_bytes=limits.max_file_bytes)
-    service = Service(backend, loop.now_us, loop.wake, upload_memory_bytes=limits.upload_memory_bytes)
+    service = Service(backend, loop.now_us, loop.wake, staging_memory_bytes=limits.staging_memory_bytes)
     clients = ClientLoop(service, listeners, loop, limits)
     host, port = listeners[0].getsockname()[:2]
     try:

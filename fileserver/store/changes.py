@@ -18,7 +18,7 @@ from typing import Final, NamedTuple, TypeAlias
 
 from fileserver.model.commands import BY_PREFIX_FILES_MAX, PREFIXES_MAX, STEPS_MAX
 from fileserver.model.contents import Content, join_contents, pieces_of, size_of
-from fileserver.model.errors import DENIED, IMPORTING, NO_UPLOAD, OVER_QUOTA, OVERLOADED, UPLOAD_LOST, Invalid, Reason
+from fileserver.model.errors import DENIED, IMPORTING, NO_UPLOAD, OVER_QUOTA, OVERLOADED, STAGING_LOST, Invalid, Reason
 from fileserver.model.events import EventKind
 from fileserver.model.files import Attributes, Exptime, File, Name, after_edit, deadline_after, with_renamed_us
 from fileserver.model.multipart import ABANDONED_SECONDS, MultipartUpload, UploadedPart, pieces_max
@@ -28,8 +28,8 @@ from fileserver.store.checkpoint import CheckpointState
 from fileserver.store.files.file_table import FEW_ATTRIBUTES
 from fileserver.store.multipart_table import UploadChange, growth_of
 from fileserver.store.refused import Refused
+from fileserver.store.staging_table import StagingTable
 from fileserver.store.state import State
-from fileserver.store.uploads import Uploads
 from fileserver.store.users import UserTable
 
 _STEPS_PER_NAME: Final = 3
@@ -55,7 +55,7 @@ class Changes:
     __slots__ = (
         "_client",
         "_effects",
-        "_is_upload_lost",
+        "_is_staging_lost",
         "_overlay",
         "_selected",
         "_selections",
@@ -68,12 +68,12 @@ class Changes:
         "session",
     )
 
-    def __init__(self, state: State, session: int, rights: Rights, client: bytes, *, is_upload_lost: bool) -> None:
+    def __init__(self, state: State, session: int, rights: Rights, client: bytes, *, is_staging_lost: bool) -> None:
         self.session = session
         self.rights = rights
         self._state = state
         self._client = client
-        self._is_upload_lost = is_upload_lost
+        self._is_staging_lost = is_staging_lost
         self._version = state.version
         self._overlay: dict[Name, File | None] = {}
         self._selections = self._selected = self._steps = 0
@@ -227,8 +227,8 @@ class Changes:
         """Refuse the proposal if it can't use files now, whatever its permissions are."""
         if self._state.unfinished_import is not None:
             raise Refused(IMPORTING)
-        if self._is_upload_lost:
-            raise Refused(UPLOAD_LOST)
+        if self._is_staging_lost:
+            raise Refused(STAGING_LOST)
 
     def commit(self) -> None:
         """Make the changes of files visible, unless they exceed a quota together."""
@@ -341,8 +341,8 @@ class Changes:
         """Return the whole state to an author who has all permissions."""
         if not self.rights.has_all:
             raise Refused(DENIED)
-        if self._is_upload_lost:
-            raise Refused(UPLOAD_LOST)
+        if self._is_staging_lost:
+            raise Refused(STAGING_LOST)
         return self._state
 
     def forget_content(self, last_version: int) -> None:
@@ -360,13 +360,13 @@ class Changes:
         return self._state.users
 
     @property
-    def uploads(self) -> Uploads:
-        """The unfinished uploads. They need no permission until a command uses them."""
-        return self._state.uploads
+    def stagings(self) -> StagingTable:
+        """The unfinished stagings. They need no permission until a command uses them."""
+        return self._state.stagings
 
-    def seal_upload(self, upload: int, size: int) -> None:
-        """Turn the end of one of the session's uploads into a blob."""
-        self._state.uploads.seal(self.session, upload, size, self._state.sealer)
+    def seal_staging(self, staging: int, size: int) -> None:
+        """Turn the end of one of the session's stagings into a blob."""
+        self._state.stagings.seal(self.session, staging, size, self._state.sealer)
 
     @property
     def checkpoint(self) -> CheckpointState | None:

@@ -3,7 +3,7 @@
 Theory of operation
     A proposal takes four steps:
 
-    1. its upload, if it has one, becomes the content of its commands,
+    1. its staged content, if any, becomes the content of its commands,
     2. if it was executed before, it gets the same result again (:mod:`fileserver.store.clients`),
     3. its commands run on one overlay (:mod:`fileserver.store.changes`), which is committed unless one is refused,
     4. its result is remembered, if it has a request id.
@@ -17,9 +17,9 @@ from bisect import bisect_right
 from collections.abc import Sequence
 from itertools import accumulate, repeat
 
-from fileserver.model.commands import Aborted, Command, Proposal, Result, Upload
+from fileserver.model.commands import Aborted, Command, Proposal, Result, Staged
 from fileserver.model.contents import Content, part_of, pieces_of, size_of
-from fileserver.model.errors import DENIED, IMPORTING, OVERLOADED, UPLOAD_LOST
+from fileserver.model.errors import DENIED, IMPORTING, OVERLOADED, STAGING_LOST
 from fileserver.model.files import File, deadline_after
 from fileserver.model.users import ANONYMOUS, NO_RIGHTS, NOT_SIGNED_IN, Author, Rights
 from fileserver.model.values import replace
@@ -49,17 +49,17 @@ def execute_batch(state: State, session: int, batch: Sequence[Proposal | Writes]
 
 def execute(state: State, session: int, proposal: Proposal) -> Result:
     """Execute a proposal, and return its result."""
-    author, once, upload = proposal.author or ANONYMOUS, proposal.once, proposal.upload
+    author, once, staged = proposal.author or ANONYMOUS, proposal.once, proposal.staged
     filled: tuple[Command, ...] | None = proposal.commands
-    if upload is not None:
-        filled = _with_content(proposal.commands, upload, state.uploads.take(session, upload.number))
+    if staged is not None:
+        filled = _with_content(proposal.commands, staged, state.stagings.take(session, staged.number))
     client = b"" if once is None else _client_key(author.name, author.credential, once.client)
     if once is not None and (known := state.clients.known_result(client, once.number, state.clock_us)) is not None:
         return known
     rights = state.users.rights(author)
     # Where there are users, a name without a credential could be anybody's.
     recorded_name = author.name if author.credential or not state.users.by_name else b""
-    changes = Changes(state, session, rights, recorded_name, is_upload_lost=filled is None)
+    changes = Changes(state, session, rights, recorded_name, is_staging_lost=filled is None)
     result: Result
     try:
         if proposal.is_transaction:
@@ -81,13 +81,13 @@ def _client_key(author: bytes, credential: int, client: bytes) -> bytes:
     return b"%b %b" % (author, client) if credential else client
 
 
-def _with_content(commands: Sequence[Command], upload: Upload, content: Content | None) -> tuple[Command, ...] | None:
-    """Distribute the content of an upload among commands. Return None if any of it is missing."""
+def _with_content(commands: Sequence[Command], staged: Staged, content: Content | None) -> tuple[Command, ...] | None:
+    """Distribute the content of a staging among commands. Return None if any of it is missing."""
     if content is None:
         return None
-    if len(commands) == 1 and not upload.sizes:
+    if len(commands) == 1 and not staged.sizes:
         return (replace(commands[0], content=content),)
-    if size_of(content) != sum(upload.sizes):
+    if size_of(content) != sum(staged.sizes):
         return None
     pieces = pieces_of(content)
     starts = [0, *accumulate(map(len, pieces))]
@@ -98,7 +98,7 @@ def _with_content(commands: Sequence[Command], upload: Upload, content: Content 
 
     return tuple(
         replace(command, content=share(end - size, end)) if size else command
-        for command, size, end in zip(commands, upload.sizes, accumulate(upload.sizes), strict=True)
+        for command, size, end in zip(commands, staged.sizes, accumulate(staged.sizes), strict=True)
     )
 
 
@@ -133,7 +133,7 @@ def _is_final(result: Result, rights: Rights) -> bool:
     if isinstance(result, int):
         return True
     error = result.error if isinstance(result, Aborted) else result
-    return rights != NO_RIGHTS if error == DENIED else error not in (UPLOAD_LOST, IMPORTING, OVERLOADED)
+    return rights != NO_RIGHTS if error == DENIED else error not in (STAGING_LOST, IMPORTING, OVERLOADED)
 
 
 # The shortcut

@@ -23,10 +23,10 @@ from fileserver.model.commands import (
     CompleteUpload,
     Copy,
     CopyPart,
-    CopyUpload,
+    CopyStaging,
     Delete,
     DeleteAll,
-    DropUpload,
+    DropStaging,
     EndImport,
     Extend,
     Fetch,
@@ -42,7 +42,7 @@ from fileserver.model.commands import (
     Rename,
     RenameAll,
     ReportDigest,
-    SealUpload,
+    SealStaging,
     SetKey,
     SetQuota,
     SetUser,
@@ -55,8 +55,8 @@ from fileserver.model.errors import (
     IMPORTING,
     NOT_FOUND,
     OVER_QUOTA,
+    STAGING_LOST,
     TOO_LARGE,
-    UPLOAD_LOST,
     Invalid,
     Reason,
     WrongVersion,
@@ -130,13 +130,13 @@ def handle(command: Command, changes: Changes) -> int | File:  # noqa: C901, PLR
         case AbortUpload():
             changes.end_upload(changes.open_upload(command.name, command.upload))
         case StagePiece():
-            changes.uploads.add(changes.session, command.upload, command.content)
-        case SealUpload():
-            changes.seal_upload(command.upload, command.size)
-        case DropUpload():
-            changes.uploads.take(changes.session, command.upload)
-        case CopyUpload():
-            changes.uploads.copy(changes.session, command.upload, command.target)
+            changes.stagings.add(changes.session, command.staging, command.content)
+        case SealStaging():
+            changes.seal_staging(command.staging, command.size)
+        case DropStaging():
+            changes.stagings.take(changes.session, command.staging)
+        case CopyStaging():
+            changes.stagings.copy(changes.session, command.staging, command.target)
         case RefuseOverQuota():
             changes.open(command.name)
             raise Refused(OVER_QUOTA)
@@ -199,7 +199,7 @@ def _require_version_or_absence(file: File | None, version: int) -> None:
 def _parameters(content: Content) -> bytes:
     """Return content that a command has to read. A server that has sealed it has a bug, and not all may have it."""
     if not is_loose(content):
-        raise Refused(UPLOAD_LOST)
+        raise Refused(STAGING_LOST)
     return bytes_of(content)
 
 

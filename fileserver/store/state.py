@@ -12,7 +12,7 @@ from fileserver.store.files.file_table import FileTable
 from fileserver.store.files.history import History
 from fileserver.store.imports import Import
 from fileserver.store.multipart_table import MultipartTable, UploadChange, growth_of
-from fileserver.store.uploads import Uploads
+from fileserver.store.staging_table import StagingTable
 from fileserver.store.users import UserTable
 
 
@@ -31,7 +31,7 @@ class State:
     first_date_us: int = attrs.field(default=0, init=False)
     """The first date that a batch had. It stands for the dates of older files."""
     table: FileTable = attrs.field(factory=FileTable, init=False, repr=False)
-    uploads: Uploads = attrs.field(factory=Uploads, init=False, repr=False)
+    stagings: StagingTable = attrs.field(factory=StagingTable, init=False, repr=False)
     multipart: MultipartTable = attrs.field(factory=MultipartTable, init=False, repr=False)
     clients: ClientTable = attrs.field(factory=ClientTable, init=False, repr=False)
     users: UserTable = attrs.field(factory=UserTable, init=False, repr=False)

@@ -13,11 +13,11 @@ Theory of operation
     :meth:`Store.snapshot` saves everything.
 
     The files are in a :class:`~fileserver.store.files.file_table.FileTable`, unfinished large contents in
-    :class:`~fileserver.store.uploads.Uploads`, and what clients may send again in a
+    :class:`~fileserver.store.staging_table.StagingTable`, and what clients may send again in a
     :class:`~fileserver.store.clients.ClientTable`. Recent changes are in a
     :class:`~fileserver.store.files.history.History`. A :class:`~fileserver.store.users.UserTable` says who may do what,
     and a :class:`~fileserver.store.multipart_table.MultipartTable` has the parts of files that clients are still
-    uploading. Large content is in blobs (:mod:`fileserver.store.blob_table`).
+    staging. Large content is in blobs (:mod:`fileserver.store.blob_table`).
 
 Invariants
     Each write, cas, append, delete and expiry takes the next version, without gaps; nothing else takes one. No file has
@@ -69,7 +69,7 @@ class Store(State):
 
         Args:
             clock_us: the time of the batch on the cluster clock. An earlier time than `clock_us` has no effect.
-            session: the session that the uploads in the batch belong to.
+            session: the session that the stagings in the batch belong to.
             payload: the batch, encoded as in :mod:`fileserver.store.formats.batches`.
 
         Raises:
@@ -155,8 +155,8 @@ class Store(State):
         self._migration = None
 
     def end_session(self, session: int) -> None:
-        """Drop the unfinished uploads of a session that has ended."""
-        self.uploads.end_session(session)
+        """Drop the unfinished stagings of a session that has ended."""
+        self.stagings.end_session(session)
 
     def skip_versions(self, date_us: int = 0) -> None:
         """Skip the versions that others may have given out, and begin a new history. 0 is an unknown date."""
@@ -230,8 +230,8 @@ class Store(State):
         While many files expire in steps, the digest remains that of the state before the first step.
         """
         text = f"{history} {self._totals_before_expiry or self._totals()}"
-        for staged in self.uploads.staged():
-            text += f" {staged.session}/{staged.upload}: {staged.size}"
+        for staged in self.stagings.staged():
+            text += f" {staged.session}/{staged.number}: {staged.size}"
         if self.multipart.entries:
             text += f" {self.multipart.digest:x}"
         if self.clients:

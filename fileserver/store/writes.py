@@ -19,7 +19,7 @@ from fileserver.model.users import Author
 
 def run_type(proposal: Proposal) -> type[Write | Cas] | None:
     """Return the type of the commands in the `Writes` that a proposal can be part of; None if it isn't plain."""
-    if proposal.is_transaction or proposal.upload is not None or len(proposal.commands) != 1:
+    if proposal.is_transaction or proposal.staged is not None or len(proposal.commands) != 1:
         return None
     command = proposal.commands[0]
     is_plain = (

@@ -17,7 +17,7 @@ from fileserver.model.commands import (
     CompleteUpload,
     Copy,
     CopyPart,
-    CopyUpload,
+    CopyStaging,
     DeleteAll,
     Extend,
     Fetch,
@@ -30,7 +30,7 @@ from fileserver.model.commands import (
     RemoveUser,
     Rename,
     RenameAll,
-    SealUpload,
+    SealStaging,
     SetUser,
     Write,
 )
@@ -39,7 +39,8 @@ from fileserver.model.files import MAX_EXPTIME_SECONDS
 from fileserver.model.users import Author
 from fileserver.server.backend import machine
 from fileserver.server.backend.machine import StoreMachine
-from fileserver.store import changes, executor, handlers, store, uploads, writes
+from fileserver.store import changes, executor, handlers, store, writes
+from fileserver.store import staging_table as uploads
 from fileserver.store.files import file_table
 from fileserver.store.formats import batches, columns, fields, legacy
 from fileserver.store.formats.batches import BadBatch
@@ -85,7 +86,7 @@ BATCHES: Final[tuple[tuple[Proposal, ...], ...]] = (
     (part(3, b"staged and left"), part(4, b"staged and dropped"), drop(4)),
     (write(b"late", exptime=MAX_EXPTIME_SECONDS), cas(b"late", 0, 99), cas(b"fresh", 0, b"x" * 100)),
     (write(b"text", b"compressed " * 400), append(b"text", bytes(range(100)) * 40)),
-    (once(b"job", 1, together(write(b"b", b"1"), check(b"a", 1))), together(write(b"b", b"p" * 50), upload=7)),
+    (once(b"job", 1, together(write(b"b", b"1"), check(b"a", 1))), together(write(b"b", b"p" * 50), staging=7)),
     (
         quota(b"a", 9, 1),
         propose(SetUser(b"anna", b"admin \ntoken a b", exists=False)),
@@ -103,9 +104,9 @@ BATCHES: Final[tuple[tuple[Proposal, ...], ...]] = (
     ),
     (*map(propose, (BeginUpload(b"m", b"u"), CopyPart(b"a", -1, 1, 2, b"m", b"u", 1, 9, (("k", "v"),)))),),
     (*map(propose, (BeginUpload(b"m", b"u"), CheckPrefix(b"m", False), AbortUpload(b"m", b"u"))),),
-    (part(7, b"x" * 40), propose(SealUpload(7, 30)), part(7, b"y"), write(b"big", 7), append(b"big", b"z")),
-    (part(7, b"x" * 40), *map(propose, (SealUpload(7, 40), SealUpload(7, 1), CopyUpload(7, 8))), write(b"a", 8)),
-    (once(b"job", 1, propose(RefuseOverQuota(b"a"))), propose(CopyUpload(1, 2))),
+    (part(7, b"x" * 40), propose(SealStaging(7, 30)), part(7, b"y"), write(b"big", 7), append(b"big", b"z")),
+    (part(7, b"x" * 40), *map(propose, (SealStaging(7, 40), SealStaging(7, 1), CopyStaging(7, 8))), write(b"a", 8)),
+    (once(b"job", 1, propose(RefuseOverQuota(b"a"))), propose(CopyStaging(1, 2))),
     (begin_import(b"backup", 9), import_file(b"old", 3, b"x", flags=1), end_import(b"backup", b"quota 1 2 a\n")),
 )
 

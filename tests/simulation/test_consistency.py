@@ -12,7 +12,7 @@ import pytest
 
 from fileserver.lab.simulation.checks.consistency import ConsistencyChecker, Listed
 from fileserver.lab.simulation.checks.requests import Operation, Request, Violation
-from fileserver.model.commands import Append, Cas, Command, Delete, Proposal, RequestId, Result, Touch, Upload, Write
+from fileserver.model.commands import Append, Cas, Command, Delete, Proposal, RequestId, Result, Staged, Touch, Write
 from fileserver.model.errors import DENIED, NOT_FOUND, WrongVersion
 from fileserver.model.queries import ListFiles, Read, Stat
 from fileserver.store.store import Store
@@ -163,7 +163,7 @@ def request_id_lost(told: Told) -> None:
 
 def proposed_without_its_content(told: Told) -> None:
     told.ask(Write(b"f", b"1"))
-    told.apply(Proposal((Write(b"f", b""),), upload=Upload(1, (1,))))
+    told.apply(Proposal((Write(b"f", b""),), staged=Staged(1, (1,))))
 
 
 def delete_refused_for_another_reason(told: Told) -> None:

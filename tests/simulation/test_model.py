@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 from fileserver.lab.simulation.checks.model import FilesModel
 from fileserver.lab.simulation.checks.requests import needs_upgrade
 from fileserver.model import commands as c
-from fileserver.model.commands import ANY_VERSION, KEEP_EXPTIME, Proposal, RequestId, Upload, Write
+from fileserver.model.commands import ANY_VERSION, KEEP_EXPTIME, Proposal, RequestId, Staged, Write
 from fileserver.model.files import File, with_flags
 from fileserver.model.users import Author
 from fileserver.store.store import Store
@@ -43,7 +43,7 @@ OTHERS = st.one_of(
     st.builds(c.Increment, NAMES, st.sampled_from([b"+1", b"-9"])),
     st.builds(c.Fetch, NAMES, EXPTIMES, ANY_VERSIONS, st.just(2)),
     st.builds(c.StagePiece, UPLOADS, st.sampled_from([b"x", b"yz"])),
-    st.builds(c.DropUpload, UPLOADS),
+    st.builds(c.DropStaging, UPLOADS),
     st.builds(c.SetQuota, st.sampled_from([b"", b"a"]), st.integers(0, 8), st.integers(0, 2)),
 )
 ONCE = st.none() | st.builds(RequestId, st.sampled_from([b"x", b"y"]), st.integers(1, 3))
@@ -56,7 +56,7 @@ PROPOSALS = st.one_of(
     st.builds(
         Proposal,
         WITH_CONTENT.map(lambda command: (attrs.evolve(command, content=b""),)),
-        upload=st.builds(Upload, UPLOADS, st.tuples(st.integers(1, 3))),
+        staged=st.builds(Staged, UPLOADS, st.tuples(st.integers(1, 3))),
     ),
 )
 

@@ -207,7 +207,7 @@ class _Recovery:
         # Those of a server that never starts again stay until it is removed.
         replica = server.node.replica
         dead = {replica.session_number(it.server_id) for it in self._servers if it.retired and not it.has_left}
-        if any(staged.session not in dead for staged in server.store.uploads.staged()):
+        if any(staged.session not in dead for staged in server.store.stagings.staged()):
             return f"server {server.server_id} keeps an upload that nobody completes"
         clients = self._environment.consistency.model.clients
         client_bytes = sum(len(chunk) for chunk in chunks if cbor2.loads(chunk)[0] == CLIENTS)
@@ -217,7 +217,7 @@ class _Recovery:
         state_bytes = sum(len(chunk) for chunk in chunks if cbor2.loads(chunk)[0] not in (CLIENTS, USERS, QUOTAS))
         needed_bytes = server.store.bytes + FILE_BYTES_MAX * (server.store.files + 1)
         needed_bytes += sum(starmap(_details_bytes, server.store.table.files.items()))
-        needed_bytes += sum(staged.size + FILE_BYTES_MAX for staged in server.store.uploads.staged())
+        needed_bytes += sum(staged.size + FILE_BYTES_MAX for staged in server.store.stagings.staged())
         history = server.store.history
         needed_bytes += history.kept_bytes + CHANGE_BYTES * (history.next_version - history.first_version + 1)
         needed_bytes += min(history.runs.large_bytes, history.limit_bytes)

@@ -6,7 +6,7 @@ are answered. Queries wait for a read barrier.
 
 No request waits longer than ``request_timeout``. A change that was never proposed by then is withdrawn, and the client
 is told that it was not applied. Otherwise the outcome is unknown, and the change isn't proposed again, because its
-client may write something newer in the meantime. For uploads, the time counts from the last piece that was applied.
+client may write something newer in the meantime. For stagings, the time counts from the last piece that was applied.
 """
 
 from __future__ import annotations
@@ -121,7 +121,7 @@ class ClusterBackend:
         self._pending_content_bytes = 0
         """The memory that their content takes. In the log, it may be compressed to next to nothing."""
         self._bulk_progress_us = 0
-        """When a step of an upload was last applied."""
+        """When a step of a staging was last applied."""
         self._queries: dict[QueryBatch, _Queries] = {}
         self._undated_queries: list[QueryBatch] = []
         self._clock_waiters = ClockWaiters()
@@ -229,7 +229,7 @@ class ClusterBackend:
             self._node.wake()
 
     def submit_bulk(self, batch: ChangeBatch) -> None:
-        """Submit a step of an upload in the session's bulk lane."""
+        """Submit a step of a staging in the session's bulk lane."""
         self._node.submit(self._submission(batch, Lane.BULK, self._now_us()))
 
     def submit_slow(self, batch: ChangeBatch) -> None:
@@ -396,9 +396,9 @@ class ClusterBackend:
         if self._next_batch is not None and (self._waiting_since_us <= oldest_us or unavailable):
             waiting, self._next_batch = self._next_batch, None
             waiting.failed(self._timed_out())
-        uploads_progress = self._bulk_progress_us > oldest_us and not self._was_suspended()
+        stagings_progress = self._bulk_progress_us > oldest_us and not self._was_suspended()
         for batch, changes in [*self._changes.items()]:
-            is_late = changes.since_us <= oldest_us and not (uploads_progress and changes.submission.lane is Lane.BULK)
+            is_late = changes.since_us <= oldest_us and not (stagings_progress and changes.submission.lane is Lane.BULK)
             if batch.is_awaited and (is_late or (unavailable and not changes.submission.proposed)):
                 error = self._timed_out()
                 is_withdrawn = self._node.withdraw(self._finish(batch))

@@ -52,7 +52,7 @@ class StoreMachine:
         self.store.advance(clock_us)
 
     def end_session(self, session: int) -> None:
-        """Drop the unfinished uploads of a session."""
+        """Drop the unfinished stagings of a session."""
         self.store.end_session(session)
 
     def next_deadline_us(self) -> int | None:

@@ -158,7 +158,7 @@ class ClientLoop:
                 if mask == WRITABLE:
                     continue
             conversation = connection.conversation
-            if conversation.upload is not None and self._receive_content(connection):
+            if conversation.staging is not None and self._receive_content(connection):
                 continue
             try:
                 data = connection.socket.recv(RECEIVE_BYTES)
@@ -182,10 +182,10 @@ class ClientLoop:
         conversation = connection.conversation
         has_come = False
         for _ in range(PIECES_RECEIVED_AT_ONCE):
-            if conversation.upload is None or (has_come and conversation.is_input_full):
+            if conversation.staging is None or (has_come and conversation.is_input_full):
                 break
             try:  # TLS would yield nothing for less than a record.
-                data = connection.socket.recv(max(conversation.upload.missing_bytes, RECORD_BYTES_MAX))
+                data = connection.socket.recv(max(conversation.staging.missing_bytes, RECORD_BYTES_MAX))
             except OSError:  # If the connection is broken, the next call will tell, too.
                 break
             if not data:

@@ -8,8 +8,8 @@ A conversation works in turns (:mod:`fileserver.server.service.scheduler`). It t
 schedules one whenever it can continue for another reason.
 
 Memory stays bounded: nothing is executed while the client has more than `OUTPUT_BYTES_MAX` of replies to read, and
-nothing more should be received while :attr:`Conversation.is_input_full`. Large content goes into an upload
-(:mod:`fileserver.server.service.uploads`) as it arrives, once all earlier requests have been answered.
+nothing more should be received while :attr:`Conversation.is_input_full`. Large content goes into a staging
+(:mod:`fileserver.server.service.staging`) as it arrives, once all earlier requests have been answered.
 """
 
 from __future__ import annotations
@@ -28,8 +28,8 @@ from fileserver.model.users import Author
 from fileserver.server.frontends.backlog import LOADED_AT_ONCE_BYTES, Backlog
 from fileserver.server.service.scheduler import LIGHT_COST_MAX, QUERY_COST, SENT_BYTES_PER_COST, Account
 from fileserver.server.service.service import Service
-from fileserver.server.service.upload_memory import MEMORY_FULL
-from fileserver.server.service.uploads import Transfer
+from fileserver.server.service.staging import Staging
+from fileserver.server.service.staging_memory import MEMORY_FULL
 
 OUTPUT_BYTES_MAX: Final = 1024 * 1024
 INPUT_BYTES_MAX: Final = 128 * 1024
@@ -118,9 +118,9 @@ class Conversation(Generic[RequestT]):
         "has_input",
         "lost",
         "output",
+        "staging",
         "stops_server",
         "unsent_bytes",
-        "upload",
     )
 
     def __init__(self, service: Service, parser: Parser, notify: Callable[[], None], address: str) -> None:
@@ -138,7 +138,7 @@ class Conversation(Generic[RequestT]):
         self._awaits_room = False
         self._backlog: Backlog | None = None  # Output that follows `output`.
         self._collected_bytes = 0  # Of large content that can't be streamed.
-        self.upload: Transfer | None = None
+        self.staging: Staging | None = None
         """Has the large content of the current request or transaction."""
         self.account: Final = Account()
         self.address: Final = address
@@ -164,7 +164,7 @@ class Conversation(Generic[RequestT]):
         raise NotImplementedError
 
     def _sink_for(self, request: RequestT, size: int) -> Sink | None:
-        """Return where the large content of the next request goes, perhaps by `_open_upload`. None collects it."""
+        """Return where the large content of the next request goes, perhaps by `_open_staging`. None collects it."""
         raise NotImplementedError
 
     def applied(self, proposals: Sequence[Proposal], results: Sequence[Result]) -> None:
@@ -257,32 +257,32 @@ class Conversation(Generic[RequestT]):
             self.end_with(SIGN_IN_FIRST)
         elif (announced := self._parser.announced()) and (sink := self._sink_for(*announced)):
             self._parser.divert(sink)
-        elif self._service.upload_memory.has_room(self._collected_bytes):
+        elif self._service.staging_memory.has_room(self._collected_bytes):
             self._note_collected(received_bytes)
         else:
             self.end_with(MEMORY_FULL)
 
     def _note_collected(self, size_bytes: int) -> None:
-        self._service.upload_memory.take(size_bytes - self._collected_bytes)
+        self._service.staging_memory.take(size_bytes - self._collected_bytes)
         self._collected_bytes = size_bytes
 
-    def _open_upload(self, proposal: Proposal, *, is_kept: bool = False) -> Transfer:
-        """Begin the upload for a proposal. It is admitted now, so that overload can't refuse it after gigabytes."""
+    def _open_staging(self, proposal: Proposal, *, is_kept: bool = False) -> Staging:
+        """Begin the staging for a proposal. It is admitted now, so that overload can't refuse it after gigabytes."""
         service = self._service
-        self.upload = upload = service.uploads.open(self, is_transaction=proposal.is_transaction, is_kept=is_kept)
+        self.staging = staging = service.stagings.open(self, is_transaction=proposal.is_transaction, is_kept=is_kept)
         if error := self._refusal(proposal):
-            upload.give_up(error)
-        return upload
+            staging.give_up(error)
+        return staging
 
-    def _propose_upload(self, upload: Transfer, proposal: Proposal) -> None:
-        """Execute the proposal that the upload was opened for, as a group of its own."""
-        self.upload, self._in_flight = upload if upload.is_kept else None, 1
-        upload.propose(proposal)
+    def _propose_staging(self, staging: Staging, proposal: Proposal) -> None:
+        """Execute the proposal that the staging was opened for, as a group of its own."""
+        self.staging, self._in_flight = staging if staging.is_kept else None, 1
+        staging.propose(proposal)
 
-    def _close_upload(self) -> None:
-        upload, self.upload = self.upload, None
-        if upload is not None:
-            upload.close()
+    def _close_staging(self) -> None:
+        staging, self.staging = self.staging, None
+        if staging is not None:
+            staging.close()
 
     def note_back_pressure(self) -> None:
         """Let the owner look at `is_input_full`."""
@@ -412,7 +412,7 @@ class Conversation(Generic[RequestT]):
         self._requests = []
         self.has_input = False
         self._note_collected(0)
-        self._close_upload()
+        self._close_staging()
 
     # Output
 
@@ -501,7 +501,7 @@ class Conversation(Generic[RequestT]):
     @property
     def is_input_full(self) -> bool:
         """Whether nothing more should be received for now."""
-        if self.upload is not None and self.upload.is_full:
+        if self.staging is not None and self.staging.is_full:
             return True
         return self.has_input and self._parser.unparsed_bytes >= INPUT_BYTES_MAX
 

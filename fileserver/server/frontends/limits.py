@@ -8,7 +8,7 @@ from typing import Final
 import attrs
 
 from fileserver.model.files import MAX_FILE_BYTES_DEFAULT
-from fileserver.server.service.upload_memory import UPLOAD_MEMORY_BYTES
+from fileserver.server.service.staging_memory import STAGING_MEMORY_BYTES
 
 UNREAD_LISTS_BYTES: Final = 256 << 20
 """A list may be thousands of times as long as the request for it."""
@@ -42,8 +42,8 @@ class Limits:
     """How long a client may stop in the middle of a request, or of reading a reply."""
     idle_timeout_seconds: float = 0.0
     """How long a connection may be idle between requests; 0 = forever."""
-    upload_memory_bytes: int = UPLOAD_MEMORY_BYTES
-    """How much memory content may take before it is in a file (:mod:`fileserver.server.service.upload_memory`)."""
+    staging_memory_bytes: int = STAGING_MEMORY_BYTES
+    """How much memory content may take before it is in a file (:mod:`fileserver.server.service.staging_memory`)."""
     unread_lists_bytes: int = UNREAD_LISTS_BYTES
     """How much memory lists may take that clients have not read yet, those of all clients together."""
     max_connections: int = attrs.field(factory=max_connections_default)

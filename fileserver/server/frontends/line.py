@@ -69,7 +69,7 @@ from fileserver.server.frontends.conversation import (
 from fileserver.server.frontends.transactions import Transaction
 from fileserver.server.service.scheduler import QUERY_COST
 from fileserver.server.service.service import Service
-from fileserver.server.service.uploads import NO_ROOM
+from fileserver.server.service.staging import NO_ROOM
 from fileserver.server.service.watches import Subscription
 
 _READS: Final = frozenset({Read, Stat, Info, ReadRange, ReadEntry, ListFiles, Log})
@@ -125,8 +125,8 @@ class LineConversation(Conversation[Request]):
             self._continue_transaction(self._transaction, request)
         elif self._watch is not None and not _is_allowed_during(self._watch, request):
             self._reply_at_once(_WATCHING)
-        elif self.upload is not None and type(request) is Proposal:
-            self._propose_upload(self.upload, request)
+        elif self.staging is not None and type(request) is Proposal:
+            self._propose_staging(self.staging, request)
         elif self._is_answered and type(request) is Proposal:
             self._is_answered = False
         elif type(request) is Proposal and type(request.commands[0]) is not Check:
@@ -138,17 +138,17 @@ class LineConversation(Conversation[Request]):
 
     def _sink_for(self, request: Request, size: int) -> Sink:
         if self._transaction is not None:
-            upload = self._transaction.announce(request, size)
+            staging = self._transaction.announce(request, size)
         elif self._watch is None and isinstance(request, Proposal):
-            upload = self._open_upload(request)
-            upload.add_commands(request.commands, size)
-            if upload.lacks_room:  # A client that reads while it sends can save itself the rest.
-                self._close_upload()
+            staging = self._open_staging(request)
+            staging.add_commands(request.commands, size)
+            if staging.lacks_room:  # A client that reads while it sends can save itself the rest.
+                self._close_staging()
                 self._reply_at_once(self._refuse(NO_ROOM))
                 self._is_answered = True
         else:
-            upload = None
-        return discard if upload is None else upload.add
+            staging = None
+        return discard if staging is None else staging.add
 
     def _begin_changes(self, first: Proposal, budget: int) -> None:
         service, requests = self._service, self._requests
@@ -247,7 +247,7 @@ class LineConversation(Conversation[Request]):
     # Transactions
 
     def _new_transaction(self) -> Transaction:
-        return Transaction(self._service.upload_memory, self._max_file_bytes, self._open_upload)
+        return Transaction(self._service.staging_memory, self._max_file_bytes, self._open_staging)
 
     def _begin_transactions(self, budget: int) -> bool:
         """Begin the next transactions as one group, if they have arrived whole and are valid; return whether so.
@@ -277,7 +277,7 @@ class LineConversation(Conversation[Request]):
     def _transaction_at(self, start: int) -> tuple[Proposal, int] | None:
         """Return the transaction that begins at this waiting request, and how many requests it queues.
 
-        Return None if there is no complete and valid one, or if it may need an upload.
+        Return None if there is no complete and valid one, or if it may need a staging.
         """
         if type(self._requests[start]) is not Begin:
             return None
@@ -296,18 +296,18 @@ class LineConversation(Conversation[Request]):
             self._close_after(OK)
         elif isinstance(request, Abort):
             self._end_transaction()
-            self._close_upload()
+            self._close_staging()
             self._reply_at_once(OK)
         elif isinstance(request, Commit):
             self._end_transaction()
             proposal = transaction.commit(request.once)
             if not isinstance(proposal, Proposal):
-                self._close_upload()
+                self._close_staging()
                 self._reply_at_once(encode_error(proposal))
-            elif self.upload is None:
+            elif self.staging is None:
                 self._begin_changes(proposal, 0)
             else:
-                self._propose_upload(self.upload, proposal)
+                self._propose_staging(self.staging, proposal)
         else:
             error = transaction.add(request)
             reply = QUEUED if error is None else encode_error(error)

@@ -1,6 +1,6 @@
 """Collects the requests between `begin` and `commit` into one proposal.
 
-Content stays in the commands until one of them is large. From then on, all of it goes into an upload.
+Content stays in the commands until one of them is large. From then on, all of it goes into a staging.
 """
 
 from __future__ import annotations
@@ -29,11 +29,11 @@ from fileserver.protocol.details import attributes_of, parse_attributes
 from fileserver.protocol.requests import BadRequest, More, Request, Trailer
 from fileserver.server.service.metadata import metadata_bytes_in
 from fileserver.server.service.piece_queue import without_content
-from fileserver.server.service.upload_memory import MEMORY_FULL, UploadMemory
-from fileserver.server.service.uploads import Transfer
+from fileserver.server.service.staging import Staging
+from fileserver.server.service.staging_memory import MEMORY_FULL, StagingMemory
 
 METADATA_BYTES_MAX: Final = 16 << 20
-"""Names and attributes can't be uploaded in pieces. This is enough for the longest ones in every request."""
+"""Names and attributes can't be staged in pieces. This is enough for the longest ones in every request."""
 ATTRIBUTES_MAX: Final = 25_000
 """Every server checks all of a transaction's attributes in one step."""
 _NOT_ALLOWED: Final = "only changes of files and checks can be part of a transaction; end it by commit or abort"
@@ -53,17 +53,17 @@ class Transaction:
         "_max_bytes",
         "_memory",
         "_metadata_bytes",
-        "_open_upload",
-        "_upload",
+        "_open_staging",
+        "_staging",
     )
 
-    def __init__(self, memory: UploadMemory, max_bytes: int, open_upload: Callable[[Proposal], Transfer]) -> None:
-        """Count what it holds as upload memory until `close`. The content may have ``max_bytes`` in total."""
+    def __init__(self, memory: StagingMemory, max_bytes: int, open_staging: Callable[[Proposal], Staging]) -> None:
+        """Count what it holds as staging memory until `close`. The content may have ``max_bytes`` in total."""
         self._memory: Final = memory
         self._max_bytes: Final = max_bytes
-        self._open_upload: Final = open_upload
+        self._open_staging: Final = open_staging
         self._commands: list[Command] = []
-        self._upload: Transfer | None = None
+        self._staging: Staging | None = None
         self._announced: list[Error | None] = []  # The outcome of the request whose content is arriving, if any.
         self._error: Error | None = None  # What `commit` returns instead of the proposal.
         self._attributes = self._content_bytes = self._metadata_bytes = self._held_bytes = 0
@@ -73,13 +73,13 @@ class Transaction:
         """The size of the queued content, long names and attributes."""
         return self._content_bytes + self._metadata_bytes
 
-    def announce(self, request: Request, size: int) -> Transfer | None:
-        """Queue a request whose large content is still to come. Return the upload to add it to; None to discard it.
+    def announce(self, request: Request, size: int) -> Staging | None:
+        """Queue a request whose large content is still to come. Return the staging to add it to; None to discard it.
 
         Call `add` when the request is complete.
         """
         self._announced.append(self._add(request, size))
-        return None if self._error else self._upload
+        return None if self._error else self._staging
 
     def add(self, request: Request) -> Error | None:
         """Queue a request, or return why it is refused.
@@ -118,14 +118,14 @@ class Transaction:
         self._attributes += len(getattr(command, "attributes", ()))
         if self._metadata_bytes + metadata_bytes > METADATA_BYTES_MAX or self._attributes > ATTRIBUTES_MAX:
             return self._refuse(_TOO_MANY_ATTRIBUTES)
-        # With an upload, even an empty write may get small content by `more`, which stays in memory.
-        needs_memory = bool(size or metadata_bytes or self._upload)
+        # With a staging, even an empty write may get small content by `more`, which stays in memory.
+        needs_memory = bool(size or metadata_bytes or self._staging)
         if error := self._count_content(size + announced_bytes, needs_memory=needs_memory):
             return error
         self._commands.append(command)
         self._metadata_bytes += metadata_bytes
         self._hold(size + metadata_bytes)
-        if self._upload is not None or size + announced_bytes > PART_BYTES:
+        if self._staging is not None or size + announced_bytes > PART_BYTES:
             self._stream(announced_bytes)
         return None
 
@@ -133,7 +133,7 @@ class Transaction:
         command, size = self._commands[-1] if self._commands else None, size_of(more.content)
         if not isinstance(command, Write | Cas | Append | PutPart):
             return self._refuse("more must follow write, cas, append or upload-part")
-        is_held = self._upload is None and size_of(command.content) + size + announced_bytes <= PART_BYTES
+        is_held = self._staging is None and size_of(command.content) + size + announced_bytes <= PART_BYTES
         if error := self._count_content(
             size + announced_bytes, needs_memory=is_held, is_alone=len(self._commands) == 1
         ):
@@ -141,9 +141,9 @@ class Transaction:
         if is_held:
             self._commands[-1] = replace(command, content=join_contents(command.content, more.content))
             self._hold(size)
-        elif upload := self._stream(size + announced_bytes):
+        elif staging := self._stream(size + announced_bytes):
             for piece in loaded_pieces(more.content):
-                upload.add(piece)
+                staging.add(piece)
         return None
 
     def _count_content(self, size: int, *, needs_memory: bool, is_alone: bool = False) -> Error | None:
@@ -151,7 +151,7 @@ class Transaction:
             if is_alone:  # Clients use a transaction for one file of unknown size, too.
                 return self._refuse(f"content is larger than {self._max_bytes} bytes")
             return self._refuse(f"the contents of a transaction have at most {self._max_bytes} bytes")
-        own_bytes = self._held_bytes + (0 if self._upload is None else self._upload.held_bytes)
+        own_bytes = self._held_bytes + (0 if self._staging is None else self._staging.held_bytes)
         if needs_memory and not self._memory.has_room(own_bytes):
             self._fail(self._error or MEMORY_FULL)
             return MEMORY_FULL
@@ -162,16 +162,16 @@ class Transaction:
         self._held_bytes += size
         self._memory.take(size)
 
-    def _stream(self, announced_bytes: int) -> Transfer | None:
-        """Move the content of the commands into the upload, and return that. It is discarded after an error."""
+    def _stream(self, announced_bytes: int) -> Staging | None:
+        """Move the content of the commands into the staging, and return that. It is discarded after an error."""
         commands = self._commands
-        start = 0 if self._upload is None else len(commands) - 1
+        start = 0 if self._staging is None else len(commands) - 1
         if self._error is None:
-            self._upload = self._upload or self._open_upload(Proposal(tuple(commands), is_transaction=True))
-            self._upload.add_commands(commands, announced_bytes)
+            self._staging = self._staging or self._open_staging(Proposal(tuple(commands), is_transaction=True))
+            self._staging.add_commands(commands, announced_bytes)
         self._hold(-sum(size_of(content_in(each)) for each in commands[start:]))
         commands[start:] = map(without_content, commands[start:])
-        return self._upload
+        return self._staging
 
     def _add_trailer(self, trailer: Trailer) -> Error | None:
         for position in reversed(range(len(self._commands))):
@@ -197,14 +197,14 @@ class Transaction:
 
     def _fail(self, error: Error) -> None:
         self._error = error
-        if self._upload is not None:
-            self._upload.close()
+        if self._staging is not None:
+            self._staging.close()
 
     def commit(self, once: RequestId | None) -> Proposal | Error:
         """Return the proposal that executes everything, or the error that prevents it."""
         return self._error or Proposal(tuple(self._commands), once, is_transaction=True)
 
     def close(self) -> None:
-        """Stop counting what it holds. The owner of the upload has to close that."""
+        """Stop counting what it holds. The owner of the staging has to close that."""
         self._memory.release(self._held_bytes)
         self._held_bytes = 0

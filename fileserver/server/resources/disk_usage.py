@@ -1,4 +1,4 @@
-"""How much space a server's disk has, for monitoring and for refusing uploads that can't fit."""
+"""How much space a server's disk has, for monitoring and for refusing large files that can't fit."""
 
 from __future__ import annotations
 

@@ -174,7 +174,7 @@ class AccessControl:
                     self._record(event, recipient, author, name=command.name or b"*")
                 elif isinstance(command, SetKey):
                     self._record("key set" if command.content else "key removed", recipient, author, name=command.name)
-                elif isinstance(command, EndImport) and (command.content or proposal.upload):
+                elif isinstance(command, EndImport) and (command.content or proposal.staged):
                     self._record("users restored", recipient, author)
 
     @property

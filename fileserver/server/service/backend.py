@@ -33,13 +33,13 @@ class Backend(Protocol):
 
     @property
     def session(self) -> int:
-        """The session that uploads belong to. When it ends, the store drops their pieces."""
+        """The session that stagings belong to. When it ends, the store drops their pieces."""
 
     def submit(self, batch: ChangeBatch) -> None:
         """Execute the proposals, then complete the batch."""
 
     def submit_bulk(self, batch: ChangeBatch) -> None:
-        """Execute a step of an upload, after all earlier steps. Other batches may overtake it."""
+        """Execute a step of a staging, after all earlier steps. Other batches may overtake it."""
 
     def submit_slow(self, batch: ChangeBatch) -> None:
         """Execute proposals that may take long to apply, apart from any others. Other batches may overtake them."""

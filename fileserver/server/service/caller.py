@@ -45,7 +45,7 @@ class Caller(Recipient, Protocol):
         """Continue a stream that had to wait."""
 
     def note_back_pressure(self) -> None:
-        """Stop or resume receiving content, since the client's upload has become full or has room again."""
+        """Stop or resume receiving content, since the client's staging has become full or has room again."""
 
     def end_with(self, error: Error) -> None:
         """Drop the requests that aren't in flight, and close the connection after this error."""

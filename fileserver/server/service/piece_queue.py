@@ -1,4 +1,4 @@
-"""Cuts the content of a proposal's commands into the pieces of an upload, however it arrives."""
+"""Cuts the content of a proposal's commands into the pieces of a staging, however it arrives."""
 
 from __future__ import annotations
 

@@ -44,9 +44,9 @@ from fileserver.server.service.scheduler import (
     REPLICATED_BYTES_PER_COST,
     Scheduler,
 )
+from fileserver.server.service.staging import Stagings
+from fileserver.server.service.staging_memory import STAGING_MEMORY_BYTES, StagingMemory
 from fileserver.server.service.streams import Streams
-from fileserver.server.service.upload_memory import UPLOAD_MEMORY_BYTES, UploadMemory
-from fileserver.server.service.uploads import Uploads
 from fileserver.server.service.watches import Watches
 
 _MEMORY_REASONS: Final = (Reason.MEMORY_FULL, Reason.MEMORY_FULL_ELSEWHERE)
@@ -62,7 +62,7 @@ class Service:
 
     A connection passes a group of changes to `propose`. For a group of queries it calls `synchronize`, and when it is
     told that the store is recent enough, it gets the answers from `answer`, `stream` and `watches`.
-    Content that is still arriving goes to `uploads`.
+    Content that is still arriving goes to `stagings`.
 
     Front ends receive requests between `begin_pass` and `end_pass`. All requests of a pass share one batch of
     changes and one read barrier, so batches grow with the load. It also calls `turn` after each turn of the backend,
@@ -77,19 +77,19 @@ class Service:
         access: AccessControl | None = None,
         *,
         may_stop: bool = False,
-        upload_memory_bytes: int = UPLOAD_MEMORY_BYTES,
+        staging_memory_bytes: int = STAGING_MEMORY_BYTES,
         blob_bytes: int = BLOB_BYTES_MAX,
     ) -> None:
         """``wake`` asks for a turn. ``may_stop`` says whether clients can stop the server.
 
-        Uploads are sealed in blobs of ``blob_bytes``, rounded up to whole pieces.
+        Stagings are sealed in blobs of ``blob_bytes``, rounded up to whole pieces.
         """
         self.store: Final = backend.store
         """For reading only."""
         self.clock_us: Final = backend.clock_us
         self.access: Final = access or AccessControl(backend.store)
         self.scheduler: Final = Scheduler(now_us, wake, backend.is_busy)
-        self.upload_memory: Final = UploadMemory(upload_memory_bytes)
+        self.staging_memory: Final = StagingMemory(staging_memory_bytes)
         self.watches: Final = Watches(backend, self.access, self.scheduler)
         self.failures: Final[Counter[type[Error]]] = Counter()
         """How many requests were refused or timed out since the server started, for monitoring."""
@@ -102,7 +102,7 @@ class Service:
         self.answer: Final = self._reader.answer
         self.stream: Final = self._streams.open
         self._new_batch: Final = partial(ChangeBatch, self._observe)
-        self.uploads: Final = Uploads(backend, self.scheduler, self.upload_memory, self._new_batch, blob_bytes)
+        self.stagings: Final = Stagings(backend, self.scheduler, self.staging_memory, self._new_batch, blob_bytes)
         self._changes = self._new_batch()
         self._reads = QueryBatch(Barrier.READ, self._observe_barrier)
         self._other_queries: dict[Barrier, QueryBatch] = {}
@@ -150,7 +150,7 @@ class Service:
     def tick(self) -> None:
         """Do the housekeeping."""
         self._streams.limit_memory()
-        self.uploads.tick()
+        self.stagings.tick()
         self.access.answer_failed_sign_ins()
 
     # For connections
@@ -171,7 +171,7 @@ class Service:
         return refusal
 
     def cost_of(self, proposal: Proposal) -> int:
-        """Return what a proposal costs in a group. One that needs an upload or may be slow exceeds every budget."""
+        """Return what a proposal costs in a group. One that needs a staging or may be slow exceeds every budget."""
         size, cost = proposal.content_bytes, CHANGE_COST
         if size > PART_BYTES:
             return BUDGET_MAX + 1
@@ -210,7 +210,7 @@ class Service:
                     is_slow = is_slow or isinstance(each, _SLOW)
         if size > PART_BYTES and len(proposals) == 1:
             caller.account.cost += work
-            self.uploads.open(caller, is_transaction=proposals[0].is_transaction).propose(proposals[0])
+            self.stagings.open(caller, is_transaction=proposals[0].is_transaction).propose(proposals[0])
             return
         size += metadata_bytes
         caller.account.cost += commands * CHANGE_COST + size // REPLICATED_BYTES_PER_COST + work

@@ -19,7 +19,7 @@ Theory of operation
 
     Kind 128 has other proposals. The count is the size of a CBOR array, with this array for each proposal::
 
-        [commands, is_transaction, [client, number] or null, [author, credential] or null, [upload, sizes] or null]
+        [commands, is_transaction, [client, number] or null, [author, credential] or null, [staging, sizes] or null]
 
     A command is ``[tag, *fields]``, as declared in :mod:`fileserver.model.commands`. Fields of the type `Content` have
     only the size; their bytes follow the CBOR array, so that they are copied no more than necessary.
@@ -43,7 +43,7 @@ from typing import Any, Final, TypeAlias
 import attrs
 import cbor2
 
-from fileserver.model.commands import DECLARATIONS, Cas, Command, Proposal, RequestId, Upload
+from fileserver.model.commands import DECLARATIONS, Cas, Command, Proposal, RequestId, Staged
 from fileserver.model.contents import PART_BYTES, as_content, loaded_pieces, size_of
 from fileserver.model.files import DATE_US_MAX, MAX_EXPTIME_SECONDS
 from fileserver.model.users import ANONYMOUS, Author
@@ -169,14 +169,14 @@ def _encode_rows(proposals: Iterable[Proposal], parts: list[bytes], cluster_vers
                 pieces += loaded_pieces(fields[place])
                 fields[place] = size_of(fields[place])
             commands.append([DECLARATIONS[type(command)].tag, *fields])
-        once, author, upload = proposal.once, proposal.author, proposal.upload
+        once, author, staged = proposal.once, proposal.author, proposal.staged
         rows.append(
             (
                 commands,
                 bool(proposal.is_transaction),
                 once and (once.client, once.number),
                 author and (author.name, author.credential),
-                upload and (upload.number, upload.sizes),
+                staged and (staged.number, staged.sizes),
             )
         )
     encoded = cbor2.dumps(rows)
@@ -261,13 +261,13 @@ def _check_exptimes(exptimes: Sequence[int]) -> None:
 def _decode_rows(encoded: bytes, read: _Read, cluster_version: int) -> list[Proposal]:
     proposals = []
     rows = cbor2.loads(encoded, max_depth=_ROWS_DEPTH, allow_indefinite=False, immutable=True)
-    for commands, is_transaction, once, author, upload in rows:
+    for commands, is_transaction, once, author, staged in rows:
         proposal = Proposal(
             tuple([_decode_command(row, read) for row in commands]),
             None if once is None else RequestId(*once),
             is_transaction is True,
             None if author is None else Author(*author),
-            None if upload is None else Upload(upload[0], tuple(upload[1])),
+            None if staged is None else Staged(staged[0], tuple(staged[1])),
         )
         check_proposal(proposal, cluster_version)
         proposals.append(proposal)

@@ -26,7 +26,7 @@ from fileserver.model.files import (
 
 _INT_LIMIT: Final = 1 << 63
 _IN_TRANSACTIONS: Final = frozenset(get_args(TransactionCommand))
-_TAKE_UPLOADS: Final = {cls for cls in DECLARATIONS if "content" in attrs.fields_dict(cls)} - {SetUser, StagePiece}
+_TAKE_STAGINGS: Final = {cls for cls in DECLARATIONS if "content" in attrs.fields_dict(cls)} - {SetUser, StagePiece}
 _match_flags: Final = re.compile("[1-9][0-9]{0,10}").fullmatch
 _match_date: Final = re.compile("[1-9][0-9]{0,17}").fullmatch
 
@@ -100,16 +100,16 @@ def check_proposal(proposal: Proposal, cluster_version: int) -> None:
         raise ValueError(f"invalid request id: {once!r:.80}")
     if author is not None and not (_is_short(author.name) and _is_int(author.credential)):
         raise ValueError(f"invalid author: {author!r:.80}")
-    if proposal.upload is not None:
-        _check_upload(proposal, proposal.upload.number, proposal.upload.sizes)
+    if proposal.staged is not None:
+        _check_staging(proposal, proposal.staged.number, proposal.staged.sizes)
 
 
-def _check_upload(proposal: Proposal, number: int, sizes: tuple[int, ...]) -> None:
+def _check_staging(proposal: Proposal, number: int, sizes: tuple[int, ...]) -> None:
     commands = proposal.commands
     if not all(_is_int(each) and each >= 0 for each in (number, *sizes)):
-        raise ValueError(f"invalid upload: {proposal.upload!r:.80}")
+        raise ValueError(f"invalid staging: {proposal.staged!r:.80}")
     if len(sizes) != len(commands) and (sizes or len(commands) > 1):
-        raise ValueError(f"an upload has {len(sizes)} sizes for {len(commands)} commands")
+        raise ValueError(f"a staging has {len(sizes)} sizes for {len(commands)} commands")
     for command, size in zip(commands, sizes or (1,), strict=False):
-        if content_in(command) or (size and type(command) not in _TAKE_UPLOADS):
-            raise ValueError(f"{DECLARATIONS[type(command)].title} can't get its content from an upload")
+        if content_in(command) or (size and type(command) not in _TAKE_STAGINGS):
+            raise ValueError(f"{DECLARATIONS[type(command)].title} can't get its content from a staging")

@@ -9,7 +9,7 @@ Theory of operation
 
     Numbers are little-endian. The flags tell whether there are arguments, whether there are exptimes, and whether the
     content is one LZ4 block. If an operation includes `_STAGED`, its content is a number in eight bytes: that of an
-    upload or, within a transaction, the size of its share of the transaction's content.
+    staging or, within a transaction, the size of its share of the transaction's content.
 
     A proposal is ``[BY] [ONCE] command [FLAGS]`` or ``[BY] [ONCE] TOGETHER command...``:
 
@@ -35,7 +35,7 @@ from itertools import islice
 from typing import Any, Final, NamedTuple, TypeAlias
 
 from fileserver.model import commands as c
-from fileserver.model.commands import ANY_VERSION, Command, Proposal, RequestId, Upload, content_in
+from fileserver.model.commands import ANY_VERSION, Command, Proposal, RequestId, Staged, content_in
 from fileserver.model.contents import PART_BYTES, as_content, bytes_of, loaded_pieces, size_of
 from fileserver.model.files import FLAGS_MAX, MAX_EXPTIME_SECONDS, flags_of, with_flags
 from fileserver.model.users import Author
@@ -72,8 +72,8 @@ _LAYOUTS: Final[Mapping[type, _Layout]] = {
     c.Delete: _Layout(3, "name", "if_version"),
     c.Append: _Layout(4, "name", "size_max", "exptime", "content"),
     c.Touch: _Layout(5, "name", "", "exptime"),
-    c.StagePiece: _Layout(6, "", "upload", "", "content"),
-    c.DropUpload: _Layout(7, "", "upload"),
+    c.StagePiece: _Layout(6, "", "staging", "", "content"),
+    c.DropStaging: _Layout(7, "", "staging"),
     c.BeginImport: _Layout(9, "name", "last_version"),
     c.ImportFile: _Layout(10, "name", "version", "exptime", "content"),
     c.EndImport: _Layout(11, "name", "", "", "content"),
@@ -118,7 +118,7 @@ def encode_batch(proposals: Sequence[Proposal], cluster_version: int, *, compres
 
 
 def _rows_of(proposal: Proposal) -> Iterator[_Row]:
-    commands, upload = proposal.commands, proposal.upload
+    commands, staged = proposal.commands, proposal.staged
     if proposal.author is not None:
         yield _BY, proposal.author.name, proposal.author.credential, 0, b""
     if proposal.once is not None:
@@ -129,15 +129,15 @@ def _rows_of(proposal: Proposal) -> Iterator[_Row]:
         raise ValueError("cluster version 1 can't set flags in a transaction or with a request id")
     if proposal.is_transaction:
         whole = b"".join([piece for command in commands for piece in loaded_pieces(content_in(command))])
-        yield _TOGETHER, b"", len(commands), 0, whole if upload is None else upload.number
-        sizes = [size_of(content_in(command)) for command in commands] if upload is None else upload.sizes
+        yield _TOGETHER, b"", len(commands), 0, whole if staged is None else staged.number
+        sizes = [size_of(content_in(command)) for command in commands] if staged is None else staged.sizes
         for command, size in zip(commands, sizes, strict=True):
             yield _row_of(command, size or b"")
     elif isinstance(commands[0], c.Check):
         raise ValueError("cluster version 1 has checks only in transactions")
     else:
         content = getattr(commands[0], _LAYOUTS[type(commands[0])].content, b"")
-        yield _row_of(commands[0], bytes_of(content) if upload is None else upload.number)
+        yield _row_of(commands[0], bytes_of(content) if staged is None else staged.number)
         yield from flags
 
 
@@ -211,7 +211,7 @@ def _proposals_of(rows: Iterator[_Row]) -> list[Proposal]:
             if operation == _TOGETHER:
                 proposal = _transaction_of([*islice(rows, argument)], argument, content)
             elif isinstance(content, int):
-                proposal = Proposal((_command_of(row, b""),), upload=Upload(content, ()))
+                proposal = Proposal((_command_of(row, b""),), staged=Staged(content, ()))
             else:
                 proposal = Proposal((_command_of(row, content),))
             proposal.author, proposal.once = author, once
@@ -226,10 +226,10 @@ def _transaction_of(rows: Sequence[_Row], count: int, content: bytes | int) -> P
     sizes = tuple(size if isinstance(size, int) else 0 for *_, size in rows)
     if len(rows) != count or (isinstance(content, bytes) and len(content) != sum(sizes)):
         raise ValueError("a transaction is incomplete")
-    upload, whole = (Upload(content, sizes), b"") if isinstance(content, int) else (None, content)
+    staged, whole = (Staged(content, sizes), b"") if isinstance(content, int) else (None, content)
     read = BytesIO(whole).read
     commands = tuple(_command_of(row, read(min(size, len(whole)))) for row, size in zip(rows, sizes, strict=True))
-    return Proposal(commands, is_transaction=True, upload=upload)
+    return Proposal(commands, is_transaction=True, staged=staged)
 
 
 def _command_of(row: _Row, content: bytes) -> Command:
@@ -267,7 +267,7 @@ _FORMAT_WITHOUT_CLIENTS: Final = 3
 
 
 def upgrade_header(fields: list[Any]) -> list[Any]:
-    """Convert a snapshot's header from format 3 to format 4. Format 3 has only uploads and files."""
+    """Convert a snapshot's header from format 3 to format 4. Format 3 has only stagings and files."""
     return [4, *fields[1:], 0] if fields[:1] == [_FORMAT_WITHOUT_CLIENTS] else fields
 
 

@@ -20,8 +20,8 @@ from fileserver.model.errors import (
     NOT_FOUND,
     OVER_QUOTA,
     OVERLOADED,
+    STAGING_LOST,
     TOO_LARGE,
-    UPLOAD_LOST,
     Error,
     Invalid,
     OutcomeUnknown,
@@ -39,7 +39,7 @@ _WRONG_VERSION, _NUMBER_PASSED = 2, 5
 _ERRORS: Final[dict[int, Error]] = {
     1: NOT_FOUND,
     3: TOO_LARGE,
-    4: UPLOAD_LOST,
+    4: STAGING_LOST,
     6: OutcomeUnknown(Reason.CLIENT_UNKNOWN),
     7: IMPORTING,
     8: Invalid(Reason.NOT_A_NUMBER),

@@ -2,9 +2,9 @@
 
 Theory of operation
     :mod:`fileserver.store.formats.snapshot_chunks` describes the chunks. The header comes first, then the unfinished
-    uploads by session and number, the multipart uploads, the clients, the users, the quotas, the files in order of name
-    with their attributes, the history (:mod:`fileserver.store.formats.history_chunks`), and the end. Blobs are only
-    named; :mod:`fileserver.server.blobs` has their bytes.
+    stagings by session and number, the multipart uploads, the clients, the users, the quotas, the files in order of
+    name with their attributes, the history (:mod:`fileserver.store.formats.history_chunks`), and the end. Blobs are
+    only named; :mod:`fileserver.server.blobs` has their bytes.
 
     A chunk has at most :data:`CHUNK_BYTES_MAX` bytes and takes less than 1 ms, so a server can save, send or restore a
     large snapshot while it serves requests. Chunks have no checksums: the storage of snapshots adds them.
@@ -66,7 +66,7 @@ from fileserver.store.formats.snapshot_chunks import (
     ROPE,
     RUN,
     SPANS,
-    UPLOAD,
+    STAGING,
     USERS,
     WRITES,
     BadSnapshot,
@@ -84,8 +84,8 @@ from fileserver.store.formats.snapshot_chunks import (
     user_chunks,
 )
 from fileserver.store.imports import Import
+from fileserver.store.staging_table import StagedContent
 from fileserver.store.state import State
-from fileserver.store.uploads import StagedUpload
 
 FILES_PER_CHUNK: Final = 512
 CLIENTS_PER_CHUNK: Final = 1024
@@ -99,13 +99,13 @@ class _Totals(NamedTuple):
     files: int
     content_bytes: int
     digest: bytes
-    uploads: int
+    unfinished_count: int
     clients: int
 
     @classmethod
     def of(cls, state: State) -> _Totals:
-        table, uploads = state.table, len(state.uploads.staged()) + state.multipart.entries
-        return cls(len(table.files), table.content_bytes, b"%x" % table.digest, uploads, len(state.clients))
+        table, unfinished_count = state.table, len(state.stagings.staged()) + state.multipart.entries
+        return cls(len(table.files), table.content_bytes, b"%x" % table.digest, unfinished_count, len(state.clients))
 
 
 class StoreSnapshot:
@@ -114,7 +114,7 @@ class StoreSnapshot:
     def __init__(self, state: State) -> None:
         unfinished = () if state.unfinished_import is None else attrs.astuple(state.unfinished_import)
         self._header = (HEADER, FORMAT, state.version, state.clock_us, *_Totals.of(state), *unfinished)
-        self._uploads = state.uploads.staged()
+        self._stagings = state.stagings.staged()
         self._multipart = state.multipart.copy()
         self._clients = state.clients.copy()
         self._users = state.users.copy()
@@ -145,9 +145,9 @@ class StoreSnapshot:
             yield cbor2.dumps((DATE, *self._dates))
         if self._next_blob:
             yield cbor2.dumps((BLOBS, self._next_blob, self._history.limit_bytes))
-        for staged in self._uploads:
+        for staged in self._stagings:
             yield from piece_chunks(staged.pieces, self._writer)
-            yield cbor2.dumps((UPLOAD, staged.session, staged.upload, staged.size))
+            yield cbor2.dumps((STAGING, staged.session, staged.number, staged.size))
         for upload in self._multipart:
             yield from multipart_chunks(upload, self._writer)
         clients = iter(self._clients.items())
@@ -265,9 +265,9 @@ class StoreRestore:
         format_version, *others = legacy.upgrade_header(fields)
         if format_version != FORMAT:
             raise BadSnapshot(f"the snapshot has format {format_version}; this release reads formats 3 to {FORMAT}")
-        version, clock_us, files, content_bytes, digest, uploads, clients, *unfinished = others
-        require_numbers(version, clock_us, files, content_bytes, uploads, clients, *unfinished[1:])
-        self._totals = _Totals(files, content_bytes, digest, uploads, clients)
+        version, clock_us, files, content_bytes, digest, unfinished_count, clients, *unfinished = others
+        require_numbers(version, clock_us, files, content_bytes, unfinished_count, clients, *unfinished[1:])
+        self._totals = _Totals(files, content_bytes, digest, unfinished_count, clients)
         self._state.version, self._state.clock_us = version, clock_us
         self._state.unfinished_import = Import(*unfinished) if unfinished else None
 
@@ -288,11 +288,11 @@ class StoreRestore:
         require_numbers(*fields)
         self._reader.repeat_rope(*fields)
 
-    def _read_upload(self, fields: list[Any]) -> None:
-        (session, upload, size), pieces = fields, self._reader.take_rope()
+    def _read_staging(self, fields: list[Any]) -> None:
+        (session, staging, size), pieces = fields, self._reader.take_rope()
         if set(map(type, fields)) != {int} or size_of(pieces) != size or self._state.table.files:
-            raise BadSnapshot("an upload is incomplete or out of order")
-        self._state.uploads.restore(StagedUpload(session, upload, pieces))
+            raise BadSnapshot("a staging is incomplete or out of order")
+        self._state.stagings.restore(StagedContent(session, staging, pieces))
 
     def _read_multipart(self, fields: list[Any]) -> None:
         name, upload_id, began_us, deadline_us, self._parts_left, *pairs = fields
@@ -425,7 +425,7 @@ class StoreRestore:
         PIECES: _read_pieces,
         ROPE: _read_rope,
         BLOBS: _read_blobs,
-        UPLOAD: _read_upload,
+        STAGING: _read_staging,
         MULTIPART: _read_multipart,
         PART: _read_part,
         CLIENTS: _read_clients,

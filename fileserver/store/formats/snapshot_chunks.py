@@ -5,14 +5,14 @@ Theory of operation
 
     ==============  ==================================================================================================
     ``HEADER``      format, version, clock, number of files, sum of their sizes, digest (hexadecimal), number of
-                    uploads, number of clients; during an import also the backup's name and the time it began
-    ``PIECES``      pieces of long content; they belong to the next file or upload
+                    stagings, number of clients; during an import also the backup's name and the time it began
+    ``PIECES``      pieces of long content; they belong to the next file, staging or part
     ``ROPE``        the number of earlier long content, instead of its pieces
     ``BLOBS``       the number of the next blob, and the limit of the history in bytes; since cluster version 2
-    ``UPLOAD``      session, upload number, size; the content is in the pieces before it
+    ``STAGING``     session, staging number, size; the content is in the pieces before it
     ``MULTIPART``   name, id, date, deadline and number of parts of a multipart upload, and its ``[key, value]`` pairs
     ``PART``        number, revision, size and date of its next part, and ``[key, value]`` pairs; the content is in the
-                    pieces before it. The header counts both kinds as uploads
+                    pieces before it. The header counts both kinds together with the stagings
     ``CLIENTS``     names (array), numbers and times of their last changes (columns), results (array)
     ``USERS``       the last credential, and for each user an array of name, credential and settings, which
                     the key's credential and the key follow if there is one
@@ -52,7 +52,7 @@ from fileserver.store.users import UserTable
 FORMAT: Final = 4
 HEADER: Final = 1
 PIECES: Final = 2
-UPLOAD: Final = 3
+STAGING: Final = 3
 FILES: Final = 4
 END: Final = 5
 CLIENTS: Final = 6

@@ -1,4 +1,4 @@
-"""Bugs on the way of a proposal: in the scheduler, in uploads, in batches, and in how the store executes them."""
+"""Bugs on the way of a proposal: in the scheduler, in staging, in batches, and in how the store executes them."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from fileserver.model.commands import Aborted, Command, Proposal, Result
 from fileserver.model.errors import Error
 from fileserver.model.users import Author
 from fileserver.server.service import batches as service_batches
-from fileserver.server.service import uploads
+from fileserver.server.service import staging
 from fileserver.server.service.scheduler import Scheduler
 from fileserver.store import executor
 from fileserver.store.changes import Changes
@@ -98,16 +98,15 @@ class UploadProposedWithoutAPiece(BuggyServer):
 
     def patched(self) -> AbstractContextManager[object]:
         """Go on after a piece has timed out."""
-        transfers = uploads.Transfer
-        failed = transfers.failed
+        failed = staging.Staging.failed
 
-        def go_on(transfer: Any, error: Error) -> None:
-            if transfer._is_proposed:  # noqa: SLF001
-                failed(transfer, error)
+        def go_on(self: Any, error: Error) -> None:
+            if self._is_proposed:
+                failed(self, error)
             else:
-                transfer.applied((), ())
+                self.applied((), ())
 
-        return patch.object(transfers, "failed", go_on)
+        return patch.object(staging.Staging, "failed", go_on)
 
 
 class NewBatchesBeforeTheUpgrade(BuggyServer):

@@ -46,7 +46,7 @@ EVENT = Event(3, EventKind.APPEND, b"a", 2, 10_000_000, 1_000_000, b"", b"lo")
         ),
         (errors.Denied(Reason.SIGN_IN_FIRST), b"ERR_DENIED sign in first: auth <user> <token>\r\n"),
         (
-            errors.NotApplied(Reason.UPLOAD_LOST),
+            errors.NotApplied(Reason.STAGING_LOST),
             b"ERR_INTERNAL not applied: part of the content was lost; send it again\r\n",
         ),
         (

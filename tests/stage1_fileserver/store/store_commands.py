@@ -1,4 +1,4 @@
-"""Proposals and other helpers for the tests of the store. Where content is a number, it is that of an upload."""
+"""Proposals and other helpers for the tests of the store. Where content is a number, it is that of a staging."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from fileserver.model.commands import (
     Copy,
     Delete,
     DeleteAll,
-    DropUpload,
+    DropStaging,
     EndImport,
     ImportFile,
     Proposal,
@@ -26,11 +26,11 @@ from fileserver.model.commands import (
     RenameAll,
     RequestId,
     Result,
-    SealUpload,
+    SealStaging,
     SetQuota,
+    Staged,
     StagePiece,
     Touch,
-    Upload,
     Write,
     content_in,
 )
@@ -59,7 +59,7 @@ def new_store(history: History | None = None, cluster_version: int = SUPPORTED_V
 def propose(command: Command) -> Proposal:
     content = content_in(command)
     if isinstance(content, int):
-        return Proposal((replace(command, content=b""),), upload=Upload(content, ()))
+        return Proposal((replace(command, content=b""),), staged=Staged(content, ()))
     return Proposal((command,))
 
 
@@ -105,16 +105,16 @@ def delete_all(prefix: bytes) -> Proposal:
     return propose(DeleteAll(prefix))
 
 
-def part(upload: int, piece: bytes) -> Proposal:
-    return propose(StagePiece(upload, piece))
+def part(staging: int, piece: bytes) -> Proposal:
+    return propose(StagePiece(staging, piece))
 
 
-def seal(upload: int, size: int) -> Proposal:
-    return propose(SealUpload(upload, size))
+def seal(staging: int, size: int) -> Proposal:
+    return propose(SealStaging(staging, size))
 
 
-def drop(upload: int) -> Proposal:
-    return propose(DropUpload(upload))
+def drop(staging: int) -> Proposal:
+    return propose(DropStaging(staging))
 
 
 def quota(prefix: bytes, size_bytes: int = 0, files: int = 0) -> Proposal:
@@ -141,14 +141,14 @@ def by(author: Author | None, proposal: Proposal) -> Proposal:
     return attrs.evolve(proposal, author=author)
 
 
-def together(*proposals: Proposal, upload: int = 0) -> Proposal:
-    """Combine proposals into a transaction. With ``upload``, their content only tells the sizes."""
+def together(*proposals: Proposal, staging: int = 0) -> Proposal:
+    """Combine proposals into a transaction. With ``staging``, their content only tells the sizes."""
     commands = tuple(proposal.commands[0] for proposal in proposals)
-    if not upload:
+    if not staging:
         return Proposal(commands, is_transaction=True)
     sizes = tuple(size_of(content_in(command)) for command in commands)
     emptied = tuple(replace(command, content=b"") if content_in(command) else command for command in commands)
-    return Proposal(emptied, is_transaction=True, upload=Upload(upload, sizes))
+    return Proposal(emptied, is_transaction=True, staged=Staged(staging, sizes))
 
 
 def encode(*proposals: Proposal, cluster_version: int = SUPPORTED_VERSION) -> bytes:

@@ -16,7 +16,7 @@ from fileserver.model.commands import (
     Check,
     Command,
     Delete,
-    DropUpload,
+    DropStaging,
     EndImport,
     ImportFile,
     Proposal,
@@ -28,8 +28,8 @@ from fileserver.model.commands import (
 from fileserver.model.errors import (
     IMPORTING,
     NOT_FOUND,
+    STAGING_LOST,
     TOO_LARGE,
-    UPLOAD_LOST,
     Invalid,
     OutcomeUnknown,
     Reason,
@@ -80,8 +80,8 @@ class StoreModel:
     def run_once(self, session: int, proposal: Proposal) -> Result:
         """Execute a proposal, unless its request id forbids that."""
         content = b"".join(map(content_in, proposal.commands))
-        if proposal.upload is not None:
-            content = self.staged.pop((session, proposal.upload.number), None)
+        if proposal.staged is not None:
+            content = self.staged.pop((session, proposal.staged.number), None)
         if proposal.once is None:
             return self.run(session, proposal, content)
         client, number = proposal.once.client, proposal.once.number
@@ -90,7 +90,7 @@ class StoreModel:
             last = 0
         if last < number and (last or number == 1):
             result = self.run(session, proposal, content)
-            if result not in (UPLOAD_LOST, IMPORTING):
+            if result not in (STAGING_LOST, IMPORTING):
                 self.clients[client] = number, result, self.clock_us
             return result
         if not last:
@@ -101,16 +101,16 @@ class StoreModel:
         """Execute a proposal with the content of all its commands; None if that is lost."""
         command = None if proposal.is_transaction else proposal.commands[0]
         if isinstance(command, StagePiece):
-            self.staged[session, command.upload] = self.staged.get((session, command.upload), b"") + content
+            self.staged[session, command.staging] = self.staged.get((session, command.staging), b"") + content
             return 0
-        if isinstance(command, DropUpload):
-            self.staged.pop((session, command.upload), None)
+        if isinstance(command, DropStaging):
+            self.staged.pop((session, command.staging), None)
             return 0
         is_import = isinstance(command, BeginImport | ImportFile | EndImport)
         if self.imported is not None and not is_import:
             return IMPORTING
         if content is None:
-            return UPLOAD_LOST
+            return STAGING_LOST
         if command is None:
             return self.run_together(proposal, content)
         return self.run_import(command, content) if is_import else self.change(command, content)
@@ -118,9 +118,9 @@ class StoreModel:
     def run_together(self, proposal: Proposal, rest: bytes) -> Result:
         """Execute commands one by one, and undo everything if one is refused."""
         before = copy.deepcopy((self.version, self.files, self.made))
-        sizes = proposal.upload.sizes if proposal.upload else [len(content_in(each)) for each in proposal.commands]
+        sizes = proposal.staged.sizes if proposal.staged else [len(content_in(each)) for each in proposal.commands]
         if len(rest) != sum(sizes):
-            return UPLOAD_LOST
+            return STAGING_LOST
         for place, (command, size) in enumerate(zip(proposal.commands, sizes, strict=True)):
             result = self.change(command, rest[:size])
             rest = rest[size:]

@@ -21,8 +21,8 @@ from fileserver.model.commands import (
     ReportDigest,
     RequestId,
     SetQuota,
+    Staged,
     TransactionCommand,
-    Upload,
     Write,
 )
 from fileserver.model.contents import PART_BYTES, cut
@@ -72,7 +72,7 @@ PROPOSALS = st.one_of(
     st.builds(
         Proposal, st.lists(commands(TransactionCommand), max_size=3).map(tuple), is_transaction=st.just(True), **SENDERS
     ),
-    st.sampled_from([write(b"n", 7), together(write(b"n", b"12"), delete(b"n"), upload=7)]),
+    st.sampled_from([write(b"n", 7), together(write(b"n", b"12"), delete(b"n"), staging=7)]),
 )
 SAMPLE = (
     by(Author(b"anna", 3), once(b"job", 2, write(b"name", b"content", 60))),
@@ -160,10 +160,10 @@ def test_typed_batches_need_cluster_version_2() -> None:
         (Proposal(()), "0 commands"),
         (Proposal(write(b"n").commands * 2), "2 commands"),
         (together(part(1, b"")), "can't be part"),
-        (write(b"n", -1), "invalid upload"),
-        (attrs.evolve(write(b"n"), upload=Upload(1, (1, 2))), "2 sizes for 1 commands"),
-        (attrs.evolve(write(b"n", b"own"), upload=Upload(1, ())), "from an upload"),
-        (attrs.evolve(delete(b"n"), upload=Upload(1, ())), "from an upload"),
+        (write(b"n", -1), "invalid staging"),
+        (attrs.evolve(write(b"n"), staged=Staged(1, (1, 2))), "2 sizes for 1 commands"),
+        (attrs.evolve(write(b"n", b"own"), staged=Staged(1, ())), "from a staging"),
+        (attrs.evolve(delete(b"n"), staged=Staged(1, ())), "from a staging"),
     ],
 )
 def test_what_no_server_could_read_is_not_encoded(version: int, proposal: Proposal, message: str) -> None:
@@ -233,7 +233,7 @@ def legacy(*rows: tuple[int, int, int, bytes]) -> bytes:
         (row([20, 1, b"content"]), "invalid size"),
         (legacy((41, 1, 0, b"")), "unknown operation 41"),
         (legacy((1, 0, MAX_EXPTIME_SECONDS + 1, b"")), "exptime"),
-        (legacy((0x86, 1, 0, bytes(8))), "from an upload"),
+        (legacy((0x86, 1, 0, bytes(8))), "from a staging"),
         (legacy((0x81, 0, 0, bytes(7))), "truncated"),
         (legacy((14, 2, 0, b""), (3, 1, 0, b"")), "incomplete"),
         (legacy((14, 1, 0, b"x"), (3, 1, 0, b"")), "incomplete"),

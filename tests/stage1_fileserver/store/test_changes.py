@@ -16,7 +16,7 @@ RIGHTS = Rights.of([(b"write", b"a/"), (b"read", b"b/")])
 def test_a_scan_includes_uncommitted_changes() -> None:
     store = new_store()
     run(store, write(b"a/1"), write(b"a/3"), write(b"a/4"), write(b"b/1"))
-    changes = Changes(store, 1, RIGHTS, b"", is_upload_lost=False)
+    changes = Changes(store, 1, RIGHTS, b"", is_staging_lost=False)
     changes.delete(b"a/1")
     changes.put(b"a/4", b"", 0, ())
     changes.put(b"a/2", b"", 0, ())
@@ -38,7 +38,7 @@ def test_a_scan_includes_uncommitted_changes() -> None:
     ],
 )
 def test_every_way_to_a_file_checks_permissions(method: str, arguments: tuple[object, ...]) -> None:
-    changes = Changes(new_store(), 1, RIGHTS, b"", is_upload_lost=False)
+    changes = Changes(new_store(), 1, RIGHTS, b"", is_staging_lost=False)
     with pytest.raises(Refused) as refused:
         getattr(changes, method)(*arguments)
     assert refused.value.error == DENIED

@@ -6,7 +6,7 @@ import cbor2
 
 from fileserver.model.errors import (
     NOT_FOUND,
-    UPLOAD_LOST,
+    STAGING_LOST,
     Invalid,
     OutcomeUnknown,
     Reason,
@@ -68,7 +68,7 @@ def test_a_client_is_forgotten_an_hour_after_its_last_change() -> None:
 
 def test_a_change_whose_upload_was_lost_can_be_sent_again() -> None:
     store = new_store()
-    assert run(store, once(b"anna", 1, write(b"x", 7))) == [UPLOAD_LOST]
+    assert run(store, once(b"anna", 1, write(b"x", 7))) == [STAGING_LOST]
     assert run(store, part(7, b"big"), once(b"anna", 1, write(b"x", 7))) == [0, 1]
 
 
@@ -76,7 +76,7 @@ def test_the_upload_of_a_repeated_change_is_dropped() -> None:
     store = new_store()
     for _ in range(2):
         assert run(store, part(7, b"big"), once(b"anna", 1, write(b"x", 7))) == [0, 1]
-    assert run(store, write(b"y", 7)) == [UPLOAD_LOST]
+    assert run(store, write(b"y", 7)) == [STAGING_LOST]
 
 
 def test_snapshots_have_the_clients() -> None:
@@ -144,7 +144,7 @@ def test_a_client_that_keeps_writing_is_forgotten_an_hour_after_its_last_change(
 
 def test_a_transaction_whose_upload_was_lost_can_be_sent_again() -> None:
     store = new_store()
-    whole = together(write(b"a", b"one"), write(b"b", b"two"), upload=7)
-    assert run(store, once(b"anna", 1, whole)) == [UPLOAD_LOST]
+    whole = together(write(b"a", b"one"), write(b"b", b"two"), staging=7)
+    assert run(store, once(b"anna", 1, whole)) == [STAGING_LOST]
     assert run(store, part(7, b"onetwo"), once(b"anna", 1, whole)) == [0, 2]
     assert content_of_file(store, b"b") == b"two"

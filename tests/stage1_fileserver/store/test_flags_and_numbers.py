@@ -19,8 +19,8 @@ from fileserver.model.commands import (
 )
 from fileserver.model.errors import (
     NOT_FOUND,
+    STAGING_LOST,
     TOO_LARGE,
-    UPLOAD_LOST,
     Invalid,
     Reason,
     WrongVersion,
@@ -199,4 +199,4 @@ def test_a_flush_deletes_what_was_there_when_it_began() -> None:
 def test_a_prepend_whose_upload_was_lost() -> None:
     store = new_store()
     run(store, write(b"x"))
-    assert run(store, propose(Prepend(b"x", 7, ANY_VERSION, 99))) == [UPLOAD_LOST]
+    assert run(store, propose(Prepend(b"x", 7, ANY_VERSION, 99))) == [STAGING_LOST]

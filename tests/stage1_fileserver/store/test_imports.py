@@ -13,7 +13,7 @@ from fileserver.model.errors import (
     DENIED,
     IMPORTING,
     OVER_QUOTA,
-    UPLOAD_LOST,
+    STAGING_LOST,
     Invalid,
     Reason,
     WrongVersion,
@@ -120,7 +120,7 @@ def test_other_changes_wait_for_the_end(store: Store) -> None:
     assert run(store, once(b"anna", 1, write(b"b"))) == [IMPORTING]
     assert run(store, once(b"anna", 1, together()), together(write(b"b")), propose(Flush())) == [IMPORTING] * 3
     assert run(store, end_import(BACKUP), once(b"anna", 1, write(b"b"))) == [0, FIRST_VERSION + 1]
-    assert run(store, write(b"c", 1)) == [UPLOAD_LOST], "a refused change has used up its upload"
+    assert run(store, write(b"c", 1)) == [STAGING_LOST], "a refused change has used up its upload"
 
 
 def test_files_that_expire_during_an_import_do_not_come_back(store: Store) -> None:
@@ -136,7 +136,7 @@ def test_large_files(store: Store) -> None:
     content = bytes(300_000)
     run(store, part(1, content), import_file(b"a", 3, 1))
     assert content_of_file(store, b"a") == content
-    assert run(store, import_file(b"a", 3, 1)) == [UPLOAD_LOST]
+    assert run(store, import_file(b"a", 3, 1)) == [STAGING_LOST]
 
 
 def test_an_unfinished_import_is_in_snapshots(store: Store) -> None:
@@ -211,4 +211,4 @@ def test_many_users(store: Store) -> None:
     assert run(store, end_import(BACKUP, 1)) == [0]
     assert len(store.users.by_name) == 10_001
     operator = Author(b"", BY_SERVER)
-    assert run(store, by(operator, end_import(BACKUP, 1))) == [UPLOAD_LOST]
+    assert run(store, by(operator, end_import(BACKUP, 1))) == [STAGING_LOST]

@@ -14,8 +14,8 @@ from fileserver.model.errors import (
     IMPORTING,
     NOT_FOUND,
     OVER_QUOTA,
+    STAGING_LOST,
     TOO_LARGE,
-    UPLOAD_LOST,
     Invalid,
     OutcomeUnknown,
     Reason,
@@ -34,7 +34,7 @@ NUMBER = File(7, 0, 20, b"9" * 20, with_flags(5))
 LARGE = File(8, 2**62, PART_BYTES + 1, (bytes(PART_BYTES), b"x"), with_flags(2**34 - 1))
 RESULTS = [
     *(0, 2**63 - 1, NUMBER, LARGE, WrongVersion(3), Aborted(DENIED, 2), Aborted(WrongVersion(1), 0)),
-    *(NOT_FOUND, TOO_LARGE, UPLOAD_LOST, IMPORTING, OVER_QUOTA, OutcomeUnknown(Reason.CLIENT_UNKNOWN)),
+    *(NOT_FOUND, TOO_LARGE, STAGING_LOST, IMPORTING, OVER_QUOTA, OutcomeUnknown(Reason.CLIENT_UNKNOWN)),
     *(Invalid(Reason.NUMBER_PASSED, (9,)), Invalid(Reason.NO_ADMIN), Invalid(Reason.OTHER, ("without a code",))),
 ]
 

@@ -10,7 +10,7 @@ import pytest
 from fileserver.model.blobs import BLOB_BYTES_MAX, BlobId
 from fileserver.model.commands import ForgetContent, Increment, Prepend
 from fileserver.model.contents import PART_BYTES, bytes_of, extents_of, pieces_of
-from fileserver.model.errors import UPLOAD_LOST
+from fileserver.model.errors import STAGING_LOST
 from fileserver.store.files.history import GRACE_US, History
 from fileserver.store.formats.snapshot_chunks import BLOBS, PIECES, ROPE, BadSnapshot
 from fileserver.store.store import Store
@@ -99,7 +99,7 @@ class TestUploads:
     def test_small_files_of_a_transaction_stay_in_memory(self) -> None:
         store = new_store()
         files = write(b"number", b"41"), write(b"large", LARGE), write(b"after", b"x")
-        run(store, part(1, b"41" + LARGE), seal(1, len(LARGE)), part(1, b"x"), together(*files, upload=1))
+        run(store, part(1, b"41" + LARGE), seal(1, len(LARGE)), part(1, b"x"), together(*files, staging=1))
         assert [loose_bytes(store, name) for name in (b"number", b"large", b"after")] == [2, 0, 1]
         assert content_of_file(store, b"large") == LARGE
         assert run(store, propose(Increment(b"number", b"1", -1, -1)))[0].content == b"42"
@@ -113,7 +113,7 @@ class TestUploads:
     def test_a_command_never_reads_a_blob(self) -> None:
         store = new_store()
         run(store, begin_import(b"backup", 1), part(1, b"quota 1 1 a\n"), seal(1, 12))
-        assert run(store, end_import(b"backup", 1)) == [UPLOAD_LOST]
+        assert run(store, end_import(b"backup", 1)) == [STAGING_LOST]
 
     def test_an_upload_continues_after_a_snapshot(self) -> None:
         store = new_store()

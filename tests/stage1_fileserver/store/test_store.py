@@ -9,14 +9,14 @@ import pytest
 
 from fileserver.model.commands import (
     Aborted,
-    CopyUpload,
+    CopyStaging,
     Proposal,
 )
 from fileserver.model.contents import PART_BYTES, bytes_of, loaded_pieces
 from fileserver.model.errors import (
     NOT_FOUND,
+    STAGING_LOST,
     TOO_LARGE,
-    UPLOAD_LOST,
     WrongVersion,
 )
 from fileserver.model.files import File
@@ -193,8 +193,8 @@ def test_touch_of_a_missing_file(store: Store) -> None:
 
 class TestUploads:
     def test_a_copy_of_an_upload_is_independent(self, store: Store) -> None:
-        run(store, part(1, b"a"), propose(CopyUpload(1, 2)), part(1, b"b"), propose(CopyUpload(3, 4)))
-        assert run(store, write(b"x", 2), write(b"y", 1), write(b"z", 4)) == [1, 2, UPLOAD_LOST]
+        run(store, part(1, b"a"), propose(CopyStaging(1, 2)), part(1, b"b"), propose(CopyStaging(3, 4)))
+        assert run(store, write(b"x", 2), write(b"y", 1), write(b"z", 4)) == [1, 2, STAGING_LOST]
         assert (content_of_file(store, b"x"), content_of_file(store, b"y")) == (b"a", b"ab")
 
     def test_a_staged_content_is_used_by_its_command(self, store: Store) -> None:
@@ -203,7 +203,7 @@ class TestUploads:
         assert file is not None
         assert file.size == len(BIG)
         assert content_of_file(store, b"x") == BIG
-        assert run(store, write(b"x", 9)) == [UPLOAD_LOST]
+        assert run(store, write(b"x", 9)) == [STAGING_LOST]
 
     def test_a_short_one_is_plain_bytes(self, store: Store) -> None:
         run(store, part(1, b"ab"), part(1, b""), part(1, b"cd"), write(b"x", 1))
@@ -216,7 +216,7 @@ class TestUploads:
     def test_sessions_do_not_see_each_others(self, store: Store) -> None:
         run(store, part(1, b"of one"), session=1)
         run(store, part(1, b"of two"), session=2)
-        assert run(store, cas(b"x", 0, 1), session=3) == [UPLOAD_LOST]
+        assert run(store, cas(b"x", 0, 1), session=3) == [STAGING_LOST]
         assert run(store, cas(b"x", 0, 1), session=2) == [1]
         assert run(store, append(b"x", 1), session=1) == [2]
         assert content_of_file(store, b"x") == b"of twoof one"
@@ -226,7 +226,7 @@ class TestUploads:
         run(store, part(1, b"c"), session=2)
         store.end_session(1)
         store.end_session(5)
-        assert run(store, append(b"x", 1), write(b"x", 2), session=1) == [UPLOAD_LOST] * 2
+        assert run(store, append(b"x", 1), write(b"x", 2), session=1) == [STAGING_LOST] * 2
         assert run(store, write(b"x", 1), session=2) == [1]
 
     def test_are_used_up_by_a_command_that_is_refused(self, store: Store) -> None:
@@ -240,7 +240,7 @@ class TestUploads:
 
     def test_can_be_dropped(self, store: Store) -> None:
         run(store, part(1, b"a"))
-        assert run(store, drop(1), drop(1), drop(2), write(b"x", 1)) == [0, 0, 0, UPLOAD_LOST]
+        assert run(store, drop(1), drop(1), drop(2), write(b"x", 1)) == [0, 0, 0, STAGING_LOST]
 
     def test_leave_nothing_of_their_session_behind(self, store: Store) -> None:
         for session in range(100):
@@ -267,10 +267,10 @@ class TestTransactions:
         assert list(store.snapshot()) == before
 
     def test_an_upload_is_distributed_among_the_commands(self, store: Store) -> None:
-        whole = together(write(b"x", b"123"), check(b"x", 1), write(b"y", BIG), upload=1)
+        whole = together(write(b"x", b"123"), check(b"x", 1), write(b"y", BIG), staging=1)
         assert run(store, part(1, b"abc" + BIG), whole) == [0, 2]
         assert (content_of_file(store, b"x"), content_of_file(store, b"y")) == (b"abc", BIG)
-        assert run(store, part(1, BIG), whole) == [0, UPLOAD_LOST]
+        assert run(store, part(1, BIG), whole) == [0, STAGING_LOST]
 
 
 class TestApply:

@@ -118,7 +118,7 @@ class StoreMachine(RuleBasedStateMachine):
     def transaction(self, commands: list[Proposal], session: int, is_staged: bool) -> None:
         """Several changes at once, or none."""
         whole = b"".join(content_in(proposal.commands[0]) for proposal in commands)
-        staged = [part(9, whole), together(*commands, upload=9)] if is_staged else [together(*commands)]
+        staged = [part(9, whole), together(*commands, staging=9)] if is_staged else [together(*commands)]
         self._apply([*staged, write(b"after")], session, 0)
 
     @rule(clients=st.lists(CLIENTS, max_size=3), number=st.integers(1, 9), name=NAMES, content=st.binary(max_size=12))

@@ -23,7 +23,7 @@ from fileserver.model.commands import (
 from fileserver.model.contents import PART_BYTES
 from fileserver.model.errors import (
     DENIED,
-    UPLOAD_LOST,
+    STAGING_LOST,
     Invalid,
     Reason,
 )
@@ -284,7 +284,7 @@ def test_a_late_copy_of_a_denied_change_is_not_made(store: Store) -> None:
 def test_a_denied_upload_is_dropped(store: Store) -> None:
     run(store, part(1, b"x" * PART_BYTES), part(1, b"y"))
     assert run(store, write(b"x", 1)) == [DENIED]
-    assert run_by(store, b"root", write(b"x", 1)) == [UPLOAD_LOST]
+    assert run_by(store, b"root", write(b"x", 1)) == [STAGING_LOST]
 
 
 def test_snapshots_have_the_users(store: Store) -> None:

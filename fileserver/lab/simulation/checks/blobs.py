@@ -80,6 +80,6 @@ def _needed_by(store: Store) -> list[BlobId]:
     ropes: Iterator[Content] = chain(
         [file[place] for file in store.table.files.values() if type(file[place]) is tuple],  # type: ignore[misc]
         (part.content for upload in store.multipart.copy() for part in upload.parts.values()),
-        (staged.pieces for staged in store.uploads.staged()),
+        (staged.pieces for staged in store.stagings.staged()),
     )
     return [extent.blob.id for rope in ropes for extent in extents_of(rope)]

@@ -42,7 +42,7 @@ from fileserver.lab.simulation.checks.requests import (
     unescaped,
 )
 from fileserver.model.commands import Append, Cas, Command, Delete, RequestId, Result, Touch, Write, name_in
-from fileserver.model.errors import DENIED, TOO_LARGE, UPLOAD_LOST, Error
+from fileserver.model.errors import DENIED, STAGING_LOST, TOO_LARGE, Error
 from fileserver.model.files import Attributes, File, with_flags, with_renamed_us
 from fileserver.model.queries import Info, ReadRange
 from fileserver.model.values import replace
@@ -128,9 +128,9 @@ class ConsistencyChecker:
         applied = self.model.apply(index, clock_us, session, payload)
         self._results[index] = [command.outcome for command in applied]
         for command in applied:
-            upload = command.proposal.upload
-            is_dropped = session in self._ended_sessions or (upload and sum(upload.sizes) in self._dropped_sizes)
-            if command.outcome != UPLOAD_LOST or not is_dropped:
+            staged = command.proposal.staged
+            is_dropped = session in self._ended_sessions or (staged and sum(staged.sizes) in self._dropped_sizes)
+            if command.outcome != STAGING_LOST or not is_dropped:
                 self._note(command)
         return applied
 
@@ -213,7 +213,7 @@ class ConsistencyChecker:
     def _note(self, applied: Applied) -> None:
         """Match a proposal with the request that has asked for it."""
         proposal, commands = applied.proposal, applied.proposal.commands
-        if applied.outcome == UPLOAD_LOST:
+        if applied.outcome == STAGING_LOST:
             raise Violation(f"a change was proposed without all pieces of its content: {applied}")
         if applied.is_repetition or name_in(commands[0]).startswith((LOCK, CACHED)):
             return

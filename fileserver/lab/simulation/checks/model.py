@@ -33,8 +33,8 @@ from fileserver.model.errors import (
     NO_UPLOAD,
     NOT_FOUND,
     OVER_QUOTA,
+    STAGING_LOST,
     TOO_LARGE,
-    UPLOAD_LOST,
     Error,
     Invalid,
     OutcomeUnknown,
@@ -232,14 +232,14 @@ class FilesModel:
         return self._past_uploads[bisect_right(self._past_uploads, index, key=lambda past: past[0]) - 1 :]
 
     def _with_upload(self, session: int, proposal: Proposal) -> Proposal:
-        """Use up a proposal's upload, and replace it by its content if that is complete."""
-        upload = proposal.upload
-        if upload is None or (content := self._staged.pop((session, upload.number), None)) is None:
+        """Use up a proposal's staging, and replace it by its content if that is complete."""
+        staged = proposal.staged
+        if staged is None or (content := self._staged.pop((session, staged.number), None)) is None:
             return proposal
-        sizes, read = upload.sizes or (len(content),), BytesIO(content).read
+        sizes, read = staged.sizes or (len(content),), BytesIO(content).read
         shares = zip(proposal.commands, sizes, strict=True)
         commands = tuple(replace(command, content=read(size)) if size else command for command, size in shares)
-        return attrs.evolve(proposal, commands=commands, upload=None) if sum(sizes) == len(content) else proposal
+        return attrs.evolve(proposal, commands=commands, staged=None) if sum(sizes) == len(content) else proposal
 
     def _execute(self, index: int, session: int, proposal: Proposal) -> Applied:
         author, once = proposal.author or ANONYMOUS, proposal.once
@@ -249,7 +249,7 @@ class FilesModel:
         outcome = known = None if once is None else self._known_outcome(key, once.number)
         if outcome is None:
             outcome = self._denial(author.credential, proposal) or self._run_within_quotas(index, session, proposal)
-            if once is not None and outcome != UPLOAD_LOST and self.users.is_known(client, author.credential):
+            if once is not None and outcome != STAGING_LOST and self.users.is_known(client, author.credential):
                 self._clients[key] = once.number, outcome, self.clock_us
         for name, before in cached.items():
             self.steps[name].append(Step(index, self.clock_us, before, self.past[name][-1]))
@@ -265,8 +265,8 @@ class FilesModel:
 
     def _run_within_quotas(self, index: int, session: int, proposal: Proposal) -> Outcome:
         """Run all commands. Undo them if one is refused, or if they add to what exceeds a quota afterwards."""
-        if proposal.upload is not None:
-            return UPLOAD_LOST
+        if proposal.staged is not None:
+            return STAGING_LOST
         version, expiring, uploads, self._undo = self.version, {*self._expiring}, self.uploads, {}
         used = {prefix: self._used(prefix) for prefix in self._quotas}
         outcome: int | Error = 0
@@ -376,14 +376,14 @@ class FilesModel:
             case c.ForgetDeleted():
                 self.forgotten_deletes.update(range(command.first_version, command.last_version + 1))
             case c.StagePiece():
-                key = session, command.upload
+                key = session, command.staging
                 self._staged[key] = self._staged.get(key, b"") + bytes_in(command)
-            case c.DropUpload():
-                self._staged.pop((session, command.upload), None)
-            case c.CopyUpload():
-                if (session, command.upload) in self._staged:
-                    self._staged[session, command.target] = self._staged[session, command.upload]
-            case _ if not isinstance(command, (c.Checkpoint, c.ReportDigest, c.SealUpload)):
+            case c.DropStaging():
+                self._staged.pop((session, command.staging), None)
+            case c.CopyStaging():
+                if (session, command.staging) in self._staged:
+                    self._staged[session, command.target] = self._staged[session, command.staging]
+            case _ if not isinstance(command, (c.Checkpoint, c.ReportDigest, c.SealStaging)):
                 raise Violation(f"the log has a command that no simulated client sends: {command}")
         return 0
 

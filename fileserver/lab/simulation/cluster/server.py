@@ -127,8 +127,8 @@ class WatchedBackend(ClusterBackend):
 def _meaning(proposal: Proposal) -> tuple[object, ...]:
     """Return a proposal without the differences between its forms in the log."""
     commands = [*map(in_one_piece, proposal.commands)]
-    upload = proposal.upload and (proposal.upload.number, proposal.is_transaction and proposal.upload.sizes)
-    return commands, proposal.once, proposal.is_transaction, proposal.author or ANONYMOUS, upload
+    staged = proposal.staged and (proposal.staged.number, proposal.is_transaction and proposal.staged.sizes)
+    return commands, proposal.once, proposal.is_transaction, proposal.author or ANONYMOUS, staged
 
 
 class WatchedNode(Node):

@@ -25,11 +25,11 @@ from fileserver.server.frontends.memcached.sign_in import Verdict, classify, cre
 from fileserver.server.service.piece_queue import FileCommand
 from fileserver.server.service.scheduler import ITEM_COST, QUERY_COST
 from fileserver.server.service.service import Service
-from fileserver.server.service.uploads import Transfer
+from fileserver.server.service.staging import Staging
 
 _STEPS: Final = (Change, Lookup)
 _END_OF_STEPS: Final = Immediate(b"")
-"""Follows the steps of a request that keeps its upload."""
+"""Follows the steps of a request that keeps its staging."""
 _FLUSH_REFUSED: Final = client_error('flush_all is not allowed; the configuration would need "allow_flush": true')
 _TOKEN_REFUSED: Final = client_error(
     'not stored, because the value contains a token; sign in with a set of "<user> <token>"'
@@ -69,8 +69,8 @@ class MemcachedConversation(Conversation[Call]):
         is_counted, self._next_step = call is not self._next_step, None
         if isinstance(call, Immediate):
             self._reply_immediately(call)
-        elif self.upload is not None and isinstance(call, Change):
-            self._begin_with_upload(self.upload, call, is_first=is_counted)
+        elif self.staging is not None and isinstance(call, Change):
+            self._begin_with_staging(self.staging, call, is_first=is_counted)
         elif isinstance(call, Change) and not may_be_sign_in(self._service, self, call):
             self._begin_changes(call, budget, is_counted=is_counted)
         else:
@@ -79,30 +79,30 @@ class MemcachedConversation(Conversation[Call]):
     def _sink_for(self, call: Call, size: int) -> Sink | None:
         assert isinstance(call, Change), "only storage commands have values"
         (proposal,) = call.proposals
-        if call.has_steps and not self._service.uploads.has_blobs:
+        if call.has_steps and not self._service.stagings.has_blobs:
             return None
         if not isinstance(proposal.commands[0], FileCommand):  # The value has expired already.
             if not call.has_steps:
                 return discard
             proposal = Proposal((Write(name_in(proposal.commands[0]), b""),))  # A later step may store it anyway.
-        upload = self._open_upload(proposal, is_kept=call.has_steps)
-        upload.add_commands(proposal.commands, size)
-        return upload.add
+        staging = self._open_staging(proposal, is_kept=call.has_steps)
+        staging.add_commands(proposal.commands, size)
+        return staging.add
 
-    def _begin_with_upload(self, upload: Transfer, change: Change, *, is_first: bool) -> None:
-        """Begin a step of a request whose value is in an upload."""
+    def _begin_with_staging(self, staging: Staging, change: Change, *, is_first: bool) -> None:
+        """Begin a step of a request whose value is in a staging."""
         (proposal,) = change.proposals
         if is_first and change.has_steps:
             self._requests.insert(0, _END_OF_STEPS)
         if isinstance(proposal.commands[0], FileCommand):
             self._changes = (change,)
-            self._propose_upload(upload, proposal)
+            self._propose_staging(staging, proposal)
         else:
             self._begin_changes(change, 0, is_counted=False)
 
     def _reply_immediately(self, call: Immediate) -> None:
         if call is _END_OF_STEPS:
-            self._close_upload()
+            self._close_staging()
         elif call is NO_BINARY_PROTOCOL:  # Such clients can't show the reply to anyone.
             _log.warning(
                 "a memcached client tried the binary protocol; configure it to use the text protocol",

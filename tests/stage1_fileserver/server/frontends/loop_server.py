@@ -42,7 +42,7 @@ class Server:
         self.backend: Final = manual or AloneBackend(now_us, wake)
         self.listener: Final = listener or listen("127.0.0.1", 0)[0]
         self.port: Final[int] = self.listener.getsockname()[1]
-        service = Service(self.backend, now_us, wake, upload_memory_bytes=limits.upload_memory_bytes)
+        service = Service(self.backend, now_us, wake, staging_memory_bytes=limits.staging_memory_bytes)
         ports = {self.listener.fileno(): tls} if tls else None
         self.loop: Final = ClientLoop(service, [self.listener], self.event_loop, limits, tls=ports)
 

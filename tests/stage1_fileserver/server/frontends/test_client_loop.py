@@ -23,7 +23,7 @@ from fileserver.model.errors import OutcomeUnknown, Reason, Redirect
 from fileserver.server.frontends import client_loop
 from fileserver.server.frontends.limits import Limits, raise_open_files_limit
 from fileserver.server.service import scheduler
-from fileserver.server.service.uploads import PIECES_IN_FLIGHT_MAX
+from fileserver.server.service.staging import PIECES_IN_FLIGHT_MAX
 from raftnode.eventloop import loop
 from raftnode.eventloop.polling import Poller, SelectorPoller
 from tests.stage1_fileserver.server.frontends.loop_server import STOPPING, Server
@@ -404,7 +404,7 @@ async def test_a_client_that_waits_for_the_cluster_is_held_back_but_has_not_stal
         await idle.send(b"read")
         assert b"nothing came" in await idle.reply()
         idle = await server.connect()
-    assert server.loop.service.upload_memory.used_bytes < len(content) // 2
+    assert server.loop.service.staging_memory.used_bytes < len(content) // 2
 
     def is_written() -> bool:
         manual.complete_changes()
@@ -417,7 +417,7 @@ async def test_a_client_that_waits_for_the_cluster_is_held_back_but_has_not_stal
 
 async def test_clients_that_announce_large_contents_and_send_nothing_hold_up_nobody(nursery: trio.Nursery) -> None:
     content = b"x" * 2**20
-    server = await start_alone(nursery, Limits(upload_memory_bytes=len(content), max_connections=100))
+    server = await start_alone(nursery, Limits(staging_memory_bytes=len(content), max_connections=100))
     *silent, client = [await server.connect() for _ in range(20)]
     for other in silent:
         await other.send(b"write x %d\r\n" % len(content))
@@ -430,7 +430,7 @@ async def test_clients_that_announce_large_contents_and_send_nothing_hold_up_nob
 @pytest.mark.parametrize("end", ["stall", "close", "reset"])
 async def test_an_abandoned_upload_leaves_nothing_behind(nursery: trio.Nursery, end: str) -> None:
     server = await start_alone(nursery, QUICK if end == "stall" else LIMITS)
-    client, uploads = await server.connect(), server.backend.store.uploads
+    client, uploads = await server.connect(), server.backend.store.stagings
     await client.send(b"write x %d\r\n%b" % (2**21, bytes(2**20)))
     if end == "stall":
         assert (await client.reply()).startswith(b"ERR_CMD_ERR the request is incomplete")
@@ -439,7 +439,7 @@ async def test_an_abandoned_upload_leaves_nothing_behind(nursery: trio.Nursery, 
         client.stream.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", end == "reset", 0))
         await client.stream.aclose()
     await server.until(lambda: not uploads.staged())
-    assert server.loop.service.upload_memory.used_bytes == 0
+    assert server.loop.service.staging_memory.used_bytes == 0
     assert server.backend.store.version == 0
 
 

@@ -76,7 +76,7 @@ async def trickle(client: ProtocolClient, times: int, pause_seconds: float) -> N
 async def test_a_slow_sender_may_take_any_time_and_holds_up_nobody(
     nursery: trio.Nursery, autojump_clock: trio.testing.MockClock
 ) -> None:
-    server = await start(nursery, Limits(upload_memory_bytes=1, max_connections=10))
+    server = await start(nursery, Limits(staging_memory_bytes=1, max_connections=10))
     slow, quick = await server.connect(), await server.connect()
     await slow.send(b"write x %d\r\n%b" % (len(BIG_CONTENT), BIG_CONTENT[:-30]))
     await trickle(slow, 15, MINUTE / 2)

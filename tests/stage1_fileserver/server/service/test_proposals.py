@@ -60,6 +60,6 @@ def test_a_proposal_that_cannot_be_encoded_costs_only_its_connection(
 @pytest.mark.parametrize("size", [0, 3 * PART_BYTES])
 def test_it_may_be_alone_in_its_batch_and_leaves_nothing_behind(server: Server, size: int) -> None:
     assert unlucky_client(server).asks(b"write x %d\r\n%b\r\n" % (size, bytes(size))) == BUG
-    assert server.service.upload_memory.used_bytes == 0
-    assert server.backend.store.uploads.staged() == []
+    assert server.service.staging_memory.used_bytes == 0
+    assert server.backend.store.stagings.staged() == []
     assert Client(server).asks(b"write x 0\r\n\r\n") == b"OK 1\r\n"

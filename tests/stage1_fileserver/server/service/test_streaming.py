@@ -8,14 +8,14 @@ from random import Random
 import pytest
 
 from fileserver.model.blobs import Extent
-from fileserver.model.commands import Delete, SealUpload, SetQuota, StagePiece, Write
+from fileserver.model.commands import Delete, SealStaging, SetQuota, StagePiece, Write
 from fileserver.model.contents import PART_BYTES, bytes_of, pieces_of, size_of
-from fileserver.model.errors import DENIED, OVER_QUOTA, UPLOAD_LOST, Busy, NotApplied, OutcomeUnknown, Reason
+from fileserver.model.errors import DENIED, OVER_QUOTA, STAGING_LOST, Busy, NotApplied, OutcomeUnknown, Reason
 from fileserver.model.users import hash_token
 from fileserver.protocol.replies import encode_error
 from fileserver.server.frontends.memcached.conversation import MemcachedConversation
-from fileserver.server.service.upload_memory import MEMORY_FULL, UPLOAD_MEMORY_BYTES
-from fileserver.server.service.uploads import PIECES_IN_FLIGHT_MAX, PIECES_QUEUED_MAX, UNCHECKED_BYTES_MAX
+from fileserver.server.service.staging import PIECES_IN_FLIGHT_MAX, PIECES_QUEUED_MAX, UNCHECKED_BYTES_MAX
+from fileserver.server.service.staging_memory import MEMORY_FULL, STAGING_MEMORY_BYTES
 from tests.support.fake_backend import SESSION, Client, Server
 
 BLOB_BYTES = 4 * PART_BYTES
@@ -34,9 +34,9 @@ def server(request: pytest.FixtureRequest) -> Iterator[Server]:
     server = Server(cluster_version=getattr(request, "param", 2), blob_bytes=BLOB_BYTES)
     yield server
     server.complete_all()
-    assert server.service.upload_memory.used_bytes == 0
-    assert server.backend.store.uploads.staged() == []
-    assert not server.service.uploads.transfers
+    assert server.service.staging_memory.used_bytes == 0
+    assert server.backend.store.stagings.staged() == []
+    assert not server.service.stagings.unfinished
 
 
 @pytest.fixture
@@ -65,12 +65,12 @@ def stored(server: Server, name: bytes = b"x") -> bytes | None:
 
 def staged_bytes(server: Server) -> int:
     server.complete_all()
-    return sum(each.size for each in server.backend.store.uploads.staged())
+    return sum(each.size for each in server.backend.store.stagings.staged())
 
 
 def loose_bytes(server: Server) -> int:
     server.complete_all()
-    uploads = server.backend.store.uploads.staged()
+    uploads = server.backend.store.stagings.staged()
     return sum(len(piece) for each in uploads for piece in each.pieces if isinstance(piece, bytes))
 
 
@@ -115,8 +115,8 @@ def test_pieces_are_whole_blocks_and_seals_share_their_batches(client: Client, c
         ]
         for batch in client.backend.bulk
     ]
-    blob = [[PART_BYTES]] * 3 + [[PART_BYTES, SealUpload(1, BLOB_BYTES)]]
-    assert steps == [*blob, *blob, [PART_BYTES], [7, SealUpload(1, PART_BYTES + 7)]]
+    blob = [[PART_BYTES]] * 3 + [[PART_BYTES, SealStaging(1, BLOB_BYTES)]]
+    assert steps == [*blob, *blob, [PART_BYTES], [7, SealStaging(1, PART_BYTES + 7)]]
 
 
 def test_a_whole_piece_is_not_copied(client: Client) -> None:
@@ -145,7 +145,7 @@ def test_a_client_waits_while_the_cluster_is_behind(server: Server, client: Clie
         server.complete_all()
         assert client.is_notified
         assert client.conversation.awaits_input
-        assert server.service.upload_memory.used_bytes < BLOB_BYTES
+        assert server.service.staging_memory.used_bytes < BLOB_BYTES
     client.conversation.lose()
 
 
@@ -161,13 +161,13 @@ def test_earlier_requests_are_answered_first(server: Server, client: Client) -> 
 
 def test_many_uploads_seal_earlier_even_if_their_clients_pause() -> None:
     limit_bytes = 32 * PART_BYTES
-    server = Server(upload_memory_bytes=limit_bytes)
+    server = Server(staging_memory_bytes=limit_bytes)
     clients = [Client(server, max_file_bytes=MAX_FILE_BYTES) for _ in range(8)]
     for each in clients:
         each.streams(request(b"write x")[:-1])
     server.service.tick()
     assert staged_bytes(server) > 2 * limit_bytes
-    assert loose_bytes(server) == server.service.upload_memory.used_bytes <= limit_bytes // 2
+    assert loose_bytes(server) == server.service.staging_memory.used_bytes <= limit_bytes // 2
     for version, each in enumerate(clients, 1):
         assert streamed(each, b"\n") == b"OK %d\r\n" % version
         assert stored(server) == CONTENT
@@ -209,7 +209,7 @@ def test_an_unfinished_upload_is_dropped(server: Server, client: Client, end: st
 def test_after_a_failure_the_rest_is_discarded(server: Server, client: Client, cause: str) -> None:
     data, backend = request(b"write x"), server.backend
     client.streams(data[:300_000])
-    error = UPLOAD_LOST
+    error = STAGING_LOST
     if cause == "full disk":
         error = backend.refused = NotApplied(Reason.DISK_FULL)
     elif cause == "timeout":
@@ -222,7 +222,7 @@ def test_after_a_failure_the_rest_is_discarded(server: Server, client: Client, c
     assert streamed(client, data[300_000:600_000]) == b""
     backend.refused = None
     assert streamed(client, data[600_000:-1]) == b""
-    assert staged_bytes(server) == server.service.upload_memory.used_bytes == 0
+    assert staged_bytes(server) == server.service.staging_memory.used_bytes == 0
     assert streamed(client, b"\n") == encode_error(error)
     assert streamed(client, data) == b"OK 1\r\n"
 
@@ -244,7 +244,7 @@ def test_content_of_an_invalid_request_is_not_staged(
     server: Server, client: Client, before: bytes, line: bytes
 ) -> None:
     client.streams(before + request(line)[:-1])
-    assert staged_bytes(server) == server.service.upload_memory.used_bytes == 0
+    assert staged_bytes(server) == server.service.staging_memory.used_bytes == 0
     assert streamed(client, b"\n").splitlines()[-1].startswith(b"ERR_CMD_ERR ")
 
 
@@ -252,12 +252,12 @@ def test_content_that_the_store_reads_is_collected_while_there_is_room(server: S
     settings = b"".join(b"quota 1 1 %b%d\n" % (b"p" * 200, number) for number in range(1000))
     data = request(b"import-end backup", settings)
     streamed(client, b"import backup 5\r\n" + data[:-1])
-    assert server.service.upload_memory.used_bytes >= len(settings)
+    assert server.service.staging_memory.used_bytes >= len(settings)
     assert streamed(client, b"\n") == OK
     assert len(server.backend.store.quotas) == 1000
-    server.service.upload_memory.take(UPLOAD_MEMORY_BYTES)
+    server.service.staging_memory.take(STAGING_MEMORY_BYTES)
     assert streamed(client, data) == encode_error(MEMORY_FULL)
-    server.service.upload_memory.release(UPLOAD_MEMORY_BYTES)
+    server.service.staging_memory.release(STAGING_MEMORY_BYTES)
 
 
 # Permissions and quotas
@@ -292,7 +292,7 @@ def test_discarded_content_is_not_written_if_the_permission_comes_meanwhile(serv
     restrict(server)
     client.streams(request(b"write x", HUGE)[:-1])
     assert Client(server).asks(b"auth anna secret\r\n" + request(b"change-user anyone", b"write x")) == OK + OK
-    assert streamed(client, b"\n") == encode_error(UPLOAD_LOST)
+    assert streamed(client, b"\n") == encode_error(STAGING_LOST)
     assert stored(server) is None
 
 
@@ -355,7 +355,7 @@ def test_a_transaction_seals_only_its_large_content(server: Server, client: Clie
 def test_content_of_unknown_size_is_streamed_into_whole_blobs(server: Server, client: Client, size: int) -> None:
     more = b"".join(request(b"more", CONTENT[start : start + size]) for start in range(0, len(CONTENT), size))
     client.streams(b"begin\r\nwrite x 0\r\n\r\n" + more)
-    assert loose_bytes(server) == server.service.upload_memory.used_bytes == PART_BYTES
+    assert loose_bytes(server) == server.service.staging_memory.used_bytes == PART_BYTES
     assert streamed(client, request(b"trailer", b'{"a":"b"}') + b"commit\r\n").endswith(b"QUEUED\r\nOK 1\r\n")
     assert stored(server) == CONTENT
     assert blob_sizes(server) == [BLOB_BYTES, BLOB_BYTES, PART_BYTES + 7]

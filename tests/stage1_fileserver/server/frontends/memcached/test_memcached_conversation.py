@@ -113,7 +113,7 @@ def test_what_has_expired_already_ends_the_file(client: Memcached, command: byte
 def test_a_large_value_that_has_expired_already_takes_no_memory() -> None:
     client = Memcached(Server())
     client.sends(b"set a 0 -1 300000\r\n" + bytes(290_000))
-    assert client.service.upload_memory.used_bytes == 0
+    assert client.service.staging_memory.used_bytes == 0
     assert client.asks(bytes(10_000) + b"\r\n") == b"STORED\r\n"
 
 

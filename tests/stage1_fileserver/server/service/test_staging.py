@@ -7,11 +7,11 @@ from random import Random
 
 import pytest
 
-from fileserver.model.commands import DropUpload, StagePiece
+from fileserver.model.commands import DropStaging, StagePiece
 from fileserver.model.contents import PART_BYTES
 from fileserver.model.errors import Busy, Error, NotApplied, OutcomeUnknown, Reason
 from fileserver.protocol.replies import encode_error
-from fileserver.server.service.uploads import PIECES_IN_FLIGHT_MAX
+from fileserver.server.service.staging import PIECES_IN_FLIGHT_MAX
 from tests.support.fake_backend import SESSION, Client, Server
 
 CONTENT = Random(0).randbytes(5 * PART_BYTES + 7)
@@ -26,8 +26,8 @@ def client(request: pytest.FixtureRequest) -> Iterator[Client]:
     client = Client(Server(cluster_version=request.param))
     yield client
     client.server.complete_all()
-    assert client.service.upload_memory.used_bytes == 0
-    assert client.backend.store.uploads.staged() == []
+    assert client.service.staging_memory.used_bytes == 0
+    assert client.backend.store.stagings.staged() == []
 
 
 def in_flight(client: Client) -> list[type]:
@@ -75,7 +75,7 @@ def test_few_pieces_are_in_flight_but_every_upload_advances(client: Client) -> N
     client.server.settle()
     pieces = [batch.proposals[0].commands[0] for batch in client.backend.bulk]
     assert PIECES_IN_FLIGHT_MAX <= len(pieces) < PIECES_IN_FLIGHT_MAX + len(clients)
-    assert len({piece.upload for piece in pieces if isinstance(piece, StagePiece)}) == len(clients)
+    assert len({piece.staging for piece in pieces if isinstance(piece, StagePiece)}) == len(clients)
     assert {each.takes_all() for each in clients} == {b"OK %d\r\n" % (number + 1) for number in range(10)}
 
 
@@ -93,7 +93,7 @@ def test_after_a_piece_fails_the_file_is_known_not_to_be_written(
     begin(client)
     for _ in range(failing):
         client.backend.bulk.pop(0).failed(error)
-    assert in_flight(client) == [StagePiece] * (5 - failing) + [DropUpload]
+    assert in_flight(client) == [StagePiece] * (5 - failing) + [DropStaging]
     assert not client.backend.bulk[-1].is_awaited, "the pieces have to be removed however long that takes"
     assert client.takes_all() == encode_error(told)
     assert client.asks(b"stat x\r\n") == NOT_FOUND
@@ -136,7 +136,7 @@ def test_a_file_is_not_written_if_its_pieces_are_lost(client: Client) -> None:
     begin(client)
     stage_all(client)
     client.backend.store.end_session(SESSION)
-    assert client.takes_all() == encode_error(NotApplied(Reason.UPLOAD_LOST))
+    assert client.takes_all() == encode_error(NotApplied(Reason.STAGING_LOST))
     assert client.backend.store.version == 0
 
 
@@ -144,7 +144,7 @@ def test_a_file_is_not_written_if_only_its_first_piece_is_lost(client: Client) -
     begin(client)
     client.backend.store.end_session(SESSION)
     client.backend.session += 1
-    assert client.takes_all() == encode_error(NotApplied(Reason.UPLOAD_LOST))
+    assert client.takes_all() == encode_error(NotApplied(Reason.STAGING_LOST))
     assert client.backend.store.version == 0
 
 
@@ -164,7 +164,7 @@ def test_a_large_transaction(client: Client, sizes: tuple[int, ...]) -> None:
     files = {b"%03d" % number: Random(number).randbytes(size) for number, size in enumerate(sizes)}
     writes = b"".join(b"write %b %d\r\n%b\r\n" % (name, len(content), content) for name, content in files.items())
     begin(client, b"begin\r\ncheck none 0\r\n" + writes + b"commit\r\n")
-    assert 0 < client.service.upload_memory.used_bytes <= sum(sizes)
+    assert 0 < client.service.staging_memory.used_bytes <= sum(sizes)
     assert all(batch.content_bytes <= PART_BYTES for batch in client.backend.bulk)
     assert client.takes_all().endswith(b"QUEUED\r\nOK %d\r\n" % len(files))
     for version, (name, content) in enumerate(files.items(), 1):
@@ -178,5 +178,5 @@ def test_a_large_transaction_that_is_aborted_names_the_file(client: Client) -> N
 
 def test_a_client_that_is_lost_within_a_transaction_releases_its_memory(client: Client) -> None:
     assert client.asks(b"begin\r\n" + WRITE) == b"OK\r\nQUEUED\r\n"
-    assert client.backend.store.uploads.staged()
+    assert client.backend.store.stagings.staged()
     client.conversation.lose()

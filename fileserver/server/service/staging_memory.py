@@ -1,8 +1,8 @@
 """Limits the memory that content takes before it is part of a file.
 
-Large content is *streamed*: it takes memory only until it is sealed. Each upload has a share for that, which shrinks as
-their number grows, so uploads never wait for each other. Other content is *held* until its request ends, such as the
-small files of a transaction. Requests that want to hold more are refused while `has_room` says no.
+Large content is *streamed*: it takes memory only until it is sealed. Each staging has a share for that, which shrinks
+as their number grows, so stagings never wait for each other. Other content is *held* until its request ends, such as
+the small files of a transaction. Requests that want to hold more are refused while `has_room` says no.
 """
 
 from __future__ import annotations
@@ -11,17 +11,17 @@ from typing import Final
 
 from fileserver.model.errors import Busy, Reason
 
-UPLOAD_MEMORY_BYTES: Final = 256 << 20
+STAGING_MEMORY_BYTES: Final = 256 << 20
 """The limit for streamed content, and also that for held content."""
-MEMORY_FULL: Final = Busy(Reason.UPLOAD_MEMORY_FULL, retry_seconds=5)
+MEMORY_FULL: Final = Busy(Reason.STAGING_MEMORY_FULL, retry_seconds=5)
 
 
-class UploadMemory:
-    """Counts the memory of all uploads and open transactions."""
+class StagingMemory:
+    """Counts the memory of all stagings and open transactions."""
 
     __slots__ = ("_held_bytes", "_limit_bytes", "streamed_bytes")
 
-    def __init__(self, limit_bytes: int = UPLOAD_MEMORY_BYTES) -> None:
+    def __init__(self, limit_bytes: int = STAGING_MEMORY_BYTES) -> None:
         self._limit_bytes: Final = limit_bytes
         self._held_bytes = 0
         self.streamed_bytes = 0
@@ -31,9 +31,9 @@ class UploadMemory:
         """How much both kinds of content take at the moment."""
         return self._held_bytes + self.streamed_bytes
 
-    def share_bytes(self, uploads: int) -> int:
-        """Return how much each of the uploads may leave unsealed. The same amount may wait to be staged."""
-        return self._limit_bytes // (2 * uploads)
+    def share_bytes(self, stagings: int) -> int:
+        """Return how much each of the stagings may leave unsealed. The same amount may wait to be staged."""
+        return self._limit_bytes // (2 * stagings)
 
     def has_room(self, own_bytes: int) -> bool:
         """Return whether a client that holds this much may take more. It may always if it is the only one."""

@@ -1,10 +1,10 @@
 """Proposals with large content, which travels through the log in pieces while it arrives.
 
 A large file in one log entry would hold up heartbeats and everyone else's changes. So its content goes ahead in
-`StagePiece` commands, which the store keeps aside (:mod:`fileserver.store.uploads`), and other changes pass between
-them. The client is charged for each piece, and has to wait while several are queued. Every few MiB, a `SealUpload` lets
-all servers move the pieces out of memory. The proposal itself follows when all pieces have been applied; if anything
-fails, a `DropUpload` removes them, and the rest of the content is discarded.
+`StagePiece` commands, which the store keeps aside (:mod:`fileserver.store.staging_table`), and other changes pass
+between them. The client is charged for each piece, and has to wait while several are queued. Every few MiB, a
+`SealStaging` lets all servers move the pieces out of memory. The proposal itself follows when all pieces have been
+applied; if anything fails, a `DropStaging` removes them, and the rest of the content is discarded.
 
 So is content that lacks a permission or exceeds a quota. The refusal still comes from the log, since the request may
 repeat one that has succeeded, and a delayed copy of it must not succeed later.
@@ -22,17 +22,17 @@ import attrs
 from fileserver.model.blobs import BLOB_BYTES_MAX
 from fileserver.model.commands import (
     Command,
-    CopyUpload,
-    DropUpload,
+    CopyStaging,
+    DropStaging,
     Proposal,
     RefuseOverQuota,
     Result,
-    SealUpload,
+    SealStaging,
+    Staged,
     StagePiece,
-    Upload,
 )
 from fileserver.model.contents import PART_BYTES
-from fileserver.model.errors import UPLOAD_LOST, Busy, Error, NotApplied, OutcomeUnknown, Reason
+from fileserver.model.errors import STAGING_LOST, Busy, Error, NotApplied, OutcomeUnknown, Reason
 from fileserver.model.versions import BLOBS_SINCE
 from fileserver.server.service.backend import Backend
 from fileserver.server.service.batches import ChangeBatch
@@ -40,39 +40,39 @@ from fileserver.server.service.caller import Caller, guarded
 from fileserver.server.service.early_refusal import exceeds_quota, is_denied
 from fileserver.server.service.piece_queue import PieceQueue, QueuedPiece, without_content
 from fileserver.server.service.scheduler import BUDGET_MIN, REPLICATED_BYTES_PER_COST, Scheduler
-from fileserver.server.service.upload_memory import UploadMemory
+from fileserver.server.service.staging_memory import StagingMemory
 
 PIECES_IN_FLIGHT_MAX: Final = 16
-"""For all uploads together, except that each may always have one."""
+"""For all stagings together, except that each may always have one."""
 PIECES_QUEUED_MAX: Final = 8
-"""For each upload. Its client has to wait then."""
+"""For each staging. Its client has to wait then."""
 UNCHECKED_BYTES_MAX: Final = BLOB_BYTES_MAX
-"""Uploads up to this size are staged even if they are likely to be refused."""
+"""Stagings up to this size are staged even if they are likely to be refused."""
 
 NO_ROOM: Final = NotApplied(Reason.DISK_FULL)
 _NO_PIECE: Final = QueuedPiece(b"", is_last=True)
 
 
 @attrs.define(eq=False)
-class Uploads:
-    """The uploads of one server's clients."""
+class Stagings:
+    """The stagings of one server's clients."""
 
     backend: Backend
     scheduler: Scheduler
-    memory: UploadMemory
+    memory: StagingMemory
     new_batch: Callable[[], ChangeBatch]
     blob_bytes: int
     """How much to seal at once while memory isn't short. It is rounded up to whole pieces."""
     pieces_in_flight: int = attrs.field(default=0, init=False)
-    transfers: dict[Transfer, None] = attrs.field(factory=dict, init=False)
+    unfinished: dict[Staging, None] = attrs.field(factory=dict, init=False)
     """The unfinished ones, in the order in which they began."""
     numbers: count[int] = attrs.field(factory=lambda: count(1), init=False)
 
-    def open(self, caller: Caller, *, is_transaction: bool = False, is_kept: bool = False) -> Transfer:
-        """Begin an upload. If it ``is_kept``, several proposals can use it in turn, which needs `has_blobs`."""
-        transfer = Transfer(self, caller, next(self.numbers), is_transaction, is_kept)
-        self.transfers[transfer] = None
-        return transfer
+    def open(self, caller: Caller, *, is_transaction: bool = False, is_kept: bool = False) -> Staging:
+        """Begin a staging. If it ``is_kept``, several proposals can use it in turn, which needs `has_blobs`."""
+        staging = Staging(self, caller, next(self.numbers), is_transaction, is_kept)
+        self.unfinished[staging] = None
+        return staging
 
     @property
     def has_blobs(self) -> bool:
@@ -81,23 +81,23 @@ class Uploads:
 
     @property
     def share_bytes(self) -> int:
-        """How much each upload may leave unsealed now, and how much it may queue."""
-        return max(self.memory.share_bytes(len(self.transfers) or 1), PART_BYTES)
+        """How much each staging may leave unsealed now, and how much it may queue."""
+        return max(self.memory.share_bytes(len(self.unfinished) or 1), PART_BYTES)
 
     def tick(self) -> None:
-        """Let uploads seal their pieces if their share has shrunk while they wait for their clients."""
-        for transfer in self.transfers:
-            transfer.schedule()
+        """Let stagings seal their pieces if their share has shrunk while they wait for their clients."""
+        for staging in self.unfinished:
+            staging.schedule()
 
 
 @attrs.define(eq=False)
-class Transfer:
-    """One upload. Its client calls `add_commands` and `add` as content arrives, and then `propose` or `close`.
+class Staging:
+    """One staging. Its client calls `add_commands` and `add` as content arrives, and then `propose` or `close`.
 
     It is the recipient of its pieces' results, and then of the proposal's.
     """
 
-    _uploads: Uploads
+    _stagings: Stagings
     _caller: Caller
     _number: int
     _is_transaction: bool
@@ -143,7 +143,7 @@ class Transfer:
 
         The last command is about to get ``announced_bytes`` more.
         """
-        if announced_bytes > UNCHECKED_BYTES_MAX and not self._uploads.backend.has_room(announced_bytes):
+        if announced_bytes > UNCHECKED_BYTES_MAX and not self._stagings.backend.has_room(announced_bytes):
             self.give_up(NO_ROOM)  # Trying would fill the disk, and stop everybody else's changes.
         if not self._is_over:
             self._queue.add_commands(commands, announced_bytes)
@@ -157,27 +157,27 @@ class Transfer:
 
     def propose(self, proposal: Proposal) -> None:
         """Execute a proposal with the content. The client gets the outcome as from `Service.propose`."""
-        uploads = self._uploads
+        stagings = self._stagings
         self.add_commands(proposal.commands)
         self._queue.end_content()
         commands = tuple(map(without_content, proposal.commands))
         self._proposal = attrs.evolve(proposal, commands=commands, author=self._caller.author)
-        self._since_us = uploads.scheduler.now_us()
-        if proposal.needed_version > uploads.backend.store.cluster_version:
-            self._error = uploads.backend.upgrade_needed(proposal.needed_version)
+        self._since_us = stagings.scheduler.now_us()
+        if proposal.needed_version > stagings.backend.store.cluster_version:
+            self._error = stagings.backend.upgrade_needed(proposal.needed_version)
         if self._error is not None:
             self.give_up(self._error)
         else:
             self._update()
 
     def close(self) -> None:
-        """Drop the upload. A proposal that is waiting for its result is still executed."""
+        """Drop the staging. A proposal that is waiting for its result is still executed."""
         if self._proposal is None:
             self._end()
         self.is_kept = False
 
     def give_up(self, error: Error) -> None:
-        """Drop the upload, and make this error the outcome of its proposal."""
+        """Drop the staging, and make this error the outcome of its proposal."""
         self._error = self._error or error
         self._end()
         if self._take_proposal() is not None:
@@ -187,13 +187,13 @@ class Transfer:
 
     def _update(self) -> None:
         """Account for a change of the queue."""
-        uploads, queue = self._uploads, self._queue
+        stagings, queue = self._stagings, self._queue
         streamed_bytes = 0 if self._is_over else queue.sealable_bytes - self._freed_bytes
         held_bytes = 0 if self._is_over else queue.loose_bytes
-        uploads.memory.streamed_bytes += streamed_bytes - self._streamed_bytes
-        uploads.memory.take(held_bytes - self.held_bytes)
+        stagings.memory.streamed_bytes += streamed_bytes - self._streamed_bytes
+        stagings.memory.take(held_bytes - self.held_bytes)
         self._streamed_bytes, self.held_bytes = streamed_bytes, held_bytes
-        is_full = len(queue.pieces) >= min(PIECES_QUEUED_MAX, uploads.share_bytes // PART_BYTES)
+        is_full = len(queue.pieces) >= min(PIECES_QUEUED_MAX, stagings.share_bytes // PART_BYTES)
         if is_full != self.is_full:
             self.is_full = is_full
             self._caller.note_back_pressure()
@@ -202,13 +202,13 @@ class Transfer:
     def schedule(self) -> None:
         """Ask for a turn if anything can be submitted."""
         if self._can_stage or self._can_propose:
-            self._uploads.scheduler.schedule(self._caller.account, self._take_turn)
+            self._stagings.scheduler.schedule(self._caller.account, self._take_turn)
 
     @property
     def _can_stage(self) -> bool:
-        if self._in_flight and self._uploads.pieces_in_flight >= PIECES_IN_FLIGHT_MAX:
+        if self._in_flight and self._stagings.pieces_in_flight >= PIECES_IN_FLIGHT_MAX:
             return False
-        return bool(self._queue.pieces) or self._unsealed_bytes >= self._uploads.share_bytes
+        return bool(self._queue.pieces) or self._unsealed_bytes >= self._stagings.share_bytes
 
     @property
     def _can_propose(self) -> bool:
@@ -220,9 +220,9 @@ class Transfer:
     def _advance(self) -> None:
         if not (self._can_stage or self._can_propose):
             return
-        scheduler, account, pieces = self._uploads.scheduler, self._caller.account, self._queue.pieces
-        refusal = self._uploads.backend.refusal()
-        if isinstance(refusal, Busy):  # Uploads are throttled anyway.
+        scheduler, account, pieces = self._stagings.scheduler, self._caller.account, self._queue.pieces
+        refusal = self._stagings.backend.refusal()
+        if isinstance(refusal, Busy):  # Stagings are throttled anyway.
             refusal = NotApplied(refusal.reason) if refusal.reason is Reason.DISK_FULL else None
         if refusal is not None:  # If this server was suspended, the file may be old.
             self.give_up(refusal)
@@ -239,35 +239,35 @@ class Transfer:
             self._update()
 
     def _stage(self, piece: QueuedPiece) -> None:
-        uploads = self._uploads
+        stagings = self._stagings
         proposals = [Proposal((StagePiece(self._number, piece.data),))] if piece.data else []
         freed_bytes = 0 if piece.command is None else len(piece.data)  # Without blobs, they are the store's concern.
-        if uploads.has_blobs:
+        if stagings.has_blobs:
             self._unsealed_bytes += freed_bytes
             freed_bytes = 0
-            if piece.is_last or self._unsealed_bytes >= min(uploads.blob_bytes, uploads.share_bytes):
+            if piece.is_last or self._unsealed_bytes >= min(stagings.blob_bytes, stagings.share_bytes):
                 freed_bytes, self._unsealed_bytes = self._unsealed_bytes, 0
-                proposals.append(Proposal((SealUpload(self._number, freed_bytes),)))
+                proposals.append(Proposal((SealStaging(self._number, freed_bytes),)))
         self._is_staged = True
         self._in_flight.append((piece._replace(data=b""), freed_bytes))
-        uploads.pieces_in_flight += 1
+        stagings.pieces_in_flight += 1
         self._submit(proposals, content_bytes=len(piece.data))
 
     def _final_proposals(self, proposal: Proposal) -> list[Proposal]:
         if self._over_quota is not None:
             return [Proposal((self._over_quota,), proposal.once, author=proposal.author)]
-        if self._is_over:  # The store denies it, or finds that this upload doesn't exist.
-            return [attrs.evolve(proposal, upload=Upload(next(self._uploads.numbers), (0,) * len(proposal.commands)))]
+        if self._is_over:  # The store denies it, or finds that this staging doesn't exist.
+            return [attrs.evolve(proposal, staged=Staged(next(self._stagings.numbers), (0,) * len(proposal.commands)))]
         sizes = tuple(self._queue.sizes)
         if self.is_kept:
-            copy = CopyUpload(self._number, next(self._uploads.numbers))
-            return [Proposal((copy,)), attrs.evolve(proposal, upload=Upload(copy.target, sizes))]
-        return [attrs.evolve(proposal, upload=Upload(self._number, sizes))]
+            copy = CopyStaging(self._number, next(self._stagings.numbers))
+            return [Proposal((copy,)), attrs.evolve(proposal, staged=Staged(copy.target, sizes))]
+        return [attrs.evolve(proposal, staged=Staged(self._number, sizes))]
 
     def _submit(self, proposals: Sequence[Proposal], *, commands: int = 0, content_bytes: int = 0) -> None:
-        batch = self._uploads.new_batch()
+        batch = self._stagings.new_batch()
         batch.add(self, proposals, commands, content_bytes)
-        self._uploads.backend.submit_bulk(batch)
+        self._stagings.backend.submit_bulk(batch)
 
     # Outcomes
 
@@ -279,8 +279,8 @@ class Transfer:
     def applied(self, proposals: Sequence[Proposal], results: Sequence[Result]) -> None:
         """Continue after a piece, or pass the result of the proposal on."""
         if self._is_proposed:
-            upload = proposals[-1].upload
-            if upload is not None and upload.number == self._number:
+            staged = proposals[-1].staged
+            if staged is not None and staged.number == self._number:
                 self._is_staged = False
             if not self.is_kept:
                 self._end()
@@ -288,24 +288,24 @@ class Transfer:
                 self._caller.applied((proposal,), (results[-1],))
             return
         piece = self._complete_piece()
-        session = self._uploads.backend.session
+        session = self._stagings.backend.session
         self._session = self._session or session
         if self._is_over:
             self.schedule()
         elif self._session != session:  # Below cluster version 2, the store couldn't tell that pieces are missing.
-            self.give_up(UPLOAD_LOST)
+            self.give_up(STAGING_LOST)
         else:
             self._end_if_hopeless(piece)
             self._update()
 
     def _end_if_hopeless(self, piece: QueuedPiece) -> None:
         """Check a piece that has just been applied: the store has all changes from before its request began."""
-        store, command = self._uploads.backend.store, piece.command
+        store, command = self._stagings.backend.store, piece.command
         if command is None or max(piece.size, self._queue.sealable_bytes) <= UNCHECKED_BYTES_MAX:
             return
         if is_denied(store, self._caller.author, command):
             self._end()
-        elif self._uploads.has_blobs and exceeds_quota(
+        elif self._stagings.has_blobs and exceeds_quota(
             store, command, piece.size, is_in_transaction=self._is_transaction
         ):
             self._over_quota = RefuseOverQuota(command.name)
@@ -328,26 +328,26 @@ class Transfer:
     def _complete_piece(self) -> QueuedPiece:
         piece, freed_bytes = self._in_flight.popleft()
         self._freed_bytes += freed_bytes
-        self._uploads.pieces_in_flight -= 1
+        self._stagings.pieces_in_flight -= 1
         return piece
 
     def _take_proposal(self) -> Proposal | None:
         """Return the proposal that the client is waiting for, if any, now that it has an outcome."""
         proposal, self._proposal, self._is_proposed = self._proposal, None, False
         if proposal is not None:
-            self._uploads.backend.answer_times.big_changes.add(1, self._uploads.scheduler.now_us() - self._since_us)
+            self._stagings.backend.answer_times.big_changes.add(1, self._stagings.scheduler.now_us() - self._since_us)
         return proposal
 
     def _end(self) -> None:
         """Discard the content, here and in the store."""
-        uploads = self._uploads
+        stagings = self._stagings
         self._is_over = True
         self._queue.clear()
         self._unsealed_bytes = 0
-        uploads.transfers.pop(self, None)
+        stagings.unfinished.pop(self, None)
         self._update()
         if self._is_staged:
             self._is_staged = False
-            batch = uploads.new_batch()
-            batch.proposals.append(Proposal((DropUpload(self._number),)))
-            uploads.backend.submit_bulk(batch)
+            batch = stagings.new_batch()
+            batch.proposals.append(Proposal((DropStaging(self._number),)))
+            stagings.backend.submit_bulk(batch)

@@ -1,0 +1,83 @@
+"""Contents that are too large for one log entry, while their pieces arrive.
+
+Theory of operation
+    A server sends large content ahead in `StagePiece` commands, followed by the proposal that uses it. Until then the
+    pieces are part of the replicated state (in snapshots and in the state hash), so every server can complete the
+    proposal. `SealStaging` commands in between move them into blobs. Each staging belongs to a session and is dropped
+    when the session ends.
+"""
+
+from __future__ import annotations
+
+import attrs
+
+from fileserver.model.contents import Content, Piece, Rope, add_piece, content_of, pieces_of
+from fileserver.store.blob_table import Sealer
+
+
+@attrs.frozen
+class StagedContent:
+    """A staging as it was at one moment, for a snapshot."""
+
+    session: int
+    number: int
+    pieces: Rope = attrs.field(repr=False)
+
+    @property
+    def size(self) -> int:
+        """The length of all pieces together, in bytes."""
+        return sum(map(len, self.pieces))
+
+
+@attrs.define(eq=False, repr=False)
+class StagingTable:
+    """The unfinished stagings of all sessions."""
+
+    _pieces: dict[tuple[int, int], list[Piece]] = attrs.field(factory=dict, init=False)
+    """By session and staging number."""
+
+    def add(self, session: int, staging: int, content: Content) -> None:
+        """Add the next piece of the content. The first piece starts the staging."""
+        pieces = self._pieces.setdefault((session, staging), [])
+        for piece in pieces_of(content):
+            add_piece(pieces, piece)
+
+    def seal(self, session: int, staging: int, size: int, sealer: Sealer) -> None:
+        """Turn the last ``size`` bytes of a staging into blobs, if it ends with that many loose bytes."""
+        pieces = self._pieces.get((session, staging), [])
+        start, extra_bytes = len(pieces), -size
+        ending: list[bytes] = []
+        while extra_bytes < 0 and start and isinstance(piece := pieces[start - 1], bytes):
+            ending.append(piece)
+            start -= 1
+            extra_bytes += len(piece)
+        if ending and extra_bytes >= 0:
+            first = ending.pop()
+            del pieces[start:]
+            add_piece(pieces, first[:extra_bytes])
+            pieces += sealer.seal_all([first[extra_bytes:], *reversed(ending)])
+
+    def take(self, session: int, staging: int) -> Content | None:
+        """Remove a staging and return its content; None if there is no such staging."""
+        pieces = self._pieces.pop((session, staging), None)
+        return None if pieces is None else content_of(pieces)
+
+    def copy(self, session: int, staging: int, target: int) -> None:
+        """Begin or replace the staging ``target`` with the content of another, if that exists."""
+        if (session, staging) in self._pieces:
+            self._pieces[session, target] = [*self._pieces[session, staging]]
+
+    def end_session(self, session: int) -> None:
+        """Drop all stagings of a session."""
+        for key in [key for key in self._pieces if key[0] == session]:
+            del self._pieces[key]
+
+    def staged(self) -> list[StagedContent]:
+        """Return all stagings, ordered by session and number."""
+        return [StagedContent(*key, tuple(pieces)) for key, pieces in sorted(self._pieces.items())]
+
+    def restore(self, staged: StagedContent) -> None:
+        """Add a staging from a snapshot. Raises ValueError if it is there already."""
+        if (staged.session, staged.number) in self._pieces:
+            raise ValueError("a staging is there twice")
+        self._pieces[staged.session, staged.number] = list(staged.pieces)
