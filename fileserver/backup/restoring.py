@@ -27,7 +27,7 @@ from fileserver.client.bulk import BulkClient, Dump, Interrupted
 from fileserver.client.core.replies import ReplyReader
 from fileserver.client.errors import DeniedError, ProtocolError
 from fileserver.model.commands import BeginImport, EndImport, ImportFile, Proposal
-from fileserver.model.contents import PART_BYTES
+from fileserver.model.contents import PIECE_BYTES
 from fileserver.model.errors import Error
 from fileserver.model.files import File, Name
 from fileserver.model.settings import ClusterSettings
@@ -162,7 +162,7 @@ def _spooled(pipe: BinaryIO) -> Iterator[BinaryIO]:
 
 def _dump_in(archive: ArchiveReader) -> Dump:
     def read() -> bytes:
-        if not (data := archive.read(PART_BYTES)):
+        if not (data := archive.read(PIECE_BYTES)):
             raise ProtocolError("not a dump: it ends too early")
         return data
 

@@ -197,5 +197,5 @@ class EventPage:
     """For a watch ``with_commits``: the last versions of the transactions that are complete with this page."""
 
 
-Part: TypeAlias = FilePage | DumpHead | LostFile | EventPage
-"""A part of the answer to a stream."""
+StreamItem: TypeAlias = FilePage | DumpHead | LostFile | EventPage
+"""The answer to a stream is a sequence of these."""

@@ -68,9 +68,9 @@ class Extent:
         """Return the number of bytes."""
         return self.end - self.start
 
-    def __getitem__(self, part: slice) -> Extent:
+    def __getitem__(self, bounds: slice) -> Extent:
         """Return a part of the extent."""
-        start, end, _ = part.indices(len(self))
+        start, end, _ = bounds.indices(len(self))
         return self if end - start == len(self) else Extent(self.blob, self.start + start, self.start + max(start, end))
 
     @property

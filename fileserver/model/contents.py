@@ -1,16 +1,16 @@
 """The content of files, kept in pieces if it is long.
 
 Theory of operation
-    Content of up to :data:`PART_BYTES` is a ``bytes`` object. Longer content is a *rope*: a tuple of pieces. Large
+    Content of up to :data:`PIECE_BYTES` is a ``bytes`` object. Longer content is a *rope*: a tuple of pieces. Large
     files are received, extended and sent piece by piece, so that no step copies much or blocks the event loop for long.
     An append shares the pieces that were there before.
 
     In a store, a piece can also be an extent of a blob (:mod:`fileserver.model.blobs`), whose bytes may be on disk.
-    Even a short part of such content is a rope. All other pieces are *loose*.
+    Even a short slice of such content is a rope. All other pieces are *loose*.
 
 Invariants
-    No piece of a rope is empty, no loose piece is longer than `PART_BYTES`, and any two loose neighbours are longer
-    than `PART_BYTES` together. A rope has an extent or at least two pieces.
+    No piece of a rope is empty, no loose piece is longer than `PIECE_BYTES`, and any two loose neighbours are longer
+    than `PIECE_BYTES` together. A rope has an extent or at least two pieces.
 """
 
 from __future__ import annotations
@@ -21,9 +21,9 @@ from typing import Final, TypeAlias
 
 from fileserver.model.blobs import BLOCK_BYTES, Extent
 
-PART_BYTES: Final = BLOCK_BYTES
+PIECE_BYTES: Final = BLOCK_BYTES
 """The maximum length of a loose piece. Longer content is *large*."""
-_PIECE_BYTES: Final = 64
+_EXTENT_MEMORY_BYTES: Final = 64
 """What an extent takes with its place in a rope."""
 
 Piece: TypeAlias = bytes | Extent
@@ -77,20 +77,20 @@ def size_of(content: Content) -> int:
 def memory_of(rope: Rope) -> int:
     """Estimate the memory that a rope takes beside its blobs. Loose pieces between extents are short and rare."""
     ends = (rope[0], rope[-1]) if len(rope) > 1 else rope
-    return _PIECE_BYTES * len(rope) + sum(len(piece) for piece in ends if isinstance(piece, bytes))
+    return _EXTENT_MEMORY_BYTES * len(rope) + sum(len(piece) for piece in ends if isinstance(piece, bytes))
 
 
 def cut(content: bytes) -> tuple[bytes, ...]:
     """Cut ``bytes`` of any length into pieces; at least one, which may be empty."""
-    return tuple(content[start : start + PART_BYTES] for start in range(0, len(content), PART_BYTES)) or (b"",)
+    return tuple(content[start : start + PIECE_BYTES] for start in range(0, len(content), PIECE_BYTES)) or (b"",)
 
 
 def as_content(data: bytes) -> Content:
     """Return ``bytes`` of any length as content."""
-    return data if len(data) <= PART_BYTES else cut(data)
+    return data if len(data) <= PIECE_BYTES else cut(data)
 
 
-def part_of(content: Content, start: int, end: int) -> Content:
+def slice_of(content: Content, start: int, end: int) -> Content:
     """Return the bytes from ``start`` to ``end``, copying at most two pieces."""
     pieces: list[Piece] = []
     for piece in pieces_of(content):
@@ -104,21 +104,21 @@ def part_of(content: Content, start: int, end: int) -> Content:
     return content_of(pieces)
 
 
-def part_from_end(content: Content, size: int, start: int, end: int) -> Content:
-    """Return what `part_of` does, for content of this size. This is faster for a prefix, or near the end."""
+def slice_from_end(content: Content, size: int, start: int, end: int) -> Content:
+    """Return what `slice_of` does, for content of this size. This is faster for a prefix, or near the end."""
     pieces = pieces_of(content)
     place = len(pieces)
     while size > (start or end) and place:
         place -= 1
         size -= len(pieces[place])
-    rest = part_of(pieces[place:], start - size, end - size)
+    rest = slice_of(pieces[place:], start - size, end - size)
     return rest if start or not place else join_contents(pieces[:place], rest)
 
 
 def add_piece(pieces: list[Piece], piece: Piece) -> None:
     """Append a piece to a list of pieces, or extend the last one if both are loose and fit into one."""
     last = pieces[-1] if pieces else None
-    if isinstance(last, bytes) and isinstance(piece, bytes) and len(last) + len(piece) <= PART_BYTES:
+    if isinstance(last, bytes) and isinstance(piece, bytes) and len(last) + len(piece) <= PIECE_BYTES:
         pieces[-1] = last + piece
     elif piece:
         pieces.append(piece)
@@ -129,7 +129,7 @@ def join_all(contents: Iterable[Content]) -> Content:
     joined: list[Piece] = []
     for kind, group in groupby([piece for content in contents for piece in pieces_of(content) if piece], type):
         run = tuple(group)
-        joined += run if kind is Extent else map(b"".join, group_up_to(PART_BYTES, loaded_pieces(run)))
+        joined += run if kind is Extent else map(b"".join, group_up_to(PIECE_BYTES, loaded_pieces(run)))
     return content_of(joined)
 
 

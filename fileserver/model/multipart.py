@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Final, NamedTuple
 
-from fileserver.model.contents import PART_BYTES, Content
+from fileserver.model.contents import PIECE_BYTES, Content
 from fileserver.model.files import Attributes, Name
 
 PARTS_MAX: Final = 10_000
@@ -66,6 +66,6 @@ class MultipartUpload(NamedTuple):
 def pieces_max(upload: MultipartUpload) -> int:
     """Return of how many pieces an upload may consist. Only copies of files that were joined from tiny parts have more.
 
-    Each part can have two short pieces, and appends make up to two for each `PART_BYTES`.
+    Each part can have two short pieces, and appends make up to two for each `PIECE_BYTES`.
     """
-    return _SPARE_PIECES + 2 * len(upload.parts) + 2 * upload.size // PART_BYTES
+    return _SPARE_PIECES + 2 * len(upload.parts) + 2 * upload.size // PIECE_BYTES

@@ -154,12 +154,12 @@ class Compare:
     digest: bytes
 
 
-# Streams, whose answers come in parts
+# Streams, whose answers come in pages
 
 
 @value
 class ListFiles:
-    """Ask for `FilePage` parts with the files whose names start with a prefix, at one instant and by path."""
+    """Ask for `FilePage` items with the files whose names start with a prefix, at one instant and by path."""
 
     prefix: Name = b""
     start: Name = b""
@@ -172,7 +172,7 @@ class ListFiles:
 
 @value
 class Dump:
-    """Ask for a `DumpHead`, followed by `FilePage` parts that include the content."""
+    """Ask for a `DumpHead`, followed by `FilePage` items that include the content."""
 
     prefix: Name = b""
     with_settings: bool = False
@@ -185,7 +185,7 @@ class Dump:
 
 @value
 class Log:
-    """Ask for `EventPage` parts with a range of the history."""
+    """Ask for `EventPage` items with a range of the history."""
 
     first: int = 0
     """0 for the oldest version kept."""
@@ -196,7 +196,7 @@ class Log:
 
 @value
 class Watch:
-    """Ask for `Watching`, followed by `EventPage` parts as files change."""
+    """Ask for `Watching`, followed by `EventPage` items as files change."""
 
     after: int | None = None
     """None to start now."""

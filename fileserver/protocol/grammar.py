@@ -10,7 +10,7 @@ import attrs
 
 from fileserver.model import commands, queries
 from fileserver.model.commands import DECLARATIONS, Proposal, RequestId
-from fileserver.model.contents import PART_BYTES, Content, bytes_of
+from fileserver.model.contents import PIECE_BYTES, Content, bytes_of
 from fileserver.model.files import with_flags
 from fileserver.model.settings import why_not_storable
 from fileserver.model.users import KEY_BYTES_MAX, SETTINGS_BYTES_MAX
@@ -247,7 +247,7 @@ RULES: Final = {rule.word: rule for rule in (
          name=NAME, if_version=VERSION_OR_ANY, start=COUNT, length=COUNT, target=NAME, upload=UPLOAD, number=PART,
          once=True),
     Rule("upload-complete <name> <upload> <revision> <numbytes>", commands.CompleteUpload,
-         name=NAME, upload=UPLOAD, revision=REVISION, content=NUMBYTES, content_bytes_max=PART_BYTES, once=True),
+         name=NAME, upload=UPLOAD, revision=REVISION, content=NUMBYTES, content_bytes_max=PIECE_BYTES, once=True),
     Rule("upload-abort <name> <upload>", commands.AbortUpload, name=NAME, upload=UPLOAD, once=True),
     Rule("uploads <count> [<prefix> [<from> [<upload>]]]", queries.ListUploads,
          limit=COUNT, prefix=WORD, start=WORD, after=UPLOAD),
@@ -281,7 +281,7 @@ RULES: Final = {rule.word: rule for rule in (
     Rule("set-quota <bytes> <files> [<prefix>]", commands.SetQuota,
          bytes_max=QUOTA_LIMIT, files_max=QUOTA_LIMIT, name=QUOTA_PREFIX, defaults={"name": b""}, once=True),
     Rule("members <index> <numbytes>", queries.ChangeMembers,
-         members_index=VERSION, document=NUMBYTES, content_bytes_max=PART_BYTES),
+         members_index=VERSION, document=NUMBYTES, content_bytes_max=PIECE_BYTES),
     Rule("leader <id>", queries.MoveLeader, server_id=SERVER_ID),
     Rule("checkpoint <name>", commands.Checkpoint, name=CLIENT),
     Rule("compare <name> <digest>", queries.Compare, name=CLIENT, digest=WORD),

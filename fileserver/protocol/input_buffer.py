@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final
 
-from fileserver.model.contents import PART_BYTES, Content, content_of
+from fileserver.model.contents import PIECE_BYTES, Content, content_of
 
 _CRLF: Final = b"\r\n"
 
@@ -32,7 +32,7 @@ class InputBuffer:
         self._content_bytes = 0  # Its size.
         self._missing_bytes = 0  # How much of the content has not been parsed yet.
         self._is_discarding = False  # Whether it belongs to a request that isn't executed.
-        self._pieces: list[bytes] = []  # The rest of the content; each piece but the last has PART_BYTES.
+        self._pieces: list[bytes] = []  # The rest of the content; each piece but the last has PIECE_BYTES.
         self._sink: Callable[[bytes], None] | None = None  # Gets the content instead.
         self._last_byte = b""  # Of the content so far.
         self._stopped = False
@@ -45,9 +45,9 @@ class InputBuffer:
     @property
     def large_content_bytes(self) -> int | None:
         """How much is held of the content that is being read; None if it is small, discarded or diverted."""
-        if self._is_discarding or self._sink is not None or self._content_bytes <= PART_BYTES:
+        if self._is_discarding or self._sink is not None or self._content_bytes <= PIECE_BYTES:
             return None
-        return PART_BYTES * len(self._pieces) + self.unparsed_bytes
+        return PIECE_BYTES * len(self._pieces) + self.unparsed_bytes
 
     def feed(self, data: bytes) -> None:
         """Take more bytes."""
@@ -79,7 +79,7 @@ class InputBuffer:
         Return the line end after it, which isn't read yet; empty if something else follows; None if more has to arrive.
         """
         while self._missing_bytes:
-            size_bytes = min(self._missing_bytes, PART_BYTES)
+            size_bytes = min(self._missing_bytes, PIECE_BYTES)
             if self._is_discarding:
                 size_bytes = min(size_bytes, self.unparsed_bytes)
             if self.unparsed_bytes < size_bytes or not size_bytes:

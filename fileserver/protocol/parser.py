@@ -26,7 +26,7 @@ from fileserver.model.commands import (
     RequestId,
     Write,
 )
-from fileserver.model.contents import PART_BYTES, bytes_of
+from fileserver.model.contents import PIECE_BYTES, bytes_of
 from fileserver.model.files import MAX_FILE_BYTES_DEFAULT, flags_of, with_flags
 from fileserver.model.queries import Read
 from fileserver.model.values import replace
@@ -71,7 +71,7 @@ class RequestParser(InputBuffer):
     def __init__(self, max_file_bytes: int = MAX_FILE_BYTES_DEFAULT) -> None:
         super().__init__()
         self._max_file_bytes = max_file_bytes
-        self._plain_bytes_max = min(PART_BYTES, max_file_bytes)
+        self._plain_bytes_max = min(PIECE_BYTES, max_file_bytes)
         self._line = b""  # The beginning of a request line, up to the last of telnet's options in it.
         self._line_has_cr = False  # The last request line ended in CRLF.
         self._rule: Rule | None = None  # Of the request whose content is being read.
@@ -89,7 +89,7 @@ class RequestParser(InputBuffer):
         """What is wrong with the request that has begun to arrive if nothing follows."""
         if self._details and self._rule is None and not self._line and self._position == len(self._data):
             return _NO_CHANGE_FOLLOWS
-        if self._rule is None or self._fault or self._content_bytes > PART_BYTES:
+        if self._rule is None or self._fault or self._content_bytes > PIECE_BYTES:
             return "lines and contents must end in CRLF or LF"
         return byte_counts.why_incomplete(self._content_bytes, b"".join(self._pieces) + self._data[self._position :])
 
@@ -233,7 +233,7 @@ class RequestParser(InputBuffer):
         return self._line_has_cr and self._last_byte == _CR
 
     def _why_no_line_end(self) -> str:
-        if self._fault or self._content_bytes > PART_BYTES:
+        if self._fault or self._content_bytes > PIECE_BYTES:
             return f"no line end follows the {self._content_bytes} bytes of content; check numbytes"
         return byte_counts.why_no_line_end(self._content_bytes, b"".join(self._pieces) + self._data[self._position :])
 

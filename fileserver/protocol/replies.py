@@ -24,11 +24,11 @@ from fileserver.model.answers import (
     Key,
     LostFile,
     Metadata,
-    Part,
     PartList,
     Progress,
     Quotas,
     Status,
+    StreamItem,
     UploadList,
     Users,
     Watching,
@@ -214,9 +214,9 @@ def encode_events(page: EventPage, *, with_content: bool) -> Sequence[Piece]:
 
 
 def encode_stream(
-    query: StreamQuery, parts: Iterator[Part | Error | None]
+    query: StreamQuery, items: Iterator[StreamItem | Error | None]
 ) -> Generator[Sequence[Piece] | None, None, None]:
-    """Yield the bytes to send for each item of ``parts``, or None for None, and then the end of the reply.
+    """Yield the bytes to send for each of the ``items``, or None for None, and then the end of the reply.
 
     A list or log begins with its size, so all of it comes at the end. An error ends the reply in place of that.
     """
@@ -224,20 +224,20 @@ def encode_stream(
     with_details = not isinstance(query, Log) and query.with_details
     collected: list[bytes] = []
     collected_bytes = 0
-    for part in parts:
-        match part:
+    for item in items:
+        match item:
             case None:
                 yield None
             case DumpHead():
-                yield encode_dump_head(part)
+                yield encode_dump_head(item)
             case LostFile():
-                yield (encode_lost_file(part.name),)
+                yield (encode_lost_file(item.name),)
             case FilePage():
                 if isinstance(query, Dump):
-                    is_checking = query.skips_lost and not part.files
-                    yield (CHECKING,) if is_checking else encode_dumped_files(part, with_details=with_details)
+                    is_checking = query.skips_lost and not item.files
+                    yield (CHECKING,) if is_checking else encode_dumped_files(item, with_details=with_details)
                 else:
-                    collected.append(_entry_lines(part) if with_details else encode_listed_files(part))
+                    collected.append(_entry_lines(item) if with_details else encode_listed_files(item))
                     collected_bytes += len(collected[-1])
                     if with_details and collected_bytes > DIR_BYTES_MAX:
                         why = f"the listing is larger than {DIR_BYTES_MAX} bytes; get it in parts with dir-page"
@@ -248,7 +248,7 @@ def encode_stream(
                 collected.append(b"".join([_log_line(event, clock_us) for event in events]))
                 yield ()
             case _:
-                yield (encode_error(part),)
+                yield (encode_error(item),)
                 return
     word = b"LOG" if isinstance(query, Log) else b"DIR" if with_details else b"LIST"
     yield (END,) if is_dump else _sized(word, collected)

@@ -6,7 +6,7 @@ import re
 from collections import deque
 from typing import Final
 
-from fileserver.model.contents import PART_BYTES
+from fileserver.model.contents import PIECE_BYTES
 
 LINE_BYTES_MAX: Final = 100_000
 """The longest line of a reply. Some have a file's attributes."""
@@ -76,7 +76,7 @@ class ReplyBuffer:
         if match := line.match(data, self._position):
             groups, start = match.groups(b""), match.end()
             end = start + int(groups[1])
-            if data[end : end + 2] == b"\r\n" and end - start <= PART_BYTES:
+            if data[end : end + 2] == b"\r\n" and end - start <= PIECE_BYTES:
                 self.unread_bytes -= end + 2 - self._position
                 self._position = end + 2
                 return groups, data[start:end]

@@ -1,4 +1,4 @@
-"""The client's parser: bytes in chunks of any size become the model's results, answers, parts and errors, without I/O.
+"""The client's parser: bytes in chunks of any size become the model's results, answers, pages and errors, without I/O.
 
 Feed a :class:`ReplyParser` what has arrived, then take items from it until it needs more.
 
@@ -14,7 +14,7 @@ an error                              an `Error`; `AbortedAt` if it names the fi
 any other                             its answer
 ====================================  ==================================================================================
 
-Content longer than `PART_BYTES` isn't collected: its item is wrapped in `Streamed`, and ``bytes`` items follow.
+Content longer than `PIECE_BYTES` isn't collected: its item is wrapped in `Streamed`, and ``bytes`` items follow.
 
 Times are relative to the reply, so ``clock_us`` is 0 and past events have negative times. Fields that a reply doesn't
 have are 0 or empty.
@@ -41,16 +41,16 @@ from fileserver.model.answers import (
     Key,
     LostFile,
     Metadata,
-    Part,
     PartList,
     Progress,
     Quotas,
     Status,
+    StreamItem,
     UploadList,
     Users,
     Watching,
 )
-from fileserver.model.contents import PART_BYTES
+from fileserver.model.contents import PIECE_BYTES
 from fileserver.model.errors import Error
 from fileserver.model.events import Event
 from fileserver.model.files import MICROSECONDS, Attributes, File, Name, with_flags
@@ -96,7 +96,7 @@ class Streamed:
     size_bytes: int
 
 
-Item: TypeAlias = int | Answer | Part | Error | AbortedAt | Queued | HelpText | End | Streamed | bytes
+Item: TypeAlias = int | Answer | StreamItem | Error | AbortedAt | Queued | HelpText | End | Streamed | bytes
 _Steps: TypeAlias = Generator[Item | None, None, T]
 """Yields items, or None if more has to arrive."""
 
@@ -152,9 +152,9 @@ def _items(buffer: ReplyBuffer) -> Iterator[Item | None]:
 
 def _with_content(buffer: ReplyBuffer, form: _Form, fields: tuple[bytes, ...]) -> _Steps[Any]:
     size_bytes = int(fields[form.size_at or 0])
-    if size_bytes > PART_BYTES and form.is_file:
+    if size_bytes > PIECE_BYTES and form.is_file:
         yield Streamed(form.build(*fields, b""), size_bytes)
-        while size_bytes > buffer.unread_bytes or size_bytes > PART_BYTES:
+        while size_bytes > buffer.unread_bytes or size_bytes > PIECE_BYTES:
             piece = buffer.piece(size_bytes - 1)  # The last piece has to wait for the line end.
             size_bytes -= len(piece)
             yield piece or None
@@ -164,10 +164,10 @@ def _with_content(buffer: ReplyBuffer, form: _Form, fields: tuple[bytes, ...]) -
     return form.build(*fields, content)
 
 
-def _listing(buffer: ReplyBuffer, page_of: Callable[[bytes], Part], line: bytes) -> _Steps[End]:
+def _listing(buffer: ReplyBuffer, page_of: Callable[[bytes], StreamItem], line: bytes) -> _Steps[End]:
     left_bytes, rest = int(_SIZED.fields(line)[0]), b""
     while left_bytes:
-        piece = buffer.piece(min(left_bytes, PART_BYTES))
+        piece = buffer.piece(min(left_bytes, PIECE_BYTES))
         left_bytes -= len(piece)
         lines, line_end, rest = (rest + piece).rpartition(b"\n")
         if len(rest) > LINE_BYTES_MAX or (rest and not left_bytes):
@@ -427,7 +427,11 @@ _FORMS: Final = {
     b"PARTS": _form(b"PARTS <size>", _parts),
     b"HELP": _form(b"HELP <size>", lambda _size, text: HelpText(text)),
 }
-_LISTINGS: Final[dict[bytes, Callable[[bytes], Part]]] = {b"LIST": _file_page, b"DIR": _entry_page, b"LOG": _event_page}
+_LISTINGS: Final[dict[bytes, Callable[[bytes], StreamItem]]] = {
+    b"LIST": _file_page,
+    b"DIR": _entry_page,
+    b"LOG": _event_page,
+}
 _SIZED: Final = _form(rb"\w+ <size>")
 _DUMP: Final = _form(b"DUMP <n> <n>")
 _LOST: Final = _form(b"LOST <word>")

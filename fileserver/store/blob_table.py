@@ -16,7 +16,7 @@ import attrs
 from crc32c import crc32c
 
 from fileserver.model.blobs import BLOB_BYTES_MAX, Blob, BlobId, Extent, as_blocks
-from fileserver.model.contents import PART_BYTES, Content, Piece, group_up_to, loaded_pieces, size_of
+from fileserver.model.contents import PIECE_BYTES, Content, Piece, group_up_to, loaded_pieces, size_of
 
 ENCLOSED_BYTES_MAX: Final = 4096
 """Loose bytes between two extents never grow, so they are sealed unless a file of their own would be mostly empty."""
@@ -77,7 +77,7 @@ class Sealer:
     """0 until the cluster version has blobs."""
 
     def seal(self, content: Content) -> Content:
-        """Return equal content with at most `PART_BYTES` loose at each end, and `ENCLOSED_BYTES_MAX` elsewhere."""
+        """Return equal content with at most `PIECE_BYTES` loose at each end, and `ENCLOSED_BYTES_MAX` elsewhere."""
         if isinstance(content, bytes) or not self.next_number:
             return content
         if len(content) != 2 and bytes not in map(type, content[1:-1]):  # An end can't be too long by itself.
@@ -85,7 +85,7 @@ class Sealer:
         runs = [tuple(group) for _, group in groupby(content, type)]
         pieces: list[Piece] = []
         for place, run in enumerate(runs, 1):
-            loose_bytes_max = ENCLOSED_BYTES_MAX if 1 < place < len(runs) else PART_BYTES
+            loose_bytes_max = ENCLOSED_BYTES_MAX if 1 < place < len(runs) else PIECE_BYTES
             is_sealed = isinstance(run[0], bytes) and size_of(run) > loose_bytes_max
             pieces += self.seal_all(loaded_pieces(run)) if is_sealed else run
         return content if tuple(pieces) == content else tuple(pieces)

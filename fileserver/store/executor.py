@@ -18,7 +18,7 @@ from collections.abc import Sequence
 from itertools import accumulate, repeat
 
 from fileserver.model.commands import Aborted, Command, Proposal, Result, Staged
-from fileserver.model.contents import Content, part_of, pieces_of, size_of
+from fileserver.model.contents import Content, pieces_of, size_of, slice_of
 from fileserver.model.errors import DENIED, IMPORTING, OVERLOADED, STAGING_LOST
 from fileserver.model.files import File, deadline_after
 from fileserver.model.users import ANONYMOUS, NO_RIGHTS, NOT_SIGNED_IN, Author, Rights
@@ -94,7 +94,7 @@ def _with_content(commands: Sequence[Command], staged: Staged, content: Content 
 
     def share(start: int, end: int) -> Content:
         first = bisect_right(starts, start) - 1  # Searching from the beginning each time would be quadratic.
-        return part_of(pieces[first : bisect_right(starts, end)], start - starts[first], end - starts[first])
+        return slice_of(pieces[first : bisect_right(starts, end)], start - starts[first], end - starts[first])
 
     return tuple(
         replace(command, content=share(end - size, end)) if size else command

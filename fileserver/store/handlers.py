@@ -50,7 +50,7 @@ from fileserver.model.commands import (
     Touch,
     Write,
 )
-from fileserver.model.contents import Content, bytes_of, is_loose, join_all, join_contents, part_of, size_of
+from fileserver.model.contents import Content, bytes_of, is_loose, join_all, join_contents, size_of, slice_of
 from fileserver.model.errors import (
     IMPORTING,
     NOT_FOUND,
@@ -279,7 +279,7 @@ def _copy_part(command: CopyPart, changes: Changes) -> int:
     source = changes.read(command.name)
     upload = changes.open_upload(command.target, command.upload)
     content = _require_version(source, command.if_version).content
-    return _put_part(command, upload, part_of(content, command.start, command.start + command.length), changes)
+    return _put_part(command, upload, slice_of(content, command.start, command.start + command.length), changes)
 
 
 def _complete_upload(command: CompleteUpload, changes: Changes) -> int:

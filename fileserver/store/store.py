@@ -33,7 +33,7 @@ from typing import Final
 import attrs
 
 from fileserver.model.commands import Result
-from fileserver.model.contents import PART_BYTES
+from fileserver.model.contents import PIECE_BYTES
 from fileserver.model.events import EventKind
 from fileserver.model.files import File, Name
 from fileserver.model.quotas import Quota
@@ -141,7 +141,7 @@ class Store(State):
 
     def _seal_large_files(self) -> Iterator[None]:
         for count, name in enumerate(self.table.names, 1):
-            is_large = size_in(self.table.files[name]) > PART_BYTES
+            is_large = size_in(self.table.files[name]) > PIECE_BYTES
             if is_large:
                 self.table.seal(name, self.sealer.seal)
                 version, _, _, content, _, _ = self.table.files[name]

@@ -12,7 +12,7 @@ from itertools import repeat
 import attrs
 
 from fileserver.model.commands import Cas, Proposal, RequestId, Write
-from fileserver.model.contents import PART_BYTES
+from fileserver.model.contents import PIECE_BYTES
 from fileserver.model.files import SHORT_NAME_BYTES_MAX, Exptime, Name
 from fileserver.model.users import Author
 
@@ -27,7 +27,7 @@ def run_type(proposal: Proposal) -> type[Write | Cas] | None:
         and not command.attributes
         and len(command.name) <= SHORT_NAME_BYTES_MAX
         and type(command.content) is bytes
-        and len(command.content) <= PART_BYTES
+        and len(command.content) <= PIECE_BYTES
         and (proposal.once is None or proposal.once.number != 0)
     )
     return type(command) if is_plain else None  # type: ignore[return-value]

@@ -29,7 +29,7 @@ from tests.support.fake_backend import Client
 # ---------------------------------------------------------------------------------------- line protocol
 
 MAX_FILE_BYTES = 512
-PART_BYTES = 64
+PIECE_BYTES = 64
 """Small, so that short inputs have contents of several pieces."""
 
 
@@ -55,7 +55,7 @@ def _with_diverted_content(pieces: list[bytes]) -> list[Request]:
     for piece in pieces:
         line_parser.feed(piece)
         for request in line_parser.next_requests(len(piece) + 1):
-            content = tuple(bytes(diverted[at : at + PART_BYTES]) for at in range(0, len(diverted), PART_BYTES))
+            content = tuple(bytes(diverted[at : at + PIECE_BYTES]) for at in range(0, len(diverted), PIECE_BYTES))
             diverted.clear()
             if content and isinstance(request, Proposal):
                 request.commands = (replace(request.commands[0], content=content),)
@@ -138,7 +138,7 @@ PARSER = Target(
         *(b"\xff", b"\xff\xfb\x0a", b"\xff\xfa\x1f", b"\xff\xf0", b"n" * 1025, b"x" * 8192, b"%20", b"%25"),
         b"attributes 2\r\n{}\r\n",
     ),
-    environment=with_constants((parser, "PART_BYTES", PART_BYTES), (input_buffer, "PART_BYTES", PART_BYTES)),
+    environment=with_constants((parser, "PIECE_BYTES", PIECE_BYTES), (input_buffer, "PIECE_BYTES", PIECE_BYTES)),
 )
 
 # ------------------------------------------------------------------------------------------ memcached

@@ -158,7 +158,7 @@ COMMANDS = Target(
     (BadBatch,),
     _encodings,
     tokens=(*(payload[1:] for payload in _encodings()), *CBOR_TOKENS),
-    environment=with_constants(*((module, "PART_BYTES", 32) for module in (contents, writes, batches, legacy))),
+    environment=with_constants(*((module, "PIECE_BYTES", 32) for module in (contents, writes, batches, legacy))),
 )
 
 # -------------------------------------------------------------------------------------------- entries
@@ -231,7 +231,7 @@ ENTRIES = Target(
 
 # ------------------------------------------------------------------------------------------- contents
 
-PART_BYTES: Final = 16
+PIECE_BYTES: Final = 16
 
 
 def _whole(content: Content) -> bytes:
@@ -241,11 +241,11 @@ def _whole(content: Content) -> bytes:
 def _check(content: Content) -> None:
     """Check the invariants of :mod:`fileserver.model.contents`."""
     if isinstance(content, bytes):
-        assert len(content) <= PART_BYTES
+        assert len(content) <= PIECE_BYTES
         return
     assert len(content) >= 2
-    assert all(0 < len(piece) <= PART_BYTES for piece in content)
-    assert all(len(left) + len(right) > PART_BYTES for left, right in pairwise(content))
+    assert all(0 < len(piece) <= PIECE_BYTES for piece in content)
+    assert all(len(left) + len(right) > PIECE_BYTES for left, right in pairwise(content))
 
 
 def run_contents(data: bytes) -> Hashable:
@@ -273,6 +273,6 @@ CONTENTS = Target(
     (),
     lambda: [join_parts(parts) for parts in ((b"",), (b"abc", b"", b"x" * 16), (b"x" * 40, b"y" * 17), (b"z",) * 20)],
     tokens=(join_parts([b"0123456789abcdef"]), join_parts([b""]), join_parts([b"0123456789abcdefg"])),
-    environment=with_constants((contents, "PART_BYTES", PART_BYTES)),
+    environment=with_constants((contents, "PIECE_BYTES", PIECE_BYTES)),
     size_bytes_max=600,
 )

@@ -489,5 +489,5 @@ SNAPSHOT = Target(
     snapshot_examples,
     tokens=CBOR_TOKENS,
     repair=repair_snapshot,
-    environment=with_constants((store_snapshot, "PART_BYTES", 64)),
+    environment=with_constants((store_snapshot, "PIECE_BYTES", 64)),
 )

@@ -338,15 +338,15 @@ class Conversation(Generic[RequestT]):
             self._send(reply, is_whole=True)
 
     def _continue_reply(self, long_reply: LongReply) -> bool:
-        """Send the next part of a long reply; return False if that has to wait."""
+        """Send the next chunk of a long reply; return False if that has to wait."""
         try:
-            part = next(long_reply)
+            chunk = next(long_reply)
         except StopIteration:
             self._long_reply = None
             return True
-        if part is not None:
-            self._send(part)
-        return part is not None
+        if chunk is not None:
+            self._send(chunk)
+        return chunk is not None
 
     def failed(self, error: Error) -> None:
         """Reply to all requests in flight with an error."""

@@ -7,9 +7,9 @@ from contextlib import closing
 from itertools import islice
 from typing import Final
 
-from fileserver.model.answers import Answer, Details, Done, EventPage, Part, Watching
+from fileserver.model.answers import Answer, Details, Done, EventPage, StreamItem, Watching
 from fileserver.model.commands import Check, Proposal, Result
-from fileserver.model.contents import PART_BYTES
+from fileserver.model.contents import PIECE_BYTES
 from fileserver.model.errors import IMPORTING, Error, WatchTooSlow, invalid
 from fileserver.model.queries import (
     AdminQuery,
@@ -286,7 +286,7 @@ class LineConversation(Conversation[Request]):
                 if type(request) is Commit:
                     proposal = transaction.commit(request.once)
                     return (proposal, queued) if isinstance(proposal, Proposal) else None
-                is_large = type(request) is More or (type(request) is Proposal and request.content_bytes > PART_BYTES)
+                is_large = type(request) is More or (type(request) is Proposal and request.content_bytes > PIECE_BYTES)
                 if is_large or transaction.add(request) is not None:
                     break
         return None
@@ -311,7 +311,7 @@ class LineConversation(Conversation[Request]):
         else:
             error = transaction.add(request)
             reply = QUEUED if error is None else encode_error(error)
-            if transaction.size_bytes > PART_BYTES and self._service.access.must_sign_in(self):
+            if transaction.size_bytes > PIECE_BYTES and self._service.access.must_sign_in(self):
                 self._close_after(encode_error(SIGN_IN_FIRST))
             elif isinstance(request, BadRequest) and request.close:
                 self._close_after(reply)
@@ -368,13 +368,13 @@ class LineConversation(Conversation[Request]):
         return encode_answer(answer) if isinstance(answer, Answer) else encode_error(answer)
 
     def _stream(self, query: StreamQuery) -> LongReply:
-        with closing(self._service.stream(self, query)) as parts:
-            yield from encode_stream(query, map(self._inspect_part, parts))
+        with closing(self._service.stream(self, query)) as items:
+            yield from encode_stream(query, map(self._inspect_item, items))
 
-    def _inspect_part(self, part: Part | Error | None) -> Part | Error | None:
-        if isinstance(part, Error) and part != IMPORTING:  # As for a read, that is an answer and not a failure.
-            self._note_failure(part, 1)
-        return part
+    def _inspect_item(self, item: StreamItem | Error | None) -> StreamItem | Error | None:
+        if isinstance(item, Error) and item != IMPORTING:  # As for a read, that is an answer and not a failure.
+            self._note_failure(item, 1)
+        return item
 
     # Watches
 

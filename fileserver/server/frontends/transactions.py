@@ -20,7 +20,7 @@ from fileserver.model.commands import (
     Write,
     content_in,
 )
-from fileserver.model.contents import PART_BYTES, bytes_of, join_contents, loaded_pieces, size_of
+from fileserver.model.contents import PIECE_BYTES, bytes_of, join_contents, loaded_pieces, size_of
 from fileserver.model.errors import Error, invalid
 from fileserver.model.files import flags_of
 from fileserver.model.queries import AdminQuery
@@ -125,7 +125,7 @@ class Transaction:
         self._commands.append(command)
         self._metadata_bytes += metadata_bytes
         self._hold(size + metadata_bytes)
-        if self._staging is not None or size + announced_bytes > PART_BYTES:
+        if self._staging is not None or size + announced_bytes > PIECE_BYTES:
             self._stream(announced_bytes)
         return None
 
@@ -133,7 +133,7 @@ class Transaction:
         command, size = self._commands[-1] if self._commands else None, size_of(more.content)
         if not isinstance(command, Write | Cas | Append | PutPart):
             return self._refuse("more must follow write, cas, append or upload-part")
-        is_held = self._staging is None and size_of(command.content) + size + announced_bytes <= PART_BYTES
+        is_held = self._staging is None and size_of(command.content) + size + announced_bytes <= PIECE_BYTES
         if error := self._count_content(
             size + announced_bytes, needs_memory=is_held, is_alone=len(self._commands) == 1
         ):

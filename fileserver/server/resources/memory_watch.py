@@ -22,7 +22,7 @@ import attrs
 import trio
 
 from fileserver.host import heap
-from fileserver.model.contents import PART_BYTES
+from fileserver.model.contents import PIECE_BYTES
 from fileserver.model.errors import NotApplied, Reason
 from fileserver.model.versions import BLOBS_SINCE
 from fileserver.server.blobs.blob_store import BlobStore
@@ -147,5 +147,5 @@ def resident_bytes(store: Store, *, has_disk: bool) -> int:
     overhead_bytes = (store.files + multipart.entries) * FILE_BYTES
     if not has_disk or store.cluster_version < BLOBS_SINCE:
         return overhead_bytes + store.bytes + multipart.content_bytes
-    small_parts_bytes = min(multipart.content_bytes, multipart.entries * PART_BYTES)
+    small_parts_bytes = min(multipart.content_bytes, multipart.entries * PIECE_BYTES)
     return overhead_bytes + store.table.resident_bytes + small_parts_bytes

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from typing import Final, NamedTuple, TypeAlias
 
 from fileserver.model.commands import Append, Cas, Command, Extend, ImportFile, Prepend, PutPart, Write, content_in
-from fileserver.model.contents import PART_BYTES, loaded_pieces
+from fileserver.model.contents import PIECE_BYTES, loaded_pieces
 from fileserver.model.values import replace
 
 FileCommand: TypeAlias = Write | Cas | Append | Extend | Prepend | PutPart | ImportFile
@@ -34,7 +34,7 @@ def without_content(command: Command) -> Command:
 
 
 class PieceQueue:
-    """Large content is cut into pieces of exactly `PART_BYTES`, which become the blocks of blobs without a copy.
+    """Large content is cut into pieces of exactly `PIECE_BYTES`, which become the blocks of blobs without a copy.
 
     Small content shares pieces. The content of the last command can grow until `end_content`.
     """
@@ -55,7 +55,7 @@ class PieceQueue:
     @property
     def missing_bytes(self) -> int:
         """How much would complete a piece."""
-        return PART_BYTES - self._chunks_bytes % PART_BYTES
+        return PIECE_BYTES - self._chunks_bytes % PIECE_BYTES
 
     def add_commands(self, commands: Sequence[Command], announced_bytes: int = 0) -> None:
         """Add the content of the commands that are new. The last command is about to get ``announced_bytes`` more."""
@@ -73,7 +73,7 @@ class PieceQueue:
         self.sizes[-1] += len(data)
         start = 0
         while start < len(data):
-            if self._chunks_bytes == PART_BYTES:
+            if self._chunks_bytes == PIECE_BYTES:
                 self._cut(is_last=False)
             chunk = data[start : start + self.missing_bytes]
             start += len(chunk)
@@ -95,11 +95,11 @@ class PieceQueue:
     def _cut(self, *, is_last: bool) -> None:
         data, pieces, size = b"".join(self._chunks), self.pieces, self.sizes[-1]
         self._chunks, self._chunks_bytes = [], 0
-        if self._command is not None and size > PART_BYTES:
+        if self._command is not None and size > PIECE_BYTES:
             self.sealable_bytes += len(data)
             pieces.append(QueuedPiece(data, self._command, max(size, self._announced_size), is_last))
             return
         self.loose_bytes += len(data)
-        if pieces and pieces[-1].command is None and len(pieces[-1].data) + len(data) <= PART_BYTES:
+        if pieces and pieces[-1].command is None and len(pieces[-1].data) + len(data) <= PIECE_BYTES:
             data = pieces.pop().data + data
         pieces.append(QueuedPiece(data))

@@ -23,7 +23,7 @@ from fileserver.model.answers import (
     UploadList,
     Users,
 )
-from fileserver.model.contents import part_of, pieces_of
+from fileserver.model.contents import pieces_of, slice_of
 from fileserver.model.errors import IMPORTING, NO_UPLOAD, NOT_FOUND, Error, Gone, Invalid, Reason
 from fileserver.model.events import Event
 from fileserver.model.files import Name, renamed_us_of
@@ -90,7 +90,7 @@ class Reader:
                 found = self._read(caller, query.name, query.version, "read")
                 if not isinstance(found, Contents):
                     return found
-                content = part_of(found.file.content, query.start, query.start + query.length)
+                content = slice_of(found.file.content, query.start, query.start + query.length)
                 # The history doesn't know the dates of earlier versions.
                 current = self._store.lookup(query.name)
                 is_current = current is not None and current.version == found.file.version

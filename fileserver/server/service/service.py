@@ -25,7 +25,7 @@ from fileserver.model.commands import (
     Result,
     Write,
 )
-from fileserver.model.contents import PART_BYTES, pieces_of
+from fileserver.model.contents import PIECE_BYTES, pieces_of
 from fileserver.model.errors import Busy, Error, NotApplied, Reason
 from fileserver.model.files import SHORT_NAME_BYTES_MAX
 from fileserver.model.queries import AdminQuery, Compare, GetStatus, Query, SignIn, Stop
@@ -173,7 +173,7 @@ class Service:
     def cost_of(self, proposal: Proposal) -> int:
         """Return what a proposal costs in a group. One that needs a staging or may be slow exceeds every budget."""
         size, cost = proposal.content_bytes, CHANGE_COST
-        if size > PART_BYTES:
+        if size > PIECE_BYTES:
             return BUDGET_MAX + 1
         for each in proposal.commands:
             if type(each) is not Write or each.attributes or len(each.name) > SHORT_NAME_BYTES_MAX:
@@ -197,7 +197,7 @@ class Service:
         return self.access.count_request(caller, self.clock_us())
 
     def propose(self, caller: Caller, proposals: Sequence[Proposal]) -> None:
-        """Execute proposals in order. One whose content is larger than `PART_BYTES` must be the only one."""
+        """Execute proposals in order. One whose content is larger than `PIECE_BYTES` must be the only one."""
         author, size, commands, metadata_bytes, work, is_slow = caller.author, 0, 0, 0, 0, False
         for proposal in proposals:
             proposal.author = author
@@ -208,7 +208,7 @@ class Service:
                     metadata_bytes += metadata_bytes_in(each)
                     work += self._work_of(each)
                     is_slow = is_slow or isinstance(each, _SLOW)
-        if size > PART_BYTES and len(proposals) == 1:
+        if size > PIECE_BYTES and len(proposals) == 1:
             caller.account.cost += work
             self.stagings.open(caller, is_transaction=proposals[0].is_transaction).propose(proposals[0])
             return

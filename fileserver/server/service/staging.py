@@ -31,7 +31,7 @@ from fileserver.model.commands import (
     Staged,
     StagePiece,
 )
-from fileserver.model.contents import PART_BYTES
+from fileserver.model.contents import PIECE_BYTES
 from fileserver.model.errors import STAGING_LOST, Busy, Error, NotApplied, OutcomeUnknown, Reason
 from fileserver.model.versions import BLOBS_SINCE
 from fileserver.server.service.backend import Backend
@@ -82,7 +82,7 @@ class Stagings:
     @property
     def share_bytes(self) -> int:
         """How much each staging may leave unsealed now, and how much it may queue."""
-        return max(self.memory.share_bytes(len(self.unfinished) or 1), PART_BYTES)
+        return max(self.memory.share_bytes(len(self.unfinished) or 1), PIECE_BYTES)
 
     def tick(self) -> None:
         """Let stagings seal their pieces if their share has shrunk while they wait for their clients."""
@@ -193,7 +193,7 @@ class Staging:
         stagings.memory.streamed_bytes += streamed_bytes - self._streamed_bytes
         stagings.memory.take(held_bytes - self.held_bytes)
         self._streamed_bytes, self.held_bytes = streamed_bytes, held_bytes
-        is_full = len(queue.pieces) >= min(PIECES_QUEUED_MAX, stagings.share_bytes // PART_BYTES)
+        is_full = len(queue.pieces) >= min(PIECES_QUEUED_MAX, stagings.share_bytes // PIECE_BYTES)
         if is_full != self.is_full:
             self.is_full = is_full
             self._caller.note_back_pressure()

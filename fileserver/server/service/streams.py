@@ -1,6 +1,6 @@
 """Lists, dumps and logs, which are produced page by page while the store keeps changing.
 
-A stream is a generator that the connection advances in its turns. It yields a part, or an error as its last item, or
+A stream is a generator that the connection advances in its turns. It yields a page, or an error as its last item, or
 None when it has to wait for the caller's ``resume``. Closing it releases what it holds.
 
 Lists and dumps show the files as they were at one instant, through a view (:mod:`fileserver.store.files.views`). An
@@ -16,7 +16,7 @@ from functools import partial
 from itertools import islice
 from typing import Final, TypeAlias, assert_never
 
-from fileserver.model.answers import DumpHead, EventPage, FilePage, LostFile, Part
+from fileserver.model.answers import DumpHead, EventPage, FilePage, LostFile, StreamItem
 from fileserver.model.contents import extents_of
 from fileserver.model.errors import IMPORTING, Busy, Error, Gone, Reason
 from fileserver.model.files import File, Name
@@ -45,8 +45,8 @@ _OPENING_COST: Final = 20 * ITEM_COST
 _RETRY_SECONDS: Final = 10
 _TITLES: Final = {ListFiles: "list", Dump: "dump", Log: "log"}
 
-Stream: TypeAlias = Generator[Part | Error | None, None, None]
-_Pages: TypeAlias = Generator[Part | None, None, Error | None]
+Stream: TypeAlias = Generator[StreamItem | Error | None, None, None]
+_Pages: TypeAlias = Generator[StreamItem | None, None, Error | None]
 
 
 class Streams:
@@ -174,7 +174,7 @@ class Streams:
 
     def _without_lost(
         self, caller: Caller, files: list[tuple[Name, File]]
-    ) -> Generator[Part | None, None, list[tuple[Name, File]]]:
+    ) -> Generator[StreamItem | None, None, list[tuple[Name, File]]]:
         """Yield the files whose content can't be read, and return the others.
 
         All content is tried first, because a file that has begun can only be cut short by closing the connection.

@@ -21,7 +21,7 @@ from zlib import crc32
 import attrs
 from sortedcontainers import SortedList
 
-from fileserver.model.contents import PART_BYTES, Content, memory_of
+from fileserver.model.contents import PIECE_BYTES, Content, memory_of
 from fileserver.model.files import FLAGS_ATTRIBUTE, FLAGS_MAX, NAME_BYTES_MAX, Attributes, File, Name
 from fileserver.model.quotas import Quota
 from fileserver.store.files.path_index import PathIndex
@@ -54,7 +54,7 @@ def _total_of(attributes: Attributes) -> int:
 
 
 def _if_large(size: int) -> int:
-    return size if size > PART_BYTES else 0
+    return size if size > PIECE_BYTES else 0
 
 
 def _memory_if_rope(content: Content) -> int:
@@ -156,7 +156,7 @@ class FileTable:
         if self.quotas.by_prefix:
             self.quotas.add(name, size - old_size, bool(version) - bool(old_version))
         self.content_bytes += size - old_size
-        if size > PART_BYTES or old_size > PART_BYTES:
+        if size > PIECE_BYTES or old_size > PIECE_BYTES:
             self.large_bytes += _if_large(size) - _if_large(old_size)
         if type(content) is tuple or type(old_content) is tuple:
             self.rope_bytes += _memory_if_rope(content) - _memory_if_rope(old_content)

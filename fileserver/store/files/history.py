@@ -39,7 +39,7 @@ from typing import Final, TypeAlias
 
 import attrs
 
-from fileserver.model.contents import PART_BYTES, Content, size_of
+from fileserver.model.contents import PIECE_BYTES, Content, size_of
 from fileserver.model.events import Event, EventKind
 from fileserver.model.files import SHORT_NAME_BYTES_MAX, File, Name
 from fileserver.store.files.replaced import GROUP_CHANGES_MAX, ReplacedContent
@@ -63,8 +63,8 @@ _KINDS: Final = {int(kind): kind for kind in EventKind}
 ChangeRow: TypeAlias = tuple[int, Name, Content | int | None, int, int, int, int, bytes]
 """Kind, name, content, start, end, deadline, clock, client.
 
-The content may be the number of a run, of which the change's own part is from start to end. It is None when it is gone.
-Rows are plain tuples for the same reason as :data:`fileserver.store.files.stored_file.StoredFile`.
+The content may be the number of a run, of which the change's own slice is from start to end. It is None when it is
+gone. Rows are plain tuples for the same reason as :data:`fileserver.store.files.stored_file.StoredFile`.
 """
 WritesRow: TypeAlias = tuple[
     tuple[Name, ...], tuple[Content | None, ...] | None, tuple[int, ...], int, tuple[int, ...], tuple[bytes, ...]
@@ -189,10 +189,10 @@ class History:
     def add_writes(
         self, row: WritesRow, old_versions: Sequence[int], old_sizes: Sequence[int], old_contents: Sequence[Content]
     ) -> None:
-        """Add writes of at most `PART_BYTES` each, with what they have replaced."""
+        """Add writes of at most `PIECE_BYTES` each, with what they have replaced."""
         names, contents, sizes, clock_us, deadlines, clients = row
         size, count, version = sum(sizes), len(names), self.next_version
-        if size > PART_BYTES or count > WRITES_MAX:  # A row has to fit into a chunk of a snapshot.
+        if size > PIECE_BYTES or count > WRITES_MAX:  # A row has to fit into a chunk of a snapshot.
             assert contents is not None, "the writes are new"
             for half in (slice(count // 2), slice(count // 2, None)):
                 row = names[half], contents[half], sizes[half], clock_us, deadlines[half], clients[half]
@@ -411,7 +411,7 @@ class History:
             elif version >= start:
                 kind, name, content, begin, until, deadline_us, clock_us, client = row
                 if isinstance(content, int):
-                    content = self.runs.part(content, begin, until)
+                    content = self.runs.slice(content, begin, until)
                 yield Event(version, _KINDS[kind], name, until - begin, deadline_us, clock_us, client, content)
 
     def has_content(self, version: int) -> bool:
@@ -440,7 +440,7 @@ class History:
         if len(row) == WRITES_FIELDS:
             return None if row[1] is None else row[1][version - self._starts[place]]
         if isinstance(row[2], int):
-            return self.runs.part(row[2], 0, row[4])
+            return self.runs.slice(row[2], 0, row[4])
         return row[2] if row[0] == EventKind.WRITE else None
 
     def replaced_file(self, name: Name, version: int) -> File | None:
@@ -448,7 +448,7 @@ class History:
         if self.replaced is not None and 0 < version < self.next_version and not self.has_content(version):
             for change, own in self.replaced.find(version):
                 run, size = self.replaced_runs.get(change, (None, 0))
-                content = own if run is None else self.runs.part(run, 0, size)
+                content = own if run is None else self.runs.slice(run, 0, size)
                 if content is not None and next(self.changes(change, change + 1)).name == name:
                     return File(version, 0, size_of(content), content)
         return None

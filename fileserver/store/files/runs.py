@@ -15,7 +15,7 @@ from typing import Final, NamedTuple
 import attrs
 from sortedcontainers import SortedList
 
-from fileserver.model.contents import Content, part_from_end, pieces_of
+from fileserver.model.contents import Content, pieces_of, slice_from_end
 from fileserver.model.files import Name
 
 _PIECE_BYTES_MIN: Final = 64
@@ -55,12 +55,12 @@ class RunTable:
         """Return whether content counts as large. A short extent does, because it keeps its whole blob."""
         return self.separates_large and type(content) is tuple
 
-    def part(self, number: int, start: int, end: int) -> Content | None:
+    def slice(self, number: int, start: int, end: int) -> Content | None:
         """Return some of a run's content; None if the run is gone."""
         run = self.by_number.get(number)
         if run is None:
             return None
-        return run.content if end - start == run.end else part_from_end(run.content, run.end, start, end)
+        return run.content if end - start == run.end else slice_from_end(run.content, run.end, start, end)
 
     def add(self, run: Run, number: int = 0) -> int:
         """Add a run, and return its number. Only a snapshot chooses the number."""

@@ -44,7 +44,7 @@ import attrs
 import cbor2
 
 from fileserver.model.commands import DECLARATIONS, Cas, Command, Proposal, RequestId, Staged
-from fileserver.model.contents import PART_BYTES, as_content, loaded_pieces, size_of
+from fileserver.model.contents import PIECE_BYTES, as_content, loaded_pieces, size_of
 from fileserver.model.files import DATE_US_MAX, MAX_EXPTIME_SECONDS
 from fileserver.model.users import ANONYMOUS, Author
 from fileserver.model.versions import TYPED_BATCHES_SINCE
@@ -103,25 +103,25 @@ def encode_batch(
     """
     if cluster_version < TYPED_BATCHES_SINCE:
         return legacy.encode_batch(proposals, cluster_version, compress=compress)
-    parts = [_PLAIN, _DATE_HEAD, _DATE_US.pack(min(date_us, DATE_US_MAX))] if date_us > 0 else [_PLAIN]
+    buffers = [_PLAIN, _DATE_HEAD, _DATE_US.pack(min(date_us, DATE_US_MAX))] if date_us > 0 else [_PLAIN]
     content_bytes = 0
     try:
         for command_type, group in groupby(proposals, run_type):
             if command_type is not None:
-                content_bytes += _encode_run([*group], parts)
+                content_bytes += _encode_run([*group], buffers)
             else:
-                content_bytes += _encode_rows(group, parts, cluster_version)
+                content_bytes += _encode_rows(group, buffers, cluster_version)
     except struct.error as error:
         raise ValueError(f"a number is out of range: {error}") from error
-    parts.append(_END)
-    plain = b"".join(parts)
+    buffers.append(_END)
+    plain = b"".join(buffers)
     if compress and content_bytes >= CONTENT_BYTES_MIN and (packed := compress_block(memoryview(plain)[1:])):
         return b"".join((_COMPRESSED, _SIZE.pack(len(plain) - 1), packed))
     return plain
 
 
-def _encode_run(proposals: Sequence[Proposal], parts: list[bytes]) -> int:
-    """Add a section of plain writes to ``parts``, and return the size of their content."""
+def _encode_run(proposals: Sequence[Proposal], buffers: list[bytes]) -> int:
+    """Add a section of plain writes to ``buffers``, and return the size of their content."""
     names, contents, exptimes, authors, credentials, clients, numbers = [], [], [], [], [], [], []
     for proposal in proposals:
         write: Any = proposal.commands[0]
@@ -133,31 +133,31 @@ def _encode_run(proposals: Sequence[Proposal], parts: list[bytes]) -> int:
         credentials.append(author.credential)
         clients.append(once.client)
         numbers.append(once.number)
-    count, kind, head = len(names), 0, len(parts)
+    count, kind, head = len(names), 0, len(buffers)
     sizes = [*map(len, contents)]
-    parts += b"", bytes(map(len, names)), *names, sizes_column(count).pack(*sizes), *contents
+    buffers += b"", bytes(map(len, names)), *names, sizes_column(count).pack(*sizes), *contents
     if any(exptimes):
         _check_exptimes(exptimes)
         kind |= _EXPTIMES
-        parts.append(numbers_column(count).pack(*exptimes))
+        buffers.append(numbers_column(count).pack(*exptimes))
     if any(authors) or any(credentials):
         kind |= _AUTHORS
-        parts += bytes(map(len, authors)), *authors
+        buffers += bytes(map(len, authors)), *authors
         if any(credentials):
             kind |= _CREDENTIALS
-            parts.append(numbers_column(count).pack(*credentials))
+            buffers.append(numbers_column(count).pack(*credentials))
     if any(numbers):
         kind |= _ONCE
-        parts += bytes(map(len, clients)), *clients, numbers_column(count).pack(*numbers)
+        buffers += bytes(map(len, clients)), *clients, numbers_column(count).pack(*numbers)
     if type(proposals[0].commands[0]) is Cas:
         kind |= _CAS
-        parts.append(numbers_column(count).pack(*[each.commands[0].if_version for each in proposals]))  # type: ignore[union-attr]
-    parts[head] = _SECTION.pack(kind, count)
+        buffers.append(numbers_column(count).pack(*[each.commands[0].if_version for each in proposals]))  # type: ignore[union-attr]
+    buffers[head] = _SECTION.pack(kind, count)
     return sum(sizes)
 
 
-def _encode_rows(proposals: Iterable[Proposal], parts: list[bytes], cluster_version: int) -> int:
-    """Add a section of any proposals to ``parts``, and return the size of their content."""
+def _encode_rows(proposals: Iterable[Proposal], buffers: list[bytes], cluster_version: int) -> int:
+    """Add a section of any proposals to ``buffers``, and return the size of their content."""
     rows = []
     pieces: list[bytes] = []
     for proposal in proposals:
@@ -180,7 +180,7 @@ def _encode_rows(proposals: Iterable[Proposal], parts: list[bytes], cluster_vers
             )
         )
     encoded = cbor2.dumps(rows)
-    parts += _SECTION.pack(_ROWS, len(encoded)), encoded, *pieces
+    buffers += _SECTION.pack(_ROWS, len(encoded)), encoded, *pieces
     return sum(map(len, pieces))
 
 
@@ -232,10 +232,10 @@ def _decode_run(kind: int, count: int, read: _Read) -> Writes:
     else:
         names = tuple(map(read, read(count)))
         sizes = sizes_column(count).unpack(read(4 * count))
-        size_max = max(sizes) if sum(sizes) > PART_BYTES else 0  # Adding is faster.
+        size_max = max(sizes) if sum(sizes) > PIECE_BYTES else 0  # Adding is faster.
         writes = Writes(names, tuple(map(read, sizes)), sizes)
-    if size_max > PART_BYTES:
-        raise ValueError(f"a plain write has more than {PART_BYTES} bytes")
+    if size_max > PIECE_BYTES:
+        raise ValueError(f"a plain write has more than {PIECE_BYTES} bytes")
     if not kind:
         return writes
     if kind & _EXPTIMES:

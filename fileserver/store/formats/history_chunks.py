@@ -31,7 +31,7 @@ from typing import Any, Final, NamedTuple, cast
 
 import cbor2
 
-from fileserver.model.contents import PART_BYTES, Content, Rope, pieces_of, size_of
+from fileserver.model.contents import PIECE_BYTES, Content, Rope, pieces_of, size_of
 from fileserver.model.events import EventKind
 from fileserver.store.files.history import WRITES_FIELDS, History, Row
 from fileserver.store.files.replaced import GROUP_CHANGES_MAX, ReplacedContent
@@ -86,7 +86,7 @@ def history_chunks(history: History, current_versions: Container[int], writer: P
     chunk_bytes = 0
     for version, row in history.numbered_rows():
         encoded, size_bytes, pieces = _encode_row(version, row, current_versions)
-        if rows and (pieces or chunk_bytes + size_bytes > PART_BYTES):
+        if rows and (pieces or chunk_bytes + size_bytes > PIECE_BYTES):
             yield _rows_chunk(rows)
             rows, chunk_bytes = [], 0
         yield from piece_chunks(pieces, writer)
@@ -105,7 +105,7 @@ def _replaced_chunks(replaced: ReplacedContent, history: History, writer: PieceW
         for change, version, content in zip(count(first), versions, contents):
             is_stored = not content or history.content(version) != content
             size_bytes = _ROW_BYTES + (size_of(content) if is_stored else 0)
-            if rows and (chunk_bytes + size_bytes > PART_BYTES or (is_stored and isinstance(content, tuple))):
+            if rows and (chunk_bytes + size_bytes > PIECE_BYTES or (is_stored and isinstance(content, tuple))):
                 yield cbor2.dumps((REPLACED, *rows))
                 rows, chunk_bytes = [], 0
             if change == first or not rows:

@@ -36,7 +36,7 @@ from typing import Any, Final, NamedTuple, TypeAlias
 
 from fileserver.model import commands as c
 from fileserver.model.commands import ANY_VERSION, Command, Proposal, RequestId, Staged, content_in
-from fileserver.model.contents import PART_BYTES, as_content, bytes_of, loaded_pieces, size_of
+from fileserver.model.contents import PIECE_BYTES, as_content, bytes_of, loaded_pieces, size_of
 from fileserver.model.files import FLAGS_MAX, MAX_EXPTIME_SECONDS, flags_of, with_flags
 from fileserver.model.users import Author
 from fileserver.model.values import replace
@@ -106,15 +106,15 @@ def encode_batch(proposals: Sequence[Proposal], cluster_version: int, *, compres
     if max(exptimes, default=0) > MAX_EXPTIME_SECONDS:
         raise ValueError(f"cluster version 1 has no limits or flags over {MAX_EXPTIME_SECONDS}")
     count, flags = len(rows), 0
-    parts = [operations, bytes(map(len, names)), sizes_column(count).pack(*map(len, contents))]
+    buffers = [operations, bytes(map(len, names)), sizes_column(count).pack(*map(len, contents))]
     for flag, numbers in ((_ARGUMENTS, arguments), (_EXPTIMES, exptimes)):
         if any(numbers):
             flags |= flag
-            parts.append(numbers_column(count).pack(*numbers))
+            buffers.append(numbers_column(count).pack(*numbers))
     if compress and sum(map(len, contents)) >= CONTENT_BYTES_MIN and (packed := compress_block(b"".join(contents))):
         flags |= _COMPRESSED
         contents = [packed]
-    return b"".join([BATCH_MARK, _HEAD.pack(flags, count), *parts, *names, *contents])
+    return b"".join([BATCH_MARK, _HEAD.pack(flags, count), *buffers, *names, *contents])
 
 
 def _rows_of(proposal: Proposal) -> Iterator[_Row]:
@@ -180,7 +180,7 @@ def decode_batch(payload: BytesIO) -> list[Proposal | Writes]:
     if sum(map(len, names + contents)) != sum(name_sizes) + sum(sizes) or read(1):
         raise ValueError("the batch is longer or shorter than its sizes say")
     # Exactly these batches become a single row in the history of servers of version 1.
-    if count and not flags & _EXPTIMES and sum(sizes) <= PART_BYTES:
+    if count and not flags & _EXPTIMES and sum(sizes) <= PIECE_BYTES:
         if operations.count(_WRITE) == count <= WRITES_MAX:
             return [Writes(names, contents, sizes)]
         if operations == bytes((_ONCE, _WRITE)) * min(count // 2, WRITES_MAX) and all(arguments[::2]):

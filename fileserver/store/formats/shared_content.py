@@ -14,7 +14,7 @@ from itertools import chain
 from typing import Any, Final
 
 from fileserver.model.blobs import BLOB_BYTES_MAX, Blob, BlobId, Extent
-from fileserver.model.contents import PART_BYTES, Piece, Rope
+from fileserver.model.contents import PIECE_BYTES, Piece, Rope
 from fileserver.model.files import Attributes
 from fileserver.store.blob_table import Sealer
 from fileserver.store.files.file_table import FEW_ATTRIBUTES
@@ -107,8 +107,8 @@ class PieceReader:
         for piece in self.decode(fields):
             if type(piece) is list:
                 piece = self._extent(piece)
-            elif type(piece) is not bytes or not 0 < len(piece) <= PART_BYTES:
-                raise ValueError(f"a piece is not a byte string of 1 to {PART_BYTES} bytes")
+            elif type(piece) is not bytes or not 0 < len(piece) <= PIECE_BYTES:
+                raise ValueError(f"a piece is not a byte string of 1 to {PIECE_BYTES} bytes")
             self._rope.append(piece)
 
     def repeat_rope(self, number: int) -> None:

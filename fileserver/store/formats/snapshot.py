@@ -23,7 +23,7 @@ import attrs
 import cbor2
 
 from fileserver.model.blobs import Blob
-from fileserver.model.contents import PART_BYTES, Content, content_of, size_of
+from fileserver.model.contents import PIECE_BYTES, Content, content_of, size_of
 from fileserver.model.files import Attributes, File, with_flags
 from fileserver.model.multipart import MultipartUpload, UploadedPart
 from fileserver.model.versions import REAL_FILES_SINCE
@@ -89,8 +89,8 @@ from fileserver.store.state import State
 
 FILES_PER_CHUNK: Final = 512
 CLIENTS_PER_CHUNK: Final = 1024
-CHUNK_BYTES_MAX: Final = 2 * PART_BYTES + 8192
-"""The maximum length of a chunk. A chunk of files is full when it has `PART_BYTES` or more."""
+CHUNK_BYTES_MAX: Final = 2 * PIECE_BYTES + 8192
+"""The maximum length of a chunk. A chunk of files is full when it has `PIECE_BYTES` or more."""
 
 
 class _Totals(NamedTuple):
@@ -169,7 +169,7 @@ def _file_chunks(files: list[tuple[bytes, File]], writer: PieceWriter) -> Iterat
     start = chunk_bytes = 0
     for place, (name, file) in enumerate(files):
         is_rope = type(file.content) is tuple
-        if chunk_bytes and (is_rope or chunk_bytes >= PART_BYTES):
+        if chunk_bytes and (is_rope or chunk_bytes >= PIECE_BYTES):
             yield _file_chunk(files[start:place], writer)
             start, chunk_bytes = place, 0
         if is_rope:

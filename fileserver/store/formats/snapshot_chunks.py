@@ -40,7 +40,7 @@ from typing import Any, Final, TypeAlias
 
 import cbor2
 
-from fileserver.model.contents import PART_BYTES, Rope, pieces_of
+from fileserver.model.contents import PIECE_BYTES, Rope, pieces_of
 from fileserver.model.files import SHORT_NAME_BYTES_MAX, File, attributes_bytes, flags_of
 from fileserver.model.multipart import MultipartUpload
 from fileserver.store.clients import LastChange
@@ -81,7 +81,7 @@ SHARED: Final = 0
 FILE_OVERHEAD_BYTES: Final = 5 + 8 + 8 + 8 + 5
 """The most that a file takes in a chunk besides its name and content."""
 _ATTRIBUTES_PER_CHUNK: Final = 256
-_ATTRIBUTE_BYTES_PER_CHUNK: Final = PART_BYTES // 2
+_ATTRIBUTE_BYTES_PER_CHUNK: Final = PIECE_BYTES // 2
 _PIECES_PER_CHUNK: Final = 128
 _USER_OVERHEAD_BYTES: Final = 100
 _QUOTAS_PER_CHUNK: Final = 256
@@ -136,7 +136,7 @@ def user_chunks(users: UserTable) -> Iterator[bytes]:
     for name, user in sorted(users.by_name.items()):
         rows.append((name, user.credential, user.settings, *((user.key_credential, user.key) if user.key else ())))
         size_bytes += len(user.settings) + len(user.key) + _USER_OVERHEAD_BYTES
-        if size_bytes >= PART_BYTES:
+        if size_bytes >= PIECE_BYTES:
             yield cbor2.dumps((USERS, users.last_credential, *rows))
             rows, size_bytes = [], 0
     yield cbor2.dumps((USERS, users.last_credential, *rows))

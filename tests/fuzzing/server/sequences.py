@@ -12,7 +12,7 @@ from random import Random
 from typing import Final
 
 from fileserver.model.commands import TRANSACTION_COMMANDS_MAX
-from fileserver.model.contents import PART_BYTES
+from fileserver.model.contents import PIECE_BYTES
 from tests.fuzzing.server.templates import MAX_FILE_BYTES, TEXT
 
 _SMALL_FILES: Final = 2000
@@ -49,7 +49,7 @@ _STEPS: Final[tuple[Callable[[Random], bytes], ...]] = (
 def sequences(random: Random) -> Iterator[bytes]:
     """Yield each pair of steps, as separate requests and in a transaction."""
     for first, repeated, is_transaction in product(_STEPS, _STEPS, (False, True)):
-        content = random.choice((bytes(MAX_FILE_BYTES), TEXT, random.randbytes(PART_BYTES + 1)))
+        content = random.choice((bytes(MAX_FILE_BYTES), TEXT, random.randbytes(PIECE_BYTES + 1)))
         files = b"".join(_change(b"write s/d/%d" % number, b"") for number in range(_SMALL_FILES))
         begin = b"delete-all s/\r\n" + files + _change(b"write s/large", content) + _joined(b"s/large", 1, 1)
         if first is _STEPS[0]:  # One doubling would change next to nothing.

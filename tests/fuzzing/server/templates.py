@@ -12,12 +12,12 @@ from typing import Final
 
 import attrs
 
-from fileserver.model.contents import PART_BYTES
+from fileserver.model.contents import PIECE_BYTES
 from fileserver.model.files import MAX_EXPTIME_SECONDS, PATH_BYTES_MAX, QUOTA_PREFIX_BYTES_MAX, SHORT_NAME_BYTES_MAX
 from fileserver.model.users import USER_BYTES_MAX
 from fileserver.protocol.requests import LINE_BYTES_MAX
 
-MAX_FILE_BYTES: Final = 2 * PART_BYTES + 1000
+MAX_FILE_BYTES: Final = 2 * PIECE_BYTES + 1000
 """The server's limit. A file of this size travels through the log in three pieces."""
 TEXT: Final = b"".join(b"line %d compresses well\n" % number for number in range(MAX_FILE_BYTES // 30))
 TOKENS: Final = {b"root": b"roots-token", b"anna": b"annas-token", b"slow": b"slows-token"}
@@ -78,8 +78,8 @@ CONTENT: Final = Field(
     (b"", b"hello", b"17", b"x" * 3000),
     (
         *(b"\r", b"\r\n", b"\xff\xfd\x01", b"-1", b"9" * 4301, *around(2**64 - 1)),
-        *(Random(size).randbytes(size + step) for size in (PART_BYTES, MAX_FILE_BYTES) for step in (0, 1)),
-        *(bytes(PART_BYTES), bytes(MAX_FILE_BYTES), TEXT),
+        *(Random(size).randbytes(size + step) for size in (PIECE_BYTES, MAX_FILE_BYTES) for step in (0, 1)),
+        *(bytes(PIECE_BYTES), bytes(MAX_FILE_BYTES), TEXT),
     ),
 )
 

@@ -12,7 +12,7 @@ import cbor2
 from fileserver.lab.simulation.checks.model import proposals_in
 from fileserver.lab.simulation.cluster.server import AnyConnection
 from fileserver.model.commands import Checkpoint, Result
-from fileserver.model.contents import PART_BYTES, part_of, pieces_of
+from fileserver.model.contents import PIECE_BYTES, pieces_of, slice_of
 from fileserver.model.errors import invalid
 from fileserver.model.files import File
 from fileserver.model.queries import SignIn
@@ -42,7 +42,7 @@ class VerifyHashesFirstPiece(BuggyServer):
 
     def patched(self) -> AbstractContextManager[object]:
         """Hash only the beginning."""
-        return patch.object(comparison, "pieces_of", lambda content: pieces_of(part_of(content, 0, PART_BYTES)))
+        return patch.object(comparison, "pieces_of", lambda content: pieces_of(slice_of(content, 0, PIECE_BYTES)))
 
 
 class CompareBelievesAnyDigest(BuggyServer):

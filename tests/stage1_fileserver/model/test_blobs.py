@@ -9,7 +9,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from fileserver.model.blobs import BLOCK_BYTES, Blob, BlobId, as_blocks
-from fileserver.model.contents import bytes_of, extents_of, is_loose, join_all, join_contents, part_of, size_of
+from fileserver.model.contents import bytes_of, extents_of, is_loose, join_all, join_contents, size_of, slice_of
 
 DATA = Random(0).randbytes(3 * BLOCK_BYTES + 5)
 offsets = st.builds(int.__add__, st.sampled_from(range(0, 4 * BLOCK_BYTES, BLOCK_BYTES)), st.integers(0, 6))
@@ -22,14 +22,14 @@ def new_blob() -> Blob:
 @given(st.lists(st.tuples(offsets, offsets, st.booleans()), min_size=1, max_size=4), offsets, offsets)
 def test_joining_and_cutting(ranges: list[tuple[int, int, bool]], start: int, end: int) -> None:
     whole = (new_blob().whole(),)
-    contents = [part_of(whole, a, b) if is_sealed else DATA[a:b][:BLOCK_BYTES] for a, b, is_sealed in ranges]
+    contents = [slice_of(whole, a, b) if is_sealed else DATA[a:b][:BLOCK_BYTES] for a, b, is_sealed in ranges]
     expected = b"".join(DATA[a:b] if is_sealed else DATA[a:b][:BLOCK_BYTES] for a, b, is_sealed in ranges)
     one_by_one = b""
     for content in contents:
         one_by_one = join_contents(one_by_one, content)
     for joined in one_by_one, join_all(contents):
         assert (size_of(joined), bytes_of(joined)) == (len(expected), expected)
-        assert bytes_of(part_of(joined, start, end)) == expected[start:end]
+        assert bytes_of(slice_of(joined, start, end)) == expected[start:end]
         assert is_loose(joined) == (not [*extents_of(joined)])
         assert isinstance(joined, bytes) or all(joined)
 

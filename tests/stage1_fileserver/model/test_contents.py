@@ -8,7 +8,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from fileserver.model.contents import (
-    PART_BYTES,
+    PIECE_BYTES,
     Content,
     add_piece,
     as_content,
@@ -17,22 +17,22 @@ from fileserver.model.contents import (
     cut,
     join_all,
     join_contents,
-    part_from_end,
-    part_of,
     pieces_of,
     size_of,
+    slice_from_end,
+    slice_of,
 )
 
-LENGTHS = st.sampled_from([0, 1, 2, 1000, PART_BYTES // 2, PART_BYTES - 1, PART_BYTES])
+LENGTHS = st.sampled_from([0, 1, 2, 1000, PIECE_BYTES // 2, PIECE_BYTES - 1, PIECE_BYTES])
 
 
 def check_content(content: Content) -> bytes:
     """Check the invariants and return the content in one piece."""
     pieces = pieces_of(content)
     assert isinstance(content, bytes) == (len(pieces) == 1)
-    assert all(len(piece) <= PART_BYTES for piece in pieces)
+    assert all(len(piece) <= PIECE_BYTES for piece in pieces)
     for left, right in pairwise(pieces):
-        assert len(left) + len(right) > PART_BYTES
+        assert len(left) + len(right) > PIECE_BYTES
     return b"".join(pieces)
 
 
@@ -45,7 +45,7 @@ def test_pieces_of_any_length_make_a_rope_without_small_neighbours(lengths: list
     assert check_content(content_of(pieces)) == whole
 
 
-@given(st.integers(0, 3 * PART_BYTES), st.integers(0, 3 * PART_BYTES))
+@given(st.integers(0, 3 * PIECE_BYTES), st.integers(0, 3 * PIECE_BYTES))
 def test_joined_contents_keep_the_invariants(left_size: int, right_size: int) -> None:
     left, right = content_of(cut(b"l" * left_size)), content_of(cut(b"r" * right_size))
     joined = join_contents(left, right)
@@ -53,7 +53,7 @@ def test_joined_contents_keep_the_invariants(left_size: int, right_size: int) ->
 
 
 def test_joining_shares_the_pieces() -> None:
-    left, right = content_of(cut(b"l" * 2 * PART_BYTES)), content_of(cut(b"r" * 2 * PART_BYTES))
+    left, right = content_of(cut(b"l" * 2 * PIECE_BYTES)), content_of(cut(b"r" * 2 * PIECE_BYTES))
     joined = join_contents(left, right)
     assert [id(piece) for piece in joined] == [id(piece) for piece in (*left, *right)]
 
@@ -63,12 +63,12 @@ def test_an_empty_content_has_one_empty_piece() -> None:
     assert content_of([]) == b""
 
 
-@given(st.integers(0, 3 * PART_BYTES), st.integers(0, 3 * PART_BYTES), st.integers(0, 3 * PART_BYTES))
+@given(st.integers(0, 3 * PIECE_BYTES), st.integers(0, 3 * PIECE_BYTES), st.integers(0, 3 * PIECE_BYTES))
 def test_a_part_is_like_a_slice(size: int, start: int, end: int) -> None:
     data = (bytes(range(251)) * 2000)[:size]
     content = as_content(data)
     assert (check_content(content), size_of(content)) == (data, size)
-    assert check_content(part_of(content, start, end)) == data[start:end]
+    assert check_content(slice_of(content, start, end)) == data[start:end]
 
 
 def test_content_in_one_piece() -> None:
@@ -77,9 +77,9 @@ def test_content_in_one_piece() -> None:
     assert bytes_of(cut(data)) == data
 
 
-@given(st.lists(st.sampled_from([1, 70_000, PART_BYTES]), max_size=5), st.data())
+@given(st.lists(st.sampled_from([1, 70_000, PIECE_BYTES]), max_size=5), st.data())
 def test_a_part_is_the_same_from_either_end(sizes: list[int], data: st.DataObject) -> None:
     content = join_all(bytes([number]) * size for number, size in enumerate(sizes))
     bounds = st.sampled_from([0, *accumulate(sizes)]) | st.integers(0, sum(sizes))
     start, end = sorted((data.draw(bounds), data.draw(bounds)))
-    assert bytes_of(part_from_end(content, sum(sizes), start, end)) == bytes_of(content)[start:end]
+    assert bytes_of(slice_from_end(content, sum(sizes), start, end)) == bytes_of(content)[start:end]

@@ -35,7 +35,9 @@ def test_an_aborted_transaction_names_its_file_if_it_can() -> None:
     assert [Aborted(NOT_FOUND, position).name_among(commands) for position in range(3)] == [b"", b"b", b""]
 
 
-@pytest.mark.parametrize(("module", "union"), [(queries, queries.Query), (answers, answers.Answer | answers.Part)])
+@pytest.mark.parametrize(
+    ("module", "union"), [(queries, queries.Query), (answers, answers.Answer | answers.StreamItem)]
+)
 def test_every_type_is_in_the_union_that_mypy_checks(module: ModuleType, union: object) -> None:
     declared = {each for each in vars(module).values() if isinstance(each, type) and each.__module__ == module.__name__}
     assert declared == set(get_args(union))

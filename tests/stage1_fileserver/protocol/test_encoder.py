@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 
 from fileserver.model import commands, queries
 from fileserver.model.commands import Cas, Check, Delete, Proposal, RequestId, Write
-from fileserver.model.contents import PART_BYTES
+from fileserver.model.contents import PIECE_BYTES
 from fileserver.model.files import (
     DATE_US_MAX,
     FLAGS_MAX,
@@ -112,7 +112,7 @@ def test_a_transaction_is_several_requests() -> None:
 
 
 def test_large_content_is_not_copied() -> None:
-    rope = (b"a" * PART_BYTES,) * 3
+    rope = (b"a" * PIECE_BYTES,) * 3
     pieces = encode_request(Proposal((Write(b"a", rope),)))
     assert [piece is rope[0] for piece in pieces] == [False, True, True, True, False]
     assert parsed(pieces) == [Proposal((Write(b"a", rope),))]

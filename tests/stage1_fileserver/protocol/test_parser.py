@@ -31,7 +31,7 @@ from fileserver.model.commands import (
     Write,
     content_in,
 )
-from fileserver.model.contents import PART_BYTES
+from fileserver.model.contents import PIECE_BYTES
 from fileserver.model.files import VERSION_MAX, with_flags
 from fileserver.model.queries import (
     ChangeMembers,
@@ -445,8 +445,8 @@ def test_half_a_content_is_half_a_request() -> None:
     assert not parser.in_request
 
 
-@pytest.mark.parametrize("size", [PART_BYTES, PART_BYTES + 1, 2 * PART_BYTES, 5 * PART_BYTES + 77])
-@pytest.mark.parametrize("chunk_bytes", [1000, 65536, PART_BYTES, 10 * PART_BYTES])
+@pytest.mark.parametrize("size", [PIECE_BYTES, PIECE_BYTES + 1, 2 * PIECE_BYTES, 5 * PIECE_BYTES + 77])
+@pytest.mark.parametrize("chunk_bytes", [1000, 65536, PIECE_BYTES, 10 * PIECE_BYTES])
 def test_big_contents_are_ropes_of_full_pieces(size: int, chunk_bytes: int) -> None:
     content = bytes(range(251)) * (size // 251 + 1)
     content = content[:size]
@@ -456,13 +456,13 @@ def test_big_contents_are_ropes_of_full_pieces(size: int, chunk_bytes: int) -> N
     assert isinstance(written, Proposal)
     received = content_in(written.commands[0])
     assert follower == Read(b"x")
-    if size <= PART_BYTES:
+    if size <= PIECE_BYTES:
         assert received == content
     else:
         assert isinstance(received, tuple)
         assert b"".join(received) == content
-        assert {len(piece) for piece in received[:-1]} == {PART_BYTES}
-        assert 0 < len(received[-1]) <= PART_BYTES
+        assert {len(piece) for piece in received[:-1]} == {PIECE_BYTES}
+        assert 0 < len(received[-1]) <= PIECE_BYTES
 
 
 def test_half_a_request_holds_what_has_arrived_and_no_more() -> None:
@@ -538,18 +538,18 @@ def test_any_bytes_in_any_chunks_lead_to_the_same_requests(data: bytes, cuts: li
 
 
 def test_it_tells_how_much_of_a_large_content_has_arrived() -> None:
-    parser = RequestParser(10 * PART_BYTES)
+    parser = RequestParser(10 * PIECE_BYTES)
     parser.feed(b"write x 5\r\nab")
     parser.next_requests(1)
     assert parser.large_content_bytes is None
-    parser.feed(b"cde\r\nwrite y %d\r\n" % (3 * PART_BYTES) + bytes(PART_BYTES + 10))
+    parser.feed(b"cde\r\nwrite y %d\r\n" % (3 * PIECE_BYTES) + bytes(PIECE_BYTES + 10))
     parser.next_requests(2)
-    assert parser.large_content_bytes == PART_BYTES + 10
+    assert parser.large_content_bytes == PIECE_BYTES + 10
 
 
-@pytest.mark.parametrize("arrived", [0, 10, PART_BYTES + 10, 2 * PART_BYTES, 2 * PART_BYTES + 1])
+@pytest.mark.parametrize("arrived", [0, 10, PIECE_BYTES + 10, 2 * PIECE_BYTES, 2 * PIECE_BYTES + 1])
 def test_large_content_can_be_diverted(arrived: int) -> None:
-    content = bytes(range(256)) * (2 * PART_BYTES // 256)
+    content = bytes(range(256)) * (2 * PIECE_BYTES // 256)
     rest = content + b"\r\nwrite y 1\r\ny\r\n"
     parser, diverted = RequestParser(), bytearray()
     parser.feed(b'attributes 9\r\n{"a":"b"}\r\nwrite x %d\r\n%b' % (len(content), rest[:arrived]))
@@ -565,10 +565,10 @@ def test_large_content_can_be_diverted(arrived: int) -> None:
 
 def test_a_size_that_counts_the_carriage_return_is_noticed_in_diverted_content() -> None:
     parser = RequestParser()
-    parser.feed(b"write x %d\r\n" % (PART_BYTES + 2))
+    parser.feed(b"write x %d\r\n" % (PIECE_BYTES + 2))
     parser.next_requests(1)
     parser.divert(lambda _: None)
-    parser.feed(bytes(PART_BYTES + 1) + b"\r\n")
+    parser.feed(bytes(PIECE_BYTES + 1) + b"\r\n")
     assert whys(parser.next_requests(1)) == [("no line end follows the 131074 bytes of content; check numbytes", True)]
 
 
@@ -578,7 +578,7 @@ def test_a_size_that_counts_the_carriage_return_is_noticed_in_diverted_content()
 )
 def test_only_the_content_of_files_is_announced(line: bytes, announced: object) -> None:
     parser = RequestParser(16 << 30)
-    parser.feed(b"%b %d\r\n" % (line, 16 << 30 if announced else 2 * PART_BYTES))
+    parser.feed(b"%b %d\r\n" % (line, 16 << 30 if announced else 2 * PIECE_BYTES))
     parser.next_requests(1)
     assert parser.announced() == announced
 

@@ -15,7 +15,7 @@ from hypothesis import strategies as st
 from fileserver.model import answers, errors
 from fileserver.model.answers import Contents, DumpHead, EventPage, FilePage
 from fileserver.model.commands import Aborted, Delete, Proposal
-from fileserver.model.contents import PART_BYTES
+from fileserver.model.contents import PIECE_BYTES
 from fileserver.model.errors import Reason
 from fileserver.model.events import Event, EventKind
 from fileserver.model.files import (
@@ -252,8 +252,8 @@ def test_unknown_explanations_are_kept_and_never_promise_too_much() -> None:
     ]
 
 
-@pytest.mark.parametrize("size", [PART_BYTES + 1, 3 * PART_BYTES])
-@pytest.mark.parametrize("chunk_bytes", [1000, PART_BYTES, 10 * PART_BYTES])
+@pytest.mark.parametrize("size", [PIECE_BYTES + 1, 3 * PIECE_BYTES])
+@pytest.mark.parametrize("chunk_bytes", [1000, PIECE_BYTES, 10 * PIECE_BYTES])
 def test_large_content_comes_in_pieces(size: int, chunk_bytes: int) -> None:
     content = (bytes(range(251)) * (size // 251 + 1))[:size]
     data = b"CONTENTS 3 %d 0\r\n%b\r\nOK 4\r\n" % (size, content)
@@ -265,11 +265,11 @@ def test_large_content_comes_in_pieces(size: int, chunk_bytes: int) -> None:
 
 def test_pieces_come_as_they_arrive_but_the_last_one_waits_for_the_line_end() -> None:
     parser = ReplyParser()
-    parser.feed(b"DUMP 1 1\r\nFILE 1 %d 0 a\r\n" % (PART_BYTES + 2))
+    parser.feed(b"DUMP 1 1\r\nFILE 1 %d 0 a\r\n" % (PIECE_BYTES + 2))
     assert [*iter(parser.next_item, None)][-1] == Streamed(
-        FilePage([(b"a", File(1, 0, PART_BYTES + 2, b""))], 0), PART_BYTES + 2
+        FilePage([(b"a", File(1, 0, PIECE_BYTES + 2, b""))], 0), PIECE_BYTES + 2
     )
-    for chunk, items in ((bytes(PART_BYTES), [bytes(PART_BYTES)]), (b"xy\r", []), (b"\n", [b"xy"])):
+    for chunk, items in ((bytes(PIECE_BYTES), [bytes(PIECE_BYTES)]), (b"xy\r", []), (b"\n", [b"xy"])):
         parser.feed(chunk)
         assert [*iter(parser.next_item, None)] == items
         assert not parser.is_idle

@@ -25,7 +25,7 @@ from fileserver.model.commands import (
     TransactionCommand,
     Write,
 )
-from fileserver.model.contents import PART_BYTES, cut
+from fileserver.model.contents import PIECE_BYTES, cut
 from fileserver.model.files import FLAGS_ATTRIBUTE, FLAGS_MAX, MAX_EXPTIME_SECONDS, NAME_BYTES_MAX, with_flags
 from fileserver.model.users import Author
 from fileserver.store.formats.batches import BadBatch, Writes, decode_batch
@@ -52,7 +52,7 @@ FIELDS = {
     "bool": st.booleans(),
     "bytes": st.binary(max_size=3),
     "Name": NAMES,
-    "Content": st.binary(max_size=3) | st.just(cut(bytes(PART_BYTES + 1))),
+    "Content": st.binary(max_size=3) | st.just(cut(bytes(PIECE_BYTES + 1))),
     "Exptime": st.integers(-2, 2) | st.just(MAX_EXPTIME_SECONDS),
     "Attributes": st.sampled_from([(), (), with_flags(FLAGS_MAX), with_flags(1, (("é", ""),))]),
 }
@@ -223,7 +223,7 @@ def legacy(*rows: tuple[int, int, int, bytes]) -> bytes:
         (section(4, 1, bytes(13)), "unknown kind 4"),
         (section(0, 0, b""), "empty"),
         (section(0, 2**32 - 1, b""), "truncated"),
-        (section(0, 1, b"\0" + struct.pack("<I", PART_BYTES + 1) + bytes(PART_BYTES + 1)), "plain write has more"),
+        (section(0, 1, b"\0" + struct.pack("<I", PIECE_BYTES + 1) + bytes(PIECE_BYTES + 1)), "plain write has more"),
         (section(1, 1, bytes(5) + struct.pack("<q", MAX_EXPTIME_SECONDS + 1)), "exptime"),
         (row([99, b"name"]), "no command has the tag 99"),
         (row([3, b"name"]), "tag 3 and 1 fields"),

@@ -15,7 +15,7 @@ from fileserver.model.commands import (
     ForgetDeleted,
     Write,
 )
-from fileserver.model.contents import PART_BYTES
+from fileserver.model.contents import PIECE_BYTES
 from fileserver.model.errors import Busy, Invalid, Reason
 from fileserver.store.files.history import GRACE_US, History
 from fileserver.store.formats.results import pack_results, unpack_results
@@ -40,7 +40,7 @@ from tests.stage1_fileserver.store.store_commands import (
     write,
 )
 
-LARGE = bytes(PART_BYTES + 1)
+LARGE = bytes(PIECE_BYTES + 1)
 
 
 def earlier(store: Store, name: bytes, version: int) -> bytes | None:
@@ -49,7 +49,7 @@ def earlier(store: Store, name: bytes, version: int) -> bytes | None:
 
 
 def test_the_upgrade_moves_large_content_to_its_own_budget() -> None:
-    store = new_store(History(3 * PART_BYTES + 2000), cluster_version=2)
+    store = new_store(History(3 * PIECE_BYTES + 2000), cluster_version=2)
     run(store, write(b"old", LARGE + b"old"), write(b"a", LARGE + b"1"), write(b"a", LARGE + b"2"), write(b"a", LARGE))
     run(store, delete(b"old"), append(b"log", b"line"))
     assert store.history.first_with_content == 2
@@ -168,11 +168,11 @@ def test_copying_the_same_content_again_costs_next_to_nothing(content: bytes) ->
 
 
 def test_a_replaced_run_leaves_with_a_write_from_before_the_upgrade() -> None:
-    store = new_store(History(2 * PART_BYTES), cluster_version=2)
+    store = new_store(History(2 * PIECE_BYTES), cluster_version=2)
     run(store, write(b"a", LARGE))
     run(store, write(b"a"))
     store.upgrade(3)
-    run(store, *[write(b"filler", bytes(PART_BYTES))] * 2)
+    run(store, *[write(b"filler", bytes(PIECE_BYTES))] * 2)
     assert (store.history.runs.large_bytes, store.history.replaced_runs) == (0, {})
 
 

@@ -10,7 +10,7 @@ import cbor2
 import pytest
 
 from fileserver.model.commands import ANY_VERSION, Extend, ImportFile, Increment, Prepend, Proposal, Write
-from fileserver.model.contents import PART_BYTES, pieces_of
+from fileserver.model.contents import PIECE_BYTES, pieces_of
 from fileserver.model.files import ATTRIBUTES_BYTES_MAX, NAME_BYTES_MAX, SHORT_NAME_BYTES_MAX
 from fileserver.store.files.history import History
 from fileserver.store.formats.snapshot import CHUNK_BYTES_MAX
@@ -110,7 +110,7 @@ def test_chunks_have_room_for_the_longest_names_and_the_most_attributes() -> Non
     store = new_store(History(1 << 20))
     names = [b"%03d" % number + b"%20" * (NAME_BYTES_MAX // 3 - 1) for number in range(200)]
     for number, name in enumerate(names):
-        content = bytes(PART_BYTES if number % 30 == 29 else 1)
+        content = bytes(PIECE_BYTES if number % 30 == 29 else 1)
         run(store, propose(Write(name, content, 0, many if number < 3 else long)), date_us=number)
     run(store, *map(delete, names[:100:2]), *[write(name) for name in names[101::2]])
     chunks = [*store.snapshot()]
@@ -120,7 +120,7 @@ def test_chunks_have_room_for_the_longest_names_and_the_most_attributes() -> Non
     assert (again.history.kept_bytes, replaced_in(again)) == (store.history.kept_bytes, replaced_in(store))
 
 
-@pytest.mark.parametrize("size", [20_000, 3 * PART_BYTES])
+@pytest.mark.parametrize("size", [20_000, 3 * PIECE_BYTES])
 def test_copies_share_their_content_in_a_snapshot_and_after_it(size: int) -> None:
     store = new_store(History(size + 1000))
     run(store, write(b"original", bytes(size)), *[copy(b"original", b"%d" % number) for number in range(20)])

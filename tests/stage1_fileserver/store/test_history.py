@@ -7,7 +7,7 @@ from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
 
-from fileserver.model.contents import PART_BYTES, Content, content_of, cut, join_contents, size_of
+from fileserver.model.contents import PIECE_BYTES, Content, content_of, cut, join_contents, size_of
 from fileserver.model.events import Event, EventKind
 from fileserver.model.files import File
 from fileserver.store.files.history import CHANGE_BYTES, History
@@ -16,8 +16,8 @@ from tests.stage1_fileserver.store.store_commands import (
 )
 
 NAMES = st.sampled_from([b"a", b"b", b"c"])
-CONTENTS = st.binary(max_size=9) | st.sampled_from([PART_BYTES - 1, 3 * PART_BYTES]).map(lambda size: b"x" * size)
-LIMIT_BYTES = 6 * PART_BYTES
+CONTENTS = st.binary(max_size=9) | st.sampled_from([PIECE_BYTES - 1, 3 * PIECE_BYTES]).map(lambda size: b"x" * size)
+LIMIT_BYTES = 6 * PIECE_BYTES
 
 
 def file_with(content: Content, deadline_us: int = 0) -> File:
@@ -50,7 +50,7 @@ class HistoryMachine(RuleBasedStateMachine):
 
     @rule(
         names=st.lists(NAMES, min_size=1, max_size=5),
-        content=st.binary(max_size=9) | st.just(bytes(PART_BYTES // 2)),
+        content=st.binary(max_size=9) | st.just(bytes(PIECE_BYTES // 2)),
         deadline_us=st.integers(0, 1),
         client=st.sampled_from([b"", b"carla"]),
     )
@@ -121,7 +121,7 @@ TestHistory.settings = settings(max_examples=40, stateful_step_count=40, deadlin
 def test_a_growing_log_file_is_kept_once() -> None:
     """Each line counts for itself only, however long the file is."""
     history = History(1 << 20)
-    content: Content = b"x" * PART_BYTES
+    content: Content = b"x" * PIECE_BYTES
     for _ in range(2000):
         start = size_of(content)
         content = join_contents(content, b"line\n")

@@ -10,7 +10,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from fileserver.model.commands import Aborted, AbortUpload, BeginUpload, CompleteUpload, CopyPart, Proposal, PutPart
-from fileserver.model.contents import PART_BYTES, as_content, join_all, pieces_of
+from fileserver.model.contents import PIECE_BYTES, as_content, join_all, pieces_of
 from fileserver.model.errors import NO_UPLOAD, NOT_FOUND, OVER_QUOTA, TOO_LARGE, Invalid, Reason, WrongVersion
 from fileserver.model.multipart import ABANDONED_SECONDS, PART_ATTRIBUTES_BYTES_MAX, PARTS_MAX
 from fileserver.store.formats.snapshot_chunks import MULTIPART, PART, BadSnapshot
@@ -111,22 +111,22 @@ def test_a_part_is_copied_from_one_version(store: Store) -> None:
 
 def test_large_parts_are_joined_without_copying(store: Store) -> None:
     for number in (1, 2):
-        run(store, *[part(number, bytes([number]) * PART_BYTES)] * 2, put(number, number))
+        run(store, *[part(number, bytes([number]) * PIECE_BYTES)] * 2, put(number, number))
     store = restored(store.snapshot())
     parts = store.multipart.get(b"f", b"id").parts
     run(store, complete(b"1 2"))
     assert [*map(id, store.lookup(b"f").content)] == [*map(id, parts[1].content + parts[2].content)]
 
 
-@given(st.lists(st.sampled_from([0, 1, PART_BYTES // 2, PART_BYTES - 1, PART_BYTES, PART_BYTES + 1]), max_size=6))
+@given(st.lists(st.sampled_from([0, 1, PIECE_BYTES // 2, PIECE_BYTES - 1, PIECE_BYTES, PIECE_BYTES + 1]), max_size=6))
 def test_joined_content_keeps_its_invariants(sizes: list[int]) -> None:
     parts = [bytes([number]) * size for number, size in enumerate(sizes)]
     content = join_all(map(as_content, parts))
     assert joined(content) == b"".join(parts)
     lengths = [*map(len, pieces_of(content))]
-    assert isinstance(content, bytes) == (sum(sizes) <= PART_BYTES)
-    assert max(lengths) <= PART_BYTES
-    assert all(left + right > PART_BYTES for left, right in pairwise(lengths))
+    assert isinstance(content, bytes) == (sum(sizes) <= PIECE_BYTES)
+    assert max(lengths) <= PIECE_BYTES
+    assert all(left + right > PIECE_BYTES for left, right in pairwise(lengths))
 
 
 def test_parts_count_for_quotas(store: Store) -> None:

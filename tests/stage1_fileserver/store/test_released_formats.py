@@ -10,7 +10,7 @@ from typing import Any
 import cbor2
 import pytest
 
-from fileserver.model.contents import PART_BYTES
+from fileserver.model.contents import PIECE_BYTES
 from fileserver.store.formats.results import unpack_results
 from fileserver.store.store import Store
 from tests.stage1_fileserver.store.store_commands import (
@@ -27,7 +27,7 @@ from tests.stage1_fileserver.store.store_commands import (
 RECORDINGS = sorted(Path(__file__).parent.glob("formats-*.cbor.xz"))
 FILES = {
     b"expires": (5, 62 * SECOND_US, b"two"),
-    b"long": (10, 0, b"1" * PART_BYTES + b"2" * PART_BYTES + b"3"),
+    b"long": (10, 0, b"1" * PIECE_BYTES + b"2" * PIECE_BYTES + b"3"),
     b"plain": (8, 0, b"one+more"),
     b"swapped": (6, 34 * SECOND_US, b"new"),
     **{b"text/%02d" % number: (11 + number, 0, b"Many similar contents. " * 20) for number in range(30)},

@@ -8,7 +8,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from fileserver.model.commands import ForgetContent, ForgetDeleted
-from fileserver.model.contents import PART_BYTES, extents_of
+from fileserver.model.contents import PIECE_BYTES, extents_of
 from fileserver.model.events import EventKind
 from fileserver.store.files.history import GRACE_US, History
 from fileserver.store.store import Store
@@ -38,7 +38,7 @@ LIMIT_BYTES = 1500
 NAMES = [b"a/1", b"a/2", b"a/a/1", b"b/1", b"c"]
 names = st.sampled_from(NAMES)
 prefixes = st.sampled_from([b"a/", b"a/a/", b"b/"])
-contents = st.builds(bytes.__mul__, st.sampled_from([b"x", b"y"]), st.sampled_from([0, 1, 300, 1100, PART_BYTES + 1]))
+contents = st.builds(bytes.__mul__, st.sampled_from([b"x", b"y"]), st.sampled_from([0, 1, 300, 1100, PIECE_BYTES + 1]))
 commands = st.one_of(
     st.builds(write, names, contents),
     st.builds(write, names, contents, st.sampled_from([0, 2])),
@@ -116,7 +116,7 @@ def held_bytes(store: Store) -> int:
 
 @given(
     st.lists(steps, min_size=5, max_size=20),
-    st.sampled_from([LIMIT_BYTES, 6000, 3 * PART_BYTES]),
+    st.sampled_from([LIMIT_BYTES, 6000, 3 * PIECE_BYTES]),
     st.integers(0, 8),
     st.integers(0, 20),
 )

@@ -8,7 +8,7 @@ import pytest
 from fileserver.model.commands import (
     Aborted,
 )
-from fileserver.model.contents import PART_BYTES
+from fileserver.model.contents import PIECE_BYTES
 from fileserver.model.errors import (
     DENIED,
     IMPORTING,
@@ -31,7 +31,7 @@ from tests.stage1_fileserver.store.store_commands import (
 )
 
 NUMBER = File(7, 0, 20, b"9" * 20, with_flags(5))
-LARGE = File(8, 2**62, PART_BYTES + 1, (bytes(PART_BYTES), b"x"), with_flags(2**34 - 1))
+LARGE = File(8, 2**62, PIECE_BYTES + 1, (bytes(PIECE_BYTES), b"x"), with_flags(2**34 - 1))
 RESULTS = [
     *(0, 2**63 - 1, NUMBER, LARGE, WrongVersion(3), Aborted(DENIED, 2), Aborted(WrongVersion(1), 0)),
     *(NOT_FOUND, TOO_LARGE, STAGING_LOST, IMPORTING, OVER_QUOTA, OutcomeUnknown(Reason.CLIENT_UNKNOWN)),

@@ -9,7 +9,7 @@ import pytest
 
 from fileserver.model.blobs import BLOB_BYTES_MAX, BlobId
 from fileserver.model.commands import ForgetContent, Increment, Prepend
-from fileserver.model.contents import PART_BYTES, bytes_of, extents_of, pieces_of
+from fileserver.model.contents import PIECE_BYTES, bytes_of, extents_of, pieces_of
 from fileserver.model.errors import STAGING_LOST
 from fileserver.store.files.history import GRACE_US, History
 from fileserver.store.formats.snapshot_chunks import BLOBS, PIECES, ROPE, BadSnapshot
@@ -31,7 +31,7 @@ from tests.stage1_fileserver.store.store_commands import (
     write,
 )
 
-LARGE = Random(0).randbytes(2 * PART_BYTES + 7)
+LARGE = Random(0).randbytes(2 * PIECE_BYTES + 7)
 
 
 def own_store(history_bytes: int = 0, cluster_version: int = 2) -> Store:
@@ -59,7 +59,7 @@ def loose_bytes(store: Store, name: bytes) -> int:
 
 def test_only_large_content_is_sealed() -> None:
     store = new_store()
-    run(store, write(b"small", LARGE[:PART_BYTES]), write(b"large", bytes(BLOB_BYTES_MAX + 1)))
+    run(store, write(b"small", LARGE[:PIECE_BYTES]), write(b"large", bytes(BLOB_BYTES_MAX + 1)))
     assert blobs_of(store, b"small") == []
     assert [blob_id[:2] for blob_id in blobs_of(store, b"large")] == [(1, BLOB_BYTES_MAX), (2, 1)]
 
@@ -68,7 +68,7 @@ def test_a_growing_file_keeps_little_in_memory() -> None:
     store = new_store()
     for start in range(0, len(LARGE), 20_000):
         run(store, append(b"log", LARGE[start : start + 20_000]))
-        assert loose_bytes(store, b"log") <= PART_BYTES
+        assert loose_bytes(store, b"log") <= PIECE_BYTES
     run(store, propose(Prepend(b"log", b"head", -1, 1 << 30, 0)))
     assert content_of_file(store, b"log") == b"head" + LARGE
     assert store.history.file(3).size == 60_000
@@ -76,7 +76,7 @@ def test_a_growing_file_keeps_little_in_memory() -> None:
 
 def test_small_appends_between_large_ones_do_not_stay_in_memory() -> None:
     store = new_store()
-    added = [LARGE, LARGE[:PART_BYTES], LARGE, LARGE[:20_000], LARGE, b"tiny", LARGE]
+    added = [LARGE, LARGE[:PIECE_BYTES], LARGE, LARGE[:20_000], LARGE, b"tiny", LARGE]
     for content in added:
         if content is LARGE:  # It arrives sealed.
             run(store, part(1, LARGE), seal(1, len(LARGE)), append(b"log", 1))
@@ -238,7 +238,7 @@ class TestUpgrade:
         return store
 
     def test_all_servers_seal_the_same_blobs_however_they_get_there(self) -> None:
-        in_steps, at_once, by_snapshot = stores = [self.old_store(size) for size in (70_000, 100_000, PART_BYTES)]
+        in_steps, at_once, by_snapshot = stores = [self.old_store(size) for size in (70_000, 100_000, PIECE_BYTES)]
         for store in stores:
             store.upgrade(2)
         steps = 0

@@ -12,7 +12,7 @@ from fileserver.model.commands import (
     CopyStaging,
     Proposal,
 )
-from fileserver.model.contents import PART_BYTES, bytes_of, loaded_pieces
+from fileserver.model.contents import PIECE_BYTES, bytes_of, loaded_pieces
 from fileserver.model.errors import (
     NOT_FOUND,
     STAGING_LOST,
@@ -21,7 +21,7 @@ from fileserver.model.errors import (
 )
 from fileserver.model.files import File
 from fileserver.store.formats.batches import BadBatch
-from fileserver.store.formats.snapshot_chunks import UPLOAD
+from fileserver.store.formats.snapshot_chunks import STAGING
 from fileserver.store.store import Store
 from tests.stage1_fileserver.store.store_commands import (
     SECOND_US,
@@ -53,7 +53,7 @@ def store() -> Store:
 
 def parts(upload: int, content: bytes) -> list[Proposal]:
     """Return the commands that stage a content."""
-    return [part(upload, content[start : start + PART_BYTES]) for start in range(0, len(content), PART_BYTES)]
+    return [part(upload, content[start : start + PIECE_BYTES]) for start in range(0, len(content), PIECE_BYTES)]
 
 
 def file_x(version: int, deadline_us: int, content: bytes) -> File:
@@ -92,13 +92,13 @@ class TestWrite:
         assert file is not None
         assert file.size == len(BIG) + 1
         assert content_of_file(store, b"x") == BIG + b"z"
-        assert [*map(len, loaded_pieces(file.content))] == [PART_BYTES] * 5 + [1]
+        assert [*map(len, loaded_pieces(file.content))] == [PIECE_BYTES] * 5 + [1]
 
     def test_keeps_a_content_of_exactly_one_piece_as_bytes(self, store: Store) -> None:
-        run(store, write(b"x", b"z" * PART_BYTES))
+        run(store, write(b"x", b"z" * PIECE_BYTES))
         file = store.lookup(b"x")
         assert file is not None
-        assert file.content == b"z" * PART_BYTES
+        assert file.content == b"z" * PIECE_BYTES
 
 
 class TestCas:
@@ -245,13 +245,13 @@ class TestUploads:
     def test_leave_nothing_of_their_session_behind(self, store: Store) -> None:
         for session in range(100):
             run(store, part(1, b"a"), write(b"x", 1), session=session)
-        assert UPLOAD not in [cbor2.loads(chunk)[0] for chunk in store.snapshot()]
+        assert STAGING not in [cbor2.loads(chunk)[0] for chunk in store.snapshot()]
 
     def test_a_long_piece_is_cut(self, store: Store) -> None:
         run(store, part(1, BIG), write(b"x", 1))
         file = store.lookup(b"x")
         assert file is not None
-        assert [*map(len, loaded_pieces(file.content))] == [PART_BYTES] * 5
+        assert [*map(len, loaded_pieces(file.content))] == [PIECE_BYTES] * 5
 
 
 class TestTransactions:

@@ -15,7 +15,7 @@ from fileserver.model.commands import (
     Proposal,
     content_in,
 )
-from fileserver.model.contents import PART_BYTES
+from fileserver.model.contents import PIECE_BYTES
 from fileserver.store.files.history import History
 from fileserver.store.files.views import StoreView
 from fileserver.store.formats.snapshot import StoreSnapshot
@@ -46,7 +46,7 @@ SESSIONS = st.integers(1, 2)
 UPLOADS = st.integers(1, 2)
 EXPTIMES = st.sampled_from([0, 0, 0, 1, 2, 3, 5])
 VERSIONS = st.integers(0, 12)
-LONG_CONTENTS = st.sampled_from([1000, PART_BYTES - 1, PART_BYTES, 4 * PART_BYTES]).map(lambda size: b"x" * size)
+LONG_CONTENTS = st.sampled_from([1000, PIECE_BYTES - 1, PIECE_BYTES, 4 * PIECE_BYTES]).map(lambda size: b"x" * size)
 CONTENTS = st.binary(max_size=12) | LONG_CONTENTS
 LIMITS = st.sampled_from([0, 3, 10, 1 << 26, 1 << 26])
 
@@ -69,7 +69,7 @@ COMMANDS: st.SearchStrategy[Proposal] = st.one_of(
     st.builds(import_file, NAMES, VERSIONS, CONTENTS | UPLOADS, EXPTIMES),
 )
 BACKUPS = st.sampled_from([b"monday", b"tuesday"])
-LIMIT_BYTES = 9 * PART_BYTES
+LIMIT_BYTES = 9 * PIECE_BYTES
 CLIENTS = st.sampled_from([b"anna", b"bob", b"carla"])
 NUMBERED = st.builds(once, CLIENTS, st.integers(1, 4), COMMANDS)
 Listing = list[tuple[bytes, int, int]]

@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 from fileserver.model.commands import (
     Write,
 )
-from fileserver.model.contents import PART_BYTES
+from fileserver.model.contents import PIECE_BYTES
 from fileserver.model.files import FLAGS_MAX, Attributes, with_flags
 from fileserver.model.users import Author
 from fileserver.store.formats.snapshot import CHUNK_BYTES_MAX, FILES_PER_CHUNK
@@ -26,7 +26,7 @@ from fileserver.store.formats.snapshot_chunks import (
     PIECES,
     QUOTAS,
     REPLACED,
-    UPLOAD,
+    STAGING,
     USERS,
     WRITES,
     BadSnapshot,
@@ -53,7 +53,7 @@ ONE = (1).to_bytes(8, "little")
 
 
 def piece(letter: bytes) -> bytes:
-    return letter * PART_BYTES
+    return letter * PIECE_BYTES
 
 
 def busy_store() -> Store:
@@ -176,7 +176,7 @@ def test_chunks_are_of_bounded_size() -> None:
     run(store, *(write(b"big%d" % number * 60, piece(b"x")) for number in range(3)))
     run(store, *(write(b"small%d" % number, b"y" * 1000) for number in range(300)))
     run(store, *(write(b"tiny%d" % number) for number in range(2 * FILES_PER_CHUNK)))
-    run(store, write(b"a", b"r" * (9 * PART_BYTES + 1)), write(b"z", b"r" * (2 * PART_BYTES)))
+    run(store, write(b"a", b"r" * (9 * PIECE_BYTES + 1)), write(b"z", b"r" * (2 * PIECE_BYTES)))
     chunks = list(store.snapshot())
     assert max(map(len, chunks)) <= CHUNK_BYTES_MAX
     assert max(len(cbor2.loads(chunk)[1]) for chunk in chunks if cbor2.loads(chunk)[0] == FILES) <= FILES_PER_CHUNK
@@ -200,7 +200,7 @@ class TestBadSnapshots:
         kinds = [cbor2.loads(chunk)[0] for chunk in chunks]
         place = {
             "header": 0,
-            "upload": kinds.index(UPLOAD),
+            "upload": kinds.index(STAGING),
             "pieces": kinds.index(PIECES, kinds.index(FILES)),
             "files": kinds.index(FILES),
             "end": -1,
@@ -269,10 +269,10 @@ class TestBadSnapshots:
             pytest.param(cbor2.dumps([PIECES, 5]), id="a piece that is a number"),
             pytest.param(cbor2.dumps([PIECES, b""]), id="an empty piece"),
             pytest.param(cbor2.dumps([PIECES, piece(b"x") + b"x"]), id="a long piece"),
-            pytest.param(cbor2.dumps([UPLOAD, 1, 1]), id="an upload with a field too few"),
-            pytest.param(cbor2.dumps([UPLOAD, 1, 1, 0, 0]), id="an upload with a field too many"),
-            pytest.param(cbor2.dumps([UPLOAD, 1, "upload", 0]), id="an upload with a field of text"),
-            pytest.param(cbor2.dumps([UPLOAD, 1, 1, 5]), id="an upload without its pieces"),
+            pytest.param(cbor2.dumps([STAGING, 1, 1]), id="an upload with a field too few"),
+            pytest.param(cbor2.dumps([STAGING, 1, 1, 0, 0]), id="an upload with a field too many"),
+            pytest.param(cbor2.dumps([STAGING, 1, "upload", 0]), id="an upload with a field of text"),
+            pytest.param(cbor2.dumps([STAGING, 1, 1, 5]), id="an upload without its pieces"),
             pytest.param(cbor2.dumps([FILES]), id="no columns"),
             pytest.param(cbor2.dumps([FILES, [], b"", 0, []]), id="no files"),
             pytest.param(cbor2.dumps([FILES, [b"x"], ONE, 0]), id="a missing column"),

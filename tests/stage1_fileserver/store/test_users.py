@@ -20,7 +20,7 @@ from fileserver.model.commands import (
     SetKey,
     SetUser,
 )
-from fileserver.model.contents import PART_BYTES
+from fileserver.model.contents import PIECE_BYTES
 from fileserver.model.errors import (
     DENIED,
     STAGING_LOST,
@@ -282,7 +282,7 @@ def test_a_late_copy_of_a_denied_change_is_not_made(store: Store) -> None:
 
 
 def test_a_denied_upload_is_dropped(store: Store) -> None:
-    run(store, part(1, b"x" * PART_BYTES), part(1, b"y"))
+    run(store, part(1, b"x" * PIECE_BYTES), part(1, b"y"))
     assert run(store, write(b"x", 1)) == [DENIED]
     assert run_by(store, b"root", write(b"x", 1)) == [STAGING_LOST]
 
@@ -293,7 +293,7 @@ def test_snapshots_have_the_users(store: Store) -> None:
         run_by(store, b"root", add(b"u%d" % number, b"read " + b"x" * 200))
     chunks = [*store.snapshot()]
     copy = restored(chunks)
-    assert max(map(len, chunks)) < 2 * PART_BYTES
+    assert max(map(len, chunks)) < 2 * PIECE_BYTES
     assert copy.state_hash() == store.state_hash()
     assert copy.users.by_name == store.users.by_name
     assert copy.users.last_credential == store.users.last_credential

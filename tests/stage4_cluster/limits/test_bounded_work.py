@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 
-from fileserver.model.contents import PART_BYTES
+from fileserver.model.contents import PIECE_BYTES
 from tests.stage4_cluster.conftest import MakeCluster
 from tests.support.clusters import QUICK_ELECTIONS, noise
 from tests.support.line_client import LineClient, change, connected
@@ -30,7 +30,7 @@ async def test_the_pieces_of_a_file_and_the_work_on_them_are_limited(make_cluste
     cluster = make_cluster(1, **QUICK_ELECTIONS)
     await cluster.start()
     async with connected(cluster.port(1)) as client:
-        seed = noise(1, PART_BYTES + 1)
+        seed = noise(1, PIECE_BYTES + 1)
         await client.write("seed", seed)
         await join(client, "seed", 1, 1)
         for doublings in range(9):

@@ -23,7 +23,7 @@ from fileserver.lab.replies import Reply
 from fileserver.lab.simulation.checks.blobs import BlobBytes
 from fileserver.lab.simulation.checks.model import FilesModel
 from fileserver.lab.simulation.checks.requests import Request, Violation
-from fileserver.model.contents import PART_BYTES
+from fileserver.model.contents import PIECE_BYTES
 from fileserver.model.events import EventKind
 from fileserver.model.queries import Log, Read, ReadEntry
 from fileserver.store.files.history import CHANGE_BYTES, CHANGES_MIN, GRACE_US, HISTORY_BYTES_DEFAULT, History
@@ -132,14 +132,14 @@ class HistoryChecker:
 
     def _charge_for(self, content: bytes, version: int, kept: Kept) -> int:
         """Return the most that content can take of the budget for small content."""
-        is_exempt = len(content) > PART_BYTES or (version > self._last_joint_version and self._is_too_large(content))
+        is_exempt = len(content) > PIECE_BYTES or (version > self._last_joint_version and self._is_too_large(content))
         return 0 if kept.separates_large and is_exempt else len(content)
 
     def _is_too_large(self, content: bytes) -> bool:
         return len(content) + CHANGE_BYTES > self._limits.content_bytes
 
     def _may_be_large(self, content: bytes) -> bool:
-        return len(content) > PART_BYTES or content.startswith(tuple(self._model.assembled))
+        return len(content) > PIECE_BYTES or content.startswith(tuple(self._model.assembled))
 
     def _loss_of(self, version: int, kept: Kept) -> tuple[int, bytes] | None:
         """Follow a version through appends and renames. Return the change that has ended that, and what it replaced."""

@@ -9,7 +9,7 @@ from random import Random
 from fileserver.lab.replies import Reply, ReplyBuffer
 from fileserver.lab.simulation.cluster.server import AnyConnection, SimulatedServer
 from fileserver.lab.simulation.environment import Environment
-from fileserver.model.contents import PART_BYTES
+from fileserver.model.contents import PIECE_BYTES
 
 LATENCY_US = (50, 500)
 """From a client to a server."""
@@ -111,7 +111,7 @@ class ConnectedClient:
 
     def _send(self, data: bytes) -> None:
         """Send something, and expect a reply."""
-        if len(data) > PART_BYTES and self._may_dawdle and self._rng.random() < 0.5:
+        if len(data) > PIECE_BYTES and self._may_dawdle and self._rng.random() < 0.5:
             self._send_slowly(data)
         else:
             self._send_after(self._rng.randint(*LATENCY_US), data)

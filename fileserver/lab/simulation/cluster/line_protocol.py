@@ -26,7 +26,7 @@ from fileserver.model.commands import (
     TransactionCommand,
     Write,
 )
-from fileserver.model.contents import PART_BYTES
+from fileserver.model.contents import PIECE_BYTES
 from fileserver.model.files import Attributes, flags_of
 from fileserver.model.queries import Info, ListFiles, Log, Read, ReadEntry, ReadRange, Stat
 from fileserver.model.values import replace
@@ -48,7 +48,7 @@ def _queued(command: TransactionCommand) -> list[bytes]:
     content, attributes = bytes_in(command), attributes_in(command)
     later = []
     if len(content) % 2 == 0:
-        if len(content) > PART_BYTES:
+        if len(content) > PIECE_BYTES:
             start = content[-1] * len(content) // 256
             command = replace(command, content=content[:start])
             later.append(b"more %d\r\n%b" % (len(content) - start, content[start:]))

@@ -23,7 +23,7 @@ from fileserver.model.commands import (
     Touch,
     Write,
 )
-from fileserver.model.contents import PART_BYTES
+from fileserver.model.contents import PIECE_BYTES
 from fileserver.model.files import Attributes, with_flags
 from fileserver.model.queries import Info, ListFiles, Log, Read, ReadEntry, ReadRange, Stat
 from fileserver.model.values import replace
@@ -124,7 +124,7 @@ class RequestSource:
         if load.lists and rng.random() < load.lists:
             return ListFiles(rng.choice((b"", b"file-", name)))
         if kind is Read and load.big and rng.random() < 0.3:
-            return ReadRange(name, rng.choice((0, 3, PART_BYTES, rng.randrange(300_000))), rng.randrange(200_000))
+            return ReadRange(name, rng.choice((0, 3, PIECE_BYTES, rng.randrange(300_000))), rng.randrange(200_000))
         return self._operation(kind, name)
 
     def _uses_folders(self) -> bool:

@@ -128,20 +128,20 @@ def _get(with_cas: bool, words: Words, _: float) -> Call:
     if len(keys) > KEYS_MAX:
         raise BadLine(f"more than {KEYS_MAX} keys")
     check_keys(keys)
-    return _get_part(with_cas, keys, 0)
+    return _get_page(with_cas, keys, 0)
 
 
-def _get_part(with_cas: bool, keys: Words, start: int) -> Lookup | Immediate:
+def _get_page(with_cas: bool, keys: Words, start: int) -> Lookup | Immediate:
     """Return the step that looks up some of the keys."""
     stop = start + KEYS_AT_ONCE
-    part = keys[start:stop]
+    page = keys[start:stop]
     try:
-        names = tuple(map(name_of, part))
+        names = tuple(map(name_of, page))
     except BadLine as error:
         return Immediate(error.reply)
     if stop >= len(keys):
-        return Lookup(names, partial(_values, part, with_cas, END))
-    return Lookup(names, partial(_values, part, with_cas, b""), partial(_get_part, with_cas, keys, stop))
+        return Lookup(names, partial(_values, page, with_cas, END))
+    return Lookup(names, partial(_values, page, with_cas, b""), partial(_get_page, with_cas, keys, stop))
 
 
 def _values(keys: Sequence[bytes], with_cas: bool, end: bytes, found: Sequence[File | None], _: int) -> Reply:

@@ -255,28 +255,28 @@ class MemcachedConversation(Conversation[Call]):
         if isinstance(reply, bytes):
             return reply
         pieces = iter(reply)
-        part = _next_part(pieces)
-        if sum(map(len, part)) >= SEND_BYTES:
-            self._long_reply = _parts_of(pieces)
-        return part
+        chunk = _next_chunk(pieces)
+        if sum(map(len, chunk)) >= SEND_BYTES:
+            self._long_reply = _chunks_of(pieces)
+        return chunk
 
 
 def _is_silent(call: Call) -> bool:
     return isinstance(call, Change) and call.is_silent
 
 
-def _next_part(pieces: Iterator[Piece]) -> list[Piece]:
+def _next_chunk(pieces: Iterator[Piece]) -> list[Piece]:
     """Take pieces until they add up to `SEND_BYTES`, or none are left."""
-    part = []
+    chunk = []
     size = 0
     for piece in pieces:
-        part.append(piece)
+        chunk.append(piece)
         size += len(piece)
         if size >= SEND_BYTES:
             break
-    return part
+    return chunk
 
 
-def _parts_of(pieces: Iterator[Piece]) -> LongReply:
-    while part := _next_part(pieces):
-        yield part
+def _chunks_of(pieces: Iterator[Piece]) -> LongReply:
+    while chunk := _next_chunk(pieces):
+        yield chunk

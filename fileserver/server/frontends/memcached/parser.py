@@ -12,7 +12,7 @@ from functools import partial
 from itertools import islice
 from typing import Final
 
-from fileserver.model.contents import PART_BYTES, Content
+from fileserver.model.contents import PIECE_BYTES, Content
 from fileserver.model.values import replace
 from fileserver.protocol.input_buffer import InputBuffer
 from fileserver.server.frontends.memcached import classic_commands, meta_commands
@@ -49,7 +49,7 @@ class MemcachedParser(InputBuffer):
     def __init__(self, max_file_bytes: int, now: Callable[[], float]) -> None:
         super().__init__()
         self._max_file_bytes: Final = max_file_bytes
-        self._plain_bytes_max: Final = min(PART_BYTES, max_file_bytes)
+        self._plain_bytes_max: Final = min(PIECE_BYTES, max_file_bytes)
         self._now: Final = now
         self._finish: Callable[[Content], Call] | None = None  # Makes a call of the value that is being read.
         self._long_line = bytearray()  # What has arrived of a long line. It is scanned only once.
@@ -62,7 +62,7 @@ class MemcachedParser(InputBuffer):
     @property
     def large_content_bytes(self) -> int | None:
         """How much has arrived of a large value, or of a line that takes as much memory as one."""
-        return len(self._long_line) if len(self._long_line) > PART_BYTES else super().large_content_bytes
+        return len(self._long_line) if len(self._long_line) > PIECE_BYTES else super().large_content_bytes
 
     @property
     def why_incomplete(self) -> str:
@@ -183,7 +183,7 @@ class MemcachedParser(InputBuffer):
             make_change = parse(words, self._now(), self._max_file_bytes)
         except BadLine as error:
             return self._skip_value(silenced(words, error.reply))
-        self._finish = make_change if size_bytes > PART_BYTES else partial(_with_value, words[0], make_change)
+        self._finish = make_change if size_bytes > PIECE_BYTES else partial(_with_value, words[0], make_change)
         return self._continue_value(self._finish)
 
     def _skip_value(self, refusal: Immediate) -> Immediate:

@@ -18,7 +18,7 @@ import trio.testing
 from fileserver.host import listeners as listeners_module
 from fileserver.host.ports import listen
 from fileserver.model.commands import Write
-from fileserver.model.contents import PART_BYTES, bytes_of
+from fileserver.model.contents import PIECE_BYTES, bytes_of
 from fileserver.model.errors import OutcomeUnknown, Reason, Redirect
 from fileserver.server.frontends import client_loop
 from fileserver.server.frontends.limits import Limits, raise_open_files_limit
@@ -138,7 +138,7 @@ async def test_replies_after_a_batch_completed_elsewhere(server: Server, manual:
 
 async def test_many_replies_at_once(server: Server, manual: ManualBackend) -> None:
     """Among them: several to one client, a long one, a last one, and one to a client that has disconnected."""
-    content = b"x" * (PART_BYTES)
+    content = b"x" * (PIECE_BYTES)
     manual.apply(Write(b"long", content))
     others = 128
     written, last, read = b"write x 1\r\n1\r\n", b"write x 1\r\n1\r\nquit\r\n", b"read long\r\n"
@@ -684,7 +684,7 @@ async def test_cancelling_closes_every_socket(manual: ManualBackend) -> None:
 
 async def test_a_large_content_and_a_long_list(alone: Server) -> None:
     client, other = await alone.connect(), await alone.connect()
-    content = os.urandom(20 * PART_BYTES + 123)
+    content = os.urandom(20 * PIECE_BYTES + 123)
     async with trio.open_nursery() as nursery:
         nursery.start_soon(client.send, b"write big %d\r\n" % len(content) + content + b"\r\nread big\r\nlist\r\n")
         for number in range(1200):

@@ -9,7 +9,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from fileserver.model.commands import Proposal, Write
-from fileserver.model.contents import PART_BYTES
+from fileserver.model.contents import PIECE_BYTES
 from fileserver.model.errors import Busy, NotApplied, OutcomeUnknown, Reason
 from fileserver.protocol.replies import encode_error
 from fileserver.server.frontends.client_loop import STOPPING
@@ -130,14 +130,14 @@ def test_changes_are_refused_where_the_backend_says_so_and_reads_are_not(client:
 
 
 def test_a_large_content_goes_alone(client: Client) -> None:
-    content = b"x" * (PART_BYTES + 5)
+    content = b"x" * (PIECE_BYTES + 5)
     client.sends(b"write a 1\r\n1\r\ncas x 0 %d 9\r\n%b\r\nwrite b 1\r\n2\r\n" % (len(content), content))
     client.server.settle()
     assert (client.backend.changes_waiting, client.backend.bulk) == (1, [])
     client.backend.complete_changes()
     client.server.settle()
     assert client.backend.batches == []
-    assert [batch.content_bytes for batch in client.backend.bulk] == [PART_BYTES, 5]
+    assert [batch.content_bytes for batch in client.backend.bulk] == [PIECE_BYTES, 5]
     assert client.takes_all() == b"OK 1\r\nOK 2\r\nOK 3\r\n"
 
 
@@ -220,11 +220,11 @@ def test_when_the_server_ends_the_conversation_what_is_under_way_is_answered_fir
 
 
 def test_reads_that_wait_for_the_client_are_answered_before_the_end(client: Client) -> None:
-    content = b"x" * PART_BYTES
+    content = b"x" * PIECE_BYTES
     client.backend.apply(Write(b"x", content))
     client.sends(b"read x\r\n" * 20 + b"rea")
     client.backend.complete_reads()
-    assert client.conversation.unsent_bytes < 20 * PART_BYTES
+    assert client.conversation.unsent_bytes < 20 * PIECE_BYTES
     client.conversation.end_with(STOPPING)
     assert client.takes_all() == b"CONTENTS 1 %d 0\r\n%b\r\n" % (len(content), content) * 20 + encode_error(STOPPING)
 
@@ -277,9 +277,9 @@ def test_input_is_bounded_while_a_request_is_under_way(client: Client) -> None:
 
 
 def test_output_is_bounded_while_the_client_does_not_read(client: Client) -> None:
-    content = b"x" * PART_BYTES
+    content = b"x" * PIECE_BYTES
     client.backend.apply(Write(b"x", content))
-    reply = b"CONTENTS 1 %d 0\r\n%b\r\n" % (PART_BYTES, content)
+    reply = b"CONTENTS 1 %d 0\r\n%b\r\n" % (PIECE_BYTES, content)
     client.sends(b"read x\r\n" * 100 + b"quit\r\n")
     client.backend.complete_reads()
     taken = b""
@@ -291,7 +291,7 @@ def test_output_is_bounded_while_the_client_does_not_read(client: Client) -> Non
 
 
 def test_output_comes_in_portions(client: Client) -> None:
-    client.backend.apply(Write(b"x", b"x" * PART_BYTES))
+    client.backend.apply(Write(b"x", b"x" * PIECE_BYTES))
     client.sends(b"read x\r\n" * 5)
     client.backend.complete_reads()
     total = client.conversation.unsent_bytes
@@ -301,7 +301,7 @@ def test_output_comes_in_portions(client: Client) -> None:
         sizes.append(size)
         client.conversation.sent(size)
         assert client.conversation.unsent_bytes == total - sum(sizes)
-    assert max(sizes) < SEND_BYTES + PART_BYTES
+    assert max(sizes) < SEND_BYTES + PIECE_BYTES
     assert len(sizes) == 3
 
 

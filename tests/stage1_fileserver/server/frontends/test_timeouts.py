@@ -9,14 +9,14 @@ import pytest
 import trio
 import trio.testing
 
-from fileserver.model.contents import PART_BYTES
+from fileserver.model.contents import PIECE_BYTES
 from fileserver.model.users import hash_token
 from fileserver.server.frontends.limits import Limits
 from tests.stage1_fileserver.server.frontends.loop_server import Server
 from tests.support.protocol_client import ProtocolClient, close_clients, connect
 
 MINUTE = 60.0
-BIG_CONTENT = b"x" * (2 * PART_BYTES)
+BIG_CONTENT = b"x" * (2 * PIECE_BYTES)
 """Large enough to be counted."""
 BIG_BYTES = 8 * 2**20
 """More than the system buffers for a client that doesn't read."""
@@ -203,7 +203,7 @@ async def test_append_keeps_the_expiry_and_touch_changes_it(
 
 
 async def test_a_large_file_expires(client: ProtocolClient, autojump_clock: trio.testing.MockClock) -> None:
-    content = b"x" * (PART_BYTES + 1)
+    content = b"x" * (PIECE_BYTES + 1)
     assert await client.ask(b"write x %d 7\r\n%b\r\n" % (len(content), content)) == b"OK 1\r\n"
     assert await client.ask(b"stat x\r\n") == b"STAT 1 %d 7\r\n" % len(content)
     await trio.sleep(7)

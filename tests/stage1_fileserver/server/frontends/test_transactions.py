@@ -7,7 +7,7 @@ import json
 import pytest
 
 from fileserver.model.commands import TRANSACTION_COMMANDS_MAX
-from fileserver.model.contents import PART_BYTES
+from fileserver.model.contents import PIECE_BYTES
 from fileserver.model.errors import NotApplied, Reason
 from fileserver.server.service.staging_memory import STAGING_MEMORY_BYTES
 from tests.support.fake_backend import Client
@@ -71,7 +71,7 @@ def test_half_a_transaction_is_never_committed(client: Client, change: bytes) ->
 
 
 def test_large_contents(client: Client) -> None:
-    big = b"x" * (3 * PART_BYTES)
+    big = b"x" * (3 * PIECE_BYTES)
     size = b"%d" % len(big)
     assert asks(client, b"begin", b"write a " + size, big, b"append b 1", b"y", b"write c " + size, big, b"commit")[
         -1
@@ -124,7 +124,7 @@ def test_open_transactions_share_the_memory_for_uploads(client: Client) -> None:
 
 
 @pytest.mark.parametrize("change", [b"write x", b"cas x 0", b"append x"])
-@pytest.mark.parametrize("sizes", [(1, 0, 2), (0, PART_BYTES + 1, 5, 2 * PART_BYTES, 1), (PART_BYTES + 1, 1)])
+@pytest.mark.parametrize("sizes", [(1, 0, 2), (0, PIECE_BYTES + 1, 5, 2 * PIECE_BYTES, 1), (PIECE_BYTES + 1, 1)])
 def test_more_content_belongs_to_the_same_change(client: Client, change: bytes, sizes: tuple[int, ...]) -> None:
     first, *others = blocks = [bytes([65 + at]) * size for at, size in enumerate(sizes)]
     body = [b"%b %d\r\n%b" % (change, len(first), first), *(b"more %d\r\n%b" % (len(each), each) for each in others)]
@@ -193,7 +193,7 @@ def test_the_transactions_of_the_gateway_share_a_round_of_replication(gateway: C
 
 
 def test_the_gateway_gets_the_same_replies_as_other_clients(gateway: Client, client: Client) -> None:
-    large = b"write large %d\r\n%b" % (PART_BYTES + 1, bytes(PART_BYTES + 1))
+    large = b"write large %d\r\n%b" % (PIECE_BYTES + 1, bytes(PIECE_BYTES + 1))
     trailed = b"write x 0\r\n\r\n" + with_json(b"trailer", a="b")
     bodies = trailed, b"read x", b"remove-user anna", large, b"begin", b"abort", b"delete none", b"delete x"
     sent = pipelined(*bodies) + b"begin\r\ncommit\r\nread x\r\nbegin\r\nwrite z 0\r\n\r\n"

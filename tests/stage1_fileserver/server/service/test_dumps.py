@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from fileserver.model.commands import Delete, Write
-from fileserver.model.contents import PART_BYTES, as_content
+from fileserver.model.contents import PIECE_BYTES, as_content
 from fileserver.model.errors import Busy, NotApplied, Reason
 from fileserver.protocol.replies import encode_error
 from fileserver.server.frontends.conversation import OUTPUT_BYTES_MAX
@@ -20,7 +20,7 @@ def client() -> Client:
 
 def write_large(backend: ManualBackend, name: bytes, pieces: int) -> bytes:
     """Write a file of this many pieces, and return its content."""
-    content = bytes(PART_BYTES) * pieces
+    content = bytes(PIECE_BYTES) * pieces
     backend.apply(Write(name, as_content(content)))
     return content
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from fileserver.model.contents import PART_BYTES
+from fileserver.model.contents import PIECE_BYTES
 from fileserver.model.errors import NO_UPLOAD
 from fileserver.model.queries import ListParts, ListUploads
 from fileserver.protocol.encoder import encode_request
@@ -20,7 +20,7 @@ def answer(client: Client, query: ListParts | ListUploads) -> Item | None:
 
 
 def test_a_file_arrives_in_parts() -> None:
-    client, large = Client(), b"x" * (PART_BYTES + 1)
+    client, large = Client(), b"x" * (PIECE_BYTES + 1)
     assert client.asks(attributes(b'{"a": "b"}') + b"upload-begin f id\r\n") == b"OK\r\n"
     assert answer(client, ListParts(b"f", b"id", 9)).upload.parts == {}
     client.sends(attributes(b'{"c": "d"}') + b"upload-part f id 5 %d\r\n%b\r\n" % (len(large), large))

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from fileserver.model.commands import Append, Delete, Write
-from fileserver.model.contents import PART_BYTES
+from fileserver.model.contents import PIECE_BYTES
 from fileserver.server.frontends.conversation import OUTPUT_BYTES_MAX
 from fileserver.server.service.streams import COLLECTED_MAX
 from fileserver.store.files.history import History
@@ -77,15 +77,15 @@ def test_a_version_of_another_file_or_of_none(client: Client, request_line: byte
 def test_what_is_gone() -> None:
     """Contents go first, then the changes themselves. A file's present version can always be read."""
     client = Client()
-    client.backend.store.history = History(2 * PART_BYTES, changes_min=2)
+    client.backend.store.history = History(2 * PIECE_BYTES, changes_min=2)
     client.backend.apply(Write(b"old", b"content"))
     for _ in range(3):
-        client.backend.apply(Write(b"x", b"x" * PART_BYTES))
+        client.backend.apply(Write(b"x", b"x" * PIECE_BYTES))
     assert asks(client, b"entry 1") == asks(client, b"read x 2") == b"ERR_GONE 4\r\n"
     assert asks(client, b"read old 1") == b"CONTENTS 1 7 0\r\ncontent\r\n"
     assert asks(client, b"log 1 1") == logged(b"1 write old 7 0 -")
     for _ in range(300):
-        client.backend.apply(Append(b"x", b"x" * PART_BYTES, 1 << 20))
+        client.backend.apply(Append(b"x", b"x" * PIECE_BYTES, 1 << 20))
         client.backend.apply(Delete(b"x"))
     first = client.backend.store.history.first_version
     assert first > 1

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from fileserver.model.contents import PART_BYTES
+from fileserver.model.contents import PIECE_BYTES
 from fileserver.model.users import hash_token
 from fileserver.model.versions import SUPPORTED_VERSION
 from fileserver.protocol.grammar import RULES
@@ -264,7 +264,7 @@ def test_a_wrong_token_is_answered_late_and_leaves_the_connection_as_it_was(anna
 
 def test_strangers_get_little_memory(root: Client) -> None:
     stranger = Client(root.server)
-    stranger.sends(b"write x 1000000\r\n" + b"x" * PART_BYTES)
+    stranger.sends(b"write x 1000000\r\n" + b"x" * PIECE_BYTES)
     stranger.sends(b"x")
     assert stranger.takes_all() == SIGN_IN_FIRST
     assert stranger.conversation.closing
@@ -272,7 +272,7 @@ def test_strangers_get_little_memory(root: Client) -> None:
 
 def test_signing_in_together_with_a_large_file(root: Client) -> None:
     client = Client(root.server)
-    content = b"x" * 3 * PART_BYTES
+    content = b"x" * 3 * PIECE_BYTES
     reply = ask(client, b"auth root token-of-root\r\nwrite x %d\r\n%b\r\nstat x" % (len(content), content))
     assert reply == b"OK\r\nOK 6\r\nSTAT 6 %d 0\r\n" % len(content)
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from fileserver.model.commands import DECLARATIONS, Touch
-from fileserver.model.contents import PART_BYTES
+from fileserver.model.contents import PIECE_BYTES
 from fileserver.model.errors import Invalid, OutcomeUnknown, Reason
 from fileserver.model.users import Author
 from fileserver.model.versions import SUPPORTED_VERSION
@@ -57,7 +57,7 @@ def test_a_proposal_that_cannot_be_encoded_costs_only_its_connection(
     assert "ValueError" in caplog.text
 
 
-@pytest.mark.parametrize("size", [0, 3 * PART_BYTES])
+@pytest.mark.parametrize("size", [0, 3 * PIECE_BYTES])
 def test_it_may_be_alone_in_its_batch_and_leaves_nothing_behind(server: Server, size: int) -> None:
     assert unlucky_client(server).asks(b"write x %d\r\n%b\r\n" % (size, bytes(size))) == BUG
     assert server.service.staging_memory.used_bytes == 0

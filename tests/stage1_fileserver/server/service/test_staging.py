@@ -8,13 +8,13 @@ from random import Random
 import pytest
 
 from fileserver.model.commands import DropStaging, StagePiece
-from fileserver.model.contents import PART_BYTES
+from fileserver.model.contents import PIECE_BYTES
 from fileserver.model.errors import Busy, Error, NotApplied, OutcomeUnknown, Reason
 from fileserver.protocol.replies import encode_error
 from fileserver.server.service.staging import PIECES_IN_FLIGHT_MAX
 from tests.support.fake_backend import SESSION, Client, Server
 
-CONTENT = Random(0).randbytes(5 * PART_BYTES + 7)
+CONTENT = Random(0).randbytes(5 * PIECE_BYTES + 7)
 WRITE = b"write x %d\r\n%b\r\n" % (len(CONTENT), CONTENT)
 NOT_FOUND = b"ERR_FILE_NOT_FOUND\r\n"
 TIMEOUT = OutcomeUnknown(Reason.NO_MAJORITY, waited_seconds=5)
@@ -159,13 +159,13 @@ def test_a_large_write_can_be_sent_again(client: Client) -> None:
     assert client.asks((b"once anna 1 " + WRITE) * 2) == b"OK 1\r\n" * 2
 
 
-@pytest.mark.parametrize("sizes", [(len(CONTENT), 0, 1, PART_BYTES + 1), (1000,) * 300], ids=["large", "many small"])
+@pytest.mark.parametrize("sizes", [(len(CONTENT), 0, 1, PIECE_BYTES + 1), (1000,) * 300], ids=["large", "many small"])
 def test_a_large_transaction(client: Client, sizes: tuple[int, ...]) -> None:
     files = {b"%03d" % number: Random(number).randbytes(size) for number, size in enumerate(sizes)}
     writes = b"".join(b"write %b %d\r\n%b\r\n" % (name, len(content), content) for name, content in files.items())
     begin(client, b"begin\r\ncheck none 0\r\n" + writes + b"commit\r\n")
     assert 0 < client.service.staging_memory.used_bytes <= sum(sizes)
-    assert all(batch.content_bytes <= PART_BYTES for batch in client.backend.bulk)
+    assert all(batch.content_bytes <= PIECE_BYTES for batch in client.backend.bulk)
     assert client.takes_all().endswith(b"QUEUED\r\nOK %d\r\n" % len(files))
     for version, (name, content) in enumerate(files.items(), 1):
         assert client.asks(b"read %b\r\n" % name) == b"CONTENTS %d %d 0\r\n%b\r\n" % (version, len(content), content)

@@ -9,7 +9,7 @@ import pytest
 
 from fileserver.model.blobs import Extent
 from fileserver.model.commands import Delete, SealStaging, SetQuota, StagePiece, Write
-from fileserver.model.contents import PART_BYTES, bytes_of, pieces_of, size_of
+from fileserver.model.contents import PIECE_BYTES, bytes_of, pieces_of, size_of
 from fileserver.model.errors import DENIED, OVER_QUOTA, STAGING_LOST, Busy, NotApplied, OutcomeUnknown, Reason
 from fileserver.model.users import hash_token
 from fileserver.protocol.replies import encode_error
@@ -18,9 +18,9 @@ from fileserver.server.service.staging import PIECES_IN_FLIGHT_MAX, PIECES_QUEUE
 from fileserver.server.service.staging_memory import MEMORY_FULL, STAGING_MEMORY_BYTES
 from tests.support.fake_backend import SESSION, Client, Server
 
-BLOB_BYTES = 4 * PART_BYTES
+BLOB_BYTES = 4 * PIECE_BYTES
 MAX_FILE_BYTES = 16 << 30
-CONTENT = Random(0).randbytes(9 * PART_BYTES + 7)
+CONTENT = Random(0).randbytes(9 * PIECE_BYTES + 7)
 HUGE = bytes(2 * UNCHECKED_BYTES_MAX)
 OK = b"OK\r\n"
 QUEUED = b"QUEUED\r\n"
@@ -87,7 +87,7 @@ def blob_sizes(server: Server, name: bytes = b"x") -> list[int | None]:
 @pytest.mark.parametrize("line", [b"write x", b"cas x 0", b"append x", b"once anna 1 write x"])
 def test_content_is_staged_before_its_end_and_appears_at_once(server: Server, client: Client, line: bytes) -> None:
     client.streams(request(line)[:-1])
-    assert staged_bytes(server) == 9 * PART_BYTES
+    assert staged_bytes(server) == 9 * PIECE_BYTES
     assert stored(server) is None
     assert streamed(client, b"\nstat x\r\n") == b"OK 1\r\nSTAT 1 %d 0\r\n" % len(CONTENT)
     assert stored(server) == CONTENT
@@ -104,7 +104,7 @@ def test_parts_and_imported_files_are_streamed(server: Server, client: Client) -
     assert stored(server) == stored(server, b"y") == CONTENT
 
 
-@pytest.mark.parametrize("chunk_bytes", [1000, 70_001, PART_BYTES, 3 * PART_BYTES, 2 * len(CONTENT)])
+@pytest.mark.parametrize("chunk_bytes", [1000, 70_001, PIECE_BYTES, 3 * PIECE_BYTES, 2 * len(CONTENT)])
 def test_pieces_are_whole_blocks_and_seals_share_their_batches(client: Client, chunk_bytes: int) -> None:
     client.streams(request(b"write x"), chunk_bytes)
     steps = [
@@ -115,12 +115,12 @@ def test_pieces_are_whole_blocks_and_seals_share_their_batches(client: Client, c
         ]
         for batch in client.backend.bulk
     ]
-    blob = [[PART_BYTES]] * 3 + [[PART_BYTES, SealStaging(1, BLOB_BYTES)]]
-    assert steps == [*blob, *blob, [PART_BYTES], [7, SealStaging(1, PART_BYTES + 7)]]
+    blob = [[PIECE_BYTES]] * 3 + [[PIECE_BYTES, SealStaging(1, BLOB_BYTES)]]
+    assert steps == [*blob, *blob, [PIECE_BYTES], [7, SealStaging(1, PIECE_BYTES + 7)]]
 
 
 def test_a_whole_piece_is_not_copied(client: Client) -> None:
-    piece = CONTENT[:PART_BYTES]
+    piece = CONTENT[:PIECE_BYTES]
     for data in (b"write x %d\r\n" % len(CONTENT), piece, b"x"):
         client.sends(data)
     client.server.settle()
@@ -135,7 +135,7 @@ def test_a_client_waits_while_the_cluster_is_behind(server: Server, client: Clie
         pieces = 0
         while not client.conversation.is_input_full:
             client.is_notified = False
-            client.sends(bytes(PART_BYTES))
+            client.sends(bytes(PIECE_BYTES))
             server.settle()
             pieces += 1
             assert pieces <= PIECES_IN_FLIGHT_MAX + PIECES_QUEUED_MAX + 1
@@ -160,7 +160,7 @@ def test_earlier_requests_are_answered_first(server: Server, client: Client) -> 
 
 
 def test_many_uploads_seal_earlier_even_if_their_clients_pause() -> None:
-    limit_bytes = 32 * PART_BYTES
+    limit_bytes = 32 * PIECE_BYTES
     server = Server(staging_memory_bytes=limit_bytes)
     clients = [Client(server, max_file_bytes=MAX_FILE_BYTES) for _ in range(8)]
     for each in clients:
@@ -341,24 +341,24 @@ def test_a_transaction_can_make_room_after_its_content(server: Server, client: C
 
 @both_versions
 def test_a_transaction_seals_only_its_large_content(server: Server, client: Client) -> None:
-    files = {b"a": b"a", b"b": CONTENT, b"c": CONTENT[:PART_BYTES], b"d": b"", b"e": CONTENT[:BLOB_BYTES], b"f": b"f"}
+    files = {b"a": b"a", b"b": CONTENT, b"c": CONTENT[:PIECE_BYTES], b"d": b"", b"e": CONTENT[:BLOB_BYTES], b"f": b"f"}
     client.streams(b"begin\r\n" + b"".join(request(b"write " + name, each) for name, each in files.items()))
     assert staged_bytes(server) >= len(CONTENT) + BLOB_BYTES
     assert streamed(client, b"check g 0\r\ncommit\r\n") == OK + QUEUED * 7 + b"OK 6\r\n"
     assert {name: stored(server, name) for name in files} == files
     if server.backend.store.cluster_version == 2:
-        blobs = [[None], [BLOB_BYTES, BLOB_BYTES, PART_BYTES + 7], [None], [None], [BLOB_BYTES], [None]]
+        blobs = [[None], [BLOB_BYTES, BLOB_BYTES, PIECE_BYTES + 7], [None], [None], [BLOB_BYTES], [None]]
         assert [blob_sizes(server, name) for name in files] == blobs
 
 
-@pytest.mark.parametrize("size", [30_000, PART_BYTES, 400_000])
+@pytest.mark.parametrize("size", [30_000, PIECE_BYTES, 400_000])
 def test_content_of_unknown_size_is_streamed_into_whole_blobs(server: Server, client: Client, size: int) -> None:
     more = b"".join(request(b"more", CONTENT[start : start + size]) for start in range(0, len(CONTENT), size))
     client.streams(b"begin\r\nwrite x 0\r\n\r\n" + more)
-    assert loose_bytes(server) == server.service.staging_memory.used_bytes == PART_BYTES
+    assert loose_bytes(server) == server.service.staging_memory.used_bytes == PIECE_BYTES
     assert streamed(client, request(b"trailer", b'{"a":"b"}') + b"commit\r\n").endswith(b"QUEUED\r\nOK 1\r\n")
     assert stored(server) == CONTENT
-    assert blob_sizes(server) == [BLOB_BYTES, BLOB_BYTES, PART_BYTES + 7]
+    assert blob_sizes(server) == [BLOB_BYTES, BLOB_BYTES, PIECE_BYTES + 7]
     assert server.backend.store.lookup(b"x").attributes == (("a", "b"),)
 
 
@@ -394,7 +394,7 @@ def test_a_transaction_may_need_a_higher_version_after_its_content(client: Clien
 @both_versions
 def test_memcached_streams_its_values(server: Server, memcached: Client) -> None:
     memcached.streams(request(b"set x 5 0")[:-1])
-    assert staged_bytes(server) == 9 * PART_BYTES
+    assert staged_bytes(server) == 9 * PIECE_BYTES
     rest = request(b"add x 0 0") + request(b"prepend x 0 0", CONTENT[1:], b" noreply") + request(b"append x 0 0")
     assert streamed(memcached, b"\n" + rest + b"mg x f\r\n") == b"STORED\r\nNOT_STORED\r\nSTORED\r\nHD f5\r\n"
     assert stored(server) == CONTENT[1:] + CONTENT + CONTENT

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from fileserver.model.commands import Delete, Write
-from fileserver.model.contents import PART_BYTES, as_content
+from fileserver.model.contents import PIECE_BYTES, as_content
 from fileserver.server.frontends.conversation import OUTPUT_BYTES_MAX
 from fileserver.server.service.streams import PAGE_BYTES
 from fileserver.server.service.watches import RECENT_MAX
@@ -50,11 +50,11 @@ def test_changes_follow_as_they_are_made(client: Client) -> None:
 
 def test_following_leaves_out_the_contents(client: Client) -> None:
     """So it can go back further than the contents are kept."""
-    client.backend.store.history = History(2 * PART_BYTES)
+    client.backend.store.history = History(2 * PIECE_BYTES)
     for _ in range(4):
-        write(client, b"a", b"x" * PART_BYTES, exptime=5)
+        write(client, b"a", b"x" * PIECE_BYTES, exptime=5)
     client.backend.now_us = 2_000_000
-    changes = [b"CHANGE %d write a %d 2 - 3\r\n" % (version, PART_BYTES) for version in range(1, 5)]
+    changes = [b"CHANGE %d write a %d 2 - 3\r\n" % (version, PIECE_BYTES) for version in range(1, 5)]
     assert begin(client, b"watch 0") == b"ERR_GONE 4\r\n"
     assert begin(client, b"follow 0 a") == b"WATCH 0\r\n" + b"".join(changes)
     write(client, b"b")
@@ -87,11 +87,11 @@ def test_a_watch_may_be_of_a_prefix() -> None:
 def test_many_changes_come_in_order_however_slowly_they_are_read(client: Client) -> None:
     begin(client)
     for number in range(40):
-        write(client, b"%d" % number, b"x" * PART_BYTES)
+        write(client, b"%d" % number, b"x" * PIECE_BYTES)
         client.server.settle()
-        assert client.conversation.unsent_bytes < OUTPUT_BYTES_MAX + PAGE_BYTES + PART_BYTES
+        assert client.conversation.unsent_bytes < OUTPUT_BYTES_MAX + PAGE_BYTES + PIECE_BYTES
     events = client.takes_all()
-    assert events == b"".join(written(number + 1, b"%d" % number, b"x" * PART_BYTES) for number in range(40))
+    assert events == b"".join(written(number + 1, b"%d" % number, b"x" * PIECE_BYTES) for number in range(40))
 
 
 def test_a_client_that_reads_slowly_misses_no_change(client: Client) -> None:
@@ -117,7 +117,7 @@ def test_a_slow_client_may_miss_what_others_watch(client: Client) -> None:
     begin(client, b"watch 0 a")
     first = stall(client)
     for _ in range(20):
-        write(client, b"b", b"x" * PART_BYTES)
+        write(client, b"b", b"x" * PIECE_BYTES)
         client.server.turn()
     write(client, b"a")
     assert client.backend.store.history.first_with_content > 2
@@ -171,10 +171,10 @@ def test_a_watching_client_may_quit_and_is_never_idle(client: Client) -> None:
 
 
 def test_a_client_that_falls_behind_the_history_is_told_where_to_continue(client: Client) -> None:
-    client.backend.store.history = History(2 * PART_BYTES)
+    client.backend.store.history = History(2 * PIECE_BYTES)
     begin(client)
     for number in range(30):
-        write(client, b"%d" % number, b"x" * PART_BYTES)
+        write(client, b"%d" % number, b"x" * PIECE_BYTES)
         client.server.turn()
     events = client.takes_all()
     *_, last = (line for line in events.splitlines() if line.startswith(b"EVENT"))
@@ -183,9 +183,9 @@ def test_a_client_that_falls_behind_the_history_is_told_where_to_continue(client
 
 
 def test_a_watch_from_before_the_history(client: Client) -> None:
-    client.backend.store.history = History(2 * PART_BYTES)
+    client.backend.store.history = History(2 * PIECE_BYTES)
     for _ in range(3):
-        write(client, b"x", b"x" * PART_BYTES)
+        write(client, b"x", b"x" * PIECE_BYTES)
     assert begin(client, b"watch 1") == b"ERR_GONE 3\r\n"
     assert begin(client, b"watch 2").startswith(b"WATCH 2\r\nEVENT 3 ")
 
