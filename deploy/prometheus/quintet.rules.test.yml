@@ -101,7 +101,7 @@ tests:
               summary: No server answers.
       - {eval_time: 15m, alertname: QuintetAllServersDown, exp_alerts: *all-down}
 
-  - name: a server's HTTP process doesn't start
+  - name: a server's gateway doesn't start
     interval: 15s
     input_series:
       - {series: 'quintet_healthy{job="quintet", instance="a"}', values: 1x20}

@@ -1,4 +1,4 @@
-"""The web process of a server, which starts it: see :mod:`fileserver.server.http.gateway_process`."""
+"""The gateway of a server, which starts it: see :mod:`fileserver.server.http.gateway_process`."""
 
 from __future__ import annotations
 

@@ -56,7 +56,7 @@ class RequestCounts:
 
 
 class HttpMetrics(Collector):
-    """All metrics of the web process."""
+    """All metrics of the gateway."""
 
     def __init__(self) -> None:
         """Start at 0."""

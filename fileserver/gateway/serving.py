@@ -1,4 +1,4 @@
-"""What the web process does: serve the application on the sockets that the server process has sent."""
+"""What the gateway does: serve the application on the sockets that the server process has sent."""
 
 from __future__ import annotations
 

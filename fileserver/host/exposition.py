@@ -1,4 +1,4 @@
-"""Prometheus's text format, for the server and the web process."""
+"""Prometheus's text format, for the server and the gateway."""
 
 from __future__ import annotations
 

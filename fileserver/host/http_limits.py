@@ -1,4 +1,4 @@
-"""The limits of connections to the HTTP port, whether the web process or the fallback serves it."""
+"""The limits of connections to the HTTP port, whether the gateway or the fallback serves it."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
-"""The first line of a connection from the web process to its server: the address and the user of an HTTP client.
+"""The first line of a connection from the gateway to its server: the address and the user of an HTTP client.
 
-The web process sends it before it passes the socket on, so the server can read it without waiting.
+The gateway sends it before it passes the socket on, so the server can read it without waiting.
 """
 
 from __future__ import annotations

@@ -114,7 +114,7 @@ class RefusedClients:
 
 
 def other_machine(client: socket.socket | trio.socket.SocketType | TlsSocket) -> str:
-    """Return the IP address of a client on another machine; empty for others, such as the server's own web process."""
+    """Return the IP address of a client on another machine; empty for others, such as the server's own gateway."""
     try:
         peer, own = client.getpeername(), client.getsockname()
     except OSError:  # It has disconnected already.

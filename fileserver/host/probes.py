@@ -11,7 +11,7 @@
 ``/metrics``
     The same numbers and more, for Prometheus (:mod:`fileserver.server.monitoring.metrics`).
 
-This module uses no networking library, since both the server and the web process import it.
+This module uses no networking library, since both the server and the gateway import it.
 """
 
 from __future__ import annotations
@@ -52,7 +52,7 @@ class Response:
     """Headers in addition to the standard ones."""
 
     def to_line(self) -> bytes:
-        """Return it as the line of JSON that the web process gets."""
+        """Return it as the line of JSON that the gateway gets."""
         headers = {"Content-Type": self.content_type, **self.headers}
         return json.dumps({"status": self.status, "headers": headers, "body": self.body.decode()}).encode() + b"\n"
 
@@ -63,7 +63,7 @@ def problem(status: HTTPStatus, detail: str, headers: Mapping[str, str] | None =
     return Response(status, f"{body}\n".encode(), "application/problem+json", headers or {})
 
 
-def respond(method: bytes, target: bytes, status: Status, metrics: Metrics, web_trouble: str = "") -> Response:
+def respond(method: bytes, target: bytes, status: Status, metrics: Metrics, gateway_trouble: str = "") -> Response:
     """Return the response to a request. Call ``status`` and ``metrics`` only if it needs them.
 
     Args:
@@ -71,7 +71,7 @@ def respond(method: bytes, target: bytes, status: Status, metrics: Metrics, web_
         target: its path and query.
         status: returns the status.
         metrics: returns the metrics.
-        web_trouble: why the web process, which answers everything but probes, doesn't do so.
+        gateway_trouble: why the gateway, which answers everything but probes, doesn't do so.
     """
     if origin := _match_origin(target):  # Clients send it to proxies, and servers have to accept it.
         target = target[origin.end() :]
@@ -79,7 +79,7 @@ def respond(method: bytes, target: bytes, status: Status, metrics: Metrics, web_
     if method == b"OPTIONS" and path in {b"/", b"*", *_PATHS}:  # Load balancers use it as a probe.
         return Response(HTTPStatus.OK, b"", headers={"Allow": _METHODS})
     if path not in _PATHS:
-        why = f"only the probes work here at the moment: {web_trouble or 'the web process is missing'}"
+        why = f"only the probes work here at the moment: {gateway_trouble or 'the gateway is missing'}"
         return problem(HTTPStatus.SERVICE_UNAVAILABLE, why, {"Retry-After": str(RETRY_SECONDS), "Connection": "close"})
     if method not in {b"GET", b"HEAD"}:
         allowed = {"Allow": _METHODS}
@@ -93,7 +93,7 @@ def respond(method: bytes, target: bytes, status: Status, metrics: Metrics, web_
         trouble = why_unhealthy(now)
         code = HTTPStatus.OK if trouble is None else HTTPStatus.SERVICE_UNAVAILABLE
         limits = READ_ONLY if now.get("read_only") else MEMORY_FULL if now.get("memory_full") else ""
-        no_files = f"ok, but without files over HTTP: {web_trouble}" if web_trouble else ""
+        no_files = f"ok, but without files over HTTP: {gateway_trouble}" if gateway_trouble else ""
         return Response(code, f"{trouble or limits or no_files or 'ok'}\n".encode())
     return Response(HTTPStatus.OK, f"{json.dumps(now, indent=1)}\n".encode(), "application/json")
 

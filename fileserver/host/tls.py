@@ -42,7 +42,7 @@ class Encryption:
     def __init__(self, config: ClusterConfig, server_id: int, in_use: InUse | None = None) -> None:
         """Read and try the certificates of all ports that have TLS. Raises ConfigError.
 
-        The web process begins with those that the server has `in_use`, since the files may have become unusable. It
+        The gateway begins with those that the server has `in_use`, since the files may have become unusable. It
         makes the same decisions from then on, and leaves logging them to the server.
         """
         self._config: Final = config

@@ -41,7 +41,7 @@ from fileserver.server.exposure import SILENCE, why_exposed
 from fileserver.server.frontends.client_loop import STOPPING, ClientLoop
 from fileserver.server.frontends.limits import Limits, raise_open_files_limit
 from fileserver.server.frontends.memcached.conversation import MemcachedConversation
-from fileserver.server.http.gateway_process import WebProcess
+from fileserver.server.http.gateway_process import GatewayProcess
 from fileserver.server.monitoring.metrics import Metrics
 from fileserver.server.resources.free_memory import usable_bytes
 from fileserver.server.resources.reclaimer import Reclaimer
@@ -67,7 +67,7 @@ HAND_OVER_SECONDS: Final = 1.0
 CATCH_UP_SECONDS: Final = 0.3
 """How long a stopping server waits for the changes that it doesn't have yet."""
 LAST_RESPONSES_SECONDS: Final = 1.0
-"""How long the web process can go on sending what the server has told it."""
+"""How long the gateway can go on sending what the server has told it."""
 WITHHELD_BYTES_MAX: Final = 256 << 10
 """How much the leader lets accumulate for followers that no commit waits for, if its log keeps that much in memory."""
 
@@ -142,7 +142,7 @@ async def _serve(
             backend = ClusterBackend(config, node, store, blobs, runtime, lambda: time.time_ns() // 1000)
             service = Service(backend, runtime.now_us, loop.wake, access, may_stop=config.allow_stop)
             listeners = await _listen(listening.client)
-            web_listeners = {"http": await _listen(listening.http), "s3": await _listen(listening.s3)}
+            gateway_listeners = {"http": await _listen(listening.http), "s3": await _listen(listening.s3)}
 
             stopped_by_client = trio.Event()
             memcached_listeners = await _listen(listening.memcached)
@@ -161,10 +161,10 @@ async def _serve(
                 },
             )
 
-            web = WebProcess(
+            gateway = GatewayProcess(
                 config,
                 server_id,
-                web_listeners,
+                gateway_listeners,
                 directory / LOG_NAME,
                 backend.status,
                 Metrics(backend, node, storage, transport, clients, encryption).text,
@@ -184,7 +184,7 @@ async def _serve(
                     *blobs.tasks(),
                     backend.watch,
                     *Reclaimer(store, node, runtime, _log_event, blobs.has_migrated).tasks(),
-                    web.run,
+                    gateway.run,
                     encryption.follow_files,
                 ):
                     nursery.start_soon(task)
@@ -197,12 +197,12 @@ async def _serve(
                     nursery.start_soon(_warn_if_exposed, config, listening, node, store)
 
                 await stop_requested.wait()
-                web.stop()
+                gateway.stop()
                 await node.hand_over(HAND_OVER_SECONDS)
                 await _catch_up(node)
                 await clients.stop(ANSWER_SECONDS, _last_error(node.raft))
                 with trio.move_on_after(LAST_RESPONSES_SECONDS):
-                    await web.wait_ended()
+                    await gateway.wait_ended()
                 nursery.cancel_scope.cancel()
                 identity.record_cluster_id(directory, node.replica)
 

@@ -1,4 +1,4 @@
-"""A small HTTP server, which answers in place of the web process when that doesn't.
+"""A small HTTP server, which answers in place of the gateway when that doesn't.
 
 A request without its body is at most 16 KiB long, and must arrive and be answered within 10 s. Bodies are ignored,
 and a long one ends the connection. That happens with a moment in which input is discarded, since closing it earlier

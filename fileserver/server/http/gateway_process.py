@@ -1,21 +1,21 @@
-"""The web process, which serves the HTTP and S3 ports: start it, watch over it, and stand in for it.
+"""The gateway, which serves the HTTP and S3 ports: start it, watch over it, and stand in for it.
 
-The server listens on these ports but doesn't accept. The first connection makes it start the web process
+The server listens on these ports but doesn't accept. The first connection makes it start the gateway
 (:mod:`fileserver.gateway`), so ports that nobody uses cost no memory. The connection meanwhile waits in the backlog.
 
 The two processes talk over a pair of Unix sockets:
 
-1. The web process sends an empty line when it is ready.
+1. The gateway sends an empty line when it is ready.
 2. The server sends the listening sockets, and a line with the configuration.
-3. The web process sends an empty line every half second, and a line for each probe, which the server answers
+3. The gateway sends an empty line every half second, and a line for each probe, which the server answers
    with one line. So probes always say how the server itself is.
-4. The web process also sends sockets: connections for the line protocol, each with the address and the user of the
+4. The gateway also sends sockets: connections for the line protocol, each with the address and the user of the
    client that it is for. Nobody else can say this, so the server can trust it.
 
-While the web process is silent, or waits to be started again after a crash, the server accepts connections as well. It
+While the gateway is silent, or waits to be started again after a crash, the server accepts connections as well. It
 then answers the probes, and everything else with 503.
 
-The web process ends with the server, however that ends, since the port must be free when the server is started again.
+The gateway ends with the server, however that ends, since the port must be free when the server is started again.
 """
 
 from __future__ import annotations
@@ -49,11 +49,11 @@ from fileserver.server.http.fallback import serve_http
 SILENCE_SECONDS: Final = 2.0
 """The server stands in after this long without a heartbeat."""
 START_SECONDS: Final = 10.0
-"""How long the server waits for the first heartbeat of a new web process."""
+"""How long the server waits for the first heartbeat of a new gateway."""
 HANG_SECONDS: Final = 30.0
-"""A web process that is silent for this much longer is killed and started again."""
+"""A gateway that is silent for this much longer is killed and started again."""
 STEADY_SECONDS: Final = 60.0
-"""After this long, an end of the web process counts as the first one."""
+"""After this long, an end of the gateway counts as the first one."""
 PAUSE_SECONDS_MAX: Final = 60.0
 """The longest pause before it is started again."""
 _END_SECONDS: Final = 2.0
@@ -63,7 +63,7 @@ _ANCILLARY_BYTES: Final = socket.CMSG_SPACE(64 * array("i").itemsize)
 _log: Final = logging.getLogger(__name__)
 
 
-class WebProcess:
+class GatewayProcess:
     """See the module's docstring."""
 
     def __init__(
@@ -96,12 +96,12 @@ class WebProcess:
         self._is_stopping = False
         self._ended: Final = trio.Event()
         self._heard = trio.Event()
-        """Set, and replaced, when the web process sends something."""
+        """Set, and replaced, when the gateway sends something."""
 
     # Its life
 
     async def run(self) -> None:
-        """Start the web process when it is needed, and again whenever it ends.
+        """Start the gateway when it is needed, and again whenever it ends.
 
         This runs until cancelled, also after `stop`. Only then is the port free, so ``bin/fs stop`` can wait for that.
         """
@@ -117,7 +117,7 @@ class WebProcess:
                 each.close()
 
     def stop(self) -> None:
-        """Let the web process finish its requests and end."""
+        """Let the gateway finish its requests and end."""
         self._is_stopping = True
         if self._process is None:
             self._running.cancel()
@@ -153,11 +153,11 @@ class WebProcess:
                 "the web process has ended and is started again", extra={"why": why, "pause_seconds": pause_seconds}
             )
             if pause_seconds:
-                async with self._standing_in(f"the web process {why}: see {self._log_file.name}", connections):
+                async with self._standing_in(f"the gateway {why}: see {self._log_file.name}", connections):
                     await trio.sleep(pause_seconds)
 
     async def _run_once(self, connections: trio.Nursery) -> str:
-        """Start the web process and serve it until it ends; return how it ended."""
+        """Start the gateway and serve it until it ends; return how it ended."""
         try:
             process, channel = self._start()
         except OSError as error:
@@ -186,7 +186,7 @@ class WebProcess:
         return how_it_ended(status) if has_ended else "didn't respond, and was killed"
 
     def _start(self) -> tuple[subprocess.Popen[bytes], trio.SocketStream]:
-        """Start the web process; return it and our end of the channel, whose other end is its standard input.
+        """Start the gateway; return it and our end of the channel, whose other end is its standard input.
 
         Trio would start it from a thread, and the kernel takes the end of that thread for the end of the server.
         """
@@ -204,12 +204,12 @@ class WebProcess:
         return process, trio.SocketStream(trio.socket.from_stdlib_socket(ours))
 
     async def _watch(self, connections: trio.Nursery) -> None:
-        """Stand in whenever the web process is silent. Return when it has been silent for too long."""
+        """Stand in whenever the gateway is silent. Return when it has been silent for too long."""
         patience_seconds = START_SECONDS
         while True:
             if await self._is_silent(patience_seconds):
                 _log.warning("the web process doesn't respond")
-                async with self._standing_in("the web process doesn't respond", connections):
+                async with self._standing_in("the gateway doesn't respond", connections):
                     if await self._is_silent(HANG_SECONDS):
                         return
                 _log.info("the web process responds again")
@@ -240,7 +240,7 @@ class WebProcess:
     # What it asks
 
     async def _converse(self, channel: trio.SocketStream) -> None:
-        """Send the web process what it needs, and answer its probes until it ends."""
+        """Send the gateway what it needs, and answer its probes until it ends."""
         unread = b""
         has_listeners = False
         with suppress(OSError, trio.BrokenResourceError):
@@ -260,7 +260,7 @@ class WebProcess:
                     await channel.send_all(respond(method, target, self._status, self._metrics).to_line())
 
     async def _receive(self, channel: trio.SocketStream) -> bytes:
-        """Receive what the web process sends. A socket among it is a connection for the line protocol."""
+        """Receive what the gateway sends. A socket among it is a connection for the line protocol."""
         received, ancillary, _, _ = await channel.socket.recvmsg(_RECEIVE_BYTES, _ANCILLARY_BYTES)
         for _, _, data in ancillary:
             for descriptor in array("i", data):
@@ -269,7 +269,7 @@ class WebProcess:
         return received
 
     def _answer_alone(self, why: str, request: h11.Request) -> Response:
-        """Answer a request without the web process."""
+        """Answer a request without the gateway."""
         headers = {name.decode("latin-1"): value.decode("latin-1") for name, value in request.headers}
         method, path = request.method.decode(), request.target.partition(b"?")[0].decode()
         self._origins.learn(self._status())
@@ -283,7 +283,7 @@ class WebProcess:
 
 
 def _s3_unavailable(why: str, _: h11.Request) -> Response:
-    """Answer a request to the S3 port without the web process, with an error after which clients try again."""
+    """Answer a request to the S3 port without the gateway, with an error after which clients try again."""
     error = f"<Error><Code>ServiceUnavailable</Code><Message>{escape(why)}</Message></Error>"
     headers = {"Retry-After": str(RETRY_SECONDS), "Connection": "close"}
     return Response(HTTPStatus.SERVICE_UNAVAILABLE, error.encode(), "application/xml", headers)

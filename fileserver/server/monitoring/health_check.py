@@ -26,7 +26,7 @@ def urlopen(url: str, config_file: str = "/etc/quintet/cluster.json", directory:
         try:
             _get(url, context)
         except OSError as error:
-            # A port with TLS replies with 400, or closes the connection while there is no web process.
+            # A port with TLS replies with 400, or closes the connection while there is no gateway.
             if isinstance(error, HTTPError) and error.code != HTTPStatus.BAD_REQUEST:
                 raise
         else:

@@ -15,8 +15,8 @@ from tests.fuzzing.server.templates import TOKENS, Flood, Grammar, Template
 _USERS: Final = (b"root",) * 10 + (b"anna",) * 4 + (b"",) * 4 + (b"slow", b"nobody")
 """Who signs in. Most requests need an admin to get far, and ``nobody`` has a wrong token."""
 _MUTATED_BYTES_MAX: Final = 4096
-WEB_PORTS: Final = ("http", "s3")
-"""Those of the web process, which speak HTTP."""
+GATEWAY_PORTS: Final = ("http", "s3")
+"""Those of the gateway, which speak HTTP."""
 
 
 @attrs.frozen
@@ -68,7 +68,7 @@ class Case:
         data = self.request.fill(random, version, self.given)
         if port == "client":
             data = _in_context(data, random, version)
-        if port not in WEB_PORTS:
+        if port not in GATEWAY_PORTS:
             before, after = (self._usual(random, version) if random.random() < 0.3 else b"" for _ in range(2))
             data = before + data + after
         # Only `members` has addresses, and a changed one could belong to somebody else.

@@ -19,7 +19,7 @@ import trio
 
 from tests.fuzzing.findings import Finding, FindingKind
 from tests.fuzzing.server import http_grammar, line_grammar, memcached_grammar, s3_grammar
-from tests.fuzzing.server.conversations import WEB_PORTS, Case, Conversation, cases
+from tests.fuzzing.server.conversations import GATEWAY_PORTS, Case, Conversation, cases
 from tests.fuzzing.server.subject import SERVER, Subject
 
 TARGET: Final = "server"
@@ -156,7 +156,7 @@ class Round:
                     if not ended.is_set():
                         await trio.sleep(0.001)
 
-        pinged = ("client", "http") if conversation.port in WEB_PORTS else ("client",)
+        pinged = ("client", "http") if conversation.port in GATEWAY_PORTS else ("client",)
         pids = {port: pid for port, pid in self._subject.pids().items() if port in pinged}
         streams = {port: await self._subject.connect(port) for port in pids}
         ended = self._begin(conversation, nursery)
@@ -183,7 +183,7 @@ class Round:
                 for _ in range(conversation.repeated_bytes // max(1, len(block))):
                     await stream.send_all(block)
                     patience.deadline = trio.current_time() + _SILENCE_SECONDS
-                if conversation.port not in WEB_PORTS:  # HTTP servers take that for the end of the client.
+                if conversation.port not in GATEWAY_PORTS:  # HTTP servers take that for the end of the client.
                     await stream.send_eof()
             except trio.BrokenResourceError:
                 pass  # The server has refused it.
@@ -216,7 +216,7 @@ class Round:
         for pid, peak_bytes in self._subject.peak_memory_bytes().items():
             growth_bytes = peak_bytes - self._first_memory_bytes.setdefault(pid, peak_bytes)
             if growth_bytes > MEMORY_GROWTH_BYTES_MAX:
-                process = "the server" if pid == self._subject.pids()["client"] else "the web process"
+                process = "the server" if pid == self._subject.pids()["client"] else "the gateway"
                 self._note(FindingKind.MEMORY, process, f"its memory has grown by {growth_bytes >> 20} MiB")
 
     def _check_log(self) -> None:

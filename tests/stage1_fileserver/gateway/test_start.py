@@ -1,4 +1,4 @@
-"""The start of the web process."""
+"""The start of the gateway."""
 
 import socket
 import subprocess

@@ -25,14 +25,14 @@ from tests.support.processes import Process
 ABANDONED = """
 import fileserver.testing, urllib.request
 with fileserver.testing.cluster() as cluster:
-    urllib.request.urlopen(cluster.url() + "/").close()  # starts the web process
+    urllib.request.urlopen(cluster.url() + "/").close()  # starts the gateway
     print(cluster.directory, flush=True)
     input()
 """
 
 
 def processes_of(directory):
-    """Return the servers, web processes and watchdog of a cluster: they all name its directory somewhere."""
+    """Return the servers, gateways and watchdog of a cluster: they all name its directory somewhere."""
     found = []
     for process in Path("/proc").glob("[0-9]*"):
         with suppress(OSError):

@@ -111,7 +111,7 @@ async def test_probes_while_one_of_the_two_processes_is_suspended(make_cluster: 
     (process,) = children(cluster.pid(1))
 
     os.kill(process, signal.SIGSTOP)
-    assert web("GET", "/health").body == b"ok, but without files over HTTP: the web process doesn't respond\n"
+    assert web("GET", "/health").body == b"ok, but without files over HTTP: the gateway doesn't respond\n"
     assert web("GET", "/files").status == 503
     os.kill(process, signal.SIGCONT)
     await answer_that(lambda answer: answer.status == 200, web, "/files")
@@ -164,7 +164,7 @@ async def test_it_stops_with_the_server(make_cluster: MakeCluster) -> None:
 async def test_a_certificate_that_has_been_lost_since_the_server_started(
     make_cluster: MakeCluster, certificates: Path, tmp_path: Path
 ) -> None:
-    """The server still has it in memory, and gives it to the web process."""
+    """The server still has it in memory, and gives it to the gateway."""
     copies = shutil.copytree(certificates, tmp_path / "copies")
     paths = {"cert": f"{copies}/server-{{id}}.pem", "key": f"{copies}/server-{{id}}.key", "ca": f"{copies}/ca.pem"}
     cluster = make_cluster(1, tls=paths)

@@ -1,4 +1,4 @@
-"""The web process streams the large bodies of HTTP and S3, and changes nothing before their end."""
+"""The gateway streams the large bodies of HTTP and S3, and changes nothing before their end."""
 
 import hashlib
 import io
@@ -89,7 +89,7 @@ def response_on(client):
 
 @contextmanager
 def in_constant_space(cluster):
-    """Check that the web process neither collects content in memory nor writes it to a file."""
+    """Check that the gateway neither collects content in memory nor writes it to a file."""
     process = Path("/proc", re.findall(r"started the web process.* pid=(\d+)", cluster.log())[-1])
 
     def kibibytes(field):

@@ -89,7 +89,7 @@ def test_new_certificates_are_used_without_a_restart(servers: Cluster) -> None:
     wait_until(lambda: shown() != old)
 
 
-def test_clients_are_told_to_retry_while_the_web_process_is_down(servers: Cluster) -> None:
+def test_clients_are_told_to_retry_while_the_gateway_is_down(servers: Cluster) -> None:
     address = servers.address(2, "s3")
     usual = get(servers, address, "/")[0]
     (pid,) = map(int, re.findall(r"started the web process.* pid=(\d+)", servers.log(2)))

@@ -207,7 +207,7 @@ async def test_a_bad_renewal_is_not_used_on_any_port(
     cluster = cluster_with(make_cluster, pki, **settings)
     offsets = [offset for offset in OFFSETS if offset != PEER or "peer" not in settings]
     await cluster.start()
-    get(cluster, "/health")  # This starts the web process.
+    get(cluster, "/health")  # This starts the gateway.
     spoil(pki, how)
     await until("the files are rejected", lambda: "keeping the old ones" in cluster.log(1))
     assert why in cluster.log(1)
@@ -215,7 +215,7 @@ async def test_a_bad_renewal_is_not_used_on_any_port(
     assert "using changed" not in cluster.log(1)
 
 
-async def test_a_new_web_process_ignores_bad_files_and_follows_good_ones(make_cluster: MakeCluster, pki: Pki) -> None:
+async def test_a_new_gateway_ignores_bad_files_and_follows_good_ones(make_cluster: MakeCluster, pki: Pki) -> None:
     cluster = cluster_with(make_cluster, pki)
     await cluster.start()
     get(cluster, "/health")

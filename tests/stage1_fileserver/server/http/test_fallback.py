@@ -1,4 +1,4 @@
-"""Probes, and the small HTTP server that answers them without the web process."""
+"""Probes, and the small HTTP server that answers them without the gateway."""
 
 import json
 import socket
@@ -54,7 +54,7 @@ def test_health_says_why_there_are_no_files_over_http() -> None:
 
 
 @pytest.mark.parametrize(("method", "target"), [(b"GET", b"/"), (b"PUT", b"/files/x"), (b"OPTIONS", b"/files/x")])
-def test_anything_but_probes_has_to_wait_for_the_web_process(method: bytes, target: bytes) -> None:
+def test_anything_but_probes_has_to_wait_for_the_gateway(method: bytes, target: bytes) -> None:
     response = respond(method, target, lambda: pytest.fail("asked for the status"), no_metrics, "it has crashed")
     assert (response.status, response.content_type) == (503, "application/problem+json")
     assert json.loads(response.body)["detail"] == "only the probes work here at the moment: it has crashed"
