@@ -31,22 +31,12 @@ from fileserver.client.recipes.election import read_leader
 from fileserver.client.results import File, FileInfo, Leader, ListedFile, LoggedChange, described, logged
 from fileserver.client.single_reader import SingleReader
 from fileserver.model import files
+from fileserver.model.admin import ChangeMembers, Compare, MoveLeader
 from fileserver.model.answers import Contents, Details, EventPage, Excerpt, FilePage, Metadata, Status
 from fileserver.model.commands import Append, Cas, Checkpoint, Command, DeleteAll, Proposal, Rename, RenameAll, Write
 from fileserver.model.contents import bytes_of
 from fileserver.model.files import MICROSECONDS, VERSION_MAX
-from fileserver.model.queries import (
-    ChangeMembers,
-    Compare,
-    GetStatus,
-    Info,
-    ListFiles,
-    Log,
-    MoveLeader,
-    Read,
-    ReadRange,
-    Stat,
-)
+from fileserver.model.queries import GetStatus, Info, ListFiles, Log, Read, ReadRange, Stat
 
 DEFAULT_TIMEOUT_SECONDS: Final = 20.0
 """Longer than a server's own request_timeout, because its error says more than a timeout here."""

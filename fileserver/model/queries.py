@@ -1,4 +1,4 @@
-"""Requests that don't go through the log. :mod:`fileserver.model.answers` has their answers."""
+"""Requests that change neither the files nor the cluster. :mod:`fileserver.model.answers` has their answers."""
 
 from __future__ import annotations
 
@@ -124,36 +124,6 @@ class GetStatus:
     """Ask for the server's `Status`."""
 
 
-@value
-class Stop:
-    """Shut this server down."""
-
-
-@value
-class ChangeMembers:
-    """Begin to change the members of the cluster."""
-
-    members_index: int
-    """Identifies the current members, as the status does."""
-    document: bytes
-    """The new members in JSON (:mod:`fileserver.server.backend.members`)."""
-
-
-@value
-class MoveLeader:
-    """Begin to hand leadership to another server."""
-
-    server_id: int
-
-
-@value
-class Compare:
-    """Stop this server if most servers have this digest at a checkpoint, and it hasn't."""
-
-    name: Name
-    digest: bytes
-
-
 # Streams, whose answers come in pages
 
 
@@ -211,8 +181,6 @@ class GetProgress:
     """Ask for the `Progress` of the client's watch."""
 
 
-AdminQuery: TypeAlias = Stop | ChangeMembers | MoveLeader | Compare
-"""These need all permissions, and are answered with `Done`."""
 StreamQuery: TypeAlias = ListFiles | Dump | Log
 SimpleQuery: TypeAlias = (
     Read
@@ -229,7 +197,6 @@ SimpleQuery: TypeAlias = (
     | MayWrite
     | ListQuotas
     | GetStatus
-    | AdminQuery
 )
 """These have one answer."""
 Query: TypeAlias = SimpleQuery | StreamQuery | Watch | GetProgress

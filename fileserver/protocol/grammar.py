@@ -8,7 +8,7 @@ from typing import Any, Final
 
 import attrs
 
-from fileserver.model import commands, queries
+from fileserver.model import admin, commands, queries
 from fileserver.model.commands import DECLARATIONS, Proposal, RequestId
 from fileserver.model.contents import PIECE_BYTES, Content, bytes_of
 from fileserver.model.files import with_flags
@@ -238,7 +238,7 @@ RULES: Final = {rule.word: rule for rule in (
     Rule("status", queries.GetStatus, "show server and cluster as JSON"),
     Rule("help", requests.Help, "show this text"),
     Rule("quit", requests.Quit, "close the connection"),
-    Rule("stop", queries.Stop, "shut this server down"),
+    Rule("stop", admin.Stop, "shut this server down"),
 
     Rule("upload-begin <name> <upload>", commands.BeginUpload, name=NAME, upload=UPLOAD, once=True),
     Rule("upload-part <name> <upload> <part> <numbytes>", commands.PutPart,
@@ -280,11 +280,11 @@ RULES: Final = {rule.word: rule for rule in (
     Rule("quotas", queries.ListQuotas),
     Rule("set-quota <bytes> <files> [<prefix>]", commands.SetQuota,
          bytes_max=QUOTA_LIMIT, files_max=QUOTA_LIMIT, name=QUOTA_PREFIX, defaults={"name": b""}, once=True),
-    Rule("members <index> <numbytes>", queries.ChangeMembers,
+    Rule("members <index> <numbytes>", admin.ChangeMembers,
          members_index=VERSION, document=NUMBYTES, content_bytes_max=PIECE_BYTES),
-    Rule("leader <id>", queries.MoveLeader, server_id=SERVER_ID),
+    Rule("leader <id>", admin.MoveLeader, server_id=SERVER_ID),
     Rule("checkpoint <name>", commands.Checkpoint, name=CLIENT),
-    Rule("compare <name> <digest>", queries.Compare, name=CLIENT, digest=WORD),
+    Rule("compare <name> <digest>", admin.Compare, name=CLIENT, digest=WORD),
 )}
 # fmt: on
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Final, TypeAlias
 
+from fileserver.model.admin import AdminRequest
 from fileserver.model.commands import Proposal, RequestId
 from fileserver.model.contents import Content
 from fileserver.model.queries import Query
@@ -109,4 +110,4 @@ class BadRequest:
 Control: TypeAlias = (
     Begin | Commit | Abort | More | Trailer | Introduce | ActAs | ReportSignature | Unwatch | Help | Quit
 )
-Request: TypeAlias = Proposal | Query | Control | BadRequest
+Request: TypeAlias = Proposal | Query | AdminRequest | Control | BadRequest

@@ -15,10 +15,10 @@ import trio
 
 from fileserver.host.ports import listen
 from fileserver.host.shutdown import ANSWER_SECONDS, stop_in_order
+from fileserver.model.admin import ChangeMembers, Compare, MoveLeader
 from fileserver.model.blobs import Extent
 from fileserver.model.errors import Error, Invalid, Reason
 from fileserver.model.files import MAX_FILE_BYTES_DEFAULT, MICROSECONDS
-from fileserver.model.queries import ChangeMembers, Compare, MoveLeader
 from fileserver.model.versions import SUPPORTED_VERSION
 from fileserver.server.backend.clock_waiters import ClockWaiters
 from fileserver.server.backend.status import versions_of
@@ -123,11 +123,11 @@ class AloneBackend:
         """Return an error that never occurs, since this server uses the highest version."""
         return Invalid(Reason.UPGRADING, (cluster_version, SUPPORTED_VERSION))
 
-    def administer(self, query: ChangeMembers | MoveLeader | Compare) -> Error:
+    def administer(self, request: ChangeMembers | MoveLeader | Compare) -> Error:
         """Refuse requests that need other servers."""
-        if isinstance(query, ChangeMembers):
+        if isinstance(request, ChangeMembers):
             return Invalid(Reason.ALONE_NO_MEMBERS)
-        return Invalid(Reason.ALONE_NO_LEADER if isinstance(query, MoveLeader) else Reason.ALONE_NO_COMPARISON)
+        return Invalid(Reason.ALONE_NO_LEADER if isinstance(request, MoveLeader) else Reason.ALONE_NO_COMPARISON)
 
     def status(self) -> Mapping[str, object]:
         """Return the `status` reply: that of a leader without followers and without a log."""

@@ -6,10 +6,10 @@ from collections.abc import Callable, Mapping
 from io import BytesIO
 from typing import Any, Final
 
+from fileserver.model.admin import AdminRequest
 from fileserver.model.blobs import Extent
 from fileserver.model.commands import Command, Proposal
 from fileserver.model.errors import Error, Invalid, Reason
-from fileserver.model.queries import AdminQuery
 from fileserver.model.versions import SUPPORTED_VERSION
 from fileserver.server.frontends.client_loop import NewConversation
 from fileserver.server.frontends.line import LineConversation
@@ -43,7 +43,7 @@ class ManualBackend:
         self.reads: list[QueryBatch] = []
         self.waiting: list[tuple[int, ClockCallback]] = []
         self.loads: list[tuple[Extent, Callable[[list[bytes] | None], None]]] = []
-        self.administered: list[AdminQuery] = []
+        self.administered: list[AdminRequest] = []
         self.refused: Error | None = None
         self.status_calls = 0
 
@@ -85,8 +85,8 @@ class ManualBackend:
     def upgrade_needed(self, cluster_version: int) -> Error:
         return Invalid(Reason.UPGRADING, (cluster_version, self.store.cluster_version))
 
-    def administer(self, query: AdminQuery) -> None:
-        self.administered.append(query)
+    def administer(self, request: AdminRequest) -> None:
+        self.administered.append(request)
 
     def status(self) -> Mapping[str, object]:
         self.status_calls += 1

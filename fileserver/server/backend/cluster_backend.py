@@ -19,10 +19,10 @@ from typing import Final, assert_never
 import attrs
 
 from fileserver.config import ClusterConfig, ConfigError
+from fileserver.model.admin import ChangeMembers, Compare, MoveLeader
 from fileserver.model.blobs import Extent
 from fileserver.model.commands import Result, name_in
 from fileserver.model.errors import Busy, Error, Invalid, NotApplied, OutcomeUnknown, Reason, WrongVersion, invalid
-from fileserver.model.queries import ChangeMembers, Compare, MoveLeader
 from fileserver.model.values import replace
 from fileserver.server.backend.clock_waiters import ClockWaiters
 from fileserver.server.backend.comparison import Comparison
@@ -353,23 +353,23 @@ class ClusterBackend:
             return NotApplied(Reason.CATCHING_UP)  # The rest of its log may have the upgrade.
         return upgrade_needed(self._node, cluster_version)
 
-    def administer(self, query: ChangeMembers | MoveLeader | Compare) -> Error | None:
+    def administer(self, request: ChangeMembers | MoveLeader | Compare) -> Error | None:
         """Begin what an admin asks for, or return why that isn't possible."""
-        if isinstance(query, Compare):
-            return self.comparison.compare(query.name, query.digest)
+        if isinstance(request, Compare):
+            return self.comparison.compare(request.name, request.digest)
         if not self._node.raft.is_leader:
             return redirect_to_leader(self._node.raft)
-        if isinstance(query, ChangeMembers):
-            return self._change_members(query)
-        why = self._node.transfer_leadership(query.server_id)
+        if isinstance(request, ChangeMembers):
+            return self._change_members(request)
+        why = self._node.transfer_leadership(request.server_id)
         return None if why is None else invalid(why)
 
-    def _change_members(self, query: ChangeMembers) -> Error | None:
+    def _change_members(self, request: ChangeMembers) -> Error | None:
         raft = self._node.raft
-        if query.members_index != raft.configuration_index:
+        if request.members_index != raft.configuration_index:
             return WrongVersion(raft.configuration_index)
         try:
-            target = parse_document(json.loads(query.document))
+            target = parse_document(json.loads(request.document))
         except (ConfigError, ValueError, RecursionError) as error:
             return Invalid(Reason.BAD_MEMBERS, (str(error),))
         why = self._node.change_members(target)

@@ -7,12 +7,12 @@ from contextlib import closing
 from itertools import islice
 from typing import Final
 
+from fileserver.model.admin import AdminRequest, Stop
 from fileserver.model.answers import Answer, Details, Done, EventPage, StreamItem, Watching
 from fileserver.model.commands import Check, Proposal, Result
 from fileserver.model.contents import PIECE_BYTES
 from fileserver.model.errors import IMPORTING, Error, WatchTooSlow, invalid
 from fileserver.model.queries import (
-    AdminQuery,
     Dump,
     GetKey,
     GetProgress,
@@ -26,7 +26,6 @@ from fileserver.model.queries import (
     ReadRange,
     SignIn,
     Stat,
-    Stop,
     StreamQuery,
     Watch,
 )
@@ -223,10 +222,10 @@ class LineConversation(Conversation[Request]):
             case _:
                 self._begin_query(request)
 
-    def _begin_query(self, query: Query) -> None:
+    def _begin_query(self, query: Query | AdminRequest) -> None:
         if isinstance(query, GetStatus):  # It tells what is wrong, and the gateway asks for it on its own behalf.
             error = None if self.is_relayed else self._service.count_request(self)
-        elif isinstance(query, AdminQuery):
+        elif isinstance(query, AdminRequest):
             error = None
         else:
             error = self._refusal(None, is_counted=not isinstance(query, SignIn | GetKey))
@@ -345,7 +344,7 @@ class LineConversation(Conversation[Request]):
         self._complete(b"".join(earlier + outcome for earlier, outcome in zip(owed, outcomes, strict=True)))
 
     def _answer(self, request: Request) -> Reply | None:
-        query: Query = request  # type: ignore[assignment]  # only queries get here, and `cast` would cost a call
+        query: Query | AdminRequest = request  # type: ignore[assignment]  # only queries get here, and `cast` would cost a call
         if type(query) is not Read:  # The most frequent query skips these comparisons.
             match query:
                 case ListFiles() | Log() | Dump():

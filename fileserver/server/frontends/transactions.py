@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final
 
+from fileserver.model.admin import AdminRequest
 from fileserver.model.commands import (
     TRANSACTION_COMMANDS_MAX,
     Append,
@@ -23,7 +24,6 @@ from fileserver.model.commands import (
 from fileserver.model.contents import PIECE_BYTES, bytes_of, join_contents, loaded_pieces, size_of
 from fileserver.model.errors import Error, invalid
 from fileserver.model.files import flags_of
-from fileserver.model.queries import AdminQuery
 from fileserver.model.values import replace
 from fileserver.protocol.details import attributes_of, parse_attributes
 from fileserver.protocol.requests import BadRequest, More, Request, Trailer
@@ -102,7 +102,7 @@ class Transaction:
             return self._add_content(request, announced_bytes)
         if isinstance(request, Trailer):
             return self._add_trailer(request)
-        return self._refuse(_NOT_ALLOWED) if isinstance(request, AdminQuery) else invalid(_NOT_ALLOWED)
+        return self._refuse(_NOT_ALLOWED) if isinstance(request, AdminRequest) else invalid(_NOT_ALLOWED)
 
     def _add_change(self, request: Proposal, announced_bytes: int) -> Error | None:
         (command,), size = request.commands, request.content_bytes

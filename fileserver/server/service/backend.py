@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from typing import Protocol, TypeAlias
 
+from fileserver.model.admin import ChangeMembers, Compare, MoveLeader
 from fileserver.model.blobs import Extent
 from fileserver.model.errors import Error
-from fileserver.model.queries import ChangeMembers, Compare, MoveLeader
 from fileserver.server.service.answer_times import AnswerTimes
 from fileserver.server.service.batches import ChangeBatch, QueryBatch
 from fileserver.store.store import Store
@@ -71,7 +71,7 @@ class Backend(Protocol):
     def upgrade_needed(self, cluster_version: int) -> Error:
         """Return the error for a command that needs a higher cluster version than the one in use."""
 
-    def administer(self, query: ChangeMembers | MoveLeader | Compare) -> Error | None:
+    def administer(self, request: ChangeMembers | MoveLeader | Compare) -> Error | None:
         """Begin what an admin asks for, or return why that isn't possible."""
 
     def status(self) -> Mapping[str, object]:

@@ -6,6 +6,7 @@ from functools import partial
 from itertools import islice
 from typing import Final, assert_never
 
+from fileserver.model.admin import AdminRequest, ChangeMembers, Compare, MoveLeader, Stop
 from fileserver.model.answers import (
     DONE,
     Answer,
@@ -29,9 +30,6 @@ from fileserver.model.events import Event
 from fileserver.model.files import Name, renamed_us_of
 from fileserver.model.multipart import LISTED_MAX
 from fileserver.model.queries import (
-    AdminQuery,
-    ChangeMembers,
-    Compare,
     GetKey,
     GetStatus,
     Info,
@@ -40,7 +38,6 @@ from fileserver.model.queries import (
     ListUploads,
     ListUsers,
     MayWrite,
-    MoveLeader,
     Read,
     ReadEntry,
     ReadMany,
@@ -48,7 +45,6 @@ from fileserver.model.queries import (
     SignIn,
     SimpleQuery,
     Stat,
-    Stop,
 )
 from fileserver.server.service.access import AccessControl
 from fileserver.server.service.backend import Backend
@@ -71,7 +67,7 @@ class Reader:
         self._may_stop: Final = may_stop
         self._status: Status | None = None
 
-    def answer(self, caller: Caller, query: SimpleQuery) -> Answer | Error | None:  # noqa: C901 - a case for each
+    def answer(self, caller: Caller, query: SimpleQuery | AdminRequest) -> Answer | Error | None:  # noqa: C901 - a case for each
         """Answer a query whose barrier has passed.
 
         None means that it has to wait: the caller then gets ``synchronized`` and asks again, or gets ``failed``.
@@ -266,12 +262,12 @@ class Reader:
         rights = self._access.rights(caller)
         return Quotas([quota for quota in self._store.quotas if rights.readable(quota.prefix)])
 
-    def _administer(self, caller: Caller, query: AdminQuery) -> Error | None:
-        if isinstance(query, Stop) and not self._may_stop:
+    def _administer(self, caller: Caller, request: AdminRequest) -> Error | None:
+        if isinstance(request, Stop) and not self._may_stop:
             return Invalid(Reason.MAY_NOT_STOP)
         if not self._access.rights(caller).has_all:
-            return self._access.deny(caller, _TITLES[type(query)])
-        return None if isinstance(query, Stop) else self._backend.administer(query)
+            return self._access.deny(caller, _TITLES[type(request)])
+        return None if isinstance(request, Stop) else self._backend.administer(request)
 
 
 def _end_wait(caller: Caller, error: Error | None) -> None:

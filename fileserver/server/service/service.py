@@ -7,6 +7,7 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Final
 
+from fileserver.model.admin import AdminRequest, Compare, Stop
 from fileserver.model.blobs import BLOB_BYTES_MAX, Extent
 from fileserver.model.commands import (
     BY_PREFIX_FILES_MAX,
@@ -28,7 +29,7 @@ from fileserver.model.commands import (
 from fileserver.model.contents import PIECE_BYTES, pieces_of
 from fileserver.model.errors import Busy, Error, NotApplied, Reason
 from fileserver.model.files import SHORT_NAME_BYTES_MAX
-from fileserver.model.queries import AdminQuery, Compare, GetStatus, Query, SignIn, Stop
+from fileserver.model.queries import GetStatus, Query, SignIn
 from fileserver.model.users import OPERATOR
 from fileserver.model.versions import SUPPORTED_VERSION
 from fileserver.server.service.access import AccessControl, is_operator
@@ -238,7 +239,7 @@ class Service:
         caller.account.cost += cost
         return cost
 
-    def synchronize_for(self, caller: Caller, query: Query) -> None:
+    def synchronize_for(self, caller: Caller, query: Query | AdminRequest) -> None:
         """Wait until the store is recent enough for one query of any kind."""
         barrier = self._barrier(caller, query)
         if barrier is Barrier.READ:
@@ -252,13 +253,13 @@ class Service:
         batch.callers.append(caller)
         batch.queries += 1
 
-    def _barrier(self, caller: Caller, query: Query) -> Barrier | None:
+    def _barrier(self, caller: Caller, query: Query | AdminRequest) -> Barrier | None:
         """Return what a query waits for. The operator needs no cluster to sign in and stop a server."""
         if isinstance(query, GetStatus):
             return Barrier.STATUS
         if isinstance(query, SignIn):
             return None if query.name == OPERATOR else Barrier.SIGN_IN
-        if not isinstance(query, AdminQuery):
+        if not isinstance(query, AdminRequest):
             return Barrier.READ
         is_forbidden = isinstance(query, Stop) and not self._may_stop
         return None if is_forbidden or (is_operator(caller) and not isinstance(query, Compare)) else Barrier.ADMIN

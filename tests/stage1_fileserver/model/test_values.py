@@ -7,7 +7,7 @@ from typing import get_args
 
 import pytest
 
-from fileserver.model import answers, queries
+from fileserver.model import admin, answers, queries
 from fileserver.model.commands import Aborted, Delete, Flush, Proposal, Write, command
 from fileserver.model.errors import NOT_FOUND, Invalid, NotApplied, Reason, invalid
 from fileserver.model.files import File
@@ -36,7 +36,8 @@ def test_an_aborted_transaction_names_its_file_if_it_can() -> None:
 
 
 @pytest.mark.parametrize(
-    ("module", "union"), [(queries, queries.Query), (answers, answers.Answer | answers.StreamItem)]
+    ("module", "union"),
+    [(admin, admin.AdminRequest), (queries, queries.Query), (answers, answers.Answer | answers.StreamItem)],
 )
 def test_every_type_is_in_the_union_that_mypy_checks(module: ModuleType, union: object) -> None:
     declared = {each for each in vars(module).values() if isinstance(each, type) and each.__module__ == module.__name__}

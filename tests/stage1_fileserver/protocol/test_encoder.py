@@ -9,6 +9,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from fileserver.model import commands, queries
+from fileserver.model.admin import AdminRequest
 from fileserver.model.commands import Cas, Check, Delete, Proposal, RequestId, Write
 from fileserver.model.contents import PIECE_BYTES
 from fileserver.model.files import (
@@ -81,7 +82,9 @@ def test_every_request_survives_the_round_trip(sent: tuple[Request, ...]) -> Non
 
 
 def test_every_query_has_a_rule() -> None:
-    assert {*get_args(queries.Query), *get_args(Control)} - {rule.kind for rule in RULES.values()} == {queries.ReadMany}
+    assert {*get_args(queries.Query), *get_args(AdminRequest), *get_args(Control)} - {
+        rule.kind for rule in RULES.values()
+    } == {queries.ReadMany}
 
 
 @pytest.mark.parametrize(

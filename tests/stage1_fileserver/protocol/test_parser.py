@@ -10,6 +10,7 @@ import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 
+from fileserver.model.admin import ChangeMembers, Compare, MoveLeader, Stop
 from fileserver.model.commands import (
     ANY_VERSION,
     KEEP_EXPTIME,
@@ -33,21 +34,7 @@ from fileserver.model.commands import (
 )
 from fileserver.model.contents import PIECE_BYTES
 from fileserver.model.files import VERSION_MAX, with_flags
-from fileserver.model.queries import (
-    ChangeMembers,
-    Compare,
-    Dump,
-    GetStatus,
-    ListFiles,
-    Log,
-    MoveLeader,
-    Read,
-    ReadRange,
-    SignIn,
-    Stat,
-    Stop,
-    Watch,
-)
+from fileserver.model.queries import Dump, GetStatus, ListFiles, Log, Read, ReadRange, SignIn, Stat, Watch
 from fileserver.protocol.parser import RequestParser
 from fileserver.protocol.requests import BadRequest, Commit, Help, Introduce, Quit, Request
 

@@ -25,7 +25,7 @@ from fileserver.client.drivers.blocking import BlockingDriver
 from fileserver.config import Address
 from fileserver.host.programs import as_typed
 from fileserver.local_cluster.registry import operator_token_of, running_servers
-from fileserver.model.queries import Stop
+from fileserver.model.admin import Stop
 from raftnode.network.tls.files import TlsFiles
 
 _REPLY_SECONDS: Final = 5.0

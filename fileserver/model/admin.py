@@ -1,0 +1,41 @@
+"""What an administrator can tell a server to do. These requests need all permissions, and are answered with `Done`."""
+
+from __future__ import annotations
+
+from typing import TypeAlias
+
+from fileserver.model.files import Name
+from fileserver.model.values import value
+
+
+@value
+class Stop:
+    """Shut this server down."""
+
+
+@value
+class ChangeMembers:
+    """Begin to change the members of the cluster."""
+
+    members_index: int
+    """Identifies the current members, as the status does."""
+    document: bytes
+    """The new members in JSON (:mod:`fileserver.server.backend.members`)."""
+
+
+@value
+class MoveLeader:
+    """Begin to hand leadership to another server."""
+
+    server_id: int
+
+
+@value
+class Compare:
+    """Stop this server if most servers have this digest at a checkpoint, and it hasn't."""
+
+    name: Name
+    digest: bytes
+
+
+AdminRequest: TypeAlias = Stop | ChangeMembers | MoveLeader | Compare
