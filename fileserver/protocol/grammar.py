@@ -288,8 +288,9 @@ RULES: Final = {rule.word: rule for rule in (
 )}
 # fmt: on
 
-_BEST_KNOWN: Final = (b"read", b"write", b"cas", b"delete", b"append", b"touch", b"stat")
-_LISTED: Final = dict.fromkeys((*_BEST_KNOWN, *(word for word, rule in RULES.items() if rule.summary), b"once"))
+EVERYDAY: Final = (b"read", b"write", b"cas", b"delete", b"append", b"touch", b"stat", b"list", b"help", b"quit")
+"""The requests that people see first."""
+_LISTED: Final = dict.fromkeys((*EVERYDAY, *(word for word, rule in RULES.items() if rule.summary), b"once"))
 _UNKNOWN: Final = f"unknown command; the commands are {b', '.join(_LISTED).decode()}"
 
 

@@ -4,10 +4,11 @@ from __future__ import annotations
 
 from typing import Final
 
-from fileserver.protocol.grammar import RULES
+from fileserver.protocol.grammar import EVERYDAY, RULES
 
-_ONCE: Final = ("once <client> <number> <change>", "make a change once, see below")
 _EXPLANATIONS: Final = """
+once <client> <number> <change>              make a change once, see below
+
 After write, cas and append, the content follows on a line of its own.
 For example, type the first two lines, and the server answers with the third:
   write greeting 5
@@ -48,8 +49,10 @@ Replies:
 
 
 def help_text() -> bytes:
-    """Return the usage and summary of each request, followed by explanations."""
-    rows = [(rule.usage, rule.summary) for rule in RULES.values() if rule.summary]
-    rows.insert(rows.index(("help", RULES[b"help"].summary)), _ONCE)
-    text = "".join(f"{usage:<44} {summary}\n" for usage, summary in rows) + _EXPLANATIONS
+    """Return the usage and summary of each request, the everyday ones first, followed by explanations."""
+    everyday = [RULES[word] for word in EVERYDAY]
+    others = [rule for rule in RULES.values() if rule.summary and rule not in everyday]
+    rows = [f"{rule.usage:<44} {rule.summary}" for rule in everyday + others]
+    rows.insert(len(everyday), "")
+    text = "\n".join(rows) + _EXPLANATIONS
     return text.replace("\n", "\r\n").encode()

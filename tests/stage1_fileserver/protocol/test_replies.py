@@ -173,6 +173,13 @@ def test_an_error_ends_a_stream() -> None:
     assert sent(ListFiles(), FilePage([(b"a", FILE)], 1), errors.Gone(4)) == [b"", b"ERR_GONE 4\r\n"]
 
 
+def test_help_begins_with_the_everyday_requests() -> None:
+    first_lines = HELP_REPLY.partition(b"\r\n\r\n")[0].splitlines()[1:]
+    assert (
+        b" ".join(line.split()[0] for line in first_lines) == b"read write cas delete append touch stat list help quit"
+    )
+
+
 def test_help_explains_every_command_at_80_columns() -> None:
     head, _, text = HELP_REPLY.partition(b"\r\n")
     assert head == b"HELP %d" % (len(text) - 2)
