@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import math
 from contextlib import suppress
+from enum import Enum, auto
 from types import TracebackType
 from typing import Final
 
@@ -25,32 +26,60 @@ _UNWINDING_SECONDS: Final = 1.0
 """How long a closing client waits for the blocks that it has cancelled. A block may have been abandoned."""
 
 
-class _Tenure:
-    """One ``async with`` statement, from waiting to releasing."""
+class _Ending(Enum):
+    """Who gives up the lock."""
 
-    def __init__(self, driver: Driver, contender: Contender) -> None:
+    BLOCK = auto()
+    """The end of the block, or a call of `release` within it."""
+    CLOSING_CLIENT = auto()
+    """The client, which is being closed. The block raises LockLostError."""
+    OTHER_LOOP = auto()
+    """A task of another event loop. It has released the lock itself, so the background task must not."""
+
+
+class _Block:
+    """The body of an ``async with`` statement: where it runs, and when it is cancelled."""
+
+    def __init__(self, driver: Driver) -> None:
         import anyio  # noqa: PLC0415 - blocking programs needn't wait for this
 
-        self.body = anyio.CancelScope()
-        self._cancelled = anyio.get_cancelled_exc_class()
-        self._loop_time = anyio.current_time
-        self._driver = driver
-        self._home, self._process_id = driver.home(), driver.process_id()
-        self._task_id = _task_id()
-        self._is_released_elsewhere = False
-        self._is_interrupted = False
-        self._contender = contender
+        self.cancel_scope: Final = anyio.CancelScope()
+        self.cancellation: Final = anyio.get_cancelled_exc_class()
+        self.task_id: Final = _task_id()
+        self.home, self.process_id = driver.home(), driver.process_id()
+        self._loop_time: Final = anyio.current_time
+
+    def cancel_in(self, seconds: float) -> None:
+        """Let the event loop cancel the block after this time."""
+        self.cancel_scope.deadline = self._loop_time() + seconds
+
+
+class _LockScope:
+    """One ``async with`` statement, from waiting to releasing.
+
+    The block and the background task meet at three events. The task sets ``_is_decided`` once the wait is over, with or
+    without the lock. The block sets ``_is_stopped`` once it no longer wants the lock, which can be earlier. The task
+    sets ``_has_ended`` last. Between the first two, the block's deadline is always the end of the lease.
+    """
+
+    def __init__(self, driver: Driver, contender: Contender) -> None:
+        self.block: Final = _Block(driver)
+        self._driver: Final = driver
+        self._contender: Final = contender
+        self._ending = _Ending.BLOCK
         self._holding: Holding | None = None
         self._error: Exception | None = None
-        self._is_stopped = driver.event()
-        self._is_decided = driver.event()
-        self._has_ended = driver.event()
-        self._task = driver.spawn(self._run, "lock")
+        self._is_decided, self._is_stopped, self._has_ended = driver.event(), driver.event(), driver.event()
+        self._task: Final = driver.spawn(self._run, "lock")
 
     @property
     def is_at_home(self) -> bool:
         """Whether the caller runs in the event loop of the background task."""
-        return self._home == self._driver.home()
+        return self.block.home == self._driver.home()
+
+    @property
+    def _is_wanted(self) -> bool:
+        return not self._is_stopped.is_set() and self._ending is not _Ending.OTHER_LOOP
 
     async def acquire(self) -> Holding:
         """Wait for the lock."""
@@ -59,7 +88,7 @@ class _Tenure:
         except BaseException:
             await self.abandon()
             raise
-        if self._is_interrupted:
+        if self._ending is _Ending.CLOSING_CLIENT:
             raise ClientError("the client was closed during the wait for the lock")
         if self._holding is None:
             raise self._error or ClientError("the wait for the lock was cancelled")
@@ -77,17 +106,17 @@ class _Tenure:
             await self.abandon()
         if self._error is not None:
             raise self._error
-        if self._is_interrupted:
+        if self._ending is _Ending.CLOSING_CLIENT:
             raise LockLostError("the lock was released before the end of its block, because its client was closed")
         return None
 
     def interrupt(self) -> None:
         """End the wait or cancel the block, because the client is being closed."""
-        if self._is_stopped.is_set() or self._is_released_elsewhere or self.body.cancel_called:
+        if not self._is_wanted or self.block.cancel_scope.cancel_called:
             return
-        self._is_interrupted = True
-        if self._is_decided.is_set() and self._task_id != _task_id():
-            self.body.cancel()
+        self._ending = _Ending.CLOSING_CLIENT
+        if self._is_decided.is_set() and self.block.task_id != _task_id():
+            self.block.cancel_scope.cancel()
         else:  # The closing task isn't cancelled: it may never leave the block, and would stay cancelled for good.
             self._stop()
 
@@ -112,9 +141,9 @@ class _Tenure:
     async def _release_elsewhere(self) -> None:
         """Release the lock without the background task, which this loop can't wake. It ends at its next renewal."""
         assert self._holding is not None, "only a lock that was acquired can be passed around"
-        is_ours = self._process_id == self._driver.process_id()  # A fork doesn't own the lock.
-        if is_ours and not self._is_released_elsewhere and not self._is_stopped.is_set():
-            self._is_released_elsewhere = True
+        is_ours = self.block.process_id == self._driver.process_id()  # A fork doesn't own the lock.
+        if is_ours and self._is_wanted:
+            self._ending = _Ending.OTHER_LOOP
             await self._holding.release()
 
     def _stop(self) -> None:
@@ -124,12 +153,12 @@ class _Tenure:
         self._contender.stop()
         if self._holding is not None:
             self._holding.stop()
-            if self.body.cancel_called and not self._is_interrupted:
+            if self.block.cancel_scope.cancel_called and self._ending is not _Ending.CLOSING_CLIENT:
                 self._holding.lose()
             try:
-                if not self._is_released_elsewhere:
+                if self._ending is not _Ending.OTHER_LOOP:
                     self._holding.check()
-                self.body.deadline = math.inf
+                self.block.cancel_in(math.inf)
             except LockLostError as error:
                 self._error = self._error or error
 
@@ -144,30 +173,32 @@ class _Tenure:
                     self._set_deadline()
                     self._is_decided.set()
                     await self._keep(holding)
-                if not self._is_released_elsewhere:
+                if self._ending is not _Ending.OTHER_LOOP:
                     await holding.release()
         except Exception as error:  # noqa: BLE001 - the caller raises it
             self._error = self._error or error
         finally:
-            if self._is_released_elsewhere:
-                self.body.deadline = math.inf
+            if self._ending is _Ending.OTHER_LOOP:
+                self.block.cancel_in(math.inf)
             elif self._holding is not None and not self._is_stopped.is_set():  # Nothing renews the lock any more.
-                self.body.cancel()
+                self.block.cancel_scope.cancel()
             self._is_decided.set()
             self._has_ended.set()
 
     async def _keep(self, holding: Holding) -> None:
         try:
             await holding.keep(self._set_deadline)
-        except self._cancelled:  # An asyncio program that ends cancels all tasks, so the block is about to end too.
-            if not self._is_released_elsewhere and await self._is_stopped.wait(REPLY_SECONDS):
+        except (
+            self.block.cancellation
+        ):  # An asyncio program that ends cancels all tasks, so the block is about to end too.
+            if self._ending is not _Ending.OTHER_LOOP and await self._is_stopped.wait(REPLY_SECONDS):
                 await holding.release()
             raise
 
     def _set_deadline(self) -> None:
         """Let the event loop cancel the body when the lease ends, whatever the renewal is doing then."""
-        if self._holding is not None and not self._is_stopped.is_set() and not self._is_released_elsewhere:
-            self.body.deadline = self._loop_time() + self._holding.seconds_left
+        if self._holding is not None and self._is_wanted:
+            self.block.cancel_in(self._holding.seconds_left)
 
 
 class AsyncLocks:
@@ -175,37 +206,37 @@ class AsyncLocks:
 
     def __init__(self, driver: Driver) -> None:
         self._driver: Final = driver
-        self._tenures: Final = Dependents[_Tenure]()
+        self._scopes: Final = Dependents[_LockScope]()
 
-    def begin(self, contender: Contender) -> _Tenure:
+    def begin(self, contender: Contender) -> _LockScope:
         """Begin to wait for a lock."""
-        tenure = _Tenure(self._driver, contender)
-        self._tenures.add(tenure)
-        return tenure
+        scope = _LockScope(self._driver, contender)
+        self._scopes.add(scope)
+        return scope
 
     async def close(self) -> None:
         """Give up the locks of this event loop. Other tasks' blocks are cancelled first, and get time to end."""
-        tenures = [each for each in self._tenures.members() if each.is_at_home]
-        for tenure in tenures:
-            tenure.interrupt()
+        scopes = [each for each in self._scopes.members() if each.is_at_home]
+        for scope in scopes:
+            scope.interrupt()
         until = self._driver.now() + _UNWINDING_SECONDS
         with self._driver.shield():
-            for tenure in tenures:
-                await tenure.stop_after_block(until)
-            for tenure in tenures:
-                await tenure.abandon()
+            for scope in scopes:
+                await scope.stop_after_block(until)
+            for scope in scopes:
+                await scope.abandon()
 
 
 class AsyncHeldLock(BaseHeldLock):
     """A lock that a task holds until it is released or lost."""
 
-    def __init__(self, holding: Holding, tenure: _Tenure) -> None:
+    def __init__(self, holding: Holding, scope: _LockScope) -> None:
         super().__init__(holding)
-        self._tenure = tenure
+        self._scope = scope
 
     async def release(self) -> None:
         """Let others have the lock before the block ends. Raises LockLostError if it was lost before."""
-        await self._tenure.release()
+        await self._scope.release()
 
 
 class AsyncLock:
@@ -217,23 +248,23 @@ class AsyncLock:
         self._blocks = OpenBlocks[AsyncHeldLock]()
 
     async def __aenter__(self) -> AsyncHeldLock:
-        tenure = self._locks.begin(self._contenders.new())
-        held = AsyncHeldLock(await tenure.acquire(), tenure)
+        scope = self._locks.begin(self._contenders.new())
+        held = AsyncHeldLock(await scope.acquire(), scope)
         self._blocks.add(_task_id(), held)
-        tenure.body.__enter__()
+        scope.block.cancel_scope.__enter__()
         return held
 
     async def __aexit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
         held, is_same_task = self._blocks.end(_task_id())
-        tenure, has_failed = held._tenure, True  # noqa: SLF001 - it is of this module
+        scope, has_failed = held._scope, True  # noqa: SLF001 - it is of this module
         try:
             # Only the task that entered a cancel scope can leave it. Releasing the lock makes the scope harmless.
-            is_swallowed = is_same_task and tenure.is_at_home and tenure.body.__exit__(kind, error, trace)
+            is_swallowed = is_same_task and scope.is_at_home and scope.block.cancel_scope.__exit__(kind, error, trace)
             has_failed = error is not None and not is_swallowed
         finally:
-            await (tenure.abandon() if has_failed else tenure.release())
+            await (scope.abandon() if has_failed else scope.release())
 
 
 def _task_id() -> int:

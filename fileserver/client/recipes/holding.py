@@ -24,7 +24,7 @@ _RETRY_SECONDS: Final = 0.1
 
 
 class Holding:
-    """One tenure of a lock. Run `keep` in the background; at the end, `stop` it, wait for it, and `release`."""
+    """An acquired lock. Run `keep` in the background; at the end, `stop` it, wait for it, and `release`."""
 
     def __init__(self, session: Session, lease: Lease) -> None:
         self.lease: Final = lease
