@@ -52,6 +52,46 @@ class Terms(NamedTuple):
     wait_seconds: float = math.inf
 
 
+class _Lookout:
+    """Watches one file at a time: the entry ahead in the queue, or the lock."""
+
+    def __init__(self, session: Session) -> None:
+        self.is_possible = True
+        """False once a server has turned out to keep no history. The contender has to poll then."""
+        self.name = b""
+        """The file whose changes can't be missed; empty if there is none."""
+        self._session: Final = session
+        self._watcher: Watcher | None = None
+
+    async def begin(self, name: bytes, timeout_seconds: float) -> None:
+        """Watch this file from now on."""
+        self.close()
+        watcher = self._watcher = Watcher(self._session, name, None, with_content=False)
+        try:
+            await watcher.start(timeout_seconds)
+            self.name = name
+        except BadRequestError:
+            self.is_possible = False
+
+    async def wait(self, seconds: float) -> bool:
+        """Wait for the next event, and return whether the file may have changed."""
+        if self._watcher is None:
+            return True
+        try:
+            change = await self._watcher.wait(seconds)  # It also reports files with longer names.
+        except BadRequestError:  # The watch has moved to a server without a history.
+            self.is_possible = False
+            self.close()
+            return True
+        return change is not None and (change.name == self.name or change.what == "reset")
+
+    def close(self) -> None:
+        """Stop watching. This ends a `wait`."""
+        watcher, self._watcher, self.name = self._watcher, None, b""
+        if watcher is not None:
+            watcher.close()
+
+
 class Contender:
     """One attempt to acquire a lock."""
 
@@ -60,7 +100,6 @@ class Contender:
         self.has_sent_change = False
         """Whether cancelling `acquire`, instead of calling `stop`, could leave a file behind."""
         self._session: Final = session
-        self._driver: Final = session.driver
         self._now: Final = session.driver.lease_time
         self._home: Final = session.driver.home()
         self._terms: Final = terms
@@ -70,9 +109,7 @@ class Contender:
         self._holder = _UNKNOWN_HOLDER
         self._is_stopped = False
         self._woken = session.driver.event()
-        self._can_watch = True
-        self._watched = b""
-        self._watcher: Watcher | None = None
+        self._lookout: Final = _Lookout(session)
         self._refusals = 0
 
     async def acquire(self) -> Holding | None:
@@ -86,7 +123,7 @@ class Contender:
             lease = await self._try_at_once() or await self._wait()
         finally:
             self._until = -math.inf
-            self._close_watch()
+            self._lookout.close()
             try:
                 await self._place.leave()
             finally:
@@ -97,7 +134,7 @@ class Contender:
         """Let `acquire` leave the queue and return, as soon as the request in flight has its reply."""
         self._is_stopped = True
         self._woken.set()
-        self._close_watch()
+        self._lookout.close()
 
     async def _try_at_once(self) -> Lease | None:
         """Acquire the lock if nobody holds it or waits for it. Otherwise join the queue, if there is time to wait."""
@@ -131,9 +168,9 @@ class Contender:
             await self._place.renew()
         if self._place.is_possible and not self._place.version:
             await self._join()
-        self._woken = self._driver.event()
+        self._woken = self._session.driver.event()
         if self._first_in_line(self._waiters[self][0]) is not self:
-            self._close_watch()
+            self._lookout.close()
             await self._pause(self._seconds_to_wait())
         elif entry := await self._place.predecessor():
             await self._await_change(entry)
@@ -188,45 +225,24 @@ class Contender:
 
     async def _await_change(self, name: bytes) -> None:
         """Wait until a file may have changed since it was last looked at, or the time is up."""
-        if not self._can_watch:
-            return await self._pause(min(_POLL_SECONDS, self._seconds_to_wait()))
-        watcher = self._watcher
-        if watcher is None or self._watched != name:
-            return await self._begin_watch(name)  # The file may have changed before the watch began.
+        if not self._lookout.is_possible:
+            await self._pause(min(_POLL_SECONDS, self._seconds_to_wait()))
+            return
+        if self._lookout.name != name and not self._is_stopped:
+            await self._lookout.begin(name, self._timeout_seconds())
+            return  # The file may have changed before the watch began.
         while self._now() < self._until and not self._is_stopped:
             if self._now() >= self._place.renew_at:
                 await self._place.renew()
                 if not self._place.version:
                     break
-            try:
-                change = await watcher.wait(self._seconds_to_wait())  # It also reports files with longer names.
-            except BadRequestError:  # The watch has moved to a server without a history.
-                self._can_watch = False
-                return self._close_watch()
-            if change is not None and (change.name == name or change.what == "reset"):
+            if await self._lookout.wait(self._seconds_to_wait()):
                 break
-        return None
-
-    async def _begin_watch(self, name: bytes) -> None:
-        self._close_watch()
-        if self._is_stopped:
-            return
-        watcher = self._watcher = Watcher(self._session, name, None, with_content=False)
-        try:
-            await watcher.start(self._timeout_seconds())
-            self._watched = name
-        except BadRequestError:  # A cluster without a history can't be watched.
-            self._can_watch = False
-
-    def _close_watch(self) -> None:
-        watcher, self._watcher, self._watched = self._watcher, None, b""
-        if watcher is not None:
-            watcher.close()
 
     async def _pause(self, seconds: float) -> None:
         """Wait until the time is up, or this contender is stopped or becomes the first in its line."""
         if not self._is_stopped and await self._woken.wait(seconds):
-            self._woken = self._driver.event()
+            self._woken = self._session.driver.event()
 
     def _seconds_to_wait(self) -> float:
         return max(min(self._until, self._place.renew_at) - self._now(), 0)

@@ -117,8 +117,8 @@ class WaiterMissesRelease(BuggyServer):
         await_change = Contender._await_change
 
         async def at_once(contender: Contender, name: bytes) -> None:
-            if contender._watched != name:
-                await contender._begin_watch(name)
+            if contender._lookout.name != name:
+                await contender._lookout.begin(name, contender._timeout_seconds())
             await await_change(contender, name)
 
         return patch.object(Contender, "_await_change", at_once)
