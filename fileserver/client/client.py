@@ -35,7 +35,7 @@ from fileserver.client.recipes.contender import Waiters
 from fileserver.client.recipes.election import Observer
 from fileserver.client.results import File, FileInfo, Leader, ListedFile, LoggedChange
 from fileserver.client.transactions import Transaction
-from fileserver.client.watch import Watch, Watcher
+from fileserver.client.watch import Following, Watch, Watcher
 
 if TYPE_CHECKING:
     from fileserver.client.drivers.encryption import Tls
@@ -76,7 +76,7 @@ class Client:
         self._session = Session(BlockingDriver(tls), addresses, seconds, encode_client(name) if name else b"", auth)
         self._core = Operations(self._session)
         self._waiters: Waiters = {}
-        self._watches = Dependents[Watch | LeaderWatch]()
+        self._watches = Dependents[Following]()
 
     def __enter__(self) -> Client:
         return self

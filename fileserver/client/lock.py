@@ -25,7 +25,7 @@ from fileserver.client.recipes.contender import Contender, Terms, Waiters
 from fileserver.client.recipes.election import Observer
 from fileserver.client.recipes.holding import Holding
 from fileserver.client.results import Leader
-from fileserver.client.watch import ENTERED_AGAIN
+from fileserver.client.watch import Following
 
 HeldT = TypeVar("HeldT", bound="BaseHeldLock")
 
@@ -153,34 +153,16 @@ class Lock:
                 raise
 
 
-class LeaderWatch(Iterator[Leader | None]):
+class LeaderWatch(Following, Iterator[Leader | None]):
     """An iterator over the leaders of an election. It ends when it is closed, which another thread may do."""
 
     def __init__(self, observer: Observer) -> None:
         """Begin to watch. Raises NotAppliedError if no server can be reached, and BadRequestError."""
+        super().__init__(observer.close)
         self._core = observer
-        self._has_exited = False
         run(observer.start())
-
-    def __enter__(self) -> LeaderWatch:
-        if self._has_exited:
-            raise RuntimeError(ENTERED_AGAIN)
-        return self
-
-    def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
-        self._has_exited = True
-        self.close()
-
-    def __del__(self) -> None:
-        self.close()
 
     def __next__(self) -> Leader | None:
         if not run(self._core.advance()):
             raise StopIteration
         return self._core.leader
-
-    def close(self) -> None:
-        """End the watch."""
-        self._core.close()

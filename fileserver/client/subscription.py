@@ -10,9 +10,11 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable
+from enum import IntEnum
 from typing import Final
 
 from fileserver.client.core.connection import STATUS_SECONDS, Connection
+from fileserver.client.core.driver import Driver
 from fileserver.client.core.failures import LateReplyError, NoReplyError
 from fileserver.client.core.messages import encode, expect, successful
 from fileserver.client.core.session import Session
@@ -25,35 +27,70 @@ from fileserver.protocol.reply_parser import Item
 from fileserver.protocol.requests import Request, Unwatch
 
 
+class Stage(IntEnum):
+    """How far a subscription has come. It never goes back."""
+
+    REQUESTED = 0
+    ACCEPTED = 1
+    """The server has begun the watch."""
+    PROVEN = 2
+    """The server has also reported its progress, so it isn't cut off from the others."""
+
+
+class Dialogue:
+    """The requests on a watch's connection. Their replies arrive in order, among the events."""
+
+    def __init__(self, driver: Driver, connection: Connection, patience_seconds: float) -> None:
+        """``patience_seconds`` is how long the server may be silent when it owes a reply."""
+        self.connection: Final = connection
+        self.expected: Final[deque[tuple[Request, Callable[[Item], object]]]] = deque()
+        self._now: Final = driver.now
+        self._patience_seconds: Final = patience_seconds
+        self._unsent: Final[list[bytes]] = []
+        self._is_sending = False
+        """Stays True if sending is cancelled. The server may then have half of a request."""
+        self._heard_at = driver.now()
+
+    def request(self, request: Request, on_reply: Callable[[Item], object]) -> None:
+        """Have the next `exchange` send a request."""
+        self._unsent.extend(encode(request))
+        self.expected.append((request, on_reply))
+
+    async def exchange(self, until: float, idle_until: float) -> bool:
+        """Send the requests, and return whether bytes arrive in time. ``idle_until`` applies if no reply is owed."""
+        stream = self.connection.stream
+        if self._is_sending:
+            raise NoReplyError(f"{self.connection.server}: sending was interrupted")
+        if self._unsent:
+            self._is_sending = True
+            await stream.send(self._unsent, self._patience_seconds)
+            self._is_sending, self._heard_at = False, self._now()
+            self._unsent.clear()
+        limit = self._heard_at + self._patience_seconds if self.expected else idle_until
+        try:
+            await stream.fill(min(until, limit) - self._now())
+        except LateReplyError:
+            if self.expected and self._now() >= limit:
+                raise
+            return False
+        self._heard_at = self._now()
+        return True
+
+
 class Subscription:
     """A connection to a server that marks the ends of transactions."""
 
-    def __init__(
-        self,
-        session: Session,
-        connection: Connection,
-        feed: Feed,
-        prefix: bytes,
-        patience_seconds: float,
-        with_content: bool,
-    ) -> None:
-        """``patience_seconds`` is how long the server may be silent when it owes a reply."""
-        self.connection: Final = connection
-        self.has_begun = False
-        """Whether the server has accepted the watch."""
-        self.is_proven = False
-        """Whether it has reported its progress."""
-        self._driver: Final = session.driver
-        self._servers: Final = session.servers
+    def __init__(self, session: Session, dialogue: Dialogue, feed: Feed, prefix: bytes, with_content: bool) -> None:
+        self.connection: Final = dialogue.connection
+        self.stage = Stage.REQUESTED
+        self._session: Final = session
+        self._dialogue: Final = dialogue
         self._feed: Final = feed
         self._prefix: Final = prefix
-        self._patience_seconds: Final = patience_seconds
         self._with_content: Final = with_content
-        self._unsent: Final[list[bytes]] = []
-        self._is_sending = False
-        self._expected: Final[deque[tuple[Request, Callable[[Item], object]]]] = deque()
-        self._heard_at = self._checked_at = self._status_at = self._driver.now()
-        self._asked_at = self._driver.lease_time()
+        self._checked_at = self._status_at = session.driver.now()
+        self._asked_at = session.driver.lease_time()
+        """When the last check began. Its reply proves that the feed had every change up to then."""
         self._begin()
 
     def close(self) -> None:
@@ -67,46 +104,27 @@ class Subscription:
 
         Raises AttemptError and ClientError, after which the connection is useless.
         """
-        stream, now = self.connection.stream, self._driver.now
-        if not self._expected and (now() >= self._checked_at + check_seconds or self._needs_boundary):
-            self._checked_at, self._asked_at = now(), self._driver.lease_time()
+        reader, driver = self.connection.stream.reader, self._session.driver
+        if not self._dialogue.expected and (driver.now() >= self._checked_at + check_seconds or self._needs_boundary):
+            self._checked_at, self._asked_at = driver.now(), driver.lease_time()
             self._check()
-        await self._send()
-        limit = self._heard_at + self._patience_seconds if self._expected else self._checked_at + check_seconds
-        try:
-            await stream.fill(min(until, limit) - now())
-        except LateReplyError:
-            if self._expected and now() >= limit:
-                raise
-            return now() < until
-        self._heard_at = now()
-        while (item := stream.reader.next_item()) is not None:
+        if not await self._dialogue.exchange(until, self._checked_at + check_seconds):
+            return driver.now() < until
+        while (item := reader.next_item()) is not None:
             self._handle(item)
-        return now() < until or not stream.reader.is_idle
-
-    async def _send(self) -> None:
-        if self._is_sending:
-            raise NoReplyError(f"{self.connection.server}: sending was interrupted")
-        if self._unsent:
-            self._is_sending = True
-            await self.connection.stream.send(self._unsent, self._patience_seconds)
-            self._is_sending, self._heard_at = False, self._driver.now()
-            self._unsent.clear()
-
-    def _request(self, request: Request, on_reply: Callable[[Item], object]) -> None:
-        self._unsent.extend(encode(request))
-        self._expected.append((request, on_reply))
+        return driver.now() < until or not reader.is_idle
 
     def _handle(self, item: Item) -> None:
+        expected = self._dialogue.expected
         if type(item) is EventPage:
             self._add_events(item)
-        elif type(item) is Invalid and self._expected and type(self._expected[0][0]) is GetProgress:
+        elif type(item) is Invalid and expected and type(expected[0][0]) is GetProgress:
             pass  # A stopping server of release 0.2.0 denies that it is watching. The real reason follows.
         else:
             successful(item, self.connection.server)
-            if not self._expected:
+            if not expected:
                 raise ProtocolError(f"expected an event, got {type(item).__name__}")
-            self._expected.popleft()[1](item)
+            expected.popleft()[1](item)
 
     # What depends on the server's release
 
@@ -116,11 +134,11 @@ class Subscription:
 
     def _begin(self) -> None:
         watch = Watch(self._feed.resume_after, self._prefix, self._with_content, with_commits=True)
-        self._request(watch, self._on_watching)
+        self._dialogue.request(watch, self._on_watching)
 
     def _on_watching(self, reply: Item) -> None:
         self._feed.advance(expect(Watching, reply).after)
-        self.has_begun = True
+        self.stage = max(self.stage, Stage.ACCEPTED)
 
     def _add_events(self, page: EventPage) -> None:
         for event in page.events:
@@ -129,17 +147,17 @@ class Subscription:
             self._feed.commit(version)
 
     def _check(self) -> None:
-        self._request(GetProgress(), self._on_progress)
+        self._dialogue.request(GetProgress(), self._on_progress)
         if self._checked_at >= self._status_at + STATUS_SECONDS:  # All servers that the client knows may be replaced.
             self._status_at = self._checked_at
-            self._request(GetStatus(), self._on_status)
+            self._dialogue.request(GetStatus(), self._on_status)
 
     def _on_progress(self, reply: Item) -> None:
         self._feed.commit(expect(Progress, reply).version, self._asked_at)
-        self.is_proven = True
+        self.stage = Stage.PROVEN
 
     def _on_status(self, reply: Item) -> None:
-        self._servers.learn_members(expect(Status, reply).values, self.connection.server)
+        self._session.servers.learn_members(expect(Status, reply).values, self.connection.server)
 
 
 class LegacySubscription(Subscription):
@@ -160,8 +178,8 @@ class LegacySubscription(Subscription):
         return self._feed.held is not None
 
     def _begin(self) -> None:
-        self._request(Watch(None, self._prefix, with_content=False), self._on_latest)
-        self._request(Unwatch(), self._resume)
+        self._dialogue.request(Watch(None, self._prefix, with_content=False), self._on_latest)
+        self._dialogue.request(Unwatch(), self._resume)
 
     def _on_latest(self, reply: Item) -> None:
         self._is_probing, self._latest = True, expect(Watching, reply).after
@@ -172,7 +190,7 @@ class LegacySubscription(Subscription):
 
     def _resume(self, _reply: Item) -> None:
         self._is_probing = False
-        self._request(Watch(self._feed.position, self._prefix, self._with_content), self._on_watching)
+        self._dialogue.request(Watch(self._feed.position, self._prefix, self._with_content), self._on_watching)
         self._reach(self._feed.position or 0)
 
     def _on_watching(self, reply: Item) -> None:
@@ -187,9 +205,9 @@ class LegacySubscription(Subscription):
                 self._reach(event.version)
 
     def _check(self) -> None:
-        self._request(GetProgress(), self._on_progress)
+        self._dialogue.request(GetProgress(), self._on_progress)
         if self.needs_age or self._needs_boundary:
-            self._request(Unwatch(), lambda _: None)
+            self._dialogue.request(Unwatch(), lambda _: None)
             self._begin()
 
     def _on_progress(self, reply: Item) -> None:
@@ -197,11 +215,11 @@ class LegacySubscription(Subscription):
         self._feed.advance(version)
         self._reach(version)
         self._catch_up()
-        self.is_proven = True
+        self.stage = Stage.PROVEN
 
     def _catch_up(self) -> None:
         if self._latest is not None:
-            self._request(GetProgress(), self._on_progress)
+            self._dialogue.request(GetProgress(), self._on_progress)
 
     def _reach(self, version: int) -> None:
         if self._latest is not None and version >= self._latest:

@@ -23,7 +23,7 @@ from fileserver.client.errors import GoneError, NotAppliedError
 from fileserver.client.feed import Feed
 from fileserver.client.results import Change
 from fileserver.client.single_reader import SingleReader
-from fileserver.client.subscription import LegacySubscription, Subscription
+from fileserver.client.subscription import Dialogue, LegacySubscription, Stage, Subscription
 from fileserver.model import queries
 from fileserver.model.answers import DumpHead, FilePage
 from fileserver.model.versions import SUBSCRIPTIONS_SINCE
@@ -37,7 +37,7 @@ _PATIENCE_SECONDS_MAX = 20.0
 _RECONNECT_SECONDS_MIN = 2.0
 """Try for at least this time to reach a server, even if the caller wants to wait less."""
 _PAUSE_SECONDS = 0.5
-ENTERED_AGAIN: Final = "this watch was closed at the end of its block: ask the client for a new one"
+_ENTERED_AGAIN: Final = "this watch was closed at the end of its block: ask the client for a new one"
 
 
 class Watcher:
@@ -127,7 +127,7 @@ class Watcher:
         return True
 
     async def _receive(self, subscription: Subscription, until: float) -> bool:
-        was_proven = subscription.is_proven
+        was_proven = subscription.stage is Stage.PROVEN
         try:
             has_time = await subscription.receive(until, min(SILENCE_SECONDS, self._confirm_seconds))
         except (Exception, KeyboardInterrupt) as error:  # Unlike a cancellation, ^C can come between any two lines.
@@ -135,7 +135,7 @@ class Watcher:
                 self._patience_seconds = min(2 * self._patience_seconds, _PATIENCE_SECONDS_MAX)
             self._disconnect()
             raise
-        if subscription.is_proven and not was_proven:
+        if subscription.stage is Stage.PROVEN and not was_proven:
             self._patience_seconds = max(self._patience_seconds / 2, _PATIENCE_SECONDS)
         return has_time
 
@@ -159,7 +159,8 @@ class Watcher:
         self._cluster_id = cluster_id
         if not self.is_loaded:
             await self._load_files(connection)
-        arguments = self._session, connection, self.feed, self._prefix, self._patience_seconds, self._with_content
+        dialogue = Dialogue(self.driver, connection, self._patience_seconds)
+        arguments = self._session, dialogue, self.feed, self._prefix, self._with_content
         subscription: Subscription
         if connection.status.get("cluster_version", 1) >= SUBSCRIPTIONS_SINCE:
             subscription = Subscription(*arguments)
@@ -167,7 +168,7 @@ class Watcher:
             subscription = LegacySubscription(*arguments)
             subscription.needs_age = self._confirm_seconds < math.inf
         self._subscription = subscription
-        while not subscription.has_begun:
+        while subscription.stage is Stage.REQUESTED:
             await self._receive(subscription, math.inf)
 
     async def _load_files(self, connection: Connection) -> None:
@@ -189,18 +190,16 @@ class Watcher:
             subscription.close()
 
 
-class Watch(Iterator[Change]):
-    """An iterator that waits for the next change. It ends when it is closed, which another thread may do."""
+class Following:
+    """What blocking watches of files and of leaders share: how they end."""
 
-    def __init__(self, watcher: Watcher, timeout_seconds: float | None = None) -> None:
-        """Begin to watch. Raises NotAppliedError if no server can be reached, and BadRequestError."""
-        self._core = watcher
+    def __init__(self, stop: Callable[[], None]) -> None:
+        self._stop: Final = stop
         self._has_exited = False
-        run(watcher.start(timeout_seconds))
 
-    def __enter__(self) -> Watch:
+    def __enter__(self) -> Self:
         if self._has_exited:
-            raise RuntimeError(ENTERED_AGAIN)
+            raise RuntimeError(_ENTERED_AGAIN)
         return self
 
     def __exit__(
@@ -212,15 +211,25 @@ class Watch(Iterator[Change]):
     def __del__(self) -> None:
         self.close()
 
+    def close(self) -> None:
+        """End the watch. If a thread is waiting for it, that thread gets nothing more."""
+        self._stop()
+
+
+class Watch(Following, Iterator[Change]):
+    """An iterator that waits for the next change. It ends when it is closed, which another thread may do."""
+
+    def __init__(self, watcher: Watcher, timeout_seconds: float | None = None) -> None:
+        """Begin to watch. Raises NotAppliedError if no server can be reached, and BadRequestError."""
+        super().__init__(watcher.close)
+        self._core = watcher
+        run(watcher.start(timeout_seconds))
+
     def __next__(self) -> Change:
         change = self.wait()
         if change is None:
             raise StopIteration
         return change
-
-    def close(self) -> None:
-        """End the watch. If a thread waits for the next change, it gets none."""
-        self._core.close()
 
     def wait(self, seconds: Seconds = math.inf) -> Change | None:
         """Return the next change; None if there is none within this time, or if the watch was closed.
@@ -260,7 +269,7 @@ class AsyncFollowing:
     async def __aenter__(self) -> Self:
         """Begin to watch. Raises NotAppliedError if no server can be reached, and BadRequestError."""
         if self._has_exited:
-            raise RuntimeError(ENTERED_AGAIN)
+            raise RuntimeError(_ENTERED_AGAIN)
         with self._reader:
             self._home = self._driver.home()
             if not self._has_begun:
