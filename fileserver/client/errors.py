@@ -9,10 +9,21 @@ from collections.abc import Sequence
 from itertools import pairwise
 
 from fileserver.config import Address
+from fileserver.model.errors import Error, Explained, Reason
 
 
 class ClientError(Exception):
-    """The request failed; the subclasses say why."""
+    """The request failed; the subclasses say why. The text is for people, and may change."""
+
+    error: Error | None = None
+    """The server's reply, as a type of :mod:`fileserver.model.errors`; None if no server has refused the request."""
+    name: str = ""
+    """The file that the request is about, or at which a transaction was refused; empty if there is none."""
+
+    @property
+    def reason(self) -> Reason | None:
+        """Tells the cases of `error` apart, such as ``Reason.OVER_QUOTA``; None if the type says everything."""
+        return self.error.reason if isinstance(self.error, Explained) else None
 
 
 class NoSuchFileError(ClientError):
@@ -21,7 +32,6 @@ class NoSuchFileError(ClientError):
     def __init__(self, message: str = "there is no such file", name: str = "") -> None:
         super().__init__(message)
         self.name = name
-        """The file that is missing."""
 
 
 class VersionError(ClientError):
@@ -32,10 +42,9 @@ class VersionError(ClientError):
         self.version = version
         """The file's current version."""
         self.name = name
-        """The file, if the request was a transaction."""
 
     def __str__(self) -> str:
-        return f"the version of {self.name or 'the file'} is {self.version}"
+        return f"the version of {self.args[1] or 'the file'} is {self.version}"
 
 
 class BadRequestError(ClientError):

@@ -19,9 +19,9 @@ from fileserver.client.core import uploads
 from fileserver.client.core.call import Call
 from fileserver.client.core.connection import Connection
 from fileserver.client.core.failures import AttemptError, LateReplyError, NoReplyError
-from fileserver.client.core.messages import ERRORS, Reply, encode, error_in
+from fileserver.client.core.messages import ERRORS, Reply, encode, exception_for
 from fileserver.client.drivers.asynchronous import AnyioDriver
-from fileserver.client.errors import ClientError, ProtocolError
+from fileserver.client.errors import ClientError, OutcomeUnknownError, ProtocolError
 from fileserver.config import Address, ClusterConfig
 from fileserver.gateway.asyncio_channel import AsyncioChannel
 from fileserver.model.answers import Done, DumpHead, FilePage, Watching
@@ -144,18 +144,16 @@ class LineConnection:
     async def _commit_chunks(self, commands: Sequence[Command], upload: Upload) -> int:
         assert upload.chunks is not None, "small content has a size"
         author, self._author = self._author, b""
-        transaction = uploads.Upload(_DRIVER, self._connection, None, self._reply_seconds)
-        is_committing = False
+        transaction = uploads.Upload(_DRIVER, self._connection, None, self._reply_seconds, lambda *_: None)
         try:
-            await transaction.begin(commands, author)
+            await transaction.begin(commands, author, with_trailer=False)
             async for chunk in upload.chunks:
                 await transaction.send(chunk)
-            is_committing = True
             return _checked(await transaction.commit(), int, maybe_applied=True)
         except (AttemptError, ClientError) as error:
-            if transaction.refusal is not None:
-                raise Refused(transaction.refusal) from None
-            maybe_applied = error.maybe_applied if isinstance(error, AttemptError) else is_committing
+            if error.error is not None:
+                raise Refused(error.error) from None
+            maybe_applied = isinstance(error, OutcomeUnknownError | ProtocolError)
             raise NoReplyError(_why(error, self._reply_seconds), maybe_applied=maybe_applied) from error
 
     async def pages(self, query: StreamQuery, expected: type[T]) -> AsyncIterator[T]:
@@ -187,7 +185,7 @@ class LineConnection:
             raise NoReplyError(_why(error)) from error
         if type(item) in ERRORS:
             self._connection.is_reusable = False
-            raise Refused(error_in(item))
+            raise Refused(exception_for(item, _SERVER).error)  # type: ignore[arg-type]
         return item
 
     async def send(self, request: Request) -> None:
@@ -204,7 +202,7 @@ class LineConnection:
     async def _exchange(self, request: Request, upload: Upload | None) -> Reply:
         """Send a request, and return the first item of its reply."""
         call = Call(request)
-        call.is_relayed, call.is_change = True, _is_change(request)
+        call.is_relayed, call.needs_identity, call.is_change = True, False, _is_change(request)
         author, self._author = self._author, b""
         introduction = [Call(Introduce(author))] if author else []
         if upload is None or upload.chunks is None:
@@ -225,8 +223,8 @@ class LineConnection:
         """Send requests together, and raise the first error."""
         await self._connection.exchange(calls, seconds, 0)
         for call in calls:
-            if call.refusal is not None:
-                raise Refused(call.refusal)
+            if (refusal := getattr(call.error, "error", None)) is not None:
+                raise Refused(refusal)
             if isinstance(error := call.error, _FAILURES):
                 last = calls[-1]  # Only this one can be a change.
                 maybe_applied = last.error.maybe_applied if isinstance(last.error, NoReplyError) else last.is_change

@@ -18,6 +18,12 @@ class Reason(Enum):
     OTHER = "{}"
     """Explained by a parser or by the Raft node."""
 
+    # The request can't be parsed or queued
+    UNKNOWN_REQUEST = "unknown command; {}"
+    NOT_A_CHANGE = "not a change: after once <client> <number> comes one of {}"
+    CONTENT_TOO_LARGE = "content is larger than {} bytes"
+    TRANSACTION_TOO_LARGE = "the contents of a transaction have at most {} bytes"
+
     # The store has refused a proposal
     TOO_LARGE = "the file would become larger than the limit"
     OVER_QUOTA = "the quota for such files is used up; delete some, or ask an admin for more"
@@ -97,6 +103,10 @@ class Reason(Enum):
     NO_CHECKPOINT = "this server has no digest of that checkpoint: run bin/fs verify again"
     DIGEST_UNCONFIRMED = "no majority of the servers has reported that digest: run bin/fs verify again"
 
+    def text(self, *details: int | str) -> str:
+        """Return the explanation with these details."""
+        return self.value.format(*details)
+
 
 @value
 class NotFound:
@@ -141,7 +151,7 @@ class Explained:
     @property
     def message(self) -> str:
         """The explanation, in one line."""
-        return self.reason.value.format(*self.details)
+        return self.reason.text(*self.details)
 
 
 @value
@@ -172,7 +182,7 @@ class Failure(Explained):
     def message(self) -> str:
         """The explanation, in one line."""
         waited = f" (waited {self.waited_seconds:g} s)" if self.waited_seconds else ""
-        return self.reason.value.format(*self.details) + waited
+        return self.reason.text(*self.details) + waited
 
 
 @value

@@ -11,6 +11,7 @@ import attrs
 from fileserver.model import admin, commands, queries
 from fileserver.model.commands import DECLARATIONS, Proposal, RequestId
 from fileserver.model.contents import PIECE_BYTES, Content, bytes_of
+from fileserver.model.errors import Reason
 from fileserver.model.files import with_flags
 from fileserver.model.settings import why_not_storable
 from fileserver.model.users import KEY_BYTES_MAX, SETTINGS_BYTES_MAX
@@ -120,7 +121,7 @@ class Rule:
             raise self._misuse(why, prefix, is_end_unknown=True)
         size_bytes, bytes_max = whole_number(words[at]), self._content_bytes_max or max_file_bytes
         if size_bytes > bytes_max:
-            raise LineError(f"content is larger than {bytes_max} bytes", is_end_unknown=True)
+            raise LineError(Reason.CONTENT_TOO_LARGE.text(bytes_max), is_end_unknown=True)
         return size_bytes
 
     def parse(self, prefix: tuple[str, ...], words: list[bytes], max_file_bytes: int) -> dict[str, Any]:
@@ -291,7 +292,7 @@ RULES: Final = {rule.word: rule for rule in (
 EVERYDAY: Final = (b"read", b"write", b"cas", b"delete", b"append", b"touch", b"stat", b"list", b"help", b"quit")
 """The requests that people see first."""
 _LISTED: Final = dict.fromkeys((*EVERYDAY, *(word for word, rule in RULES.items() if rule.summary), b"once"))
-_UNKNOWN: Final = f"unknown command; the commands are {b', '.join(_LISTED).decode()}"
+_UNKNOWN: Final = Reason.UNKNOWN_REQUEST.text(f"the commands are {b', '.join(_LISTED).decode()}")
 
 
 def find_rule(words: list[bytes]) -> tuple[tuple[str, ...], Rule]:
@@ -322,6 +323,6 @@ def _find_rule_after_once(words: list[bytes]) -> Rule:
     rule = RULES.get(words[len(ONCE_PREFIX)].lower())
     if rule is None or not rule.once:
         changes = ", ".join(word.decode() for word, each in RULES.items() if each.once)
-        why = f"not a change: after once <client> <number> comes one of {changes}"
+        why = Reason.NOT_A_CHANGE.text(changes)
         raise LineError(why, is_end_unknown=_may_announce_content(words[-1]) is not None)
     return rule

@@ -9,7 +9,6 @@ from fileserver.client.core.messages import Reply, is_change, is_long
 from fileserver.client.core.retries import Retries
 from fileserver.model.commands import Append, Cas, Proposal, PutPart, Write
 from fileserver.model.contents import size_of
-from fileserver.model.errors import Error
 from fileserver.protocol.reply_parser import Item
 from fileserver.protocol.requests import Request
 
@@ -32,8 +31,8 @@ class Call:
         "is_long",
         "is_relayed",
         "is_urgent",
+        "needs_identity",
         "needs_leader",
-        "refusal",
         "reply",
         "request",
         "retries",
@@ -52,19 +51,16 @@ class Call:
         self.is_change = is_change(request)
         self.is_long = is_long(request)
         """Whether it can take the servers seconds, and would be expensive to repeat."""
+        self.needs_identity = self.is_change
+        """Whether it may be sent again, so that the cluster has to recognise it."""
         self.is_relayed = False
-        """Whether it is made for another program, which does its own retrying and reads at its own pace.
-
-        A change then gets no identity. `reply` is only the first item, and the rest stays in the connection's stream.
-        """
+        """Whether `reply` is only the first item, and the rest stays in the connection's stream."""
         self.source: Source | None = None
         """The content of a change, if the request doesn't have it."""
         self.sink: Callable[[Item], Awaitable[None]] | None = None
         """Gets the reply and then the pieces of large content, which isn't collected."""
         self.error: Exception | None = None
         """An AttemptError if the request can be sent again."""
-        self.refusal: Error | None = None
-        """The server's reply, if that is the cause of `error`."""
 
     @property
     def file_bytes(self) -> int:

@@ -24,7 +24,6 @@ from fileserver.client.core.messages import (
     LONG_BYTES,
     Reply,
     encode,
-    error_in,
     exception_for,
     expect,
     needs_disk,
@@ -43,7 +42,6 @@ from fileserver.client.errors import (
 from fileserver.config import Address
 from fileserver.model.answers import DumpHead, EventPage, FilePage, Status
 from fileserver.model.commands import Proposal
-from fileserver.model.errors import Invalid
 from fileserver.model.queries import GetStatus, SignIn
 from fileserver.protocol.encoder import encode_end, encode_line
 from fileserver.protocol.reply_parser import End, Item, Streamed
@@ -179,7 +177,7 @@ class Connection:
                     if type(reply) not in ERRORS:
                         call.reply = reply
                     elif call.error is None:
-                        error_reply = self._refuse(call, reply)
+                        call.error = error_reply = exception_for(reply, self.server)
                         if isinstance(error_reply, AttemptError):
                             error_reply.maybe_applied &= call.is_change
                         if not isinstance(error_reply, _KEEPING_CONNECTION):
@@ -197,25 +195,27 @@ class Connection:
         if type(request) is not Proposal:
             pieces += encode(request)
             return 1
-        if call.is_change and request.once is None and not call.is_relayed:
+        if call.needs_identity and request.once is None:
             request.once = self._identities.next(position)
         encoded = encode(request) if call.source is None else [encode_line(request, call.source.size_bytes)]
         replies = 2 + len(request.commands) if request.is_transaction else 1
         if request.author is not None and request.author.name != self._author:
-            self._author = request.author.name
-            pieces += encode(Introduce(self._author))
+            pieces += self.introduction(request.author.name)
             replies += 1
         pieces += encoded
         return replies
 
-    def _refuse(self, call: Call, reply: Reply) -> Exception:
-        """Give a request the error that the server has replied with, and return its exception."""
-        call.refusal, call.error = error_in(reply), exception_for(reply, self.server)
-        return call.error
+    def introduction(self, author: bytes) -> list[bytes]:
+        """Return the request that has later changes recorded under this name, unless they are already. Send it next."""
+        if not author or author == self._author:
+            return []
+        self._author = author
+        return encode(Introduce(author))
 
     def _refuse_incomplete(self, call: Call, reply: Reply) -> None:
-        if isinstance(refusal := self._refuse(call, reply), AttemptError):
-            refusal.maybe_applied = False  # The server can't execute an incomplete request.
+        call.error = exception_for(reply, self.server)
+        if isinstance(call.error, AttemptError):
+            call.error.maybe_applied = False  # The server can't execute an incomplete request.
 
     async def _send_large(self, call: Call, replies: int, pieces: Sequence[bytes], silence_seconds: float) -> int:
         """Send a change with large content, and return how many of its replies are still to come.
@@ -353,8 +353,10 @@ class Connection:
                 await Connection(self._driver, channel, self.server, self.endpoint).check(until)
             finally:
                 channel.close()
-        except (NoConnectionError, NoReplyError) as error:
-            raise LateReplyError(f"{self.server}: {str(error).removeprefix(f'{self.server}: ')}") from error
+        except NoConnectionError as error:
+            raise LateReplyError(f"{self.server}: {error}") from error
+        except NoReplyError as error:
+            raise LateReplyError(str(error)) from error
         except AttemptError:
             return False
         return True
@@ -369,6 +371,6 @@ def _sliced(pieces: Iterable[bytes]) -> Iterator[bytes]:
 
 def _blame(error: Exception, answered: Sequence[tuple[Call, int]]) -> Exception:
     """Return the error for the rest of a batch. A server closes the connection after some bad requests."""
-    if type(error) is NoReplyError and any(isinstance(call.refusal, Invalid) for call, _ in answered[-2:]):
+    if type(error) is NoReplyError and any(isinstance(call.error, BadRequestError) for call, _ in answered[-2:]):
         return BatchCutShortError(f"{error}, after refusing another request")
     return error

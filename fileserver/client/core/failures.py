@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import math
 
+from fileserver.client.errors import ClientError, NotAppliedError, OutcomeUnknownError
 from fileserver.config import Address
+from fileserver.model.errors import Error
 
 
 class AttemptError(Exception):
@@ -14,6 +16,8 @@ class AttemptError(Exception):
     """The error with the highest importance is reported in the end."""
     patience_seconds = math.inf
     """How long after the first attempt it is worth trying again."""
+    error: Error | None = None
+    """The server's reply, if there is one."""
 
     def __init__(
         self, why: str, *, pause_seconds: float = 0.0, redirect: Address | None = None, maybe_applied: bool = False
@@ -24,6 +28,13 @@ class AttemptError(Exception):
         """The server to ask next."""
         self.maybe_applied = maybe_applied
         """Whether the server may have executed the request, or still does."""
+
+    def final(self) -> ClientError:
+        """Return the exception for the caller, if there won't be another attempt."""
+        unknown = OutcomeUnknownError(f"it isn't known whether the change was made: {self}")
+        exception = unknown if self.maybe_applied else NotAppliedError(str(self))
+        exception.error = self.error
+        return exception
 
 
 class OutOfSpaceError(AttemptError):

@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-from typing import Final, TypeAlias, TypeVar, assert_never, get_args
+from typing import Final, TypeAlias, TypeVar, assert_never, cast, get_args
 
 from fileserver.client.core.failures import AttemptError, DamagedContentError, RefusedForSpaceError
 from fileserver.client.errors import (
     BadRequestError,
+    ClientError,
     DeniedError,
     GoneError,
     NoSuchFileError,
@@ -39,8 +40,8 @@ _FAILURES: Final[dict[Reason, type[AttemptError]]] = {
     Reason.MEMORY_FULL_ELSEWHERE: RefusedForSpaceError,
 }
 """The refusals that aren't worth retrying until the timeout."""
-_UNKNOWN_REQUEST: Final = ("unknown command", "not a change")
-"""How servers begin their reply to a request of a later release, without and with ``once``."""
+_UNKNOWN_REQUEST: Final = (Reason.UNKNOWN_REQUEST, Reason.NOT_A_CHANGE)
+"""How servers refuse a request of a later release, without and with ``once``."""
 
 
 def is_change(request: Request) -> bool:
@@ -92,18 +93,28 @@ def successful(item: Item, server: Address) -> Item:
     return item
 
 
-def error_in(reply: Reply) -> errors.Error:
-    """Return the model's error for one of the `ERRORS`."""
-    return reply.error if isinstance(reply, AbortedAt) else reply  # type: ignore[return-value]
-
-
-def exception_for(reply: Reply, server: Address) -> Exception:
+def exception_for(reply: Reply, server: Address) -> ClientError | AttemptError:
     """Return the exception for one of the `ERRORS`: an AttemptError if another server may do better."""
-    name = reply.name.decode("utf-8", "replace") if isinstance(reply, AbortedAt) else ""
-    return _exception_for(error_in(reply), name, server)
+    error, name = (reply.error, reply.name) if isinstance(reply, AbortedAt) else (cast("errors.Error", reply), b"")
+    exception = _exception_for(error, name.decode("utf-8", "replace"), server)
+    exception.error = error
+    if isinstance(exception, ClientError):
+        exception.name = name.decode("utf-8", "replace")
+    return exception
 
 
-def _exception_for(error: errors.Error, name: str, server: Address) -> Exception:
+def name_file(error: ClientError, request: Request) -> ClientError:
+    """Add the name of a request's file to its error. The server names the file only in transactions."""
+    if isinstance(request, Proposal) and request.is_transaction:
+        return error
+    name = getattr(request.commands[0] if isinstance(request, Proposal) else request, "name", b"")
+    error.name = name.decode("utf-8", "replace")
+    if isinstance(error, NoSuchFileError):
+        error.args = (f"{error}: {error.name}",)
+    return error
+
+
+def _exception_for(error: errors.Error, name: str, server: Address) -> ClientError | AttemptError:
     """``name`` is the file at which a transaction was refused, if any."""
     text, failure = "", AttemptError
     if isinstance(error, errors.Explained):
@@ -117,7 +128,7 @@ def _exception_for(error: errors.Error, name: str, server: Address) -> Exception
             return VersionError(error.current, name)
         case errors.Gone():
             return GoneError(error.oldest)
-        case errors.Invalid() if text.startswith(_UNKNOWN_REQUEST):
+        case errors.Invalid() if error.reason in _UNKNOWN_REQUEST:
             return UnsupportedError(f"{server} runs a release that is too old for this request: upgrade all servers")
         case errors.Invalid():
             return BadRequestError(text)

@@ -21,7 +21,7 @@ from fileserver.client.core.call import Call
 from fileserver.client.core.driver import Driver, Event, Task
 from fileserver.client.core.failures import AttemptError, NoReplyError, QueuedTooLongError
 from fileserver.client.core.servers import Auth
-from fileserver.client.core.session import Session
+from fileserver.client.core.session import Retry, Session
 from fileserver.config import Address
 from fileserver.model.commands import Proposal
 
@@ -42,8 +42,9 @@ class PipeliningSession(Session):
         timeout_seconds: float,
         name: bytes = b"",
         auth: Auth | None = None,
+        retry: Retry = True,
     ) -> None:
-        super().__init__(driver, addresses, timeout_seconds, name, auth)
+        super().__init__(driver, addresses, timeout_seconds, name, auth, retry)
         self._of_thread: Final = threading.local()
 
     def submit(self, call: Call) -> Awaitable[None]:

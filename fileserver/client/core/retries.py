@@ -22,10 +22,7 @@ from fileserver.client.core.failures import (
     RefusedForSpaceError,
 )
 from fileserver.client.errors import (
-    BadRequestError,
     ClientError,
-    NotAppliedError,
-    OutcomeUnknownError,
     UnreachableError,
 )
 from fileserver.config import Address
@@ -33,7 +30,7 @@ from fileserver.model.errors import Reason
 
 PATIENCE_SECONDS = 0.8
 """How long a server may take to show that it works, and how long it may be silent after that."""
-_OVER_SERVERS_LIMIT = ("content is larger than", "the contents of a transaction have at most")
+_LOCAL_REASONS = (Reason.NEEDS_UPGRADE, Reason.CONTENT_TOO_LARGE, Reason.TRANSACTION_TOO_LARGE)
 _PATIENCE_GROWTH = 4.0
 _PAUSE_SECONDS_MIN = 0.05
 _PAUSE_SECONDS_MAX = 1.0
@@ -115,21 +112,16 @@ class Retries:
         """Don't count the time in which content flowed: the timeout is for the time without progress."""
         self.deadline += flow_seconds
 
-    def doubts(self, error: Exception) -> bool:
+    def doubts(self, error: ClientError) -> bool:
         """Return whether a refusal may hold only for this server.
 
         It may not have applied the cluster's upgrade yet. Or its `max_file_bytes` may be lower than that of a server
         which is still executing an earlier attempt.
         """
-        text, (start, *_, end) = str(error), Reason.UPGRADING.value.split("{}")
-        if not isinstance(error, BadRequestError):
-            return False
-        if self._unsettled is not None:
-            return any(words in text for words in (start, *_OVER_SERVERS_LIMIT))
-        return start in text and end in text
+        return error.reason is Reason.UPGRADING or (self._unsettled is not None and error.reason in _LOCAL_REASONS)
 
-    def pause_after(self, failure: AttemptError) -> float:
-        """Return how many seconds to wait before the next attempt.
+    def pause_after(self, failure: AttemptError, is_final: bool = False) -> float:
+        """Return how many seconds to wait before the next attempt. With ``is_final``, there is none.
 
         Raises:
             NotAppliedError: there won't be another one.
@@ -137,6 +129,8 @@ class Retries:
         """
         if failure.maybe_applied:
             self._unsettled = failure
+        if is_final:
+            raise (self._unsettled or failure).final() from failure
         if isinstance(failure, BatchCutShortError) and self.left_seconds > 0:
             return 0.0
         self._failures += 1
@@ -171,8 +165,31 @@ class Retries:
         return self._unsettled is None and self._rounds > 0 and next_start >= late_at
 
     def _final_error(self) -> ClientError:
-        if self._unsettled is not None:
-            return OutcomeUnknownError(f"it isn't known whether the change was made: {self._unsettled}")
-        why = str(self._reported)
-        is_unreachable = isinstance(self._reported, NoConnectionError)
-        return UnreachableError(self.servers, why) if is_unreachable else NotAppliedError(why)
+        if self._unsettled is None and isinstance(self._reported, NoConnectionError):
+            return UnreachableError(self.servers, str(self._reported))
+        return (self._unsettled or self._reported).final()
+
+
+class OnlyAttempt(Retries):
+    """A request that is sent once, and so has all of its time for that. Each server may refuse a connection first."""
+
+    @property
+    def silence_seconds(self) -> float:
+        """How long the server may be silent."""
+        return self.left_seconds
+
+    @property
+    def check_until(self) -> float:
+        """The time by which the next server has to accept the connection."""
+        return super().check_until if len(self.servers) > 1 else self.deadline
+
+    def doubts(self, error: ClientError) -> bool:
+        """Return False."""
+        return False
+
+    def pause_after(self, failure: AttemptError, is_final: bool = False) -> float:
+        """Raise, unless another server has yet to be dialled."""
+        return super().pause_after(failure, is_final or not isinstance(failure, NoConnectionError))
+
+    def _is_hopeless(self, next_start: float) -> bool:
+        return self._rounds > 0

@@ -12,23 +12,33 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from copy import copy
-from typing import Final, TypeVar
+from functools import partial
+from typing import Final, TypeAlias, TypeVar
 
 from fileserver.client.core.call import Call
 from fileserver.client.core.connection import Connection
+from fileserver.client.core.downloads import Download
 from fileserver.client.core.driver import Driver
 from fileserver.client.core.failures import AttemptError, BatchCutShortError, NoConnectionError, NoReplyError
-from fileserver.client.core.messages import Reply
-from fileserver.client.core.retries import Patience, Retries
+from fileserver.client.core.messages import Reply, name_file
+from fileserver.client.core.retries import OnlyAttempt, Patience, Retries
 from fileserver.client.core.servers import Auth, Servers
-from fileserver.client.errors import NoSuchFileError
+from fileserver.client.core.uploads import Upload
+from fileserver.client.errors import ClientError, DeniedError, NoSuchFileError
 from fileserver.config import Address
-from fileserver.model.commands import Proposal
+from fileserver.model.commands import Command, ImportFile, Proposal, name_in
+from fileserver.model.errors import Error
+from fileserver.model.queries import Query, Stat
 from fileserver.model.users import Author
 from fileserver.protocol.requests import Request
 
 T = TypeVar("T")
 _BROKEN: Final = (NoReplyError, NoConnectionError)
+_IDLE_MAX: Final = 16
+"""A connection that has carried a transfer is kept only if fewer than these are idle."""
+
+Retry: TypeAlias = bool | Callable[[Error], bool]
+"""Whether to send a request again if an attempt fails; or a function that decides this for each error of a server."""
 
 
 class Session:
@@ -41,6 +51,7 @@ class Session:
         timeout_seconds: float,
         name: bytes = b"",
         auth: Auth | None = None,
+        retry: Retry = True,
     ) -> None:
         """``name`` says in the history who has made a change."""
         self.driver: Final = driver
@@ -48,12 +59,13 @@ class Session:
         self.timeout_seconds: Final = timeout_seconds
         self.name: Final = name
         self._author: Final = Author(name) if name else None
+        self._retry: Final = retry
         self._patience: Final = Patience()
         self._idle: Final[list[Connection]] = []
 
     async def close(self) -> None:
         """Close the idle connections. A later request opens a new one."""
-        self._close_idle()
+        self.close_idle()
 
     def call(self, request: Request, timeout_seconds: float | None = None) -> Awaitable[Reply]:
         """Return the reply to a request. Raises ClientError.
@@ -70,17 +82,58 @@ class Session:
         """Make attempts until a request has a reply, and return that. Raises ClientError."""
         if self._author is not None and call.is_change and type(call.request) is Proposal:
             call.request.author = self._author
+        if not self._retry:
+            call.needs_identity = False
         retries = call.retries = self._retries(timeout_seconds, self._patience, call.is_long)
         while True:
             await (self.submit(call) if timeout_seconds is None or call.is_urgent else self.attempt((call,), retries))
             if call.error is None:
                 return call.reply
-            error, call.error, call.refusal = call.error, None, None
-            if not isinstance(error, AttemptError):
+            error, call.error = call.error, None
+            if isinstance(error, DeniedError) and retries.maybe_applied:  # The token may have been replaced meanwhile.
+                raise AttemptError(f"its repetition was refused: {error}", maybe_applied=True).final() from error
+            if isinstance(error, ClientError):
                 if not retries.doubts(error):
-                    raise _with_name(error, call.request)
-                error = AttemptError(str(error))
+                    raise name_file(error, call.request)
+                refusal, error = error.error, AttemptError(str(error))
+                error.error = refusal
+            if not isinstance(error, AttemptError):
+                raise error
             await self._pause_after(error, retries)
+
+    async def download(self, query: Query) -> Download:
+        """Begin to receive a reply that may be large or endless, on a connection of its own. Close the result.
+
+        Servers are tried until one begins to reply. After that, the caller has to ask again for the rest.
+        """
+        try:
+            begin = partial(Download.begin, query=query, silence_seconds=self.timeout_seconds, release=self._take_back)
+            return await self.open(query, begin, takes_idle=True)
+        except ClientError as error:
+            raise name_file(error, query) from error.__cause__
+
+    async def upload(
+        self, commands: Sequence[Command], size_bytes: int | None, *, with_trailer: bool = False, author: bytes = b""
+    ) -> Upload:
+        """Begin a change whose content is sent in pieces, on a connection of its own. Close the result.
+
+        Servers are tried until one accepts the beginning. The content is sent only once.
+
+        Args:
+            commands: a transaction, whose last command gets the content.
+            size_bytes: that of the content; None if it is unknown.
+            with_trailer: whether `Upload.commit` may add attributes.
+            author: who makes the change, if that isn't the session's `name`.
+        """
+
+        async def begin(connection: Connection) -> Upload:
+            if connection.status.get("role") != "leader" and self._retry is True:
+                await _look_first(connection, commands[-1], self.timeout_seconds / 2)
+            upload = Upload(self.driver, connection, size_bytes, self.timeout_seconds, self._take_back)
+            await upload.begin(commands, author or self.name, with_trailer=with_trailer)
+            return upload
+
+        return await self.open(Proposal(tuple(commands), is_transaction=True), begin, takes_idle=True)
 
     def submit(self, call: Call) -> Awaitable[None]:
         """Make the next attempt at a request."""
@@ -93,7 +146,7 @@ class Session:
             if connection is None:
                 connection = await self.servers.connect(retries.redirect, retries.check_until)
             sent = calls
-            if calls[0].needs_leader and connection.needs_check(calls[0]):
+            if self._retry and calls[0].needs_leader and connection.needs_check(calls[0]):
                 await self._check(connection, retries)
                 for call in calls:
                     call.error = connection.lack_of_space(call)
@@ -104,7 +157,7 @@ class Session:
             await connection.exchange(
                 sent, silence_seconds, retries.left_seconds if retries.is_long else silence_seconds
             )
-        except AttemptError as failure:
+        except (AttemptError, DeniedError) as failure:
             for call in calls:
                 call.error = failure if len(calls) == 1 else copy(failure)
         except BaseException:
@@ -119,6 +172,8 @@ class Session:
         begin: Callable[[Connection], Awaitable[T]],
         timeout_seconds: float | None = None,
         connection: Connection | None = None,
+        *,
+        takes_idle: bool = False,
     ) -> T:
         """Begin a long conversation, such as a watch, on a connection that belongs to the caller afterwards.
 
@@ -128,13 +183,16 @@ class Session:
                 If it raises anything, the connection is closed.
             timeout_seconds: how long to try, if less than the session's timeout.
             connection: one to try first.
+            takes_idle: whether an idle connection will do.
         """
         retries = self._retries(timeout_seconds, Patience(), is_long=False)
         while True:
             try:
                 if connection is None:
-                    connection = await self.servers.connect(retries.redirect, retries.check_until)
-                    await self._check(connection, retries)
+                    connection = self._take_idle() if takes_idle and not retries.redirect else None
+                    connection = connection or await self.servers.connect(retries.redirect, retries.check_until)
+                    if self._retry:
+                        await self._check(connection, retries)
                     if lack_of_space := connection.lack_of_space(Call(example)):
                         raise lack_of_space
                 connection.stream.flow_seconds = 0.0
@@ -152,7 +210,8 @@ class Session:
 
     def _retries(self, timeout_seconds: float | None, patience: Patience, is_long: bool) -> Retries:
         seconds = self.timeout_seconds if timeout_seconds is None else min(timeout_seconds, self.timeout_seconds)
-        return Retries(self.driver, self.servers.addresses, seconds, patience, is_long)
+        kind = Retries if self._retry else OnlyAttempt
+        return kind(self.driver, self.servers.addresses, seconds, patience, is_long)
 
     async def _check(self, connection: Connection, retries: Retries) -> None:
         try:
@@ -161,10 +220,11 @@ class Session:
             self.servers.learn_members(connection.status, connection.server)
 
     async def _pause_after(self, failure: AttemptError, retries: Retries) -> None:
-        if failure.redirect is not None:
+        is_final = callable(self._retry) and failure.error is not None and not self._retry(failure.error)
+        if failure.redirect is not None and self._retry and not is_final:
             self.servers.learn_redirect(failure.redirect)
         retries.servers = self.servers.addresses
-        await self.driver.sleep(retries.pause_after(failure))
+        await self.driver.sleep(retries.pause_after(failure, is_final))
 
     def _release(self, connection: Connection | None, calls: Sequence[Call]) -> None:
         """Keep a connection after an attempt, or close it and prefer other servers."""
@@ -174,7 +234,7 @@ class Session:
                 failure = call.error
                 call.retries.extend(0 if connection is None else connection.stream.flow_seconds)
         if isinstance(failure, _BROKEN):
-            self._close_idle()  # They may be broken as well.
+            self.close_idle()  # They may be broken as well.
         if connection is None:
             return
         if failure is None and connection.is_reusable:
@@ -185,6 +245,15 @@ class Session:
         if failure is not None and failure.redirect is None and not isinstance(failure, BatchCutShortError):
             self.servers.avoid(connection)
         connection.close()
+
+    def _take_back(self, connection: Connection, failure: AttemptError | None) -> None:
+        """Keep a connection after a transfer, or close it and prefer other servers if the transfer has failed."""
+        if failure is not None:
+            self.servers.avoid(connection)
+        if connection.is_reusable and len(self._idle) < _IDLE_MAX:
+            self._idle.append(connection)
+        else:
+            connection.close()
 
     def _take_idle(self) -> Connection | None:
         """Return an idle connection that can still be used."""
@@ -198,16 +267,15 @@ class Session:
             connection.close()
         return None
 
-    def _close_idle(self) -> None:
+    def close_idle(self) -> None:
+        """Close the idle connections, without waiting for anything."""
         while self._idle:
             with suppress(IndexError):  # Another thread may take the last one.
                 self._idle.pop().close()
 
 
-def _with_name(error: Exception, request: Request) -> Exception:
-    """Say which file is missing. The server does that only in transactions."""
-    if not isinstance(error, NoSuchFileError) or (isinstance(request, Proposal) and request.is_transaction):
-        return error
-    name = getattr(request.commands[0] if isinstance(request, Proposal) else request, "name", b"")
-    text = name.decode("utf-8", "replace")
-    return NoSuchFileError(f"{error}: {text}", text)
+async def _look_first(connection: Connection, command: Command, seconds: float) -> None:
+    """Ask for a file's metadata, so that a redirect to the leader doesn't come after the content."""
+    if not isinstance(command, ImportFile):  # Nothing can be read during an import.
+        with suppress(NoSuchFileError):
+            await connection.request(Stat(name_in(command)), seconds, 0)

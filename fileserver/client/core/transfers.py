@@ -6,10 +6,16 @@ from typing import Final
 
 from fileserver.client.core.call import Call
 from fileserver.client.core.local_file import FileReader, FileWriter, Readable, Writable
-from fileserver.client.core.messages import LONG_BYTES, Reply, expect
+from fileserver.client.core.messages import LONG_BYTES, Reply, expect, name_file
 from fileserver.client.core.session import Session
-from fileserver.client.core.uploads import uploading
-from fileserver.client.errors import OutcomeUnknownError, ProtocolError, VersionError
+from fileserver.client.errors import (
+    ClientError,
+    NoSuchFileError,
+    NotAppliedError,
+    OutcomeUnknownError,
+    ProtocolError,
+    VersionError,
+)
 from fileserver.model.answers import Contents, Excerpt
 from fileserver.model.commands import Append, Cas, Proposal, Write
 from fileserver.model.contents import bytes_of
@@ -36,14 +42,27 @@ async def upload(session: Session, command: Write | Cas | Append, file: Readable
             if call.retries.maybe_applied:
                 raise OutcomeUnknownError(f"the change got no reply, and can't be sent again: {error}") from error
             raise
-    async with uploading(session, (command,), None, looks_first=True) as only_attempt:
-        while piece:
-            await only_attempt.send(piece)
-            piece = await reader.read_next(PIECE_BYTES)
-        try:
+    try:
+        with await session.upload((command,), None) as only_attempt:
+            while piece:
+                await only_attempt.send(piece)
+                piece = await reader.read_next(PIECE_BYTES)
             return await only_attempt.commit()
-        except VersionError as error:  # Only transactions name the file.
-            raise VersionError(error.version) from None
+    except ClientError as error:
+        error.args = _without_transaction(error)
+        raise name_file(error, Proposal((command,))) from error.__cause__
+
+
+def _without_transaction(error: ClientError) -> tuple[object, ...]:
+    """Return the arguments of the error that a plain request would have got, or advice if there was no reply."""
+    match error:
+        case VersionError():
+            return error.version, ""
+        case NoSuchFileError():
+            return NoSuchFileError().args
+        case NotAppliedError() if type(error) is NotAppliedError:
+            return (f"{error}; send the content again",)
+    return error.args
 
 
 async def download(session: Session, query: Read, file: Writable) -> File:

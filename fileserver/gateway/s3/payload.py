@@ -14,8 +14,8 @@ from typing import Final
 
 import attrs
 
-from fileserver.client.core.uploads import Upload, uploading
 from fileserver.client.errors import NoSuchFileError, VersionError
+from fileserver.client.session import Upload
 from fileserver.gateway.s3.authentication import Sender
 from fileserver.gateway.s3.errors import S3Error
 from fileserver.gateway.s3.integrity import BodyVerifier
@@ -127,7 +127,7 @@ class Payload:
         self._use_memory(_COLLECTED_BYTES_MAX)
         await self._probe(command.name, checks)  # The client may be waiting for 100 Continue.
         self._is_streamed = True
-        async with uploading(self._session, (*checks, command), self.verifier.stated_size) as upload:
+        with await self._session.upload((*checks, command), self.verifier.stated_size, with_trailer=True) as upload:
             await self._pass_on(upload)
             self.md5, self.checksum = self.verifier.finish(self._request.trailers)
             await upload.commit(describe())

@@ -83,12 +83,12 @@ class _PrivateSession(PipeliningSession):
     def retire(self) -> None:
         """Keep no idle connections from now on."""
         self.is_retired = True
-        self._close_idle()
+        self.close_idle()
 
     async def attempt(self, calls: Sequence[Call], retries: Retries) -> None:
         await super().attempt(calls, retries)
         if self.is_retired:
-            self._close_idle()
+            self.close_idle()
 
     async def _pause_after(self, failure: AttemptError, retries: Retries) -> None:
         """Give up at a redirect, since private connections lead only to this server."""
@@ -104,9 +104,9 @@ class _SenderSession(_PrivateSession):
     """Sends the first request for each S3 request on connections where it counts, and the rest on others."""
 
     def __init__(self, connect: Connect, identity: Identity, timeout_seconds: float) -> None:
-        super().__init__(_PrivateDriver(connect, identity, is_counted=True), [_SERVER], timeout_seconds)
+        super().__init__(_PrivateDriver(connect, identity, is_counted=True), [_SERVER], timeout_seconds, retry=bool)
         driver = _PrivateDriver(connect, identity, is_counted=False)
-        self._uncounted: Final = _PrivateSession(driver, [_SERVER], timeout_seconds)
+        self._uncounted: Final = _PrivateSession(driver, [_SERVER], timeout_seconds, retry=bool)
         self.was_used = True
 
     def retire(self) -> None:
@@ -130,9 +130,14 @@ class _SenderSession(_PrivateSession):
         begin: Callable[[Connection], Awaitable[T]],
         timeout_seconds: float | None = None,
         connection: Connection | None = None,
+        *,
+        takes_idle: bool = False,
     ) -> T:
         """Begin a transfer. It is never the first request for an S3 request, so it doesn't count."""
-        return await self._uncounted.open(example, begin, timeout_seconds, connection)
+        return await self._uncounted.open(example, begin, timeout_seconds, connection, takes_idle=takes_idle)
+
+    def _take_back(self, connection: Connection, failure: AttemptError | None) -> None:
+        connection.close()
 
     def submit(self, call: Call) -> Awaitable[None]:
         self.was_used = True
@@ -140,8 +145,8 @@ class _SenderSession(_PrivateSession):
 
     async def _submit_first(self, call: Call) -> None:
         await super().submit(call)
-        if isinstance(call.refusal, Busy) and call.refusal.reason is Reason.RATE_LIMIT:
-            raise S3Error("SlowDown", f"Send fewer requests: {call.refusal.message}.")
+        if isinstance(refusal := getattr(call.error, "error", None), Busy) and refusal.reason is Reason.RATE_LIMIT:
+            raise S3Error("SlowDown", f"Send fewer requests: {refusal.message}.")
         _is_counted.set(True)
 
 

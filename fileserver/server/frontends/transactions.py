@@ -22,7 +22,7 @@ from fileserver.model.commands import (
     content_in,
 )
 from fileserver.model.contents import PIECE_BYTES, bytes_of, join_contents, loaded_pieces, size_of
-from fileserver.model.errors import Error, invalid
+from fileserver.model.errors import Error, Reason, invalid
 from fileserver.model.files import flags_of
 from fileserver.model.values import replace
 from fileserver.protocol.details import attributes_of, parse_attributes
@@ -148,9 +148,9 @@ class Transaction:
 
     def _count_content(self, size: int, *, needs_memory: bool, is_alone: bool = False) -> Error | None:
         if self._content_bytes + size > self._max_bytes:
-            if is_alone:  # Clients use a transaction for one file of unknown size, too.
-                return self._refuse(f"content is larger than {self._max_bytes} bytes")
-            return self._refuse(f"the contents of a transaction have at most {self._max_bytes} bytes")
+            # Clients use a transaction for one file of unknown size, too.
+            reason = Reason.CONTENT_TOO_LARGE if is_alone else Reason.TRANSACTION_TOO_LARGE
+            return self._refuse(reason.text(self._max_bytes))
         own_bytes = self._held_bytes + (0 if self._staging is None else self._staging.held_bytes)
         if needs_memory and not self._memory.has_room(own_bytes):
             self._fail(self._error or MEMORY_FULL)

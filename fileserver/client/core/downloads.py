@@ -1,0 +1,125 @@
+"""Receives a reply while it arrives: large content, a listing, a log, a dump or a watch."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Callable
+from typing import Final, Self, TypeAlias, TypeVar
+
+from fileserver.client.core.connection import Connection
+from fileserver.client.core.failures import AttemptError
+from fileserver.client.core.messages import encode, expect, successful
+from fileserver.client.errors import ClientError
+from fileserver.model.answers import Contents, DumpHead, Entry, EventPage, Excerpt, FilePage, Watching
+from fileserver.model.contents import bytes_of
+from fileserver.protocol.reply_parser import End, Item, Streamed
+from fileserver.protocol.requests import Request
+
+T = TypeVar("T")
+Release: TypeAlias = Callable[[Connection, AttemptError | None], None]
+"""Returns a connection to its session, with the failure that has ended its transfer, if any."""
+_BEGINNINGS: Final = (DumpHead, FilePage, EventPage, Watching)
+"""The first items of replies that have several."""
+
+
+class Download:
+    """A reply that is read at the caller's pace, in constant memory. Its methods raise ClientError.
+
+    The reply is a series of items (:mod:`fileserver.protocol.reply_parser`). `item` is the current one, `read` returns
+    its content, and `receive` moves on to the next.
+    """
+
+    item: Item
+
+    def __init__(self, connection: Connection, silence_seconds: float, release: Release) -> None:
+        self.server: Final = connection.server
+        self.streamed_bytes = 0
+        """How much of the current item's content has yet to arrive. Unless this is 0 at first, `item` has none."""
+        self._connection: Connection | None = connection
+        self._stream: Final = connection.stream
+        self._silence_seconds: Final = silence_seconds
+        self._release: Final = release
+        self._inline = b""  # The content that came within the current item, until it is read.
+        self._has_more_items = True
+        self._failure: AttemptError | None = None
+
+    @classmethod
+    async def begin(cls, connection: Connection, query: Request, silence_seconds: float, release: Release) -> Self:
+        """Send a query, and wait for the first item of its reply. Raises AttemptError as well."""
+        download = cls(connection, silence_seconds, release)
+        await connection.stream.send(encode(query), silence_seconds)
+        item = await connection.stream.receive(silence_seconds, whole=False)
+        download._has_more_items = isinstance(download._take(item), _BEGINNINGS)
+        return download
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+    def close(self) -> None:
+        """End the download. Its connection can be used again if all of the reply has arrived."""
+        connection, self._connection = self._connection, None
+        if connection is not None:
+            connection.is_reusable = not (self._failure or self._has_more_items or self.streamed_bytes)
+            self._release(connection, self._failure)
+
+    async def read(self) -> bytes:
+        """Return the next piece of the current item's content; nothing at its end."""
+        if not self.streamed_bytes:
+            piece, self._inline = self._inline, b""
+            return piece
+        try:
+            piece = expect(bytes, await self._stream.receive(self._silence_seconds, whole=False))
+        except AttemptError as failure:  # Closing the connection is how a server says that it can't read the content.
+            raise self._fail(failure) from failure
+        self.streamed_bytes -= len(piece)
+        return piece
+
+    async def receive(self, silence_seconds: float | None = None) -> Item:
+        """Skip what is left of the current item, and return the next one. Cancelling this loses nothing."""
+        while self.streamed_bytes:
+            await self.read()
+        try:
+            return self._take(await self._stream.receive(silence_seconds or self._silence_seconds, whole=False))
+        except AttemptError as failure:
+            raise self._fail(failure) from failure
+
+    async def pages(self, kind: type[T]) -> AsyncIterator[T]:
+        """Yield the current item and those that follow, which must be of this type, up to the end of the reply."""
+        while not isinstance(self.item, End):
+            yield expect(kind, self.item)
+            await self.receive()
+
+    async def send(self, request: Request) -> None:
+        """Send a request during a watch. `receive` returns its reply among the events."""
+        try:
+            await self._stream.send(encode(request), self._silence_seconds)
+        except AttemptError as failure:
+            raise self._fail(failure) from failure
+
+    def _take(self, item: Item) -> Item:
+        try:
+            successful(item, self.server)
+        except AttemptError as failure:
+            failure.maybe_applied = False  # A query changes nothing.
+            raise
+        self.item, self.streamed_bytes = (item.item, item.size_bytes) if type(item) is Streamed else (item, 0)
+        self._inline = _content_in(item)
+        self._has_more_items &= type(item) is not End
+        return self.item
+
+    def _fail(self, failure: AttemptError) -> ClientError:
+        self._failure = failure
+        return failure.final()
+
+
+def _content_in(item: Item) -> bytes:
+    match item:
+        case Contents(file):
+            return bytes_of(file.content)
+        case Excerpt():
+            return bytes_of(item.content)
+        case Entry(event):
+            return bytes_of(event.content or b"")
+    return b""

@@ -1,0 +1,37 @@
+"""The client below its methods: the model's requests in, the model's answers out.
+
+This is all that the gateway, backups, ``put`` and ``get`` see of the client. A `Session` has three ways to send:
+
+* `Session.call` returns a whole reply.
+* `Session.download` returns a `Download`, which streams content, listings, logs, dumps and watches.
+* `Session.upload` returns an `Upload`, which streams content that can be read only once.
+
+All three raise only the exceptions of :mod:`fileserver.client.errors`. A `PipeliningSession` lets many tasks share a
+few connections. A program with an event loop or a network of its own implements a `Driver`.
+"""
+
+from fileserver.client.core.downloads import Download
+from fileserver.client.core.driver import Channel, Driver, Event, Task, run
+from fileserver.client.core.failures import NoConnectionError
+from fileserver.client.core.messages import Reply, expect
+from fileserver.client.core.pipelining import PipeliningSession
+from fileserver.client.core.servers import Auth
+from fileserver.client.core.session import Retry, Session
+from fileserver.client.core.uploads import Upload
+
+__all__ = [
+    "Auth",
+    "Channel",
+    "Download",
+    "Driver",
+    "Event",
+    "NoConnectionError",
+    "PipeliningSession",
+    "Reply",
+    "Retry",
+    "Session",
+    "Task",
+    "Upload",
+    "expect",
+    "run",
+]
