@@ -54,7 +54,6 @@ FOLDERS = {
         "http",
         "server",
     ),
-    "fileserver.gateway": ("http_connection", "line_client", "problems", "authentication", "routes", "app", "serving"),
     "fileserver.cli": (
         "terminal",
         "common",

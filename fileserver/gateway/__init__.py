@@ -1,6 +1,6 @@
 """The HTTP API and the web page: a process of its own next to each server, built with Starlette.
 
-Start reading at :func:`~fileserver.gateway.app.make_app`, which lists the routes.
+Start reading at :func:`~fileserver.gateway.rest.app.make_app`, which lists the routes.
 
 * ``serving``, ``http_connection``, ``https_connection``, ``metrics``: accept connections and count their requests
 * ``line_client``, ``asyncio_channel``, ``asyncio_driver``, ``private_connections``, ``server_status``: talk to

@@ -19,15 +19,15 @@ import uvicorn
 from starlette.types import ASGIApp
 
 from fileserver.config import parse_config
-from fileserver.gateway.app import make_app
+from fileserver.gateway.http.metrics import HttpMetrics
+from fileserver.gateway.http.port import S3Port
+from fileserver.gateway.http.tls import HttpsServer, follow_certificates
 from fileserver.gateway.http_connection import HttpConnection, PathOnly, WholeBody
-from fileserver.gateway.https_connection import HttpsServer, follow_certificates
-from fileserver.gateway.metrics import HttpMetrics
 from fileserver.gateway.private_connections import connect_privately
-from fileserver.gateway.routes.probes import Probes
+from fileserver.gateway.rest.app import make_app
+from fileserver.gateway.rest.probes import Probes
 from fileserver.gateway.s3.app import make_application
 from fileserver.gateway.s3.guard import guarded
-from fileserver.gateway.s3.port import S3Port
 from fileserver.host.http_limits import REQUEST_SECONDS, ConnectionLimits
 
 HEARTBEAT_SECONDS: Final = 0.5

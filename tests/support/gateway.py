@@ -17,9 +17,9 @@ from urllib.parse import quote
 import attrs
 
 from fileserver.config import Address, ClusterConfig, ServerConfig
-from fileserver.gateway.app import make_app
 from fileserver.gateway.asyncio_channel import AsyncioChannel, open_channel
 from fileserver.gateway.line_client import Requester
+from fileserver.gateway.rest.app import make_app
 from fileserver.gateway.serving import make_server
 from fileserver.host.http_limits import ConnectionLimits
 from fileserver.model.names import name_of

@@ -8,14 +8,14 @@ from typing import Final
 
 from fileserver.client.errors import ClientError, DeniedError
 from fileserver.config import ClusterConfig
+from fileserver.gateway.http.messages import Application, Request, Response
 from fileserver.gateway.line_client import Connect
 from fileserver.gateway.s3.api.buckets import REGION
 from fileserver.gateway.s3.api.call import Location, S3Call, decoded
 from fileserver.gateway.s3.api.routing import handler_for
 from fileserver.gateway.s3.authentication import Authenticator
 from fileserver.gateway.s3.errors import S3Error, error_response, new_request_id, translated
-from fileserver.gateway.s3.messages import Application, Request, Response
-from fileserver.gateway.s3.sessions import RedirectedError
+from fileserver.gateway.sessions import RedirectedError
 from fileserver.model.errors import Reason
 
 _logger: Final = logging.getLogger(__name__)

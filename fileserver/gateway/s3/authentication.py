@@ -18,11 +18,11 @@ from fileserver.client.core.messages import expect
 from fileserver.client.core.pipelining import PipeliningSession
 from fileserver.client.errors import NoSuchFileError
 from fileserver.config import ClusterConfig
+from fileserver.gateway.http.messages import Request
 from fileserver.gateway.line_client import Connect
 from fileserver.gateway.s3.errors import S3Error
-from fileserver.gateway.s3.messages import Request
-from fileserver.gateway.s3.sessions import Identity, Sessions
 from fileserver.gateway.s3.signatures import ChunkVerifier, check_expiry, headers_in_query, is_signed, signature_of
+from fileserver.gateway.sessions import Identity, Sessions
 from fileserver.model.answers import Done, Key
 from fileserver.model.queries import GetKey
 from fileserver.model.users import ANYONE, WITHOUT_USERS

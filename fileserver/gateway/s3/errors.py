@@ -8,8 +8,8 @@ from itertools import count
 from typing import Final
 
 from fileserver.client.errors import BadRequestError, ClientError, DeniedError, NotAppliedError, UnsupportedError
+from fileserver.gateway.http.messages import Response
 from fileserver.gateway.s3 import xml
-from fileserver.gateway.s3.messages import Response
 from fileserver.model.errors import Reason
 
 _CODES: Final = {

@@ -12,8 +12,8 @@ from functools import lru_cache
 from typing import Final
 
 from fileserver.config import ClusterConfig
+from fileserver.gateway.http.messages import Application, Request, Response
 from fileserver.gateway.s3.errors import S3Error, error_response
-from fileserver.gateway.s3.messages import Application, Request, Response
 from fileserver.host.origins import Origins
 
 _find_signature: Final = re.compile(rb"(?:^|&)(?:X-Amz-)?Signature=").search

@@ -16,10 +16,10 @@ import attrs
 
 from fileserver.client.errors import NoSuchFileError, VersionError
 from fileserver.client.session import Upload
+from fileserver.gateway.http.messages import Request
 from fileserver.gateway.s3.authentication import Sender
 from fileserver.gateway.s3.errors import S3Error
 from fileserver.gateway.s3.integrity import BodyVerifier
-from fileserver.gateway.s3.messages import Request
 from fileserver.model.commands import Cas, Check, Command, Proposal, PutPart, Write
 from fileserver.model.files import Attributes, Name
 from fileserver.model.queries import MayWrite

@@ -15,8 +15,8 @@ from urllib.parse import parse_qsl, quote, unquote_to_bytes
 
 import attrs
 
+from fileserver.gateway.http.messages import Request
 from fileserver.gateway.s3.errors import S3Error
-from fileserver.gateway.s3.messages import Request
 
 CONTENT_SHA256: Final = "x-amz-content-sha256"
 UNSIGNED_PAYLOAD: Final = "UNSIGNED-PAYLOAD"

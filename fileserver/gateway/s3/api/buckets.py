@@ -9,13 +9,13 @@ from contextlib import suppress
 from typing import Final
 
 from fileserver.client.errors import DeniedError, NoSuchFileError, VersionError
+from fileserver.gateway.http.messages import Response
 from fileserver.gateway.s3 import xml
 from fileserver.gateway.s3.api.call import OWNER, OWNER_ID, S3Call, number, xml_response
 from fileserver.gateway.s3.api.conditions import attempts
 from fileserver.gateway.s3.api.listings import key_in_token, list_page, token_for
 from fileserver.gateway.s3.api.metadata import xml_date
 from fileserver.gateway.s3.errors import S3Error
-from fileserver.gateway.s3.messages import Response
 from fileserver.model.commands import Cas, CheckPrefix, Delete
 from fileserver.model.files import Name
 from fileserver.model.names import name_of

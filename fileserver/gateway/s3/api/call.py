@@ -13,10 +13,10 @@ import attrs
 from fileserver.client.core.messages import Reply, expect
 from fileserver.client.errors import DeniedError, NoSuchFileError
 from fileserver.config import ClusterConfig
+from fileserver.gateway.http.messages import Request, Response
 from fileserver.gateway.s3 import xml
 from fileserver.gateway.s3.authentication import Sender
 from fileserver.gateway.s3.errors import S3Error
-from fileserver.gateway.s3.messages import Request, Response
 from fileserver.gateway.s3.payload import Payload, received
 from fileserver.model.answers import Details, FilePage
 from fileserver.model.commands import Command, Proposal

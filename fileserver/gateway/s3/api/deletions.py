@@ -18,11 +18,11 @@ from fileserver.client.errors import (
     NotAppliedError,
     VersionError,
 )
+from fileserver.gateway.http.messages import Response
 from fileserver.gateway.s3 import xml
 from fileserver.gateway.s3.api.call import Location, S3Call, check_version_id, number, xml_response
 from fileserver.gateway.s3.api.conditions import Conditions, attempts, failed, required_date
 from fileserver.gateway.s3.errors import S3Error, translated
-from fileserver.gateway.s3.messages import Response
 from fileserver.model.commands import ANY_VERSION, TRANSACTION_COMMANDS_MAX, Cas, Check, CheckPrefix, Delete
 from fileserver.model.files import MICROSECONDS, VERSION_MAX, File
 

@@ -13,12 +13,12 @@ from fileserver.client.core.connection import Connection
 from fileserver.client.core.failures import NoReplyError
 from fileserver.client.core.messages import Reply, expect
 from fileserver.client.errors import GoneError, NoSuchFileError, NotAppliedError
-from fileserver.gateway import content_types
+from fileserver.gateway.http import content_types
+from fileserver.gateway.http.messages import Response
 from fileserver.gateway.s3.api import metadata
 from fileserver.gateway.s3.api.call import S3Call, number
 from fileserver.gateway.s3.api.conditions import Conditions, attempts, parse_date
 from fileserver.gateway.s3.errors import S3Error
-from fileserver.gateway.s3.messages import Response
 from fileserver.model.answers import Excerpt
 from fileserver.model.contents import bytes_of
 from fileserver.model.files import MICROSECONDS, File

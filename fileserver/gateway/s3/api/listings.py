@@ -9,10 +9,10 @@ from urllib.parse import quote
 
 import attrs
 
+from fileserver.gateway.http.messages import Response
 from fileserver.gateway.s3 import xml
 from fileserver.gateway.s3.api.call import OWNER, S3Call, check_version_id, invalid_argument, number, xml_response
 from fileserver.gateway.s3.api.metadata import checksum_type, checksums_of, etag_of, xml_date
-from fileserver.gateway.s3.messages import Response
 from fileserver.model.files import PATH_BYTES_MAX, File, Name
 from fileserver.model.names import name_of, path_of, stem_of
 from fileserver.model.queries import ListFiles

@@ -20,13 +20,13 @@ from xml.etree.ElementTree import Element
 
 from fileserver.client.core.messages import expect
 from fileserver.client.errors import BadRequestError, GoneError, NoSuchFileError, VersionError
+from fileserver.gateway.http.messages import Response
 from fileserver.gateway.s3 import checksums, xml
 from fileserver.gateway.s3.api import metadata
 from fileserver.gateway.s3.api.call import S3Call, invalid_argument, number, xml_response
 from fileserver.gateway.s3.api.conditions import attempts, copy_source, write_conditionally
 from fileserver.gateway.s3.api.downloads import stream
 from fileserver.gateway.s3.errors import S3Error
-from fileserver.gateway.s3.messages import Response
 from fileserver.model.answers import PartList
 from fileserver.model.checksums import ALGORITHMS
 from fileserver.model.commands import AbortUpload, BeginUpload, CompleteUpload, CopyPart, Proposal, PutPart

@@ -8,12 +8,12 @@ from typing import Final
 from urllib.parse import quote
 
 from fileserver.client.core.messages import expect
+from fileserver.gateway.http.messages import Response
 from fileserver.gateway.s3 import xml
 from fileserver.gateway.s3.api.call import OWNER, S3Call, invalid_argument, number, xml_response
 from fileserver.gateway.s3.api.listings import after_all, common_prefix, start_name, url_encoding
 from fileserver.gateway.s3.api.metadata import xml_date
 from fileserver.gateway.s3.api.multipart import checksum_fields, etag_of, find_upload, scheme_of
-from fileserver.gateway.s3.messages import Response
 from fileserver.model.answers import UploadList
 from fileserver.model.files import PATH_BYTES_MAX
 from fileserver.model.multipart import LISTED_MAX, MultipartUpload

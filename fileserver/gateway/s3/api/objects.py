@@ -11,13 +11,13 @@ from typing import Final
 
 from fileserver.client.core.messages import expect
 from fileserver.client.errors import ClientError, GoneError, NoSuchFileError
+from fileserver.gateway.http.messages import Response
 from fileserver.gateway.s3 import checksums, xml
 from fileserver.gateway.s3.api import metadata
 from fileserver.gateway.s3.api.call import S3Call, invalid_argument, number, xml_response
 from fileserver.gateway.s3.api.conditions import Checks, copy_source, write_conditionally
 from fileserver.gateway.s3.api.downloads import stream
 from fileserver.gateway.s3.errors import S3Error
-from fileserver.gateway.s3.messages import Response
 from fileserver.model.checksums import ALGORITHMS
 from fileserver.model.commands import Check, Copy, Write
 from fileserver.model.files import (

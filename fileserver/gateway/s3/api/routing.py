@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 from typing import Final, NamedTuple, TypeAlias
 
+from fileserver.gateway.http.messages import Response
 from fileserver.gateway.s3.api import (
     buckets,
     conditions,
@@ -18,7 +19,6 @@ from fileserver.gateway.s3.api import (
 from fileserver.gateway.s3.api.call import S3Call, check_version_id
 from fileserver.gateway.s3.api.conditions import COPY_SOURCE
 from fileserver.gateway.s3.errors import S3Error
-from fileserver.gateway.s3.messages import Response
 
 Handler: TypeAlias = Callable[[S3Call], Awaitable[Response]]
 

@@ -8,11 +8,11 @@ from datetime import UTC, datetime
 
 import pytest
 
+from fileserver.gateway.http.messages import Request
 from fileserver.gateway.s3 import checksums
 from fileserver.gateway.s3.checksums import refuse_for_copy
 from fileserver.gateway.s3.errors import S3Error
 from fileserver.gateway.s3.integrity import BodyVerifier
-from fileserver.gateway.s3.messages import Request
 from fileserver.gateway.s3.signatures import signature_of
 from fileserver.model.checksums import ALGORITHMS
 

@@ -9,10 +9,10 @@ import pytest
 from fileserver.client.errors import ClientError, NotAppliedError
 from fileserver.config import Address, ClusterConfig, ServerConfig
 from fileserver.gateway.asyncio_channel import AsyncioChannel
+from fileserver.gateway.http.messages import Request
 from fileserver.gateway.s3.app import make_application
 from fileserver.gateway.s3.errors import translated
-from fileserver.gateway.s3.messages import Request
-from fileserver.gateway.s3.sessions import Identity, Sessions
+from fileserver.gateway.sessions import Identity, Sessions
 from fileserver.model.commands import Delete, Proposal
 
 OK = b"OK\r\n"

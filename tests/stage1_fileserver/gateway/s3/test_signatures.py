@@ -11,8 +11,8 @@ from botocore import auth
 from botocore.awsrequest import AWSRequest
 from botocore.credentials import Credentials
 
+from fileserver.gateway.http.messages import Request
 from fileserver.gateway.s3.errors import S3Error
-from fileserver.gateway.s3.messages import Request
 from fileserver.gateway.s3.signatures import check_expiry, headers_in_query, is_signed, signature_of
 
 SECRET = b"a secret of anna's"

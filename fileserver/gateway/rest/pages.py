@@ -22,7 +22,7 @@ from starlette.routing import BaseRoute, Route
 from fileserver.config import Address, ClusterConfig
 from fileserver.gateway.asyncio_channel import AsyncioChannel, open_channel
 from fileserver.gateway.line_client import LineClient, Requester
-from fileserver.gateway.server_status import ask_status
+from fileserver.gateway.rest.server_status import ask_status
 
 _FOLDER: Final = Path(__file__).parents[1] / "page"
 _TYPES: Final = {"css": "text/css", "html": "text/html", "js": "text/javascript", "svg": "image/svg+xml"}

@@ -9,7 +9,7 @@ from typing import Final
 
 from starlette.datastructures import Headers
 
-from fileserver.gateway.problems import Problem
+from fileserver.gateway.rest.problems import Problem
 from fileserver.model.files import ATTRIBUTES_BYTES_MAX, CHECKSUM_PREFIX, MTIME_ATTRIBUTE, Attributes, attributes_bytes
 from fileserver.model.metadata import MODE_ATTRIBUTE, format_mode, mode_in
 

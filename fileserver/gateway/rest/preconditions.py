@@ -11,7 +11,7 @@ from typing import Final
 import attrs
 from starlette.datastructures import Headers
 
-from fileserver.gateway.problems import Problem
+from fileserver.gateway.rest.problems import Problem
 from fileserver.model.commands import ANY_VERSION
 from fileserver.model.files import MICROSECONDS, File, is_changed_since
 

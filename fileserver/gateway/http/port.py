@@ -10,10 +10,10 @@ from functools import partial
 from time import monotonic
 from typing import Final
 
-from fileserver.gateway.https_connection import HttpsAcceptor
-from fileserver.gateway.metrics import RequestCounts
-from fileserver.gateway.s3.connection import Connection, Shared
-from fileserver.gateway.s3.messages import Application
+from fileserver.gateway.http.connection import Connection, Shared
+from fileserver.gateway.http.messages import Application
+from fileserver.gateway.http.metrics import RequestCounts
+from fileserver.gateway.http.tls import HttpsAcceptor
 from fileserver.host.http_limits import ConnectionLimits
 from fileserver.host.ports import BACKLOG
 from fileserver.host.tls_acceptor import TlsPort

@@ -9,7 +9,7 @@ from http import HTTPStatus
 
 from starlette.responses import Response, StreamingResponse
 
-from fileserver.gateway import content_types
+from fileserver.gateway.http import content_types
 from fileserver.gateway.line_client import LineConnection
 from fileserver.model.contents import Content, bytes_of
 from fileserver.model.files import MICROSECONDS, Attributes

@@ -11,10 +11,10 @@ import attrs
 from starlette.requests import Request
 from starlette.responses import Response, StreamingResponse
 
-from fileserver.gateway.arguments import Prefix, compared_path, number, parameters
 from fileserver.gateway.line_client import LineConnection
-from fileserver.gateway.problems import Problem
-from fileserver.gateway.routes.archives import download
+from fileserver.gateway.rest.archives import download
+from fileserver.gateway.rest.arguments import Prefix, compared_path, number, parameters
+from fileserver.gateway.rest.problems import Problem
 from fileserver.model.answers import EventPage, FilePage
 from fileserver.model.events import Event
 from fileserver.model.files import FOLDER, MICROSECONDS

@@ -14,13 +14,14 @@ import pytest
 import uvloop
 
 from fileserver.config import parse_config
+from fileserver.gateway.http import connection
+from fileserver.gateway.http.messages import Request, Response
+from fileserver.gateway.http.metrics import RequestCounts
+from fileserver.gateway.http.port import S3Port
 from fileserver.gateway.http_connection import HEAD_BYTES_MAX
-from fileserver.gateway.metrics import RequestCounts
-from fileserver.gateway.s3 import connection, xml
+from fileserver.gateway.s3 import xml
 from fileserver.gateway.s3.errors import S3Error, error_response
 from fileserver.gateway.s3.guard import guarded
-from fileserver.gateway.s3.messages import Request, Response
-from fileserver.gateway.s3.port import S3Port
 from fileserver.host.http_limits import ConnectionLimits
 
 PATIENCE = 60

@@ -12,10 +12,10 @@ from starlette.requests import Request
 from starlette.responses import JSONResponse, Response, StreamingResponse
 
 from fileserver.client.core.failures import NoReplyError
-from fileserver.gateway.arguments import Prefix, checked_name, header_number, number, parameters
-from fileserver.gateway.content_responses import content_response, headers_of
 from fileserver.gateway.line_client import LineConnection, Refused
-from fileserver.gateway.routes.lists import Item, change_of
+from fileserver.gateway.rest.arguments import Prefix, checked_name, header_number, number, parameters
+from fileserver.gateway.rest.content_responses import content_response, headers_of
+from fileserver.gateway.rest.lists import Item, change_of
 from fileserver.host.event_streams import MEDIA_TYPE
 from fileserver.model.answers import Details, Done, Entry, EventPage, Progress, Watching
 from fileserver.model.errors import NotFound

@@ -14,11 +14,11 @@ from urllib.parse import quote
 from starlette.requests import Request
 from starlette.responses import Response, StreamingResponse
 
-from fileserver.gateway import content_types
-from fileserver.gateway.arguments import Prefix, parameters
+from fileserver.gateway.http import content_types
 from fileserver.gateway.line_client import CHUNK_BYTES, LineConnection
-from fileserver.gateway.problems import Problem
-from fileserver.gateway.zip_writer import Entry, ZipWriter
+from fileserver.gateway.rest.arguments import Prefix, parameters
+from fileserver.gateway.rest.problems import Problem
+from fileserver.gateway.rest.zip_writer import Entry, ZipWriter
 from fileserver.model.contents import bytes_of
 from fileserver.model.files import MICROSECONDS, MTIME_ATTRIBUTE, File, Name
 from fileserver.model.metadata import mode_in, parse_mtime

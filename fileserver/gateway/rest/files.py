@@ -10,13 +10,14 @@ import attrs
 from starlette.requests import Request
 from starlette.responses import Response
 
-from fileserver.gateway import content_types, kept_attributes, uploads
-from fileserver.gateway.arguments import author, expires_in, file_and_parameters, number
-from fileserver.gateway.content_responses import add_type, content_response, headers_of
+from fileserver.gateway.http import content_types
 from fileserver.gateway.line_client import LineConnection, Refused, Upload
-from fileserver.gateway.preconditions import Preconditions, has_conditions, requested_range
-from fileserver.gateway.problems import Problem
-from fileserver.gateway.server_status import ClusterVersion
+from fileserver.gateway.rest import kept_attributes, uploads
+from fileserver.gateway.rest.arguments import author, expires_in, file_and_parameters, number
+from fileserver.gateway.rest.content_responses import add_type, content_response, headers_of
+from fileserver.gateway.rest.preconditions import Preconditions, has_conditions, requested_range
+from fileserver.gateway.rest.problems import Problem
+from fileserver.gateway.rest.server_status import ClusterVersion
 from fileserver.model.answers import Details, Excerpt
 from fileserver.model.commands import ANY_VERSION, KEEP_EXPTIME, Append, Cas, Check, Delete, Touch, Write
 from fileserver.model.contents import bytes_of

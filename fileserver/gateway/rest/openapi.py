@@ -8,7 +8,7 @@ from __future__ import annotations
 from typing import Any, Final, TypeAlias
 
 from fileserver import __version__
-from fileserver.gateway.kept_attributes import MODE_PATTERN
+from fileserver.gateway.rest.kept_attributes import MODE_PATTERN
 from fileserver.model.files import MAX_EXPTIME_SECONDS, PATH_BYTES_MAX
 from fileserver.model.users import USER_BYTES_MAX
 

@@ -14,17 +14,16 @@ from starlette.responses import JSONResponse, Response
 from starlette.routing import Route
 
 from fileserver.config import ClusterConfig
-from fileserver.gateway import problems
-from fileserver.gateway.authentication import session_route
 from fileserver.gateway.line_client import Connect, LineClient
-from fileserver.gateway.request_guard import Guard
-from fileserver.gateway.routes import commands, files, folders, history, lists, moves
-from fileserver.gateway.routes.openapi import DESCRIPTION
-from fileserver.gateway.routes.pages import page_routes
-from fileserver.gateway.routes.probes import Probes
-from fileserver.gateway.routes.resources import Handler, Resource
-from fileserver.gateway.server_status import ClusterVersion
-from fileserver.gateway.uploads import Limits
+from fileserver.gateway.rest import commands, files, folders, history, lists, moves, problems
+from fileserver.gateway.rest.authentication import session_route
+from fileserver.gateway.rest.guard import Guard
+from fileserver.gateway.rest.openapi import DESCRIPTION
+from fileserver.gateway.rest.pages import page_routes
+from fileserver.gateway.rest.probes import Probes
+from fileserver.gateway.rest.resources import Handler, Resource
+from fileserver.gateway.rest.server_status import ClusterVersion
+from fileserver.gateway.rest.uploads import Limits
 
 
 def make_app(

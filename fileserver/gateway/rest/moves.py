@@ -7,11 +7,11 @@ from http import HTTPStatus
 from starlette.requests import Request
 from starlette.responses import Response
 
-from fileserver.gateway.arguments import author, checked_name, destination, file_and_parameters, may_overwrite
 from fileserver.gateway.line_client import LineConnection, Refused
-from fileserver.gateway.problems import Problem
-from fileserver.gateway.routes import folders
-from fileserver.gateway.routes.files import look
+from fileserver.gateway.rest import folders
+from fileserver.gateway.rest.arguments import author, checked_name, destination, file_and_parameters, may_overwrite
+from fileserver.gateway.rest.files import look
+from fileserver.gateway.rest.problems import Problem
 from fileserver.model.answers import Metadata
 from fileserver.model.commands import ANY_VERSION, Check, Copy, Proposal, Rename
 from fileserver.model.errors import NotFound, WrongVersion

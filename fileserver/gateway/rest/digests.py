@@ -10,7 +10,7 @@ from typing import Final
 
 from starlette.datastructures import Headers
 
-from fileserver.gateway.problems import Problem
+from fileserver.gateway.rest.problems import Problem
 
 _HEADERS: Final = ("content-digest", "repr-digest", "digest")
 _ALGORITHMS: Final = {"md5": "md5", "sha": "sha1", "sha-256": "sha256", "sha-512": "sha512"}

@@ -10,7 +10,7 @@ from urllib.parse import parse_qsl, unquote_to_bytes
 import attrs
 from starlette.requests import Request
 
-from fileserver.gateway.problems import Problem
+from fileserver.gateway.rest.problems import Problem
 from fileserver.model.files import MAX_EXPTIME_SECONDS, PATH_BYTES_MAX, Name
 from fileserver.model.names import is_too_long, name_of, path_of, stem_of, stored_name
 from fileserver.model.users import USER_BYTES_MAX

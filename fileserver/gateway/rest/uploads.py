@@ -9,9 +9,9 @@ from http import HTTPStatus
 import attrs
 from starlette.requests import Request
 
-from fileserver.gateway.digests import verified
 from fileserver.gateway.line_client import CHUNK_BYTES, Upload
-from fileserver.gateway.problems import Problem
+from fileserver.gateway.rest.digests import verified
+from fileserver.gateway.rest.problems import Problem
 
 
 @attrs.frozen(slots=True)

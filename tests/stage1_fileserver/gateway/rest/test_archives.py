@@ -14,7 +14,7 @@ from zipfile import ZipFile
 import pytest
 
 from fileserver.client import Client
-from fileserver.gateway import zip_writer
+from fileserver.gateway.rest import zip_writer
 from tests.support.gateway import Web
 
 

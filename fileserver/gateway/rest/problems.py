@@ -14,7 +14,7 @@ from starlette.types import Scope
 
 from fileserver.client.core.failures import NoReplyError
 from fileserver.gateway.line_client import LineClient, Refused
-from fileserver.gateway.server_status import ask_status
+from fileserver.gateway.rest.server_status import ask_status
 from fileserver.host import event_streams
 from fileserver.model import errors
 

@@ -12,9 +12,9 @@ from starlette.responses import Response
 from starlette.types import Receive, Scope, Send
 
 from fileserver.client.core.failures import NoReplyError
-from fileserver.gateway.authentication import signed_in
 from fileserver.gateway.line_client import LineClient, LineConnection, Refused
-from fileserver.gateway.problems import Problem
+from fileserver.gateway.rest.authentication import signed_in
+from fileserver.gateway.rest.problems import Problem
 
 Handler: TypeAlias = Callable[[Request, LineConnection], Awaitable[Response]]
 

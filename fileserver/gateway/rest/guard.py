@@ -15,8 +15,8 @@ from starlette.types import ASGIApp, Receive, Scope, Send
 from fileserver.config import ClusterConfig
 from fileserver.gateway.http_connection import TOO_MANY
 from fileserver.gateway.line_client import LineClient
-from fileserver.gateway.problems import Problem
-from fileserver.gateway.server_status import ask_status
+from fileserver.gateway.rest.problems import Problem
+from fileserver.gateway.rest.server_status import ask_status
 from fileserver.host.origins import Origins
 
 _LEARN_AGAIN_SECONDS: Final = 1.0

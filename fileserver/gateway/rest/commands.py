@@ -9,12 +9,13 @@ from typing import Final
 from starlette.requests import Request
 from starlette.responses import Response
 
-from fileserver.gateway import content_types, kept_attributes
-from fileserver.gateway.arguments import author, checked_name, parameters
-from fileserver.gateway.content_responses import content_response
+from fileserver.gateway.http import content_types
 from fileserver.gateway.line_client import LineConnection
-from fileserver.gateway.problems import Problem
-from fileserver.gateway.routes.files import delete_file, existing_file, look
+from fileserver.gateway.rest import kept_attributes
+from fileserver.gateway.rest.arguments import author, checked_name, parameters
+from fileserver.gateway.rest.content_responses import content_response
+from fileserver.gateway.rest.files import delete_file, existing_file, look
+from fileserver.gateway.rest.problems import Problem
 from fileserver.model.answers import Contents
 from fileserver.model.commands import Cas, Write
 from fileserver.model.queries import Read

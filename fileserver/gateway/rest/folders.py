@@ -7,10 +7,10 @@ from http import HTTPStatus
 from starlette.requests import Request
 from starlette.responses import Response
 
-from fileserver.gateway.arguments import Prefix, author, checked_name, may_overwrite, parameters
 from fileserver.gateway.line_client import LineConnection, Refused
-from fileserver.gateway.preconditions import refuse_conditions
-from fileserver.gateway.problems import Problem
+from fileserver.gateway.rest.arguments import Prefix, author, checked_name, may_overwrite, parameters
+from fileserver.gateway.rest.preconditions import refuse_conditions
+from fileserver.gateway.rest.problems import Problem
 from fileserver.model.answers import FilePage
 from fileserver.model.commands import TRANSACTION_COMMANDS_MAX, Delete, DeleteAll, Proposal, RenameAll
 from fileserver.model.errors import Invalid, NotFound, Reason, WrongVersion

@@ -17,11 +17,11 @@ from typing import Final, cast
 import attrs
 import httptools
 
+from fileserver.gateway.http.messages import Application, Request, Response
+from fileserver.gateway.http.metrics import RequestCounts
+from fileserver.gateway.http.tls import Handshake
 from fileserver.gateway.http_connection import HEAD_BYTES_MAX, LINGER_SECONDS, WAITING_MAX, limit_unread
-from fileserver.gateway.https_connection import Handshake
-from fileserver.gateway.metrics import RequestCounts
 from fileserver.gateway.s3.errors import S3Error, error_response
-from fileserver.gateway.s3.messages import Application, Request, Response
 from fileserver.host.http_limits import REQUEST_SECONDS, UNAUTHENTICATED_BYTES_MAX, ConnectionLimits
 from fileserver.host.listeners import other_machine
 from fileserver.host.probes import NEEDS_HTTPS, is_other_protocol

@@ -24,8 +24,8 @@ from starlette.routing import Route
 
 from fileserver.gateway.http_connection import CERTIFIED_USER
 from fileserver.gateway.line_client import LineClient, LineConnection, Refused, Requester
-from fileserver.gateway.problems import Problem
-from fileserver.gateway.uploads import Limits, arriving
+from fileserver.gateway.rest.problems import Problem
+from fileserver.gateway.rest.uploads import Limits, arriving
 from fileserver.model.errors import Denied, Reason
 from fileserver.protocol.fields import CLIENT, NAME
 

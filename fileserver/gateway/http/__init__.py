@@ -1,0 +1,1 @@
+"""The HTTP server under REST, the page and S3."""

@@ -1,1 +1,0 @@
-"""What each path does. :func:`fileserver.gateway.app.make_app` lists the paths, and ``openapi`` describes them."""
