@@ -20,7 +20,6 @@ from fileserver.model.errors import Reason
 
 _logger: Final = logging.getLogger(__name__)
 _REPLAYED_BYTES_MAX: Final = 1 << 20
-_SIGNED_IN_QUERY: Final = ("content-md5", "content-range", "content-digest")
 
 
 def make_application(config: ClusterConfig, connect: Connect) -> Application:
@@ -30,9 +29,6 @@ def make_application(config: ClusterConfig, connect: Connect) -> Application:
     async def execute(request: Request, *, fresh: bool) -> Response:
         sender = await authenticator.authenticate(request, fresh=fresh)
         query = _parse_query(request.raw_query) if request.raw_query else {}
-        for name, value in query.items():  # Signers move headers there in presigned URLs.
-            if name.lower() in _SIGNED_IN_QUERY:
-                request.headers.setdefault(name.lower(), value)
         call = S3Call(request, sender, config, Location.parse(request.resource), query)
         return await handler_for(call)(call)
 

@@ -56,7 +56,7 @@ class Authenticator:
         self._keys: Final[dict[bytes, Key]] = {}
 
     async def authenticate(self, request: Request, *, fresh: bool = False) -> Sender:
-        """Return who sends a request, and add the ``x-amz-`` parameters of its query to its headers.
+        """Return who sends a request, and add the headers in its query to the others.
 
         Call this in the task that handles the request, and again with ``fresh`` if the server denies something.
         Raises S3Error and ClientError.

@@ -14,6 +14,8 @@ from fileserver.model.checksums import ALGORITHMS
 
 HEADER_PREFIX: Final = "x-amz-checksum-"
 _EMPTY_MD5: Final = b64encode(hashlib.md5(usedforsecurity=False).digest()).decode()
+OF_EMPTY_CONTENT: Final = {HEADER_PREFIX + name: b64encode(new().digest()).decode() for name, new in ALGORITHMS.items()}
+"""The headers with the checksums of no bytes."""
 _SETTINGS: Final = ("algorithm", "mode", "type")
 """Headers with the same prefix that aren't checksums."""
 

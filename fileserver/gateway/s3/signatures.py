@@ -16,6 +16,7 @@ from urllib.parse import parse_qsl, quote, unquote_to_bytes
 import attrs
 
 from fileserver.gateway.http.messages import Request
+from fileserver.gateway.s3.checksums import OF_EMPTY_CONTENT
 from fileserver.gateway.s3.errors import S3Error
 
 CONTENT_SHA256: Final = "x-amz-content-sha256"
@@ -36,6 +37,7 @@ _V2_SIGNED_PARAMETERS: Final = re.compile(
 _is_presigned: Final = re.compile(
     rb"(?:^|&)(?:X-Amz-(?:Algorithm|Credential|Signature)|AWSAccessKeyId|Signature)="
 ).search
+_is_moved_header: Final = re.compile("(?i)x-amz-|content-(?!length)|cache-control").match
 _is_header_name: Final = re.compile(r"[-!#$%&'*+.^_`|~0-9a-z]+").fullmatch
 _has_control_character: Final = re.compile(r"[\x00-\x08\x0a-\x1f\x7f]").search
 _is_timestamp: Final = re.compile(r"[0-9]{8}T[0-9]{6}Z").fullmatch
@@ -130,7 +132,8 @@ class SignatureV2:
         query = _query_of(request)
         headers = _headers_in(query) | request.headers
         lines = [request.method, headers.get("content-md5", ""), headers.get("content-type", ""), self._date]
-        lines += [f"{name}:{value.strip()}" for name, value in sorted(headers.items()) if name.startswith("x-amz-")]
+        # Without an argument, strip() would also remove 0x85 and 0xA0, with which letters can end in UTF-8.
+        lines += [f"{name}:" + headers[name].strip(" \t") for name in sorted(headers) if name.startswith("x-amz-")]
         signed = [
             f"{name}={value}" if value else name
             for name, value in sorted(query)
@@ -185,8 +188,13 @@ def check_expiry(request: Request, now: float) -> None:
 
 
 def headers_in_query(request: Request) -> dict[str, str]:
-    """Return the ``x-amz-`` headers that signers move into the query of a presigned URL. Raises S3Error."""
-    return _headers_in(_query_of(request)) if b"x-amz-" in request.raw_query.lower() else {}
+    """Return the headers that signers move into the query of a presigned URL. Raises S3Error."""
+    headers = _headers_in(_query_of(request))
+    # Amazon's SDK for JavaScript doesn't know the content when it signs, and adds the checksum of an empty one.
+    for name, _ in headers.items() & OF_EMPTY_CONTENT.items():
+        del headers[name]
+        headers.pop("x-amz-sdk-checksum-algorithm", None)
+    return headers
 
 
 # Parsing
@@ -249,11 +257,9 @@ def _query_of(request: Request) -> Query:
 
 
 def _headers_in(query: Query) -> dict[str, str]:
-    headers = {
-        name.lower(): value for name, value in query if name.lower().startswith("x-amz-") and name not in _V4_PARAMETERS
-    }
+    headers = {name.lower(): value for name, value in query if _is_moved_header(name) and name not in _V4_PARAMETERS}
     if not all(_is_header_name(name) and not _has_control_character(value) for name, value in headers.items()):
-        raise S3Error("InvalidArgument", "An x-amz- parameter in the query has a character that no header can have.")
+        raise S3Error("InvalidArgument", "A header in the query has a character that no header can have.")
     return headers
 
 

@@ -1,16 +1,21 @@
 """The S3 port uses every part of a request, checks permissions before bodies, and keeps buckets and modes."""
 
 import hashlib
+import hmac
 import socket
 import zlib
 from base64 import b64encode
 from contextlib import ExitStack, closing
+from email.utils import formatdate
 from http.client import HTTPConnection, HTTPResponse
 from urllib.parse import urlsplit
 
 import boto3
 import pytest
+from botocore.auth import S3SigV4QueryAuth
+from botocore.awsrequest import AWSRequest
 from botocore.config import Config
+from botocore.credentials import Credentials
 
 from fileserver import testing
 from fileserver.client import Client
@@ -212,6 +217,45 @@ def test_checksums_and_ranges_in_other_places(cluster, files, query, headers, st
     files.write("b/source", b"new")
     assert raw(cluster, "PUT", f"/b/k{query}", headers, b"")[0] == status
     assert files.read("b/k").content == b"old"
+
+
+def presigned(cluster, credentials, path, query):
+    """Return the target of a PUT that is signed together with a query, as Amazon's SDK for JavaScript makes it."""
+    request = AWSRequest("PUT", f"http://{cluster.address(1, 's3')}{path}", params=query)
+    S3SigV4QueryAuth(Credentials(*credentials), "s3", "us-east-1").add_auth(request)
+    return f"{path}?{urlsplit(request.url).query}"
+
+
+def test_only_a_presigned_checksum_of_empty_content_is_ignored(cluster, files, s3):
+    part = {"partNumber": "1", "uploadId": s3.create_multipart_upload(Bucket="b", Key="k")["UploadId"]}
+    anna = add_user(files, write=["b/"])
+    empty_sha256 = b64encode(hashlib.sha256().digest()).decode()
+    for algorithm, value, status in (
+        ("CRC32", crc32(b""), 200),
+        ("SHA256", empty_sha256, 200),
+        ("CRC32", crc32(b"x"), 400),
+    ):
+        query = {f"x-amz-checksum-{algorithm.lower()}": value, "x-amz-sdk-checksum-algorithm": algorithm}
+        for more in ({"x-id": "PutObject"}, part):
+            assert raw(cluster, "PUT", presigned(cluster, anna, "/b/k", query | more), body=b"new")[0] == status
+    assert files.read("b/k").content == b"new"
+    files.users.remove_all()
+    assert raw(cluster, "PUT", "/b/k", {"x-amz-checksum-crc32": crc32(b"")}, b"newer")[0] == 400
+
+
+def test_content_headers_in_a_presigned_url_are_stored(cluster, files):
+    query = {"Content-Type": "image/png", "Cache-Control": "max-age=60"}
+    assert raw(cluster, "PUT", presigned(cluster, add_user(files, write=["b/"]), "/b/k", query), body=b"new")[0] == 200
+    assert files.info("b/k").attributes.items() >= {(name.lower(), value) for name, value in query.items()}
+
+
+@pytest.mark.parametrize("value", ["voilà", "Å"])
+def test_a_signature_of_version_2_covers_every_letter(cluster, files, value):
+    (user, key), date = add_user(files, write=["b/"]), formatdate(usegmt=True)
+    signature = b64encode(hmac.digest(key.encode(), f"PUT\n\n\n{date}\nx-amz-meta-a:{value}\n/b/k".encode(), "sha1"))
+    headers = {"Date": date, "x-amz-meta-a": value.encode(), "Authorization": f"AWS {user}:{signature.decode()}"}
+    assert raw(cluster, "PUT", "/b/k", headers, b"new")[0] == 200
+    assert files.info("b/k").attributes["a"] == value
 
 
 def test_the_host_in_an_absolute_target_overrides_the_header(cluster, files):

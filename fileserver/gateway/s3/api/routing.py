@@ -81,6 +81,8 @@ _HARMLESS_PARAMETERS: Final = (
     "versionId",
     "content-",
     "Content-",
+    "cache-control",
+    "Cache-Control",
 )
 _METHODS: Final = ("GET", "HEAD", "PUT", "POST", "DELETE")
 _GUARDED_HEADERS: Final = (
