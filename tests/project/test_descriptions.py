@@ -1,4 +1,4 @@
-"""What the project says about its tests, libraries and modules is true."""
+"""What the project says about its tests, libraries and modules is true, and its links work."""
 
 from __future__ import annotations
 
@@ -12,6 +12,7 @@ import pytest
 from tests.runner import ALONE, INSTALLATION, PARTS, ROOT, files_of, parse, steps_for
 
 PACKAGES = ("fileserver", "raftnode", "statemachine")
+DOCUMENTS = (*ROOT.glob("*.md"), *ROOT.glob("docs/**/*.md"))
 
 
 def files_run_by(*arguments: str) -> set[Path]:
@@ -57,7 +58,45 @@ def test_docstrings_name_modules_that_exist() -> None:
 
 
 def test_documents_name_source_files_that_exist() -> None:
-    sources = [str(each) for folder in (*PACKAGES, "tests", "bin") for each in (ROOT / folder).rglob("*.py")]
-    for document in (ROOT / "ARCHITECTURE.md", ROOT / "CONTRIBUTING.md", ROOT / "README.md", *ROOT.glob("docs/*.md")):
-        for named in re.findall(r"`([\w/]+\.py)`", document.read_text()):
+    sources = [str(each) for folder in (*PACKAGES, "tests", "bin", "deploy") for each in (ROOT / folder).rglob("*")]
+    for document in DOCUMENTS:
+        text = document.read_text()
+        for named in re.findall(r"`([\w/]+\.py)`", text):
             assert any(each.endswith(f"/{named}") for each in sources), f"{document.name} names {named}"
+        for named in re.findall(rf"(?<![\w/])(?:{'|'.join(PACKAGES)}|tests|bin|deploy)/[\w/]*(?:\.py)?", text):
+            assert (ROOT / named).exists(), f"{document.name} names {named}"
+
+
+def test_the_architecture_lists_folders_that_exist() -> None:
+    parents = [ROOT]
+    for indent, name in re.findall(r"^( *)(\w+)/", (ROOT / "ARCHITECTURE.md").read_text().split("```")[1], re.M):
+        depth = len(indent) // 2
+        parents[depth + 1 :] = [parents[depth] / name]
+        assert (parents[-1] / "__init__.py").exists() or name == "page", parents[-1]
+
+
+def prose_of(document: Path) -> str:
+    return re.sub(r"(?s)```.*?```", "", document.read_text())
+
+
+def anchors_of(document: Path) -> set[str]:
+    """Return the anchors that GitHub gives to the headings."""
+    headings = re.findall(r"^#+ (.*)", prose_of(document), re.MULTILINE)
+    return {re.sub(r"[^\w -]", "", each.lower()).replace(" ", "-") for each in headings}
+
+
+def test_links_lead_to_pages_and_headings_that_exist() -> None:
+    broken = []
+    for document in DOCUMENTS:
+        for path, anchor in re.findall(r"\]\((?!https?:)([^)#]*)#?([^)]*)\)", prose_of(document)):
+            target = document.parent / path if path else document
+            if not target.exists() or (anchor and anchor not in anchors_of(target)):
+                broken.append(f"{document.name}: {path}#{anchor}")
+    assert not broken, "\n".join(broken)
+
+
+def test_sources_name_pages_that_exist() -> None:
+    sources = [each for package in PACKAGES for each in (ROOT / package).rglob("*.py")]
+    for source in (*sources, *ROOT.glob("deploy/*/*")):
+        for named in re.findall(r"\bdocs/[\w/]+\.md", source.read_text()):
+            assert (ROOT / named).exists(), f"{source} names {named}"

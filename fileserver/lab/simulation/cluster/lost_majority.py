@@ -1,6 +1,6 @@
 """Lose a majority of the servers for good, and do what an operator does then.
 
-As docs/troubleshooting.md says, bin/fileserver recover makes a new cluster of one server that is left. The others get
+As docs/operations.md says, bin/fileserver recover makes a new cluster of one server that is left. The others get
 empty disks and are added to it. If more servers are left, they first start with their old files, by mistake.
 """
 
