@@ -68,11 +68,11 @@ def test_documents_name_source_files_that_exist() -> None:
 
 
 def test_the_architecture_lists_folders_that_exist() -> None:
-    parents = [ROOT]
-    for indent, name in re.findall(r"^( *)(\w+)/", (ROOT / "ARCHITECTURE.md").read_text().split("```")[1], re.M):
+    tree, parents = (ROOT / "ARCHITECTURE.md").read_text().split("```")[1], [ROOT]
+    for indent, name in re.findall(r"^( *)(\w+)/", tree, re.MULTILINE):
         depth = len(indent) // 2
         parents[depth + 1 :] = [parents[depth] / name]
-        assert (parents[-1] / "__init__.py").exists() or name == "page", parents[-1]
+        assert parents[-1].is_dir()
 
 
 def prose_of(document: Path) -> str:

@@ -53,8 +53,8 @@ SCENARIOS = {
     ),
     ("client.md", "drafts/"): Scenario(after={"letters/to%20do": "call the bank"}, prints="to%20do letters/to do"),
     ("client.md", "client.scan"): Scenario(before={"videos/a": "123", "videos/b": "45", "z": "6"}, prints="5 bytes"),
-    ("files.md", "site/index.html"): Scenario(after={"www/index.html": "<h1>Hello</h1>"}, prints="text/html"),
-    ("files.md", "staging/"): Scenario(before={"nginx/a": "old", "staging/a": "new"}, after={"nginx/a": "new"}),
+    ("files.md", "site/index.html"): Scenario(after={"site/index.html": "<h1>Hello</h1>"}, prints="text/html"),
+    ("sync.md", "staging/"): Scenario(before={"nginx/a": "old", "staging/a": "new"}, after={"nginx/a": "new"}),
     ("locks.md", "lock.check()"): Scenario(
         given="shops = ['north', 'south']; close_the_books = lambda shop, version: print(shop, version > 0)",
         prints="south True",
