@@ -8,6 +8,7 @@ status 0 if the program runs servers, as a later ^C does, and otherwise by the s
 
 from __future__ import annotations
 
+import gc
 import os
 import signal
 import sys
@@ -37,7 +38,11 @@ def run(name: str, typed_name: str) -> None:
     if at_interrupt is signal.default_int_handler:
         signal.signal(signal.SIGINT, signal.SIG_DFL)
     package = "fileserver.lab.cli" if name in LAB else "fileserver.cli"
+    # Modules aren't garbage. Searching them anyway would take a quarter of the time to load them, and as long at exit.
+    gc.disable()
     program = import_module(f"{package}.{name}")
+    gc.freeze()
+    gc.enable()
     signal.signal(signal.SIGINT, at_interrupt)
     program.main(prog_name=typed_name)
 
