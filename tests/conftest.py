@@ -1,5 +1,6 @@
 """Settings that hold for every test."""
 
+import gc
 import signal
 import time
 from collections.abc import Iterator
@@ -10,6 +11,7 @@ from hypothesis import settings
 
 from fileserver.config import local_cluster
 from fileserver.local_cluster.certificates import make_certificates
+from tests.support import forks
 from tests.support.client_kinds import every_kind, make_client  # noqa: F401 - fixtures
 from tests.support.running_clock import RunningClock
 
@@ -23,6 +25,25 @@ def pytest_configure() -> None:
     """Let processes react to SIGINT, also if a shell runs the tests in the background and so ignores it."""
     if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
         signal.signal(signal.SIGINT, signal.default_int_handler)
+    forks.install()
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_collection() -> Iterator[None]:
+    """Keep the garbage collector away from the modules and tests, which it would search again and again."""
+    gc.disable()
+    try:
+        return (yield)
+    finally:
+        gc.freeze()
+        gc.enable()
+
+
+@pytest.fixture
+def new_processes(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Start programs as users do, not as forks: see :mod:`tests.support.forks`."""
+    for name, value in forks.NOT_FORKED.items():
+        monkeypatch.setenv(name, value)
 
 
 @pytest.fixture(scope="session", autouse=True)

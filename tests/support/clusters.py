@@ -23,7 +23,7 @@ from typing import Any, Final, TypeVar
 import trio
 
 from tests.support import ports
-from tests.support.forked_program import ForkedProgram
+from tests.support.forks import NOT_FORKED
 from tests.support.line_client import connected
 
 ROOT: Final = Path(__file__).resolve().parent.parent.parent
@@ -106,7 +106,7 @@ class Cluster:
 
     def __init__(self, directory: Path, nodes: int = 5, **settings: Any) -> None:
         self._ports = ports.reserve()
-        self._processes: dict[int, subprocess.Popen[bytes] | ForkedProgram] = {}
+        self._processes: dict[int, subprocess.Popen[bytes]] = {}
         self._paused: set[int] = set()
         self._ending: set[int] = set()
         self.directory: Final = directory
@@ -120,7 +120,7 @@ class Cluster:
         self.options: tuple[str, ...] = ()
         """Further options for the servers."""
         self.checkout = ROOT
-        """Where the code of the servers is that are started next. Only those of this checkout are forked."""
+        """Where the code of the servers is that are started next."""
         self.tls: ssl.SSLContext | None = None
         """For connections to the servers, if they need it."""
         directory.mkdir(exist_ok=True)
@@ -167,13 +167,8 @@ class Cluster:
             assert server_id not in self._processes, f"server {server_id} is running already"
             self.place(server_id).mkdir(mode=0o700, exist_ok=True)
             arguments = ("--config", self.config_file, "--id", server_id, "--dir", self.directory, *self.options)
-            environment = program_environment(self.checkout)
-            output = self.place(server_id) / "output"
-            if self.are_forked and not self.prefix and self.checkout == ROOT:
-                program = ["fileserver", *map(str, arguments)]
-                self._processes[server_id] = ForkedProgram(program, environment, output)
-                continue
-            with output.open("ab") as file:
+            environment = program_environment(self.checkout) | ({} if self.are_forked else NOT_FORKED)
+            with (self.place(server_id) / "output").open("ab") as file:
                 self._processes[server_id] = subprocess.Popen(
                     [*self.prefix, *program_command("fileserver", *arguments)],
                     env=environment,
@@ -322,9 +317,9 @@ class Cluster:
     def check_alive(self) -> None:
         """Check that no server has ended by itself."""
         for server_id, process in self._processes.items():
-            status = process.poll()
-            said = self._output(server_id)[-6000:] + self.log(server_id)[-2000:]
-            assert status is None or server_id in self._ending, f"server {server_id} ended with {status}: {said}"
+            if (status := process.poll()) is not None and server_id not in self._ending:
+                said = self._output(server_id)[-6000:] + self.log(server_id)[-2000:]
+                raise AssertionError(f"server {server_id} ended with {status}: {said}")
 
     def check_logs(self) -> None:
         """Check that no server has logged or printed a traceback."""

@@ -18,6 +18,7 @@ import pytest
 from click.testing import CliRunner
 
 from fileserver.cli.__main__ import LAB
+from tests.support.forks import TEMPLATE_NAME
 from tests.support.processes import Process
 
 Run = Callable[..., subprocess.CompletedProcess[bytes]]
@@ -113,10 +114,16 @@ def is_running(pid: int) -> bool:
 
 
 def children(pid: int) -> list[int]:
-    """Return the ids of a process's child processes."""
+    """Return the ids of a process's child processes, without the template that only forked programs have."""
     found = []
-    for stat in Path("/proc").glob("[0-9]*/stat"):
+    for thread in Path(f"/proc/{pid}/task").glob("*"):
         with suppress(OSError):  # It may have ended.
-            if int(stat.read_text().rpartition(")")[2].split()[1]) == pid:
-                found.append(int(stat.parent.name))
-    return found
+            found += map(int, (thread / "children").read_text().split())
+    return [child for child in found if _name_of(child) not in {TEMPLATE_NAME, None}]
+
+
+def _name_of(pid: int) -> str | None:
+    try:
+        return Path(f"/proc/{pid}/comm").read_text().strip()
+    except OSError:
+        return None

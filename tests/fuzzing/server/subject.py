@@ -16,6 +16,7 @@ from tests.fuzzing.server.conversations import signed_in
 from tests.fuzzing.server.line_grammar import token_setting
 from tests.fuzzing.server.templates import KEYS, MAX_FILE_BYTES
 from tests.support.clusters import READY_SECONDS, Cluster, eventually
+from tests.support.programs import children
 
 SERVER: Final = 1
 _PERMISSIONS: Final = {b"root": b"admin ", b"anna": b"admin a/\nread b/", b"slow": b"write \nrequests 3"}
@@ -137,8 +138,8 @@ class Subject:
     def pids(self) -> dict[str, int]:
         """Return the process that serves each port. That for HTTP only runs after the first request."""
         pid = self.cluster.pid(SERVER)
-        children = Path(f"/proc/{pid}/task/{pid}/children").read_text().split()
-        return {"client": pid, **({"http": int(children[0])} if children else {})}
+        gateways = children(pid)
+        return {"client": pid, **({"http": gateways[0]} if gateways else {})}
 
     def peak_memory_bytes(self) -> dict[int, int]:
         """Return the most memory that each process has ever used."""

@@ -36,7 +36,8 @@ def processes_of(directory):
     found = []
     for process in Path("/proc").glob("[0-9]*"):
         with suppress(OSError):
-            if bytes(directory) in (process / "cmdline").read_bytes() + (process / "environ").read_bytes():
+            log = bytes((process / "fd" / "2").readlink())  # Forks have the command line of their template.
+            if bytes(directory) in (process / "cmdline").read_bytes() + (process / "environ").read_bytes() + log:
                 found.append(process.name)
     return found
 
@@ -112,6 +113,7 @@ def test_tls_and_the_operator():
             anna.write("a", "y")
 
 
+@pytest.mark.usefixtures("new_processes")
 def test_clusters_start_in_parallel_in_event_loops_and_outlive_their_threads(tmp_path, monkeypatch):
     (tmp_path / "click.py").write_text("raise SystemExit('the current directory was searched')")
     monkeypatch.chdir(tmp_path)
