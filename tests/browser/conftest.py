@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import os
 import shutil
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from typing import Final
 
 import pytest
 import trio
 from playwright.sync_api import Browser, ConsoleMessage, Page, expect, sync_playwright
 
+from tests.support.browser import PATIENCE_SECONDS, Visit
 from tests.support.clusters import Cluster
 
 ARGUMENTS: Final = (
@@ -21,9 +22,6 @@ ARGUMENTS: Final = (
     "--host-resolver-rules=MAP *.test 127.0.0.1",
 )
 """Keep Chromium from looking for its maker's servers, and give this machine names that don't look like it."""
-PATIENCE_SECONDS: Final = 20
-
-Visit = Callable[..., Page]
 
 
 @pytest.fixture(scope="module")  # While Playwright is open, other tests in its thread could not run asyncio.

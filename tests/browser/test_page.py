@@ -14,7 +14,7 @@ import pytest
 import trio
 from playwright.sync_api import expect
 
-from tests.browser.conftest import Visit
+from tests.support.browser import Visit
 from tests.support.clusters import ROOT, Cluster, noise
 from tests.support.line_client import change, connected
 

@@ -9,7 +9,7 @@ from playwright.sync_api import expect
 
 from fileserver.client import Client
 from fileserver.server.directory.operator_token import read_operator_token
-from tests.browser.conftest import Visit
+from tests.support.browser import Visit
 from tests.support.clusters import Cluster
 
 

@@ -2,19 +2,15 @@
 
 from __future__ import annotations
 
-import signal
 import subprocess
-import sys
 from collections.abc import Iterator
-from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
 
 from fileserver.config import Address
-from fileserver.lab.bench.local import free_cluster
-from tests.support.processes import Process
 from tests.support.programs import Run, invoke
+from tests.support.standalone import standalone_server
 
 
 @pytest.fixture(scope="module")
@@ -22,23 +18,6 @@ def alone() -> Iterator[Address]:
     """A standalone server."""
     with standalone_server() as address:
         yield address
-
-
-@contextmanager
-def standalone_server() -> Iterator[Address]:
-    """Run a server. At the end it gets SIGTERM twice, as ``timeout`` sends it, and must stop with status 0."""
-    address = free_cluster(1).servers[0].client
-    command = [sys.executable, "-m", "fileserver.cli.fileserver", "--alone", "--port", str(address.port)]
-    with Process(command, stderr=subprocess.PIPE, text=True) as process:
-        assert process.stderr is not None
-        for line in process.stderr:
-            if "event=serving " in line:
-                break
-        yield address
-        process.send_signal(signal.SIGTERM)
-        assert "event=stopping " in process.stderr.readline()
-        process.send_signal(signal.SIGTERM)
-        assert process.wait(timeout=20) == 0
 
 
 @pytest.fixture

@@ -10,11 +10,8 @@ from typing import Any
 
 import pytest
 
-from tests.support.clusters import ROOT, Cluster
+from tests.support.clusters import ROOT, Cluster, Figure, MakeCluster, Mount
 
-MakeCluster = Callable[..., Cluster]
-Mount = Callable[[Path, int], None]
-Figure = Callable[[str], None]
 _FIGURE = "figure"
 RELEASES = {"0.2.0": "1932826", "0.3.0": "4e90a439"}
 """The commit of each."""

@@ -341,6 +341,12 @@ class Cluster:
         self._ports.release()
 
 
+# The types of fixtures in tests/stage4_cluster/conftest.py
+MakeCluster = Callable[..., Cluster]
+Mount = Callable[[Path, int], None]
+Figure = Callable[[str], None]
+
+
 async def _boxed(look: Callable[[], Awaitable[Value | None]]) -> tuple[Value] | None:
     """Wrap a result other than None, so that `eventually` accepts it even if it is false."""
     value = await look()

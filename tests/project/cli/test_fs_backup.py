@@ -13,9 +13,9 @@ from pathlib import Path
 import pytest
 
 from fileserver.config import Address
-from tests.project.conftest import standalone_server
 from tests.support.processes import Process
 from tests.support.programs import Run, awaited, invoke, one_line, program
+from tests.support.standalone import standalone_server
 
 LARGE = os.urandom(3 * 2**20)
 

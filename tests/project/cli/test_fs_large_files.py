@@ -16,9 +16,9 @@ import pytest
 from fileserver.cli.fs import main
 from fileserver.client import Client, bulk
 from fileserver.config import Address
-from tests.project.conftest import standalone_server
 from tests.support.processes import Process
 from tests.support.programs import Run, invoke
+from tests.support.standalone import standalone_server
 
 MIB = 1 << 20
 LARGE = random.Random(1).randbytes(MIB) * 20 + b"end"

@@ -14,9 +14,9 @@ import pytest
 
 from fileserver.client import Client
 from fileserver.config import Address
-from tests.project.conftest import standalone_server
 from tests.support.processes import Process
 from tests.support.programs import Run, invoke, on_terminal, one_line, program
+from tests.support.standalone import standalone_server
 
 LARGE = os.urandom(2**20)
 FILES = 1200

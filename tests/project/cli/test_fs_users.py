@@ -10,8 +10,8 @@ import pytest
 
 from fileserver.client import Client, DeniedError
 from fileserver.config import Address
-from tests.project.conftest import standalone_server
 from tests.support.programs import Run, invoke, one_line
+from tests.support.standalone import standalone_server
 
 
 @pytest.fixture

@@ -5,8 +5,7 @@ from __future__ import annotations
 import trio
 
 from fileserver.client import Client
-from tests.stage4_cluster.conftest import MakeCluster
-from tests.support.clusters import QUICK_ELECTIONS
+from tests.support.clusters import QUICK_ELECTIONS, MakeCluster
 
 
 async def test_every_change_is_made_once_while_servers_freeze(make_cluster: MakeCluster) -> None:

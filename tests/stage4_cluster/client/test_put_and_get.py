@@ -20,7 +20,7 @@ import pytest
 
 from fileserver import testing
 from fileserver.client import AsyncClient, Client, GoneError, name_of
-from tests.stage4_cluster.conftest import MakeCluster
+from tests.support.clusters import MakeCluster
 from tests.support.processes import Process
 from tests.support.programs import awaited, invoke
 from tests.support.trees import contents, described, make_files, make_real_tree

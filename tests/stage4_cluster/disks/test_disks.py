@@ -12,13 +12,15 @@ import pytest
 import trio
 
 from fileserver.lab.torture.preload import Controls, build_library
-from tests.stage4_cluster.conftest import Figure, MakeCluster, Mount
 from tests.support import ports
 from tests.support.clusters import (
     QUICK_ELECTIONS,
     RARE_ELECTIONS,
     READY_SECONDS,
     Cluster,
+    Figure,
+    MakeCluster,
+    Mount,
     configuration,
     eventually,
     noise,

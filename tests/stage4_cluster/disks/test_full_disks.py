@@ -11,8 +11,7 @@ import pytest
 from botocore.config import Config
 from botocore.exceptions import ClientError
 
-from tests.stage4_cluster.conftest import MakeCluster, Mount
-from tests.support.clusters import QUICK_ELECTIONS, Cluster, eventually, noise, run_program
+from tests.support.clusters import QUICK_ELECTIONS, Cluster, MakeCluster, Mount, eventually, noise, run_program
 from tests.support.gateway import Web
 from tests.support.line_client import change, connected
 from tests.support.scraping import scrape

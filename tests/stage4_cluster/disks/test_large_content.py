@@ -19,10 +19,18 @@ import pytest
 import trio
 
 from fileserver.config import load_config
-from tests.stage4_cluster.conftest import MakeCluster
 from tests.stage4_cluster.memcached.text_client import memcached_port, set_request, text_client
 from tests.stage4_cluster.operations.test_settings import configure
-from tests.support.clusters import QUICK_ELECTIONS, ROOT, Cluster, eventually, noise, program_command, run_program
+from tests.support.clusters import (
+    QUICK_ELECTIONS,
+    ROOT,
+    Cluster,
+    MakeCluster,
+    eventually,
+    noise,
+    program_command,
+    run_program,
+)
 from tests.support.line_client import connected
 from tests.support.scraping import scrape
 

@@ -10,9 +10,8 @@ from pathlib import Path
 import pytest
 import trio
 
-from tests.stage4_cluster.conftest import MakeCluster
 from tests.support.accounts import set_user, signed_in
-from tests.support.clusters import ROOT, Cluster, noise, program_command, program_environment, run_program
+from tests.support.clusters import ROOT, Cluster, MakeCluster, noise, program_command, program_environment, run_program
 from tests.support.dates import date_of_upgrade
 from tests.support.line_client import change, connected
 from tests.support.released_data import ARCHIVES, unpack

@@ -8,9 +8,8 @@ from pathlib import Path
 from fileserver.server.directory.replay import replay
 from raftnode.storage.filesystem import OsFileSystem
 from raftnode.storage.storage import Storage, StorageIdentity
-from tests.stage4_cluster.conftest import MakeCluster
 from tests.support.checkpoints import make_checkpoint
-from tests.support.clusters import Cluster, run_program
+from tests.support.clusters import Cluster, MakeCluster, run_program
 from tests.support.dates import date_of_upgrade
 from tests.support.line_client import connected
 from tests.support.steady_work import steady_work

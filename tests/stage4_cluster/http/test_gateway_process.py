@@ -17,8 +17,7 @@ import trio
 from fileserver.client import TlsFiles
 from fileserver.local_cluster.restarted_server import is_running
 from raftnode.network.tls.certificates import client_context
-from tests.stage4_cluster.conftest import MakeCluster
-from tests.support.clusters import ROOT, Cluster, eventually
+from tests.support.clusters import ROOT, Cluster, MakeCluster, eventually
 from tests.support.gateway import Answer, Web
 from tests.support.programs import children
 

@@ -7,8 +7,7 @@ from pathlib import Path
 
 import trio
 
-from tests.stage4_cluster.conftest import MakeCluster
-from tests.support.clusters import QUICK_ELECTIONS, RARE_ELECTIONS, Cluster, eventually
+from tests.support.clusters import QUICK_ELECTIONS, RARE_ELECTIONS, Cluster, MakeCluster, eventually
 from tests.support.line_client import connected
 
 

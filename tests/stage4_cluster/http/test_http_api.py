@@ -13,8 +13,7 @@ from pathlib import Path
 import pytest
 import trio
 
-from tests.stage4_cluster.conftest import MakeCluster
-from tests.support.clusters import QUICK_ELECTIONS, Cluster
+from tests.support.clusters import QUICK_ELECTIONS, Cluster, MakeCluster
 from tests.support.line_client import connected
 
 SETTINGS = Path(__file__).with_name("schemathesis.toml")

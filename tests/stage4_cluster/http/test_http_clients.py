@@ -12,8 +12,7 @@ import trio
 
 from fileserver.client import Client, TlsFiles
 from raftnode.network.tls.certificates import client_context
-from tests.stage4_cluster.conftest import MakeCluster
-from tests.support.clusters import Cluster, eventually
+from tests.support.clusters import Cluster, MakeCluster, eventually
 
 
 def add_root(cluster: Cluster, tls: TlsFiles | None = None, **anna: list[str]) -> None:

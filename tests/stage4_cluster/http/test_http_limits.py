@@ -11,7 +11,7 @@ import pytest
 from fileserver.client import Client, TlsFiles
 from fileserver.server.directory.operator_token import read_operator_token
 from raftnode.network.tls.certificates import client_context
-from tests.stage4_cluster.conftest import MakeCluster
+from tests.support.clusters import MakeCluster
 from tests.support.gateway import Web
 
 

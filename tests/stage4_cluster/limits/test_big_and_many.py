@@ -11,8 +11,7 @@ from socket import SO_LINGER, SOL_SOCKET
 import pytest
 import trio
 
-from tests.stage4_cluster.conftest import Figure, MakeCluster
-from tests.support.clusters import QUICK_ELECTIONS, RARE_ELECTIONS, Cluster, eventually, noise
+from tests.support.clusters import QUICK_ELECTIONS, RARE_ELECTIONS, Cluster, Figure, MakeCluster, eventually, noise
 from tests.support.expiry import LATE_SECONDS_MAX
 from tests.support.line_client import NOT_FOUND, LineClient, change, connected, version_in
 

@@ -5,8 +5,7 @@ from __future__ import annotations
 import json
 
 from fileserver.model.contents import PIECE_BYTES
-from tests.stage4_cluster.conftest import MakeCluster
-from tests.support.clusters import QUICK_ELECTIONS, noise
+from tests.support.clusters import QUICK_ELECTIONS, MakeCluster, noise
 from tests.support.line_client import LineClient, change, connected
 
 

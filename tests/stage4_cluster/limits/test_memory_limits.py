@@ -9,8 +9,7 @@ from pathlib import Path
 import pytest
 import trio
 
-from tests.stage4_cluster.conftest import MakeCluster
-from tests.support.clusters import QUICK_ELECTIONS, eventually, noise, program_command, program_environment
+from tests.support.clusters import QUICK_ELECTIONS, MakeCluster, eventually, noise, program_command, program_environment
 from tests.support.line_client import change, connected
 
 MIB = 1 << 20

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from tests.stage4_cluster.conftest import MakeCluster
+from tests.support.clusters import MakeCluster
 from tests.support.line_client import connected
 
 

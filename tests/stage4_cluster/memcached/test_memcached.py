@@ -4,8 +4,7 @@ from __future__ import annotations
 
 import trio
 
-from tests.stage4_cluster.conftest import MakeCluster
-from tests.support.clusters import Cluster, eventually
+from tests.support.clusters import Cluster, MakeCluster, eventually
 from tests.support.line_client import connected
 
 

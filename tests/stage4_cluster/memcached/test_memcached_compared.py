@@ -16,10 +16,9 @@ from random import Random
 import pytest
 import trio
 
-from tests.stage4_cluster.conftest import MakeCluster
 from tests.stage4_cluster.memcached.generated_requests import CAS, Generated, generate
 from tests.stage4_cluster.memcached.text_client import TextClient, memcached_port, started, text_client
-from tests.support.clusters import eventually
+from tests.support.clusters import MakeCluster, eventually
 from tests.support.line_client import ANSWER_SECONDS
 
 REQUESTS = int(os.environ.get("MEMCACHED_REQUESTS", "3000"))

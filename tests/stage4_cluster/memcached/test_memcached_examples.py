@@ -13,9 +13,8 @@ from pathlib import Path
 import pytest
 import trio
 
-from tests.stage4_cluster.conftest import MakeCluster
 from tests.stage4_cluster.memcached.text_client import memcached_port, started
-from tests.support.clusters import ROOT, Cluster
+from tests.support.clusters import ROOT, Cluster, MakeCluster
 
 VISITORS = 12
 DJANGO_SITE = """

@@ -5,9 +5,8 @@ from __future__ import annotations
 from contextlib import ExitStack
 
 from fileserver.client import Client
-from tests.stage4_cluster.conftest import MakeCluster
 from tests.stage4_cluster.memcached.text_client import memcached_port, set_request, started, text_client
-from tests.support.clusters import noise
+from tests.support.clusters import MakeCluster, noise
 
 MIB = 1 << 20
 

@@ -11,9 +11,8 @@ import pytest
 import trio
 
 from fileserver.client import Client
-from tests.stage4_cluster.conftest import MakeCluster
 from tests.stage4_cluster.memcached.text_client import get_reply, memcached_port, set_request, started, text_client
-from tests.support.clusters import Cluster
+from tests.support.clusters import Cluster, MakeCluster
 
 STORED = b"STORED\r\n"
 END = b"END\r\n"

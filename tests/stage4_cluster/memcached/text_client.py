@@ -8,8 +8,7 @@ from contextlib import contextmanager
 
 import trio
 
-from tests.stage4_cluster.conftest import MakeCluster
-from tests.support.clusters import Cluster
+from tests.support.clusters import Cluster, MakeCluster
 from tests.support.line_client import ANSWER_SECONDS
 
 

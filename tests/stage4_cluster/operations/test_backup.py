@@ -10,11 +10,11 @@ import pytest
 import trio
 
 from fileserver.client import AsyncClient
-from tests.stage4_cluster.conftest import MakeCluster
 from tests.stage4_cluster.operations.test_upgrades import has_risen
 from tests.support.clusters import (
     QUICK_ELECTIONS,
     Cluster,
+    MakeCluster,
     eventually,
     noise,
     program_command,

@@ -15,9 +15,8 @@ import pytest
 import trio
 
 from tests.project.deploy.test_deployment import instruction, kubernetes, objects
-from tests.stage4_cluster.conftest import MakeCluster
 from tests.stage4_cluster.security.test_tls import settings
-from tests.support.clusters import eventually, program_command, program_environment
+from tests.support.clusters import MakeCluster, eventually, program_command, program_environment
 
 
 @pytest.mark.parametrize("tls", [None, {}, {"client_cert": "required"}])

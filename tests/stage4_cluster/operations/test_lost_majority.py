@@ -5,9 +5,8 @@ from __future__ import annotations
 import json
 import shutil
 
-from tests.stage4_cluster.conftest import MakeCluster
 from tests.stage4_cluster.operations.test_members import change, pairs, voters_are
-from tests.support.clusters import RARE_ELECTIONS, eventually, run_program
+from tests.support.clusters import RARE_ELECTIONS, MakeCluster, eventually, run_program
 from tests.support.line_client import connected
 
 

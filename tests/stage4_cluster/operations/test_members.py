@@ -13,8 +13,7 @@ import trio
 from fileserver.client import Client
 from fileserver.config import load_config
 from fileserver.local_cluster.resizing import change_members
-from tests.stage4_cluster.conftest import MakeCluster
-from tests.support.clusters import Cluster, eventually, run_program
+from tests.support.clusters import Cluster, MakeCluster, eventually, run_program
 from tests.support.steady_work import more_than, steady_work
 
 

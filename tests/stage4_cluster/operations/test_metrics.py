@@ -8,8 +8,7 @@ from typing import Final
 import pytest
 import trio
 
-from tests.stage4_cluster.conftest import MakeCluster
-from tests.support.clusters import RARE_ELECTIONS, Cluster, eventually
+from tests.support.clusters import RARE_ELECTIONS, Cluster, MakeCluster, eventually
 from tests.support.gateway import Web
 from tests.support.line_client import change, connected
 from tests.support.scraping import metrics_text, scrape, scrape_leader

@@ -5,8 +5,7 @@ from __future__ import annotations
 import json
 from typing import Any
 
-from tests.stage4_cluster.conftest import MakeCluster
-from tests.support.clusters import Cluster, noise
+from tests.support.clusters import Cluster, MakeCluster, noise
 from tests.support.line_client import connected
 
 

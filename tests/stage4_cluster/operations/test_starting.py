@@ -10,8 +10,7 @@ from functools import partial
 import pytest
 import trio
 
-from tests.stage4_cluster.conftest import MakeCluster
-from tests.support.clusters import QUICK_ELECTIONS, Cluster, eventually
+from tests.support.clusters import QUICK_ELECTIONS, Cluster, MakeCluster, eventually
 from tests.support.gateway import Web
 from tests.support.line_client import connected
 

@@ -4,8 +4,7 @@ from __future__ import annotations
 
 import trio
 
-from tests.stage4_cluster.conftest import MakeCluster
-from tests.support.clusters import RARE_ELECTIONS, Cluster
+from tests.support.clusters import RARE_ELECTIONS, Cluster, MakeCluster
 from tests.support.line_client import LineClient, connected
 
 

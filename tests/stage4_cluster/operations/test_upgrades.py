@@ -10,9 +10,8 @@ from pathlib import Path
 import pytest
 
 from fileserver.model.versions import SUPPORTED_VERSION
-from tests.stage4_cluster.conftest import MakeCluster
 from tests.support.checkpoints import make_checkpoint
-from tests.support.clusters import QUICK_ELECTIONS, ROOT, Cluster, eventually, noise, run_program
+from tests.support.clusters import QUICK_ELECTIONS, ROOT, Cluster, MakeCluster, eventually, noise, run_program
 from tests.support.dates import date_of_upgrade
 from tests.support.gateway import Web
 from tests.support.line_client import change, connected

@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-from tests.stage4_cluster.conftest import MakeCluster
-from tests.support.clusters import QUICK_ELECTIONS, Cluster, eventually, noise
+from tests.support.clusters import QUICK_ELECTIONS, Cluster, MakeCluster, eventually, noise
 from tests.support.line_client import change, connected, version_in
 
 SMALL_LOG_BYTES = 128 * 1024

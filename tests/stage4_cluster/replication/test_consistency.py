@@ -9,8 +9,7 @@ from itertools import product
 import pytest
 import trio
 
-from tests.stage4_cluster.conftest import Figure
-from tests.support.clusters import Cluster, eventually
+from tests.support.clusters import Cluster, Figure, eventually
 from tests.support.line_client import LineClient, cas, connected
 
 

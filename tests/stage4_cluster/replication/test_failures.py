@@ -8,8 +8,7 @@ import pytest
 import trio
 import trio.testing
 
-from tests.stage4_cluster.conftest import Figure, MakeCluster
-from tests.support.clusters import QUICK_ELECTIONS, RARE_ELECTIONS, Cluster, eventually
+from tests.support.clusters import QUICK_ELECTIONS, RARE_ELECTIONS, Cluster, Figure, MakeCluster, eventually
 from tests.support.line_client import LineClient, change, connected, version_in
 
 UNANSWERED_SECONDS = 0.7

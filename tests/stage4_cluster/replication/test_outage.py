@@ -10,8 +10,7 @@ import trio
 
 from fileserver import client as library
 from fileserver.config import Address
-from tests.stage4_cluster.conftest import MakeCluster
-from tests.support.clusters import QUICK_ELECTIONS
+from tests.support.clusters import QUICK_ELECTIONS, MakeCluster
 from tests.support.line_client import connected
 
 REQUEST_TIMEOUT_SECONDS = 2

@@ -19,8 +19,7 @@ import pytest
 import trio
 
 from fileserver.client import Client, TlsFiles
-from tests.stage4_cluster.conftest import MakeCluster
-from tests.support.clusters import Cluster, eventually
+from tests.support.clusters import Cluster, MakeCluster, eventually
 from tests.support.pki import AUTHORITY, BOTH_ROLES, LOOPBACK, SERVER, Pki
 
 VERSIONS = (ssl.TLSVersion.TLSv1_2, ssl.TLSVersion.TLSv1_3)

@@ -7,9 +7,8 @@ import base64
 import pytest
 import trio
 
-from tests.stage4_cluster.conftest import MakeCluster
 from tests.support.accounts import OK, require_sign_in, set_user, signed_in
-from tests.support.clusters import QUICK_ELECTIONS, RARE_ELECTIONS, Cluster
+from tests.support.clusters import QUICK_ELECTIONS, RARE_ELECTIONS, Cluster, MakeCluster
 from tests.support.line_client import change, connected
 
 

@@ -17,8 +17,7 @@ import trio
 
 from fileserver.client import Client, NotAppliedError, TlsFiles
 from raftnode.network.tls.certificates import client_context
-from tests.stage4_cluster.conftest import Figure, MakeCluster
-from tests.support.clusters import Cluster
+from tests.support.clusters import Cluster, Figure, MakeCluster
 from tests.support.line_client import connected
 
 CROWD = 500
