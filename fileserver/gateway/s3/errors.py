@@ -19,7 +19,11 @@ _CODES: Final = {
         InvalidStorageClass InvalidURI KeyTooLongError MalformedTrailerError MalformedXML MaxMessageLengthExceeded
         MetadataTooLarge RequestHeaderSectionTooLarge RequestTimeout XAmzContentSHA256Mismatch""",
     403: "AccessDenied InvalidAccessKeyId QuotaExceeded RequestTimeTooSkewed SignatureDoesNotMatch",
-    404: "NoSuchBucket NoSuchKey NoSuchUpload NoSuchVersion",
+    404: """MetadataConfigurationNotFound MetadataTableConfigurationNotFound NoSuchAnnotation NoSuchBucket
+        NoSuchBucketPolicy NoSuchCORSConfiguration NoSuchConfiguration NoSuchKey NoSuchLifecycleConfiguration
+        NoSuchPublicAccessBlockConfiguration NoSuchTagSet NoSuchUpload NoSuchWebsiteConfiguration
+        ObjectLockConfigurationNotFoundError OwnershipControlsNotFoundError ReplicationConfigurationNotFoundError
+        ServerSideEncryptionConfigurationNotFoundError""",
     405: "MethodNotAllowed",
     409: "BucketAlreadyOwnedByYou BucketNotEmpty ConditionalRequestConflict",
     411: "MissingContentLength",

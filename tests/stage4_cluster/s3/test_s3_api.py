@@ -4,6 +4,7 @@ import hashlib
 import http.client
 import itertools
 import random
+import re
 import urllib.request
 import zlib
 from base64 import b64encode
@@ -213,12 +214,90 @@ def test_what_is_not_supported_is_refused(cluster, bucket):
     ):
         assert error_of(bucket.put, "k", **more) == "NotImplemented", more
     assert error_of(bucket.put_bucket_versioning, VersioningConfiguration={"Status": "Enabled"}) == "NotImplemented"
-    assert error_of(bucket.get_bucket_policy) == "NotImplemented"
+    for method, more in (
+        (bucket.put_bucket_policy, {"Policy": "{}"}),
+        (bucket.put_bucket_request_payment, {"RequestPaymentConfiguration": {"Payer": "Requester"}}),
+        (bucket.put_bucket_notification_configuration, {"NotificationConfiguration": {"EventBridgeConfiguration": {}}}),
+        (bucket.put_object_tagging, {"Key": "k", "Tagging": {"TagSet": [{"Key": "a", "Value": ""}]}}),
+        (bucket.get_object_torrent, {"Key": "k"}),
+    ):
+        assert error_of(method, **more) == "NotImplemented", more
     assert raw(cluster, "PUT", f"/{bucket.name}/k?invented", body=b"x")[0] == 501
     assert raw(cluster, "DELETE", f"/{bucket.name}", {"If-Match": "*"})[0] == 501
     assert raw(cluster, "GET", f"/{bucket.name}/k?x-id=GetObject&nocache=1")[2] == b"kept"
     policy = bucket.get_object_acl(Key="k")
     bucket.put_object_acl(Key="k", AccessControlPolicy={"Owner": policy["Owner"], "Grants": policy["Grants"]})
+
+
+def test_asking_for_what_happens_anyway_succeeds(cluster, bucket):
+    owner = bucket.get_bucket_acl()["Owner"]["ID"]
+    bucket.create_bucket(ObjectOwnership="BucketOwnerPreferred", ObjectLockEnabledForBucket=False)
+    for more in (
+        {"ACL": "bucket-owner-full-control"},
+        {"ACL": "bucket-owner-read"},
+        {"GrantFullControl": f'id="{owner}"'},
+        {"ExpectedBucketOwner": owner},
+        {"ObjectLockLegalHoldStatus": "OFF", "Tagging": "", "RequestPayer": "requester"},
+    ):
+        bucket.put("k", b"kept", **more)
+    bucket.put_object_acl(Key="k", ACL="bucket-owner-full-control")
+    bucket.put_object_tagging(Key="k", Tagging={"TagSet": []})
+    bucket.put_bucket_logging(BucketLoggingStatus={})
+    bucket.put_bucket_notification_configuration(NotificationConfiguration={})
+    bucket.put_bucket_request_payment(RequestPaymentConfiguration={"Payer": "BucketOwner"})
+    for_uploads = {"x-amz-acl": "public-read", "x-amz-storage-class": "GLACIER"}
+    assert raw(cluster, "GET", f"/{bucket.name}/k?id=7", for_uploads)[2] == b"kept"
+    assert raw(cluster, "DELETE", f"/{bucket.name}/k?id=7")[0] == 501
+    assert raw(cluster, "DELETE", f"/{bucket.name}/k", for_uploads)[0] == 204
+
+
+@pytest.mark.parametrize(("path", "allowed"), [("/", "GET"), ("/b/k", "GET, HEAD, PUT, DELETE")])
+def test_a_wrong_method_is_told_the_right_ones(cluster, path, allowed):
+    status, headers, _ = raw(cluster, "PATCH", path)
+    assert (status, headers["Allow"]) == (405, allowed)
+
+
+# Settings
+
+
+def test_no_setting_is_set(bucket):
+    bucket.put("k")
+    for method, code in (
+        (bucket.get_bucket_cors, "NoSuchCORSConfiguration"),
+        (bucket.get_bucket_encryption, "ServerSideEncryptionConfigurationNotFoundError"),
+        (bucket.get_bucket_lifecycle_configuration, "NoSuchLifecycleConfiguration"),
+        (bucket.get_bucket_policy, "NoSuchBucketPolicy"),
+        (bucket.get_bucket_replication, "ReplicationConfigurationNotFoundError"),
+        (bucket.get_bucket_tagging, "NoSuchTagSet"),
+        (bucket.get_bucket_website, "NoSuchWebsiteConfiguration"),
+        (bucket.get_object_lock_configuration, "ObjectLockConfigurationNotFoundError"),
+        (partial(bucket.get_bucket_metrics_configuration, Id="a"), "NoSuchConfiguration"),
+        (partial(bucket.get_object_retention, Key="k"), "InvalidRequest"),
+    ):
+        assert error_of(method) == code
+    assert bucket.get_bucket_request_payment()["Payer"] == "BucketOwner"
+    assert bucket.list_bucket_metrics_configurations()["IsTruncated"] is False
+    assert bucket.get_object_tagging(Key="k")["TagSet"] == []
+    assert bucket.get_bucket_logging().keys() == {"ResponseMetadata"}
+
+
+def test_every_setting_in_amazons_model_can_be_read_and_deleted(s3, bucket):
+    bucket.put("k", b"kept")
+    model, tried = s3.meta.service_model, 0
+    for method, name in s3.meta.method_to_api_mapping.items():
+        operation = model.operation_model(name)
+        if not re.match("(Get|List|Delete)(Bucket|Object|Public)", name) or "?" not in operation.http["requestUri"]:
+            continue
+        if name in ("DeleteObjects", "GetObjectAttributes", "GetObjectTorrent"):
+            continue
+        arguments = dict.fromkeys(operation.input_shape.required_members, "k")
+        code = error_of(getattr(s3, method), **arguments | {"Bucket": bucket.name})
+        assert code is None or (name.startswith("Get") and re.search("NoSuch|NotFound|InvalidRequest", code)), name
+        assert code not in ("NoSuchBucket", "NoSuchKey"), name
+        assert error_of(getattr(s3, method), **arguments | {"Bucket": "missing"}) == "NoSuchBucket", name
+        tried += 1
+    assert tried > 45
+    assert bucket.get("k") == b"kept"
 
 
 # Conditions

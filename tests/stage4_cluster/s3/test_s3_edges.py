@@ -288,6 +288,15 @@ def test_no_body_is_awaited_from_those_who_may_only_read(cluster, files, s3, exp
             assert first_status(connection) == 403, line
 
 
+def test_settings_need_permissions_although_none_is_set(cluster, files):
+    files.write("other/k", b"")
+    with closing(s3_client(cluster, *add_user(files, read=["b/"]))) as s3:
+        assert error_of(s3.get_bucket_policy, Bucket="b") == "NoSuchBucketPolicy"
+        assert error_of(s3.get_bucket_policy, Bucket="other") == "AccessDenied"
+        assert error_of(s3.delete_bucket_policy, Bucket="b") == "AccessDenied"
+        assert error_of(s3.put_object_acl, Bucket="b", Key="k", ACL="private") == "AccessDenied"
+
+
 def test_strangers_cannot_use_up_the_memory_for_uploads(cluster, files):
     with ExitStack() as stack:
         files.users.add("anna", admin=[""])

@@ -11,7 +11,7 @@ from typing import Final
 from fileserver.client.errors import DeniedError, NoSuchFileError, VersionError
 from fileserver.gateway.http.messages import Response
 from fileserver.gateway.s3 import xml
-from fileserver.gateway.s3.api.call import OWNER, OWNER_ID, S3Call, number, xml_response
+from fileserver.gateway.s3.api.call import OWNER, S3Call, number, xml_response
 from fileserver.gateway.s3.api.conditions import attempts
 from fileserver.gateway.s3.api.listings import key_in_token, list_page, token_for
 from fileserver.gateway.s3.api.metadata import xml_date
@@ -24,7 +24,6 @@ from fileserver.model.queries import ListFiles
 REGION: Final = "us-east-1"
 _BUCKETS_MAX: Final = 10_000
 _is_bucket_name: Final = re.compile(r"(?!.*(\.\.|\.-|-\.))(?!(\d+\.){3}\d+$)[a-z0-9][a-z0-9.-]{1,61}[a-z0-9]").fullmatch
-_GRANTEE: Final = '<Grantee xmlns:xsi="http://www.w3.org/2001/XMLSchema-instance" xsi:type="CanonicalUser">'
 
 
 async def list_buckets(call: S3Call) -> Response:
@@ -102,40 +101,3 @@ async def delete_bucket(call: S3Call) -> Response:
         if any(name != target.marker or file.size for name, file in files):
             raise S3Error("BucketNotEmpty", "The bucket you tried to delete is not empty", BucketName=target.bucket)
     return Response(204)
-
-
-async def get_location(call: S3Call) -> Response:
-    """Answer GetBucketLocation with the default region."""
-    await call.require_bucket(call.target)
-    return xml_response("LocationConstraint")
-
-
-async def get_versioning(call: S3Call) -> Response:
-    """Answer GetBucketVersioning: it has never been enabled."""
-    await call.require_bucket(call.target)
-    return xml_response("VersioningConfiguration")
-
-
-async def get_acl(call: S3Call) -> Response:
-    """Answer GetBucketAcl or GetObjectAcl with the ACL ``private``."""
-    await _require_target(call)
-    grant = xml.element("Grant", f"{_GRANTEE}{OWNER}</Grantee>", xml.field("Permission", "FULL_CONTROL"))
-    return xml_response("AccessControlPolicy", xml.element("Owner", OWNER), xml.element("AccessControlList", grant))
-
-
-async def put_acl(call: S3Call) -> Response:
-    """Answer PutBucketAcl or PutObjectAcl, which can only confirm the ACL ``private``."""
-    policy = await call.document("AccessControlPolicy")
-    if policy is None:
-        is_private = "x-amz-acl" in call.request.headers  # Other values than private don't get here.
-    else:
-        grants = [(each.findtext("Grantee/ID"), each.findtext("Permission")) for each in policy.iter("Grant")]
-        is_private = grants == [(OWNER_ID, "FULL_CONTROL")]
-    if not is_private:
-        raise S3Error("NotImplemented", "The only ACL is private. Give permissions with bin/fs users instead.")
-    await _require_target(call)
-    return Response()
-
-
-async def _require_target(call: S3Call) -> None:
-    await (call.require_object(call.target) if call.target.key else call.require_bucket(call.target))

@@ -1,4 +1,4 @@
-"""PutObject and CopyObject, and an object's attributes and tags."""
+"""PutObject, CopyObject and GetObjectAttributes."""
 
 from __future__ import annotations
 
@@ -157,15 +157,3 @@ def _parts(call: S3Call, file: File) -> str:
             for each, size in parts
         ),
     )
-
-
-async def get_tagging(call: S3Call) -> Response:
-    """Answer GetObjectTagging: no object has tags."""
-    await call.require_object(call.target)
-    return xml_response("Tagging", xml.element("TagSet"))
-
-
-async def delete_tagging(call: S3Call) -> Response:
-    """Answer DeleteObjectTagging, which has nothing to do."""
-    await call.require_object(call.target)
-    return Response(204)

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Awaitable, Callable
+from functools import partial
 from typing import Final, NamedTuple, TypeAlias
 
 from fileserver.gateway.http.messages import Response
@@ -15,8 +17,9 @@ from fileserver.gateway.s3.api import (
     multipart,
     multipart_listings,
     objects,
+    settings,
 )
-from fileserver.gateway.s3.api.call import S3Call, check_version_id
+from fileserver.gateway.s3.api.call import OWNER_ID, S3Call, check_version_id
 from fileserver.gateway.s3.api.conditions import COPY_SOURCE
 from fileserver.gateway.s3.errors import S3Error
 
@@ -38,10 +41,6 @@ _ROUTES: Final = {
     "PUT bucket": _Route(buckets.create_bucket),
     "HEAD bucket": _Route(buckets.head_bucket),
     "DELETE bucket": _Route(buckets.delete_bucket),
-    "GET bucket location": _Route(buckets.get_location),
-    "GET bucket versioning": _Route(buckets.get_versioning),
-    "GET bucket acl": _Route(buckets.get_acl),
-    "PUT bucket acl": _Route(buckets.put_acl),
     "GET bucket": _Route(listings.list_objects),
     "GET bucket versions": _Route(listings.list_versions),
     "POST bucket delete": _Route(deletions.delete_objects),
@@ -53,10 +52,6 @@ _ROUTES: Final = {
     "COPY object": _Route(objects.copy_object, (*_ON_WRITE, *_ON_SOURCE)),
     "DELETE object": _Route(deletions.delete_object, (*_ON_WRITE, deletions.IF_SIZE, deletions.IF_DATE)),
     "GET object attributes": _Route(objects.get_attributes),
-    "GET object tagging": _Route(objects.get_tagging),
-    "DELETE object tagging": _Route(objects.delete_tagging),
-    "GET object acl": _Route(buckets.get_acl),
-    "PUT object acl": _Route(buckets.put_acl),
     "POST object uploads": _Route(multipart.create_upload),
     "PUT object partNumber uploadId": _Route(multipart.upload_part),
     "COPY object partNumber uploadId": _Route(multipart.copy_part, (*_ON_SOURCE, f"{COPY_SOURCE}-range")),
@@ -64,67 +59,44 @@ _ROUTES: Final = {
     "DELETE object uploadId": _Route(multipart.abort_upload),
     "GET object uploadId": _Route(multipart_listings.list_parts),
     "GET bucket uploads": _Route(multipart_listings.list_uploads),
+    **{f"GET {each} acl": _Route(settings.get_acl) for each in ("bucket", "object")},
+    **{f"PUT {each} acl": _Route(settings.put_acl) for each in ("bucket", "object")},
+    **{f"GET {each}": _Route(partial(settings.get_setting, each)) for each in settings.READABLE},
+    **{f"PUT {each}": _Route(partial(settings.put_setting, each)) for each in settings.WRITABLE},
+    **{f"DELETE {each}": _Route(settings.delete_setting) for each in settings.DELETABLE},
 }
-_SUBRESOURCES: Final = frozenset(
-    """abac accelerate acl analytics annotation attributes cors default-storage-class delete encryption events
-    intelligent-tiering inventory legal-hold lifecycle location logging metadataConfiguration metadataTable metrics
-    notification object-lock ownershipControls part partNumber policy policyStatus publicAccessBlock replication
-    requestPayment restore retention select session tagging torrent uploadId uploads versioning versions
-    website""".split()  # noqa: SIM905 - a list would take a line for each
-)
-_HARMLESS_PARAMETERS: Final = (
-    "x-",
-    "X-",
-    "AWSAccessKeyId",
-    "Signature",
-    "Expires",
-    "versionId",
-    "content-",
-    "Content-",
-    "cache-control",
-    "Cache-Control",
-)
+_SUBRESOURCES: Final = {
+    *(name for route in _ROUTES for name in route.split()[2:3]),
+    *("events", "part", "restore", "select", "session", "torrent"),
+}
+"""The parameters that select a read. Others are ignored there, as Amazon does."""
+_ITEMS: Final = ("id", "annotationName")
+"""These select one item of a setting, and come last in a route. By themselves they mean nothing."""
+_is_harmless: Final = re.compile("(?i)x-|content-|(AWSAccessKeyId|Signature|Expires|versionId|cache-control)$").match
 _METHODS: Final = ("GET", "HEAD", "PUT", "POST", "DELETE")
-_GUARDED_HEADERS: Final = (
-    "content-digest",
-    "content-range",
-    "digest",
-    "if-",
-    "repr-digest",
-    "x-amz-acl",
-    "x-amz-bucket-",
-    "x-amz-copy-source-if-",
-    "x-amz-copy-source-range",
-    "x-amz-copy-source-server-side-encryption",
-    "x-amz-expected-bucket-owner",
-    "x-amz-grant-",
-    "x-amz-if-",
-    "x-amz-mfa",
-    "x-amz-object-lock-",
-    "x-amz-object-ownership",
-    "x-amz-rename-",
-    "x-amz-server-side-encryption",
-    "x-amz-source-expected-bucket-owner",
-    "x-amz-storage-class",
-    "x-amz-tagging",
-    "x-amz-website-",
-    "x-amz-write-offset-bytes",
+_STORED_HEADERS: Final = re.compile("x-amz-(acl|grant-|object-lock-|object-ownership|storage-class|tagging|website-)")
+"""These describe what is being created. Some clients send them with every request."""
+_GUARDED_HEADERS: Final = re.compile(
+    "if-|content-range|(content-|repr-)?digest|x-amz-(bucket-|copy-source-(if-|range)|if-|mfa|rename-|write-offset-bytes"
+    "|(copy-source-)?server-side-encryption|(source-)?expected-bucket-owner)"
 )
-"""The beginnings of headers that ask for a condition, a protection or a feature."""
-_DEFAULTS: Final = frozenset(
-    (
-        ("x-amz-acl", "private"),
-        ("x-amz-bucket-namespace", "global"),
-        ("x-amz-bucket-object-lock-enabled", "false"),
-        ("x-amz-object-lock-legal-hold", "off"),
-        ("x-amz-object-ownership", "bucketownerenforced"),
-        ("x-amz-server-side-encryption-bucket-key-enabled", "false"),
-        ("x-amz-storage-class", "standard"),
-        ("x-amz-tagging-directive", "copy"),
-        ("x-amz-tagging-directive", "replace"),
-    )
-)
-"""Guarded headers with values that ask for what happens anyway."""
+"""The beginnings of the other headers that ask for a condition, a protection or a feature."""
+_DEFAULTS: Final = {
+    # Everything has one owner, so whatever is granted to the owner or the writer is granted already.
+    "x-amz-acl": ("private", "bucket-owner-full-control", "bucket-owner-read"),
+    "x-amz-expected-bucket-owner": (OWNER_ID,),
+    "x-amz-grant-full-control": (f"id={OWNER_ID}", f'id="{OWNER_ID}"'),
+    "x-amz-object-ownership": ("bucketownerenforced", "bucketownerpreferred", "objectwriter"),
+    "x-amz-source-expected-bucket-owner": (OWNER_ID,),
+    "x-amz-bucket-namespace": ("global",),
+    "x-amz-bucket-object-lock-enabled": ("false",),
+    "x-amz-object-lock-event-hold": ("off",),
+    "x-amz-object-lock-legal-hold": ("off",),
+    "x-amz-server-side-encryption-bucket-key-enabled": ("false",),
+    "x-amz-storage-class": ("standard",),
+    "x-amz-tagging-directive": ("copy", "replace"),
+}
+"""The values with which such headers ask for what happens anyway."""
 
 
 def handler_for(call: S3Call) -> Handler:
@@ -140,10 +112,12 @@ def handler_for(call: S3Call) -> Handler:
                 "NotImplemented", f"{request.method} ?{'&'.join(subresources)} isn't supported on this {kind}."
             )
         why = "The specified method is not allowed against this resource."
-        raise S3Error("MethodNotAllowed", why, Method=request.method, ResourceType=kind.upper())
+        allow = {"Allow": ", ".join(each for each in _METHODS if f"{each} {kind}" in _ROUTES)}
+        raise S3Error("MethodNotAllowed", why, allow, Method=request.method, ResourceType=kind.upper())
+    is_storing = request.method in ("PUT", "POST")
     for name, value in request.headers.items():
-        if name.startswith(_GUARDED_HEADERS) and name not in route.headers:
-            is_default = (name, value.lower()) in _DEFAULTS or (not value and "if-" not in name)
+        if (_GUARDED_HEADERS.match(name) or (is_storing and _STORED_HEADERS.match(name))) and name not in route.headers:
+            is_default = value.lower() in _DEFAULTS.get(name, ()) or (not value and "if-" not in name)
             if not is_default:
                 raise S3Error("NotImplemented", f"The header {name} isn't supported in this request.", Header=name)
     return route.handler
@@ -156,5 +130,6 @@ def _subresources(call: S3Call) -> list[str]:
     """
     check_version_id(call.query.get("versionId"))
     if call.request.method in ("GET", "HEAD"):
-        return sorted(name for name in call.query if name in _SUBRESOURCES or name.lower() in conditions.HEADERS)
-    return sorted(name for name in call.query if not name.startswith(_HARMLESS_PARAMETERS))
+        names = sorted(name for name in call.query if name in _SUBRESOURCES or name.lower() in conditions.HEADERS)
+        return names and names + [name for name in _ITEMS if name in call.query]
+    return sorted((name for name in call.query if not _is_harmless(name)), key=lambda name: (name in _ITEMS, name))
