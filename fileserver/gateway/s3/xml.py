@@ -4,27 +4,46 @@ from __future__ import annotations
 
 import re
 from typing import Final, NoReturn
+from urllib.parse import quote
 from xml.etree.ElementTree import Element, TreeBuilder
 from xml.parsers import expat
 
 _NAMESPACE: Final = "http://s3.amazonaws.com/doc/2006-03-01/"
 _DECLARATION: Final = '<?xml version="1.0" encoding="UTF-8"?>\n'
 _SPECIAL: Final = re.compile('[&<>"\x00-\x1f\x7f\x85\u2028\ufffe\uffff]')
+_FORBIDDEN: Final = re.compile("[\x00-\x08\x0b\x0c\x0e-\x1f\ufffe\uffff]")
+"""XML 1.0 can't contain these characters, not even as references."""
 _ENTITIES: Final = {"&": "&amp;", "<": "&lt;", ">": "&gt;", '"': "&quot;"}
 _TAGS_MAX: Final = 200_000
 """Enough for 10,000 parts. An element takes far more memory and time than its text does."""
 
 
+def can_contain(text: str) -> bool:
+    """Return whether `field` keeps all characters of a text."""
+    return _FORBIDDEN.search(text) is None
+
+
 def field(name: str, value: str | int | None) -> str:
-    """Return an element that contains text; nothing for None."""
+    """Return an element that contains text, with U+FFFD for forbidden characters; nothing for None."""
     if value is None:
         return ""
     text = str(value).lower() if isinstance(value, bool) else _SPECIAL.sub(_escape, str(value))
     return f"<{name}>{text}</{name}>"
 
 
+def key_field(name: str, key: str | None, encoding: str | None) -> str:
+    """Return an element of a listing, percent-encoded if there is an ``encoding``; nothing for None.
+
+    As at Amazon, a forbidden character makes the document invalid. A replacement would name another object.
+    """
+    return "" if key is None else element(name, quote(key) if encoding else _SPECIAL.sub(_reference, key))
+
+
 def _escape(match: re.Match[str]) -> str:
-    """Write control characters as Amazon does. XML 1.0 forbids most, which is why clients ask for URL encoding."""
+    return _reference(match) if can_contain(match[0]) else "\ufffd"
+
+
+def _reference(match: re.Match[str]) -> str:
     return _ENTITIES.get(match[0]) or f"&#x{ord(match[0]):x};"
 
 

@@ -444,6 +444,19 @@ def test_listing_buckets(s3, files):
         files.write(name, b"")
     pages = s3.get_paginator("list_buckets").paginate(Prefix="listed-", PaginationConfig={"PageSize": 2})
     assert [[each["Name"] for each in page["Buckets"]] for page in pages] == [["listed-a", "listed-b"], ["listed-d"]]
+    files.write("listed-%1B[0m/file", b"")
+    for region, count in (("us-east-1", 3), ("eu-west-1", 0)):
+        assert len(s3.list_buckets(Prefix="listed-", BucketRegion=region)["Buckets"]) == count
+
+
+def test_a_control_character_in_a_key_spoils_no_document(bucket):
+    key = "a\x01"
+    assert error_of(bucket.get, key) == "NoSuchKey"
+    upload = {"Key": key, "UploadId": bucket.create_multipart_upload(Key=key)["UploadId"]}
+    parts = [{"PartNumber": 1, "ETag": bucket.upload_part(**upload, PartNumber=1, Body=b"x")["ETag"]}]
+    assert len(bucket.list_parts(**upload)["Parts"]) == 1
+    bucket.complete_multipart_upload(**upload, MultipartUpload={"Parts": parts})
+    assert bucket.keys() == [key]
 
 
 KEYS = (

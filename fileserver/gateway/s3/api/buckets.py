@@ -27,15 +27,18 @@ _is_bucket_name: Final = re.compile(r"(?!.*(\.\.|\.-|-\.))(?!(\d+\.){3}\d+$)[a-z
 
 
 async def list_buckets(call: S3Call) -> Response:
-    """Answer ListBuckets with the folders in which the user may read something."""
+    """Answer ListBuckets with the folders in which the user may read something.
+
+    This listing has no URL encoding, so it leaves out names that would make the document invalid.
+    """
     query = call.query
     prefix, after = query.get("prefix", ""), key_in_token(query.get("continuation-token", ""))
     count = number("max-buckets", query.get("max-buckets", str(_BUCKETS_MAX)), 1, _BUCKETS_MAX)
     folders: list[str] = []
-    is_truncated = "/" not in prefix
+    is_truncated = "/" not in prefix and query.get("bucket-region", REGION) == REGION
     while is_truncated and len(folders) <= count:  # Files at the top level can fill whole pages.
         page = await list_page(call, "", prefix, "/", after, _BUCKETS_MAX)
-        folders += [each for each in page.prefixes if each != "/"]
+        folders += [each for each in page.prefixes if each != "/" and xml.can_contain(each)]
         after, is_truncated = page.last, page.is_truncated
     dates = await asyncio.gather(*(_creation_date_us(call, name_of(each.encode())) for each in folders[:count]))
     buckets = (

@@ -5,7 +5,6 @@ from __future__ import annotations
 import sys
 from base64 import b64decode, urlsafe_b64encode
 from typing import Final
-from urllib.parse import quote
 
 import attrs
 
@@ -125,7 +124,7 @@ class _Listing:
         return page
 
     def key_field(self, name: str, key: str | None) -> str:
-        return xml.field(name, quote(key) if key and self._encoding else key)
+        return xml.key_field(name, key, self._encoding)
 
     def response(self, root: str, page: Page, *fields: str, entry: str = "Contents", more: str = "") -> Response:
         """Return the document, with ``fields`` at its top and ``more`` in the ``entry`` for each object."""

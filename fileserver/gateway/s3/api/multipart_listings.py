@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import AsyncGenerator
 from contextlib import aclosing
+from functools import partial
 from typing import Final
-from urllib.parse import quote
 
 from fileserver.client.core.messages import expect
 from fileserver.gateway.http.messages import Response
@@ -76,10 +76,7 @@ async def list_uploads(call: S3Call) -> Response:
                 break
     is_truncated, entries = 0 < count < len(entries), entries[:count]
     last_key, last_upload = entries[-1] if entries else ("", None)
-
-    def key_field(name: str, key: str | None) -> str:
-        return xml.field(name, quote(key) if key and encoding else key)
-
+    key_field = partial(xml.key_field, encoding=encoding)
     return xml_response(
         "ListMultipartUploadsResult",
         xml.field("Bucket", call.target.bucket),
