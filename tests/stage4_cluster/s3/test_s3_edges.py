@@ -343,6 +343,24 @@ def test_a_bucket_outlasts_the_deletion_of_many_objects(files, s3, count):
     assert names(files) == ["b/"]
 
 
+@pytest.mark.parametrize("is_through_s3", [True, False])
+def test_a_new_bucket_has_no_uploads_of_a_deleted_one(files, s3, is_through_s3):
+    def upload_ids(bucket):
+        return [each["UploadId"] for each in s3.list_multipart_uploads(Bucket=bucket).get("Uploads", ())]
+
+    for bucket in ("again", "again2"):
+        s3.create_bucket(Bucket=bucket)
+        upload_id = s3.create_multipart_upload(Bucket=bucket, Key="k")["UploadId"]
+    if is_through_s3:
+        s3.delete_bucket(Bucket="again")
+        files.write("again/other", b"")
+    else:
+        files.delete_all("again/")
+        s3.create_bucket(Bucket="again")
+    s3.create_bucket(Bucket="again2")
+    assert (upload_ids("again"), upload_ids("again2")) == ([], [upload_id])
+
+
 def test_a_full_quota_has_room_for_the_marker(files, s3):
     files.write("full/k", b"")
     files.users.set_quota("full/", files_max=1)

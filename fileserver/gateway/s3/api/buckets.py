@@ -8,7 +8,8 @@ import time
 from contextlib import suppress
 from typing import Final
 
-from fileserver.client.errors import DeniedError, NoSuchFileError, VersionError
+from fileserver.client.core.messages import expect
+from fileserver.client.errors import BadRequestError, ClientError, DeniedError, NoSuchFileError, VersionError
 from fileserver.gateway.http.messages import Response
 from fileserver.gateway.s3 import xml
 from fileserver.gateway.s3.api.call import OWNER, S3Call, number, xml_response
@@ -16,10 +17,12 @@ from fileserver.gateway.s3.api.conditions import attempts
 from fileserver.gateway.s3.api.listings import key_in_token, list_page, token_for
 from fileserver.gateway.s3.api.metadata import xml_date
 from fileserver.gateway.s3.errors import S3Error
-from fileserver.model.commands import Cas, CheckPrefix, Delete
+from fileserver.model.answers import UploadList
+from fileserver.model.commands import AbortUpload, Cas, CheckPrefix, Delete, Proposal
 from fileserver.model.files import Name
+from fileserver.model.multipart import LISTED_MAX
 from fileserver.model.names import name_of
-from fileserver.model.queries import ListFiles
+from fileserver.model.queries import ListFiles, ListUploads
 
 REGION: Final = "us-east-1"
 _BUCKETS_MAX: Final = 10_000
@@ -74,6 +77,8 @@ async def create_bucket(call: S3Call) -> Response:
     region = settings.pop("LocationConstraint", None)
     if settings:
         raise S3Error("NotImplemented", f"A bucket can't have the setting {min(settings)}.")
+    with suppress(BadRequestError, VersionError):  # Another protocol may have removed such a bucket.
+        await _discard_uploads(call)
     try:
         await call.commit(Cas(target.marker, b"", 0))
     except VersionError:
@@ -103,4 +108,14 @@ async def delete_bucket(call: S3Call) -> Response:
         files = await call.files(ListFiles(target.marker, limit=2))
         if any(name != target.marker or file.size for name, file in files):
             raise S3Error("BucketNotEmpty", "The bucket you tried to delete is not empty", BucketName=target.bucket)
+    with suppress(ClientError):  # The bucket is gone in any case, and creating it tries this again.
+        await _discard_uploads(call)
     return Response(204)
+
+
+async def _discard_uploads(call: S3Call) -> None:
+    """Abort the multipart uploads that a deleted bucket has left. Raises VersionError if the bucket exists."""
+    marker, session = call.target.marker, call.sender.session
+    while uploads := expect(UploadList, await session.call(ListUploads(LISTED_MAX, marker))).uploads:
+        await call.commit(CheckPrefix(marker, has_files=False))  # After the listing, so that none is a new bucket's.
+        await asyncio.gather(*(session.call(Proposal((AbortUpload(each.name, each.id),))) for each in uploads))

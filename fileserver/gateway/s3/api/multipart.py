@@ -170,7 +170,7 @@ def _requested_scheme(headers: Mapping[str, str]) -> Scheme | None:
 
 
 async def abort_upload(call: S3Call) -> Response:
-    """Answer AbortMultipartUpload. That works even if the bucket has been deleted, and frees the parts."""
+    """Answer AbortMultipartUpload."""
     try:
         with _requiring_upload(call):
             await call.sender.session.call(Proposal((AbortUpload(call.target.name, _upload_id(call)),)))
