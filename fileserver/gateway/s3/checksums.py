@@ -47,10 +47,9 @@ def checksum_in(headers: Mapping[str, str]) -> tuple[str, str] | None:
     return found[0] if found else None
 
 
-def refuse_for_copy(headers: Mapping[str, str]) -> None:
-    """Raise S3Error if a request for a copy has a checksum, other than the MD5 of its own empty body."""
-    if checksum_in(headers) is not None or headers.get("content-md5", _EMPTY_MD5) != _EMPTY_MD5:
-        raise S3Error("NotImplemented", "A copy can't be verified with a checksum. Use x-amz-copy-source-if-match.")
+def describes_content(headers: Mapping[str, str]) -> bool:
+    """Return whether a request without a body has a checksum, other than the MD5 of that empty body."""
+    return checksum_in(headers) is not None or headers.get("content-md5", _EMPTY_MD5) != _EMPTY_MD5
 
 
 def combine(algorithm: str, parts: Iterable[tuple[bytes, int]]) -> bytes:

@@ -405,6 +405,27 @@ def test_copies(bucket):
     assert error_of(copy, Bucket="missing", Key="k") == "NoSuchBucket"
 
 
+@pytest.mark.parametrize("content", [b"", b"hello"])
+def test_a_copy_is_in_one_piece(bucket, content):
+    upload = {
+        "Key": "parts",
+        "UploadId": bucket.create_multipart_upload(Key="parts", ChecksumAlgorithm="CRC32")["UploadId"],
+    }
+    part = bucket.upload_part(**upload, PartNumber=1, Body=content)
+    parts = [{"PartNumber": 1, "ETag": part["ETag"], "ChecksumCRC32": part["ChecksumCRC32"]}]
+    composite = bucket.complete_multipart_upload(**upload, MultipartUpload={"Parts": parts})["ChecksumCRC32"]
+
+    def described(key):
+        answer = bucket.get_object_attributes(Key=key, ObjectAttributes=["ETag", "Checksum", "ObjectParts"])
+        return f'"{answer["ETag"]}"', answer.get("Checksum"), "ObjectParts" in answer
+
+    assert composite.endswith("-1")
+    assert described("parts")[1:] == ({"ChecksumCRC32": composite[:-2], "ChecksumType": "COMPOSITE"}, True)
+    whole = {"ChecksumCRC32": part["ChecksumCRC32"], "ChecksumType": "FULL_OBJECT"}
+    bucket.copy_object(Key="copy", CopySource=f"{bucket.name}/parts")
+    assert described("copy") == (part["ETag"], whole, False)
+
+
 # Buckets and listings
 
 

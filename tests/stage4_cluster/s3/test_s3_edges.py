@@ -219,6 +219,17 @@ def test_checksums_and_ranges_in_other_places(cluster, files, query, headers, st
     assert files.read("b/k").content == b"old"
 
 
+def test_a_put_gets_the_checksum_that_it_asks_for(cluster, files):
+    headers = raw(cluster, "PUT", "/b/k", {"x-amz-checksum-algorithm": "CRC32"}, b"new")[1]
+    assert headers["x-amz-checksum-crc32"] == files.info("b/k").attributes["checksum-crc32"] == crc32(b"new")
+
+
+@pytest.mark.usefixtures("files")
+def test_an_upload_cannot_begin_with_the_md5_of_its_content(cluster):
+    statuses = [raw(cluster, "POST", "/b/k?uploads", {"Content-MD5": md5(each)})[0] for each in (b"new", b"")]
+    assert statuses == [400, 200]
+
+
 def presigned(cluster, credentials, path, query):
     """Return the target of a PUT that is signed together with a query, as Amazon's SDK for JavaScript makes it."""
     request = AWSRequest("PUT", f"http://{cluster.address(1, 's3')}{path}", params=query)

@@ -194,7 +194,7 @@ def test_one_conditional_completion_wins(bucket):
 def test_a_part_is_copied_from_a_range(bucket):
     etag, upload = bucket.put("small", b"0123456789"), Upload(bucket)
     assert error_of(upload.copy, 1, "missing") == "NoSuchKey"
-    assert error_of(upload.copy, 1, "small", CopySourceRange="bytes=0-10") == "InvalidRange"
+    assert error_of(upload.copy, 1, "small", CopySourceRange="bytes=0-10") == "InvalidArgument"
     for malformed in ("0-2", "bytes=2", "bytes=2-", "bytes=2-1", "bytes=0-1,3-4"):
         assert error_of(upload.copy, 1, "small", CopySourceRange=malformed) == "InvalidArgument"
     assert error_of(upload.copy, 1, "small", CopySourceIfNoneMatch=etag) == "PreconditionFailed"

@@ -14,7 +14,7 @@ from fileserver.client.core.messages import Reply, expect
 from fileserver.client.errors import DeniedError, NoSuchFileError
 from fileserver.config import ClusterConfig
 from fileserver.gateway.http.messages import Request, Response
-from fileserver.gateway.s3 import xml
+from fileserver.gateway.s3 import checksums, xml
 from fileserver.gateway.s3.authentication import Sender
 from fileserver.gateway.s3.errors import S3Error
 from fileserver.gateway.s3.payload import Payload, received
@@ -170,8 +170,10 @@ class S3Call:
         return received(self.request, self.sender, self.config.max_file_bytes, MayWrite(self.target.name))
 
     async def refuse_body(self) -> None:
-        """Raise InvalidRequest if a copy has a body, which would be lost."""
+        """Raise S3Error if a copy has a body or a checksum, which would be ignored."""
         request = self.request
+        if checksums.describes_content(request.headers):
+            raise S3Error("NotImplemented", "A copy can't be verified with a checksum. Use x-amz-copy-source-if-match.")
         size = request.headers.get("x-amz-decoded-content-length", request.headers.get("content-length"))
         if size is None and not request.has_arrived:  # Only those who may write can make the server wait for a chunk.
             await self.sender.session.call(MayWrite(self.target.name))

@@ -19,7 +19,15 @@ from typing import Final
 from fileserver.gateway.s3 import xml
 from fileserver.gateway.s3.errors import S3Error
 from fileserver.model.checksums import ALGORITHMS
-from fileserver.model.files import CHECKSUM_PREFIX, FLAGS_ATTRIBUTE, MICROSECONDS, Attributes, File
+from fileserver.model.files import (
+    ATTRIBUTES_BYTES_MAX,
+    CHECKSUM_PREFIX,
+    FLAGS_ATTRIBUTE,
+    MICROSECONDS,
+    Attributes,
+    File,
+    attributes_bytes,
+)
 from fileserver.model.metadata import MODE_ATTRIBUTE
 from fileserver.model.multipart import PARTS_MAX
 
@@ -113,6 +121,20 @@ def headers_for(attributes: Attributes) -> dict[str, str]:
     return headers
 
 
+def digest_attributes(md5: bytes, checksum: tuple[str, str] | None) -> dict[str, str]:
+    """Return the attributes that describe content in one piece. ``checksum`` is an algorithm and its value."""
+    return {ETAG_ATTRIBUTE: md5.hex()} | ({CHECKSUM_PREFIX + checksum[0]: checksum[1]} if checksum else {})
+
+
+def without_digests(attributes: Mapping[str, str]) -> dict[str, str]:
+    """Return attributes without the ETag, the checksums and the parts. What rclone has stored is its own."""
+    return {
+        key: text
+        for key, text in attributes.items()
+        if key == _RCLONE_MD5_ATTRIBUTE or not key.startswith(CHECKSUM_PREFIX)
+    }
+
+
 def lasting_attributes(attributes: Attributes) -> dict[str, str]:
     """Return the attributes that stay when an object's metadata is replaced. The parts' checksums might not fit.
 
@@ -124,6 +146,14 @@ def lasting_attributes(attributes: Attributes) -> dict[str, str]:
         for key, text in attributes
         if key == MODE_ATTRIBUTE or (key.startswith(CHECKSUM_PREFIX) and not key.startswith(dropped))
     }
+
+
+def fitting(*choices: Mapping[str, str]) -> Attributes:
+    """Return the first of some attributes that a file can have. Raises S3Error if all are too large."""
+    for choice in choices:
+        if attributes_bytes(attributes := tuple(sorted(choice.items()))) <= ATTRIBUTES_BYTES_MAX:
+            return attributes
+    raise S3Error("MetadataTooLarge", "The metadata is too large.", MaxSizeAllowed=ATTRIBUTES_BYTES_MAX)
 
 
 def etag_of(file: File) -> str:

@@ -6,32 +6,31 @@ MD5 and checksum as attributes, from which those of the object are computed with
 
 from __future__ import annotations
 
-import asyncio
 import hashlib
 import re
 import secrets
 import time
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import aclosing, contextmanager, suppress
+from contextlib import contextmanager, suppress
 from itertools import pairwise
 from typing import Final, NamedTuple
 from urllib.parse import quote
 from xml.etree.ElementTree import Element
 
 from fileserver.client.core.messages import expect
-from fileserver.client.errors import BadRequestError, GoneError, NoSuchFileError, VersionError
+from fileserver.client.errors import BadRequestError, NoSuchFileError, VersionError
 from fileserver.gateway.http.messages import Response
 from fileserver.gateway.s3 import checksums, xml
 from fileserver.gateway.s3.api import metadata
 from fileserver.gateway.s3.api.call import S3Call, invalid_argument, number, xml_response
 from fileserver.gateway.s3.api.conditions import attempts, copy_source, write_conditionally
-from fileserver.gateway.s3.api.downloads import stream
+from fileserver.gateway.s3.api.objects import digests_of
 from fileserver.gateway.s3.errors import S3Error
 from fileserver.model.answers import PartList
 from fileserver.model.checksums import ALGORITHMS
 from fileserver.model.commands import AbortUpload, BeginUpload, CompleteUpload, CopyPart, Proposal, PutPart
 from fileserver.model.errors import Reason
-from fileserver.model.files import ATTRIBUTES_BYTES_MAX, CHECKSUM_PREFIX, Attributes, File, attributes_bytes
+from fileserver.model.files import CHECKSUM_PREFIX, Attributes, File
 from fileserver.model.multipart import LISTED_MAX, PARTS_MAX, MultipartUpload, UploadedPart
 from fileserver.model.queries import ListParts, ReadRange
 from fileserver.protocol.fields import is_upload_id
@@ -155,7 +154,7 @@ async def create_upload(call: S3Call) -> Response:
 
 
 def _requested_scheme(headers: Mapping[str, str]) -> Scheme | None:
-    if checksums.checksum_in(headers) is not None:
+    if checksums.describes_content(headers):
         raise S3Error("InvalidRequest", "Send the checksum of the object when you complete the upload.")
     if _ALGORITHM_HEADER not in headers:
         if _TYPE_HEADER in headers:
@@ -184,8 +183,7 @@ async def abort_upload(call: S3Call) -> Response:
 
 
 def _part_attributes(md5: bytes, checksum: tuple[str, str] | None) -> Attributes:
-    stored = {CHECKSUM_PREFIX + checksum[0]: checksum[1]} if checksum else {}
-    return tuple(sorted({metadata.ETAG_ATTRIBUTE: md5.hex(), **stored}.items()))
+    return tuple(sorted(metadata.digest_attributes(md5, checksum).items()))
 
 
 async def upload_part(call: S3Call) -> Response:
@@ -212,13 +210,14 @@ async def copy_part(call: S3Call) -> Response:
     """Answer UploadPartCopy. The content is read for its checksums, but the part shares that of its source."""
     await call.refuse_body()
     part_number = number("partNumber", call.query["partNumber"], 1, PARTS_MAX)
-    checksums.refuse_for_copy(call.request.headers)
     upload, size_max = await find_upload(call), call.config.max_file_bytes
+    scheme = scheme_of(upload)
     for _ in attempts():
         source, file = await copy_source(call)
         start, length = _copied_range(call.request.headers.get(_RANGE_HEADER), file.size)
-        with suppress(GoneError, NoSuchFileError, VersionError), _requiring_upload(call):  # The source has changed.
-            attributes = await _describe(call, ReadRange(source.name, start, length, file.version), scheme_of(upload))
+        with suppress(NoSuchFileError, VersionError), _requiring_upload(call):  # The source has changed.
+            query = ReadRange(source.name, start, length, file.version)
+            attributes = _part_attributes(*await digests_of(call, query, scheme.algorithm if scheme else None))
             place = upload.name, upload.id, part_number
             copy = CopyPart(source.name, file.version, start, length, *place, size_max, attributes)
             await call.sender.session.call(Proposal((copy,)))
@@ -240,23 +239,8 @@ def _copied_range(text: str | None, size: int) -> tuple[int, int]:
         raise invalid_argument(_RANGE_HEADER, text, f"{_RANGE_HEADER} must have the form bytes=first-last.")
     first, last = int(match[1]), int(match[2])
     if last >= size:
-        raise S3Error("InvalidRange", f"The source has only {size} bytes.", RangeRequested=text, ActualObjectSize=size)
+        raise invalid_argument(_RANGE_HEADER, text, f"The source has only {size} bytes.")
     return first, last + 1 - first
-
-
-async def _describe(call: S3Call, query: ReadRange, scheme: Scheme | None) -> Attributes:
-    """Return the attributes of a part that consists of a range of a file."""
-    md5 = hashlib.md5(usedforsecurity=False)
-    hashes = [md5, ALGORITHMS[scheme.algorithm]()] if scheme else [md5]
-
-    def update(piece: bytes) -> None:
-        for each in hashes:
-            each.update(piece)
-
-    async with aclosing(await stream(call, query)) as pieces:
-        async for piece in pieces:
-            await asyncio.to_thread(update, piece)
-    return _part_attributes(md5.digest(), (scheme.algorithm, checksums.encode(hashes[1].digest())) if scheme else None)
 
 
 # Completing
@@ -358,10 +342,7 @@ def _object_attributes(call: S3Call, upload: MultipartUpload, choices: Sequence[
         for algorithm in metadata.checksums_of(tuple(values.items()))
     }
     # Hundreds of checksums or different sizes don't fit. Without the sizes, the object is one part.
-    for fitting in (values | sizes | part_checksums, values | sizes, values):
-        if attributes_bytes(attributes := tuple(sorted(fitting.items()))) <= ATTRIBUTES_BYTES_MAX:
-            return attributes
-    raise S3Error("MetadataTooLarge", "The metadata is too large.", MaxSizeAllowed=ATTRIBUTES_BYTES_MAX)
+    return metadata.fitting(values | sizes | part_checksums, values | sizes, values)
 
 
 def _chosen_part(upload: MultipartUpload, choice: _Choice) -> UploadedPart:

@@ -18,15 +18,11 @@ from fileserver.gateway.s3.api.call import S3Call, invalid_argument, number, xml
 from fileserver.gateway.s3.api.conditions import Checks, copy_source, write_conditionally
 from fileserver.gateway.s3.api.downloads import stream
 from fileserver.gateway.s3.errors import S3Error
-from fileserver.model.checksums import ALGORITHMS
+from fileserver.gateway.s3.integrity import BodyVerifier
 from fileserver.model.commands import Check, Copy, Write
 from fileserver.model.files import (
-    ATTRIBUTES_BYTES_MAX,
-    CHECKSUM_PREFIX,
     Attributes,
     File,
-    Name,
-    attributes_bytes,
     with_flags,
 )
 from fileserver.model.queries import ReadRange
@@ -34,36 +30,38 @@ from fileserver.model.queries import ReadRange
 _DIRECTIVE: Final = "x-amz-metadata-directive"
 _WANTED: Final = "x-amz-object-attributes"
 _LISTED_PARTS_MAX: Final = 1000
+_HASHED_BYTES_MAX: Final = 5 << 30
+"""Amazon's limit for a copy. A larger one keeps the ETag of its source, since clients wouldn't wait for the MD5."""
 
 
 async def put_object(call: S3Call) -> Response:
     """Answer PutObject."""
     attributes = metadata.attributes_from(call.request.headers)
-    headers: dict[str, str] = {}
 
     def describe() -> Attributes:
-        etag = attributes[metadata.ETAG_ATTRIBUTE] = payload.md5.hex()
-        headers["ETag"] = f'"{etag}"'
-        if payload.checksum is not None:
-            algorithm, value = payload.checksum
-            attributes[CHECKSUM_PREFIX + algorithm] = value
-            headers.update(metadata.checksum_headers({algorithm: value}))
-        return tuple(sorted(attributes.items()))
+        return tuple(sorted((attributes | metadata.digest_attributes(payload.md5, payload.checksum)).items()))
 
     with call.content() as payload:
+        if algorithm := _requested_algorithm(call):
+            payload.verifier.ensure_checksum(algorithm)
         await write_conditionally(call, partial(payload.send, Write(call.target.name, b""), describe))
-    return Response(200, headers)
+    stored = dict([payload.checksum] if payload.checksum else ())
+    return Response(200, {"ETag": f'"{payload.md5.hex()}"', **metadata.checksum_headers(stored)})
+
+
+def _requested_algorithm(call: S3Call) -> str | None:
+    named = call.request.headers.get("x-amz-checksum-algorithm")
+    return checksums.algorithm_named(named) if named else None
 
 
 async def copy_object(call: S3Call) -> Response:
-    """Answer CopyObject. The copy shares the content of its source."""
+    """Answer CopyObject. The copy shares the content of its source, which is read only for missing checksums."""
     target, headers = call.target, call.request.headers
     directive = headers.get(_DIRECTIVE, "COPY").upper()
     if directive not in ("COPY", "REPLACE"):
         raise invalid_argument(_DIRECTIVE, headers[_DIRECTIVE], "The metadata directive must be COPY or REPLACE.")
     replacement = metadata.attributes_from(headers) if directive == "REPLACE" else None
-    algorithm = checksums.algorithm_named(named) if (named := headers.get("x-amz-checksum-algorithm")) else None
-    checksums.refuse_for_copy(headers)
+    algorithm = _requested_algorithm(call)
     await call.refuse_body()
 
     async def copy(checks: Checks) -> File:
@@ -73,14 +71,13 @@ async def copy_object(call: S3Call) -> Response:
         values = dict(with_flags(0, file.attributes))
         if replacement is not None:
             values = metadata.lasting_attributes(file.attributes) | replacement
-        if algorithm is not None:
-            for each in ALGORITHMS:
-                values.pop(CHECKSUM_PREFIX + each, None)
-                values.pop(metadata.PART_CHECKSUMS_PREFIX + each, None)
-            values[CHECKSUM_PREFIX + algorithm] = await _checksum(call, source.name, file, algorithm)
-        attributes = tuple(sorted(values.items()))
-        if attributes_bytes(attributes) > ATTRIBUTES_BYTES_MAX:
-            raise S3Error("MetadataTooLarge", "The metadata is too large.", MaxSizeAllowed=ATTRIBUTES_BYTES_MAX)
+        stored = metadata.checksums_of(file.attributes)
+        has_parts = "-" in values.get(metadata.ETAG_ATTRIBUTE, "")  # As at Amazon, the copy is in one piece even then.
+        if algorithm not in (None, *stored) or (has_parts and (algorithm or file.size <= _HASHED_BYTES_MAX)):
+            query = ReadRange(source.name, 0, file.size, file.version)
+            digests = await digests_of(call, query, algorithm or min(stored, default=None))
+            values = metadata.without_digests(values) | metadata.digest_attributes(*digests)
+        attributes = metadata.fitting(values)
         command = Copy(source.name, target.name, attributes, keeps_attributes=False)
         version = expect(int, await call.commit(*checks, Check(source.name, file.version), command))
         return file._replace(version=version, attributes=attributes, modified_us=time.time_ns() // 1000)
@@ -97,29 +94,31 @@ async def copy_object(call: S3Call) -> Response:
     )
 
 
-async def _checksum(call: S3Call, name: Name, file: File, algorithm: str) -> str:
-    """Return a checksum of a file's whole content. Raises NoSuchFileError if that version can't be read any more."""
-    known = metadata.checksums_of(file.attributes).get(algorithm)
-    if known is not None and "-" not in known:
-        return known
-    checksum = ALGORITHMS[algorithm]()
+async def digests_of(call: S3Call, query: ReadRange, algorithm: str | None) -> tuple[bytes, tuple[str, str] | None]:
+    """Return the MD5 and the checksum of a range. Raises NoSuchFileError if that version can't be read any more."""
+    verifier = BodyVerifier({}, None, query.length)
+    if algorithm is not None:
+        verifier.ensure_checksum(algorithm)
     try:
-        pieces = await stream(call, ReadRange(name, 0, file.size, file.version))
+        pieces = await stream(call, query)
     except GoneError as error:
         raise NoSuchFileError from error
     async with aclosing(pieces):
         async for piece in pieces:
-            await asyncio.to_thread(checksum.update, piece)
-    return checksums.encode(checksum.digest())
+            await asyncio.to_thread(verifier.hash, piece)
+    return verifier.finish()
 
 
 async def get_attributes(call: S3Call) -> Response:
     """Answer GetObjectAttributes."""
     file = await call.require_object(call.target)
     stored = metadata.checksums_of(file.attributes)
+    # Only this operation gives a checksum of parts without their number.
+    checksum = metadata.part_checksum_fields({name: text.partition("-")[0] for name, text in stored.items()})
+    checksum += xml.field("ChecksumType", metadata.checksum_type(stored))
     known = {
         "ETag": xml.field("ETag", metadata.etag_of(file).strip('"')),
-        "Checksum": xml.element("Checksum", metadata.checksum_fields(stored)) if stored else "",
+        "Checksum": xml.element("Checksum", checksum) if stored else "",
         "ObjectParts": _parts(call, file),
         "StorageClass": xml.field("StorageClass", "STANDARD"),
         "ObjectSize": xml.field("ObjectSize", file.size),
