@@ -275,6 +275,13 @@ def test_the_host_in_an_absolute_target_overrides_the_header(cluster, files):
     assert (files.list("one/b/"), files.read("b/k").content) == ((), b"old")
 
 
+@pytest.mark.parametrize("more", ["<Etag>other</Etag>", "<Size>3</Size><Size>4</Size>"])
+def test_no_element_of_a_deletion_is_ignored(cluster, files, more):
+    body = f"<Delete><Object><Key>k</Key>{more}</Object></Delete>"
+    assert raw(cluster, "POST", "/b?delete", body=body)[0] == 400
+    assert names(files) == ["b/k"]
+
+
 def test_a_copy_with_a_body_is_refused(cluster, files, s3):
     files.write("b/source", b"new")
     source, upload = {"x-amz-copy-source": "b/source"}, s3.create_multipart_upload(Bucket="b", Key="k")["UploadId"]

@@ -29,6 +29,7 @@ from fileserver.model.files import MICROSECONDS, VERSION_MAX, File
 IF_SIZE: Final = "x-amz-if-match-size"
 IF_DATE: Final = "x-amz-if-match-last-modified-time"
 _OBJECTS_MAX: Final = 1000
+_FIELDS: Final = ("Key", "VersionId", "ETag", "Size", "LastModifiedTime")
 _NO_MARKER: Final = (DeniedError, BadRequestError, NotAppliedError)
 
 
@@ -110,8 +111,9 @@ async def delete_objects(call: S3Call) -> Response:
     """Answer DeleteObjects. All objects are deleted at one instant, unless the user may change only some of them."""
     document = await call.document("Delete")
     elements = [] if document is None else document.findall("Object")
-    if document is None or not 0 < len(elements) <= _OBJECTS_MAX or not all(each.findtext("Key") for each in elements):
-        raise S3Error("MalformedXML", f"The request must name 1 to {_OBJECTS_MAX} objects, each with a key.")
+    if document is None or not 0 < len(elements) <= _OBJECTS_MAX or not all(map(_is_well_formed, elements)):
+        why = f"Name 1 to {_OBJECTS_MAX} objects, each with a key and no other elements than {', '.join(_FIELDS)}."
+        raise S3Error("MalformedXML", why)
     await call.require_bucket(call.target)
     deletions = [_parse(call.target, each) for each in elements]
     valid = [each for each in deletions if each.error is None]
@@ -122,6 +124,11 @@ async def delete_objects(call: S3Call) -> Response:
     is_quiet = document.findtext("Quiet", "").strip().lower() in ("true", "1")
     outcomes = zip(elements, (each.error for each in deletions), strict=True)
     return xml_response("DeleteResult", *(_report(each, error) for each, error in outcomes if error or not is_quiet))
+
+
+def _is_well_formed(element: Element) -> bool:
+    """Return whether an object has a key, and no unknown or repeated element, which might be a condition."""
+    return bool(element.findtext("Key")) and len({each.tag for each in element if each.tag in _FIELDS}) == len(element)
 
 
 def _parse(bucket: Location, element: Element) -> _Deletion:
