@@ -28,6 +28,8 @@ from fileserver.model.queries import Dump
 _DIRECTORY_IN_MEMORY_BYTES: Final = 1 << 20
 _UNSAFE_BYTE: Final = re.compile(rb"[\\\0]|(?<=^[A-Za-z]):")
 """A separator on Windows, the end of a string in C, and the colon of a drive."""
+_FALSE_ESCAPE: Final = re.compile(rb"(?i)%(?=(25)*+(00|2E|5C))|(?<=^[A-Z])%(?=(25)*+3A)|(?<![^/])%(?=(25)*+2F(?![^/]))")
+"""A percent sign that could be taken for one of `_safe_path`. Others stay, so that most paths are unchanged."""
 _is_only_dots: Final = re.compile(rb"[\0- \x7f]*+(?:\.[\0- \x7f]*+){1,2}").fullmatch
 """Whether a segment is ``.`` or ``..``, at least to programs that drop spaces or control characters."""
 
@@ -88,6 +90,10 @@ def _entry(path: bytes, file: File) -> Entry:
 
 
 def _safe_path(path: bytes) -> bytes:
-    """Percent-encode what could lead out of the directory in which an archive is unpacked, or be dropped there."""
+    """Percent-encode what could lead out of the directory in which an archive is unpacked, or be dropped there.
+
+    Different paths stay different.
+    """
+    path = _FALSE_ESCAPE.sub(b"%25", path)
     segments = _UNSAFE_BYTE.sub(lambda match: b"%%%02X" % ord(match[0]), path).split(b"/")
     return b"/".join(each.replace(b".", b"%2E") if _is_only_dots(each) else each or b"%2F" for each in segments)

@@ -20,8 +20,8 @@ import attrs
 _MAX_16: Final = 0xFFFF
 _MAX_32: Final = 0xFFFFFFFF
 """In a field, this means that the number is in the zip64 record."""
-_ZIP64_BYTES: Final = 1 << 31
-"""From which size on an entry uses zip64. Its header precedes the content, which deflating makes a little longer."""
+_ZIP64_BYTES: Final = _MAX_32
+"""From which size on an entry uses zip64. Java 17 can't read a stream that uses it for smaller ones."""
 _PLAIN_VERSION: Final = 20
 _ZIP64_VERSION: Final = 45
 _MADE_ON_UNIX: Final = 3 << 8 | _ZIP64_VERSION
@@ -74,7 +74,8 @@ class ZipWriter:
             yield stored
         rest = deflater.flush()
         stored_bytes += len(rest)
-        layout = "<4sIQQ" if entry.size >= _ZIP64_BYTES else "<4sIII"
+        # The framing can take an entry over the limit after its header has gone. Readers then expect long sizes, too.
+        layout = "<4sIQQ" if entry.size >= _ZIP64_BYTES or stored_bytes > _ZIP64_BYTES else "<4sIII"
         descriptor = pack(layout, b"PK\7\x08", crc, stored_bytes, entry.size)
         yield rest + descriptor
         self._register(entry, crc, stored_bytes, len(header) + stored_bytes + len(descriptor), is_streamed=True)
@@ -82,7 +83,7 @@ class ZipWriter:
     def _register(self, entry: Entry, crc: int, stored_bytes: int, record_bytes: int, *, is_streamed: bool) -> None:
         """Add the entry that has just been written to the central directory."""
         size, offset, extra = entry.size, self._offset, _timestamp(entry)
-        is_zip64 = max(size, offset) >= _ZIP64_BYTES
+        is_zip64 = max(size, stored_bytes, offset) >= _ZIP64_BYTES
         if is_zip64:
             extra += pack("<HHQQQ", 1, 24, size, stored_bytes, offset)
             size = stored_bytes = offset = _MAX_32

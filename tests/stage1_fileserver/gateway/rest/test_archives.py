@@ -8,10 +8,12 @@ import stat
 import struct
 import time
 import tracemalloc
+from collections.abc import AsyncIterator
 from pathlib import Path
 from zipfile import ZipFile
 
 import pytest
+import trio
 
 from fileserver.client import Client
 from fileserver.gateway.rest import zip_writer
@@ -24,7 +26,7 @@ def archive(web: Web, prefix: str) -> ZipFile:
     return ZipFile(io.BytesIO(answer.body))
 
 
-@pytest.mark.parametrize("zip64_bytes", [1 << 31, 1])
+@pytest.mark.parametrize("zip64_bytes", [1 << 32, 1])
 def test_a_folder_with_its_content_dates_and_modes(web: Web, monkeypatch: pytest.MonkeyPatch, zip64_bytes: int) -> None:
     monkeypatch.setattr(zip_writer, "_ZIP64_BYTES", zip64_bytes)
     large = os.urandom(1_000_000)
@@ -82,6 +84,13 @@ def test_no_entry_leads_out_of_the_directory(web: Web) -> None:
         "C:/x": "C%3A/x",
         "..\0": "..%00",
         "...": "...",
+        "..%5Cup": "..%255Cup",
+        "..%255Cup": "..%25255Cup",
+        "..%00": "..%2500",
+        "%2E": "%252E",
+        "C%3A/x": "C%253A/x",
+        "a/%2F/b": "a/%252F/b",
+        "http%3A%2F%2Fa%25": "http%3A%2F%2Fa%25",
         "at 12:30": "at 12:30",
     }
     web.write(*(f"unsafe/{each}" for each in entries))
@@ -114,3 +123,15 @@ def test_more_entries_than_plain_zip_allows(tmp_path: Path) -> None:
     with ZipFile(tmp_path / "zip") as found:
         assert (len(found.namelist()), found.read("65999")) == (66_000, b"x")
     assert peak_bytes < 1_000_000
+
+
+@pytest.mark.parametrize(("size", "version"), [(3 << 30, 20), ((4 << 30) - 2, 20), (4 << 30, 45)])
+def test_zip64_begins_where_java_expects_it(size: int, version: int) -> None:
+    async def no_chunks() -> AsyncIterator[bytes]:
+        yield b""
+
+    async def record() -> bytes:
+        entry = zip_writer.Entry(b"a", size, 0, 0o100644)
+        return b"".join([each async for each in zip_writer.ZipWriter(io.BytesIO()).add_streamed(entry, no_chunks())])
+
+    assert struct.unpack_from("<H", trio.run(record), 4) == (version,)
