@@ -1,10 +1,13 @@
 """Settings that hold for every test."""
 
+import fcntl
 import gc
+import os
 import signal
 import time
 from collections.abc import Iterator
 from pathlib import Path
+from typing import IO
 
 import pytest
 from hypothesis import settings
@@ -13,11 +16,12 @@ from fileserver.config import local_cluster
 from fileserver.local_cluster.certificates import make_certificates
 from tests.support import forks
 from tests.support.client_kinds import every_kind, make_client  # noqa: F401 - fixtures
+from tests.support.effort import examples
 from tests.support.running_clock import RunningClock
 
 # The same examples in every run, so that a failure is a finding of the change under test and not of the dice. No
 # deadline: the suite shares its cores with five-server clusters.
-settings.register_profile("suite", derandomize=True, deadline=None, database=None)
+settings.register_profile("suite", derandomize=True, deadline=None, database=None, max_examples=examples(100))
 settings.load_profile("suite")
 
 
@@ -30,13 +34,24 @@ def pytest_configure() -> None:
 
 @pytest.hookimpl(wrapper=True)
 def pytest_collection() -> Iterator[None]:
-    """Keep the garbage collector away from the modules and tests, which it would search again and again."""
+    """Compile the modules only once, and keep the garbage collector from searching them again and again."""
     gc.disable()
     try:
-        return (yield)
+        with Path(__file__).open() as lock:
+            if "PYTEST_XDIST_WORKER" in os.environ:
+                _wait_for_the_first_worker(lock)
+            return (yield)
     finally:
         gc.freeze()
         gc.enable()
+
+
+def _wait_for_the_first_worker(lock: IO[str]) -> None:
+    """Let one worker go ahead until it closes the file. The others then find the modules compiled."""
+    try:
+        fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+    except BlockingIOError:
+        fcntl.flock(lock, fcntl.LOCK_SH)
 
 
 @pytest.fixture

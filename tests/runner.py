@@ -1,7 +1,8 @@
-"""The program behind ``bin/test``: lint, types, the tests, and the coverage of the pure modules.
+"""The program behind ``bin/test``: lint, types and the tests.
 
-Every step runs, even if an earlier one failed, so one run shows everything that is wrong. ``bin/test all`` adds the
-evidence. Naming a part, such as ``bin/test stage2``, runs only the tests of that part.
+Every step runs, even if an earlier one failed, so one run shows everything that is wrong. ``bin/test thorough`` runs
+the tests with all their repetitions and the slow ones, and checks the coverage of the pure modules. ``bin/test all``
+adds the evidence to that. Naming a part, such as ``bin/test stage2``, runs only the tests of that part.
 """
 
 from __future__ import annotations
@@ -12,9 +13,15 @@ import sys
 import time
 import tomllib
 from collections.abc import Iterable
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack
+from functools import partial
 from pathlib import Path
+from tempfile import TemporaryFile
+from typing import IO, NamedTuple
 
 from fileserver import __version__
+from tests.support import effort
 from tests.support.processes import run_with_limit
 
 ROOT = Path(__file__).resolve().parent.parent
@@ -29,8 +36,9 @@ PARTS = {
     "stage6": "tests/stage6_speed",
     "simulation": "tests/simulation",
 }
-STEPS = ("quick", "lint", "types", "tests", "evidence", "all")
+STEPS = ("quick", "lint", "types", "tests", "thorough", "evidence", "all")
 DEFAULT = ("lint", "types", "tests")
+ALL = ("lint", "types", "thorough", "evidence")
 QUICK = (
     *(
         f"tests/stage4_cluster/replication/test_{name}.py"
@@ -83,8 +91,21 @@ ALONE = (
 INSTALLATION = "tests/project/test_installation.py"
 """It creates environments and installs packages, which is too slow for every run of ``bin/test``."""
 SEEDS = int(os.environ.get("SIMULATED_SEEDS", "300"))
+SAMPLES = ("tests/simulation/scenarios", "tests/simulation/test_seeds.py")
+"""The part of the evidence that every ``bin/test`` runs, with a few seeds."""
 WORKERS = 3
 """More than the two processors of CI, as many tests mostly wait."""
+
+
+class Step(NamedTuple):
+    """A line of the summary."""
+
+    title: str
+    command: list[str]
+    """A module and its arguments."""
+    is_thorough: bool = False
+    is_in_background: bool = False
+    """Whether the next steps run meanwhile, because this one uses only one processor."""
 
 
 def main(arguments: list[str] | None = None) -> int:
@@ -95,51 +116,61 @@ def main(arguments: list[str] | None = None) -> int:
     return run_all(steps_for(options, pytest_options), options.step_minutes * 60)
 
 
-def steps_for(options: argparse.Namespace, pytest_options: list[str]) -> list[tuple[str, list[str]]]:
-    """Return the title and the command of each step that the command line asks for."""
-    wanted = [*DEFAULT, "evidence"] if "all" in options.what else options.what or DEFAULT
-    steps: list[tuple[str, list[str]]] = []
+def steps_for(options: argparse.Namespace, pytest_options: list[str]) -> list[Step]:
+    """Return the steps that the command line asks for."""
+    wanted = ALL if "all" in options.what else options.what or DEFAULT
+    usual = partial(pytest, options.workers + 2, "-m", "not slow")  # Most of these tests wait for servers.
+    steps = []
     if "lint" in wanted or "quick" in wanted:
-        steps.append(("ruff check", ["ruff", "check", "."]))
-        steps.append(("ruff format --check", ["ruff", "format", "--check", "."]))
+        steps.append(Step("ruff check", ["ruff", "check", "."]))
+        steps.append(Step("ruff format --check", ["ruff", "format", "--check", "."]))
     if "types" in wanted:
-        steps.append(("mypy --strict", ["mypy"]))
+        steps.append(Step("mypy --strict", ["mypy"], is_in_background=True))
     if "quick" in wanted:
-        steps.append(("pytest: quick", pytest(options.workers + 1, "--no-loadscope-reorder", *QUICK, *pytest_options)))
+        steps.append(Step("pytest: quick", usual(*QUICK, *pytest_options)))
     if "tests" in wanted:
-        steps += test_steps(options.workers, pytest_options)
+        steps.append(Step("pytest", usual(*test_paths(*SAMPLES), *pytest_options)))
+    if "thorough" in wanted:
+        steps += thorough_steps(options.workers, pytest_options)
     if paths := [PARTS.get(each, each) for each in wanted if each not in STEPS]:
-        steps.append(("pytest", pytest(options.workers, *paths, *pytest_options)))
+        steps.append(Step("pytest", pytest(options.workers, *paths, *pytest_options)))
     if "evidence" in wanted:
         steps += evidence_steps(options.workers, pytest_options)
     return steps
 
 
-def test_steps(workers: int, pytest_options: list[str]) -> list[tuple[str, list[str]]]:
-    """Return the steps of ``bin/test tests``."""
-    # The files that take longest come first, so that no worker is idle at the end.
-    folders = [PARTS[part] for part in ("stage4", "browser", "project", "stage6", "stage3", "stage2", "stage1")]
+def test_paths(*more: str) -> list[str]:
+    """Return the arguments with which pytest runs all tests but the evidence, and some more."""
+    # Tests that wait come first, and short ones that compute come last, so that no processor is idle at the end.
+    waiting = [PARTS[part] for part in ("browser", "project", "stage4", "stage6")]
+    computing = [PARTS[part] for part in ("stage3", "stage2", "stage1")]
     top_level = sorted(map(str, Path("tests").glob("test_*.py")))
-    others = ["--no-loadscope-reorder", *folders, *top_level, *ignored((*ALONE, INSTALLATION))]
+    return [*waiting, *more, *top_level, *computing, *ignored((*ALONE, INSTALLATION))]
+
+
+def thorough_steps(workers: int, pytest_options: list[str]) -> list[Step]:
+    """Return the steps of ``bin/test thorough``."""
     if pytest_options:  # They may select a few tests, whose coverage says nothing.
-        return [("pytest", pytest(workers, *others, *pytest_options))]
+        return [Step("pytest", pytest(workers, *test_paths(), *pytest_options), is_thorough=True)]
     settings = tomllib.loads(Path("pyproject.toml").read_text(encoding="utf-8"))
     modules = ",".join(settings["tool"]["quintet"]["coverage"]["fully_covered"])
     covered = sorted({str(file) for path in COVERED for file in files_of(Path(path))} - UNMEASURED)
+    measuring = pytest(workers, "--cov", "--cov-branch", "--cov-report=", *covered)
     return [
-        ("pytest: pure modules", pytest(workers, "--cov", "--cov-branch", "--cov-report=", *covered)),
-        ("coverage of pure modules", ["coverage", "report", f"--include={modules}", "--fail-under=100"]),
-        ("pytest: everything else", pytest(workers + 1, *others, *ignored(covered))),  # They wait most of all.
+        Step("pytest: pure modules", measuring, is_thorough=True),
+        Step("coverage of pure modules", ["coverage", "report", f"--include={modules}", "--fail-under=100"]),
+        Step("pytest: everything else", pytest(workers + 1, *test_paths(), *ignored(covered)), is_thorough=True),
     ]
 
 
-def evidence_steps(workers: int, pytest_options: list[str]) -> list[tuple[str, list[str]]]:
+def evidence_steps(workers: int, pytest_options: list[str]) -> list[Step]:
     """Return the steps of ``bin/test evidence``."""
     files = (INSTALLATION, "tests/simulation/test_planted_bugs.py", PARTS["stage5"], PARTS["simulation"])
+    simulation = ["fileserver.cli", "simulate", "--seeds", str(SEEDS), "--jobs", str(workers)]
     return [
-        ("pytest: evidence", pytest(workers, "--no-loadscope-reorder", *files, *ignored(ALONE), *pytest_options)),
-        ("measurements", pytest(1, *ALONE, *pytest_options)),
-        (f"simulation of {SEEDS} seeds", ["fileserver.cli", "simulate", "--seeds", str(SEEDS), "--jobs", str(workers)]),
+        Step("pytest: evidence", pytest(workers, *files, *ignored(ALONE), *pytest_options), is_thorough=True),
+        Step("measurements", pytest(1, *ALONE, *pytest_options), is_thorough=True),
+        Step(f"simulation of {SEEDS} seeds", simulation),
     ]
 
 
@@ -155,7 +186,8 @@ def ignored(paths: Iterable[str]) -> list[str]:
 
 def pytest(workers: int, *arguments: str) -> list[str]:
     """Return the command for pytest. The tests of one file run together, as they may share a cluster."""
-    return ["pytest", *(["-n", str(workers), "--dist", "loadfile"] if workers > 1 else []), *arguments]
+    parallel = ["-n", str(workers), "--dist", "loadfile", "--no-loadscope-reorder"] if workers > 1 else []
+    return ["pytest", *parallel, *arguments]
 
 
 def parse(arguments: list[str]) -> tuple[argparse.Namespace, list[str]]:
@@ -163,8 +195,9 @@ def parse(arguments: list[str]) -> tuple[argparse.Namespace, list[str]]:
     parser = argparse.ArgumentParser(
         prog="bin/test",
         description="Run ruff, mypy --strict and the tests, or only the named parts. "
-        "quick runs ruff and the most important tests in about two minutes. "
-        "tests leaves out the long-running evidence, and all runs everything.",
+        "quick runs ruff and the most important tests in about a minute. "
+        "thorough is tests with the slow ones, all repetitions and the check of coverage. "
+        "all runs everything, including the long-running evidence.",
         epilog="Options after -- go to pytest, as in: bin/test stage1 -- -k parser -x",
     )
     parser.add_argument(
@@ -191,14 +224,30 @@ def parse(arguments: list[str]) -> tuple[argparse.Namespace, list[str]]:
     return options, arguments[split + 1 :]
 
 
-def run_all(steps: list[tuple[str, list[str]]], seconds_max: float) -> int:
-    """Run the modules, each for a limited time, print a summary, and return 0 if all of them passed, else 1."""
-    outcomes = []
-    for title, command in steps:
-        print(f"\n=== {title}", flush=True)
+def run_all(steps: list[Step], seconds_max: float) -> int:
+    """Run the steps, each for a limited time, print a summary, and return 0 if all of them passed, else 1."""
+
+    def run(step: Step, output: IO[str] | None = None) -> tuple[str, int | None, float]:
+        environment = os.environ | ({effort.VARIABLE: "1"} if step.is_thorough else {})
         started_at = time.monotonic()
-        status = run_with_limit([sys.executable, "-m", *command], seconds_max)
-        outcomes.append((title, status, time.monotonic() - started_at))
+        command = [sys.executable, "-m", *step.command]
+        status = run_with_limit(command, seconds_max, env=environment, stdout=output, stderr=output)
+        return step.title, status, time.monotonic() - started_at
+
+    outcomes, background = [], []
+    with ExitStack() as files, ThreadPoolExecutor() as threads:
+        for step in steps:
+            if step.is_in_background:
+                output = files.enter_context(TemporaryFile("w+"))
+                background.append((step, output, threads.submit(run, step, output)))
+            else:
+                print(f"\n=== {step.title}", flush=True)
+                outcomes.append(run(step))
+        for step, output, outcome in background:
+            print(f"\n=== {step.title}", flush=True)
+            outcomes.append(outcome.result())
+            output.seek(0)
+            print(output.read(), end="")
     print("\n=== summary")
     for title, status, seconds in outcomes:
         why = f"killed after {seconds:.0f} s" if status is None else f"{seconds:.0f} s"

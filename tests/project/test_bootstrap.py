@@ -62,10 +62,12 @@ def run(script: Path, cwd: Path | str = "/", **environment: str) -> str:
     return done.stderr
 
 
+@pytest.mark.slow
 def test_a_second_run_needs_no_other_python_and_prints_nothing(checkout: Path) -> None:
     assert run(checkout / "bin" / "start_cluster", PYTHON="/nowhere") == ""
 
 
+@pytest.mark.slow
 def test_it_runs_its_own_code_from_any_directory(checkout: Path, tmp_path: Path) -> None:
     (tmp_path / "fileserver.py").write_text("raise SystemExit('the wrong module')")
     (tmp_path / "fs").symlink_to(checkout / "bin" / "fs")
@@ -132,6 +134,7 @@ def is_ready(root: Path) -> bool:
     return subprocess.run(["sh", "-c", ask], check=False, timeout=60).returncode == 0
 
 
+@pytest.mark.slow
 def test_a_changed_lock_file_is_noticed(small: Path) -> None:
     with (small / "requirements.lock").open("a") as lock:
         lock.write("# changed\n")
@@ -140,6 +143,7 @@ def test_a_changed_lock_file_is_noticed(small: Path) -> None:
     assert is_ready(small)
 
 
+@pytest.mark.slow
 def test_an_incomplete_environment_is_repaired(small: Path) -> None:
     (small / ".venv" / "quintet-place").unlink()
     assert not is_ready(small)
@@ -147,6 +151,7 @@ def test_an_incomplete_environment_is_repaired(small: Path) -> None:
     assert is_ready(small)
 
 
+@pytest.mark.slow
 def test_a_moved_checkout_makes_a_new_environment(small: Path, tmp_path: Path) -> None:
     moved = tmp_path / "moved"
     shutil.copytree(small, moved, symlinks=True)
@@ -155,6 +160,7 @@ def test_a_moved_checkout_makes_a_new_environment(small: Path, tmp_path: Path) -
     assert is_ready(moved)
 
 
+@pytest.mark.slow
 def test_a_missing_or_replaced_python_is_noticed(small: Path, tmp_path: Path) -> None:
     """As after an upgrade of the system."""
     python = small / ".venv" / "bin" / "python"
@@ -171,6 +177,7 @@ def test_a_missing_or_replaced_python_is_noticed(small: Path, tmp_path: Path) ->
     assert outcomes == [True, False, False]
 
 
+@pytest.mark.slow
 def test_a_package_with_another_hash_is_refused(small: Path) -> None:
     lock = small / "requirements.lock"
     before = lock.read_text()
@@ -195,6 +202,7 @@ def failure(root: Path, **environment: str) -> str:
     return last
 
 
+@pytest.mark.slow
 def test_an_unreachable_package_index_is_reported_in_one_line(tmp_path: Path) -> None:
     shutil.copytree(ROOT / "bin", tmp_path / "bin")
     with socket.socket() as bound:
@@ -206,6 +214,7 @@ def test_an_unreachable_package_index_is_reported_in_one_line(tmp_path: Path) ->
         )
 
 
+@pytest.mark.slow
 def test_a_full_disk_is_reported_in_one_line(tmp_path: Path) -> None:
     mount = ["mount", "-t", "tmpfs", "-o", "size=5m", "tmpfs", tmp_path]
     if subprocess.run(mount, capture_output=True, check=False).returncode != 0:
@@ -237,6 +246,7 @@ def test_without_a_recent_python(tmp_path: Path) -> None:
     assert (done.returncode, done.stderr) == (2, f"quintet: PYTHON={tools / 'sh'} is not Python 3.11 or newer\n")
 
 
+@pytest.mark.slow
 def test_a_stopped_first_run_leaves_no_process_and_the_next_one_starts_afresh(tmp_path: Path) -> None:
     """Stop it while pip waits for an index: first with ^C, which signals the process group, then with SIGTERM."""
     shutil.copytree(ROOT / "bin", tmp_path / "bin")

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.runner import ALONE, INSTALLATION, PARTS, ROOT, files_of, parse, steps_for
+from tests.runner import ALONE, INSTALLATION, PARTS, ROOT, SAMPLES, files_of, parse, steps_for
 
 PACKAGES = ("fileserver", "raftnode", "statemachine")
 DOCUMENTS = (*ROOT.glob("*.md"), *ROOT.glob("docs/**/*.md"))
@@ -17,7 +17,8 @@ DOCUMENTS = (*ROOT.glob("*.md"), *ROOT.glob("docs/**/*.md"))
 
 def files_run_by(*arguments: str) -> set[Path]:
     run: set[Path] = set()
-    for _, (program, *words) in steps_for(*parse([*arguments])):
+    for step in steps_for(*parse([*arguments])):
+        program, *words = step.command
         if program == "pytest":
             named = {file for word in words if word.startswith("tests") for file in files_of(Path(word))}
             ignored = [word.removeprefix("--ignore=") for word in words if word.startswith("--ignore=")]
@@ -28,9 +29,11 @@ def files_run_by(*arguments: str) -> set[Path]:
 def test_the_runner_leaves_out_no_file(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(ROOT)
     everything = {*files_of(Path("tests"))}
-    assert files_run_by("all") == files_run_by("tests") | files_run_by("evidence") == everything
+    assert files_run_by("all") == files_run_by("thorough") | files_run_by("evidence") == everything
     evidence = (*ALONE, INSTALLATION, PARTS["stage5"], PARTS["simulation"])
-    assert everything - files_run_by() == {file for each in evidence for file in files_of(Path(each))}
+    assert everything - files_run_by("thorough") == {file for each in evidence for file in files_of(Path(each))}
+    assert files_run_by() - files_run_by("thorough") == {file for each in SAMPLES for file in files_of(Path(each))}
+    assert files_run_by() > files_run_by("thorough")
 
 
 def test_the_table_of_libraries_has_the_dependencies() -> None:

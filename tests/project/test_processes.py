@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
+from tests.runner import Step, run_all
 from tests.runner import pytest as pytest_command
-from tests.runner import run_all
 from tests.support.processes import Process, run_with_limit
 
 FAILS_ONCE = """
@@ -37,15 +37,23 @@ def test_a_command_that_takes_too_long_is_killed_with_its_children(tmp_path: Pat
 
 def test_a_run_goes_on_after_a_step_that_hangs(capfd: pytest.CaptureFixture[str]) -> None:
     once = ["timeit", "-n1", "-r1"]
-    steps = [("hanging", [*once, "-s", "import time", "time.sleep(1000)"]), ("quick", [*once, "pass"])]
+    steps = [Step("hanging", [*once, "-s", "import time", "time.sleep(1000)"]), Step("quick", [*once, "pass"])]
     assert run_all(steps, seconds_max=1.5) == 1
     summary = capfd.readouterr().out.splitlines()[-2:]
     assert [line.partition(" (")[0] for line in summary] == ["FAILED  hanging", "passed  quick"]
+
+
+def test_a_step_in_the_background_is_shown_and_counts(capfd: pytest.CaptureFixture[str]) -> None:
+    steps = [Step("behind", ["missing"], is_in_background=True), Step("in front", ["platform"])]
+    assert run_all(steps, seconds_max=100) == 1
+    output = capfd.readouterr().out
+    assert "No module named missing" in output.partition("=== behind")[2]
+    assert [line.partition(" (")[0] for line in output.splitlines()[-2:]] == ["passed  in front", "FAILED  behind"]
 
 
 def test_a_test_that_fails_only_the_first_time_fails_the_run(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """A race looks exactly like that."""
     (tmp_path / "test_flaky.py").write_text(FAILS_ONCE)
     monkeypatch.chdir(tmp_path)
-    assert run_all([("flaky", pytest_command(2))], seconds_max=100) == 1
+    assert run_all([Step("flaky", pytest_command(2))], seconds_max=100) == 1
     assert (tmp_path / "ran").exists()

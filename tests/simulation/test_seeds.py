@@ -12,17 +12,19 @@ from fileserver.lab.simulation.runs.run import Trial, run
 from fileserver.lab.simulation.simulation import Simulation
 from fileserver.model.commands import Result
 from fileserver.store.formats.batches import Payload
+from tests.support.effort import first
 
 SECOND_US = 1_000_000
 
 
-@pytest.mark.parametrize("seed", range(1_000, 1_030))
+@pytest.mark.parametrize("seed", first(3, range(1_000, 1_030)))
 def test_a_minute_of_faults_and_then_rest(seed: int) -> None:
     outcome = run(Trial(seed=seed, duration_us=60 * SECOND_US))
     assert outcome.failure is None, f"bin/simulate {outcome.trial}"
     assert outcome.operations > 0
 
 
+@pytest.mark.slow
 def test_random_runs_throttle_clients_and_take_the_fast_path(monkeypatch: pytest.MonkeyPatch) -> None:
     seen: Counter[str] = Counter()
     apply = WatchedMachine.apply
@@ -55,6 +57,7 @@ LARGE_CONTENT = (
 )
 
 
+@pytest.mark.slow
 def test_large_content_is_read_from_disk_and_repaired_in_a_repeatable_way() -> None:
     """Reference counts decide when files are removed, so the garbage collector must make no difference."""
     trial = Trial(seed=4, duration_us=8 * SECOND_US, values=settings.parse(LARGE_CONTENT))
@@ -73,6 +76,7 @@ LOCKERS = (
 )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "conditions",
     [

@@ -11,6 +11,7 @@ from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, pr
 
 from statemachine.state.log import Log
 from tests.stage2_statemachine.states import entry
+from tests.support.effort import examples
 
 
 def log_of(*terms: int, base: int = 0, base_term: int = 0) -> Log:
@@ -216,7 +217,7 @@ class LogMachine(RuleBasedStateMachine):
                 assert self.log.last_index_not_after(index, term) == max(agreeing, default=self.base[0])
 
 
-LogMachine.TestCase.settings = settings(max_examples=60, stateful_step_count=25)
+LogMachine.TestCase.settings = settings(max_examples=examples(60), stateful_step_count=25)
 TestLogMachine = LogMachine.TestCase
 
 

@@ -28,6 +28,7 @@ from tests.stage2_statemachine.states import (
 )
 from tests.stage2_statemachine.test_random_faults import OPTIONS as SMALL_LIMITS
 from tests.stage2_statemachine.test_random_faults import disturb, recover, weather_of, work
+from tests.support.effort import first
 
 TWO = Configuration(voters=(1, 2))
 FOUR = Configuration(voters=(1, 2, 3, 4))
@@ -146,7 +147,7 @@ def test_a_leader_has_nothing_to_catch_up_with() -> None:
     assert ready.runs, "both come to disk together"
 
 
-@pytest.mark.parametrize("seed", range(10))
+@pytest.mark.parametrize("seed", first(4, range(10)))
 def test_an_acknowledged_entry_outlives_one_of_the_disks_that_had_it(seed: int) -> None:
     """Of three servers one was down when the entry was written; then one that had it begins with an empty disk."""
     cluster = Cluster(Configuration(voters=(1, 2, 3)), seed=seed)
@@ -167,7 +168,7 @@ def test_an_acknowledged_entry_outlives_one_of_the_disks_that_had_it(seed: int) 
     assert all(b"acknowledged" in entries for entries in applied)
 
 
-@pytest.mark.parametrize("seed", range(15))
+@pytest.mark.parametrize("seed", first(4, range(15)))
 def test_what_a_minority_still_has_outlives_the_disks_of_a_majority(seed: int) -> None:
     """Three of five begin with empty disks, one after the other, while the two others run."""
     cluster = Cluster(FIVE, seed=seed)
@@ -190,7 +191,7 @@ def test_what_a_minority_still_has_outlives_the_disks_of_a_majority(seed: int) -
     assert all(b"acknowledged" in server.applied for server in cluster.servers.values())
 
 
-@pytest.mark.parametrize("seed", range(16))
+@pytest.mark.parametrize("seed", first(4, range(16)))
 def test_a_new_cluster_that_stops_in_its_first_moments_can_go_on(seed: int) -> None:
     """By then some servers remember something, and others don't."""
     dice = random.Random(seed)
@@ -218,7 +219,7 @@ def may_lose_disk(cluster: Cluster, server: ServerId) -> bool:
     return len(forgetful | {server}) <= (len(cluster.configuration.voters) - 1) // 2
 
 
-@pytest.mark.parametrize("seed", range(15))
+@pytest.mark.parametrize("seed", first(4, range(15)))
 def test_safe_while_disks_are_lost(seed: int) -> None:
     """Random faults, with an empty disk now and then."""
     dice = random.Random(f"lost disks {seed}")

@@ -16,6 +16,7 @@ import pytest
 from statemachine.interface.configuration import Configuration
 from statemachine.interface.options import Options
 from tests.stage2_statemachine.harness import MS, Cluster, Weather
+from tests.support.effort import first
 
 SEEDS = 75
 STEPS = 60
@@ -140,7 +141,7 @@ def recover(cluster: Cluster) -> None:
     assert len({tuple(log.entries(first, log.last_index)) for log in logs}) == 1
 
 
-@pytest.mark.parametrize("seed", range(SEEDS))
+@pytest.mark.parametrize("seed", first(15, range(SEEDS)))
 def test_safe_under_faults_and_well_after_them(seed: int) -> None:
     play(seed)
 
@@ -175,6 +176,6 @@ def churn(seed: int) -> Cluster:
     return cluster
 
 
-@pytest.mark.parametrize("seed", range(16))
+@pytest.mark.parametrize("seed", first(4, range(16)))
 def test_safe_when_leaders_come_and_go(seed: int) -> None:
     churn(seed)

@@ -10,6 +10,7 @@ import pytest
 from statemachine.interface.configuration import Configuration
 from tests.stage2_statemachine.harness import MS, Cluster
 from tests.stage2_statemachine.test_random_faults import OPTIONS, disturb, recover, weather_of, work
+from tests.support.effort import first
 
 SERVERS = range(1, 8)
 
@@ -42,6 +43,6 @@ def play(seed: int) -> Cluster:
     return cluster
 
 
-@pytest.mark.parametrize("seed", range(60))
+@pytest.mark.parametrize("seed", first(12, range(60)))
 def test_safe_while_members_change_under_faults(seed: int) -> None:
     play(seed)

@@ -4,17 +4,29 @@ from __future__ import annotations
 
 import os
 import subprocess
+import zlib
 from collections.abc import AsyncIterator, Callable, Iterator
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
 import pytest
 
+from tests.support.client_kinds import KINDS
 from tests.support.clusters import ROOT, Cluster, Figure, MakeCluster, Mount
 
 _FIGURE = "figure"
 RELEASES = {"0.2.0": "1932826", "0.3.0": "4e90a439"}
 """The commit of each."""
+
+
+def pytest_itemcollected(item: pytest.Function) -> None:
+    """Let ``bin/test`` run each check with one kind of client. The kinds share their core, so they can take turns."""
+    parameters = item.callspec.params if hasattr(item, "callspec") else {}
+    turn = zlib.crc32(item.originalname.encode())
+    for fixture, kinds in (("make_client", KINDS), ("run", KINDS[1:])):
+        if parameters.get(fixture) in kinds and parameters[fixture] != kinds[turn % len(kinds)]:
+            item.add_marker(pytest.mark.slow)
 
 
 @pytest.fixture
@@ -89,6 +101,9 @@ def release_0_3(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 
 def _checkout_of(commit: str, tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """Unpack a commit. All workers share the folder, so that its modules are compiled only once."""
+    base = tmp_path_factory.getbasetemp()
+    shared = (base.parent if "PYTEST_XDIST_WORKER" in os.environ else base) / f"release-{commit}"
     packages = ("fileserver", "raftnode", "statemachine")
     archive = subprocess.run(
         ["git", "-C", ROOT, "archive", commit, *packages], capture_output=True, check=False, timeout=60
@@ -97,7 +112,9 @@ def _checkout_of(commit: str, tmp_path_factory: pytest.TempPathFactory) -> Path:
         pytest.skip(f"this checkout doesn't have the commit {commit}: {archive.stderr.decode().strip()}")
     folder = tmp_path_factory.mktemp("previous")
     subprocess.run(["tar", "-x", "-C", folder], input=archive.stdout, check=True, timeout=60)
-    return folder
+    with suppress(OSError):  # Another worker was first.
+        folder.rename(shared)
+    return shared
 
 
 @pytest.fixture

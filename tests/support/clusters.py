@@ -270,6 +270,10 @@ class Cluster:
 
         async def look() -> int | None:
             self.check_alive()
+            # Asking everybody during an election would take more processor time than the servers need to start.
+            one = await self.statuses([each for each in self.running if each not in self._paused][:1])
+            if not one or any(status["leader"] is None for status in one.values()):
+                return None
             statuses = await self.statuses()
             if not statuses:
                 return None
@@ -279,7 +283,7 @@ class Cluster:
             ((leader, _),) = named
             return leader if leader in statuses and statuses[leader]["role"] == "leader" else None
 
-        return await eventually(f"servers {self.running} agree on a leader", look)
+        return await eventually(f"servers {self.running} agree on a leader", look, poll=2 * POLL_SECONDS)
 
     async def without_leader(self, server_id: int) -> None:
         """Wait until a server doesn't know a leader."""

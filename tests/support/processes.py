@@ -25,9 +25,9 @@ class Process(subprocess.Popen[Any]):
         super().__exit__(kind, error, traceback)
 
 
-def run_with_limit(command: list[str], seconds_max: float) -> int | None:
+def run_with_limit(command: list[str], seconds_max: float, **options: Any) -> int | None:
     """Run a command, and return its exit status. If it takes too long, kill it and its children, and return None."""
-    with subprocess.Popen(command, start_new_session=True) as process:
+    with subprocess.Popen(command, start_new_session=True, **options) as process:
         try:
             return process.wait(seconds_max)
         except subprocess.TimeoutExpired:

@@ -110,7 +110,7 @@ def test_an_interrupted_restore_can_be_repeated(backup: Path, empty: Address, ne
         with client.makefile("rb") as replies:
             assert [replies.readline()[:3] for _ in range(2)] == [b"OK "] * 2
     for command in (["write", "x", "y"], ["read", "small/1"], ["list"]):
-        done = new("--timeout", "0.2", *command)
+        done = new("--timeout", "1", *command)
         assert done.returncode == 4
         assert "a backup is being restored; if that was interrupted, restore it again" in one_line(done)
     assert new("restore", backup).returncode == 0

@@ -24,6 +24,7 @@ from hypothesis import strategies as st
 from fileserver.client import Client
 from fileserver.testing import Cluster
 from tests.project.cli.syncing import client, exfat, running, s3  # noqa: F401 - fixtures
+from tests.support.effort import examples
 from tests.support.programs import invoke
 
 # ruff: noqa: F811
@@ -354,7 +355,7 @@ def test_put_and_get_follow_the_model(
 
     # Shrinking would take many minutes.
     @settings(
-        max_examples=EXAMPLES or 12,
+        max_examples=EXAMPLES or examples(12),
         derandomize=not EXAMPLES,
         suppress_health_check=[*HealthCheck],
         phases=[Phase.generate],

@@ -1,4 +1,4 @@
-"""Runs a scenario with many seeds, each with a fresh cluster: 100 by default.
+"""Runs a scenario with many seeds, each with a fresh cluster: 100 for the evidence, and otherwise 2.
 
 These environment variables change that:
 
@@ -6,7 +6,7 @@ These environment variables change that:
 * ``SCENARIO_TRACE=1`` prints what happens, which pytest shows if the scenario fails.
 * ``SCENARIO_SECONDS=3`` stops each scenario after the seed that reaches this much processor time.
 
-The first seed runs twice, and both runs must have the same hash.
+For the evidence, the first seed runs twice, and both runs must have the same hash.
 """
 
 from __future__ import annotations
@@ -22,8 +22,9 @@ import pytest
 
 from fileserver.lab.simulation.trace import Trace
 from tests.simulation.scenarios.cluster import Cluster, Settings
+from tests.support.effort import IS_THOROUGH, effort
 
-SEEDS = 100
+SEEDS = effort(2, thorough=100)
 SECONDS_MAX = 280
 """The time limit of a scenario with all its seeds."""
 
@@ -45,7 +46,7 @@ def run_seeds(script: Script, settings: Settings) -> None:
     for seed in seeds():
         try:
             digest = _run(script, settings, seed)
-            if seed == seeds()[0]:
+            if IS_THOROUGH and seed == seeds()[0]:
                 assert _run(script, settings, seed) == digest, "the same seed went another way"
             if time.process_time() >= ends_at:
                 break

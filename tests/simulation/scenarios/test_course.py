@@ -6,7 +6,6 @@ There they were tests of one server's protocol, and later of five; here all run 
 from __future__ import annotations
 
 import attrs
-import pytest
 
 from tests.simulation.scenarios.cluster import MILLISECOND_US, SECOND_US, Cluster, Settings, contents_of
 from tests.simulation.scenarios.requests import Ask, Want, append, cas, delete, read, stat, touch, write
@@ -111,7 +110,6 @@ def test_timers(cluster: Cluster) -> None:
     assert cluster.change(other) == 10, "five writes, a sixth, a delete, and two expiries before it"
 
 
-@pytest.mark.slow
 @scenario(FIVE)
 def test_500_clients_write_10_times_each(cluster: Cluster) -> None:
     """500 clients of all servers write one file, 10 times each, in one stream each: 5,000 versions without a gap."""
@@ -161,7 +159,6 @@ class Swapper:
             self.cluster.loop.after(self.cluster.rng.randrange(BACKS_OFF_US), self.swap)
 
 
-@pytest.mark.slow
 @scenario()
 def test_100_clients_cas_until_each_has_succeeded_10_times(cluster: Cluster) -> None:
     """Every success has a version of its own; of what was refused nothing was carried out."""

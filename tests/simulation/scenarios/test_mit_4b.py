@@ -6,8 +6,6 @@ flag in some copies of the course says. The clients are the simulator's own, who
 
 from __future__ import annotations
 
-import pytest
-
 from fileserver.lab.linearizability.checker import check
 from fileserver.lab.linearizability.search import Verdict
 from tests.simulation.scenarios.churn import clients, generic, repartition
@@ -131,7 +129,6 @@ def test_persist_partition_unreliable_4b(cluster: Cluster) -> None:
     generic(cluster, crashes=True, partitions=True)
 
 
-@pytest.mark.slow
 @scenario(
     Settings(servers=7, load=clients(15, files=100, think_us=2 * SECOND_US), link_quality=unreliable),
     mit="TestPersistPartitionUnreliableLinearizable4B",

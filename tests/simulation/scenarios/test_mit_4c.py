@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import attrs
-import pytest
 
 from statemachine.interface.messages import InstallSnapshot
 from tests.simulation.scenarios.churn import clients, generic
@@ -129,7 +128,6 @@ def test_snapshot_unreliable_recover_concurrent_partition_4c(cluster: Cluster) -
     check_logs(cluster)
 
 
-@pytest.mark.slow
 @scenario(
     Settings(
         servers=7,

@@ -11,6 +11,7 @@ from hypothesis import strategies as st
 
 from fileserver.model.files import PATH_BYTES_MAX
 from fileserver.model.names import is_forbidden, is_too_long, name_of, path_of, path_ranges, stem_of, stored_name
+from tests.support.effort import examples
 
 ALLOWED = [*"%%%/aé!0258AC", "25", "20", "%25", "%20", "%0a", "%7F", "%C2", "%85", "%A0", "%A1", "%E2%80", "%E3%80%80"]
 FORBIDDEN = [*" \0\n\x7f\x85\xa0\u1680\u2028\u205f\u3000"]
@@ -27,7 +28,7 @@ def test_only_an_ambiguous_percent_sign_is_escaped(path: bytes, name: bytes) -> 
 
 
 @given(paths)
-@settings(max_examples=500)
+@settings(max_examples=examples(500))
 def test_a_path_survives_escaping(path: bytes) -> None:
     name = name_of(path)
     assert path_of(name) == path
@@ -37,7 +38,7 @@ def test_a_path_survives_escaping(path: bytes) -> None:
 
 
 @given(names)
-@settings(max_examples=500)
+@settings(max_examples=examples(500))
 def test_every_name_belongs_to_a_path(name: bytes) -> None:
     assert name_of(path_of(name)) == name
 
@@ -54,7 +55,7 @@ def test_exactly_the_forbidden_characters_have_escapes() -> None:
 
 
 @given(paths, paths)
-@settings(max_examples=300)
+@settings(max_examples=examples(300))
 def test_a_stem_selects_the_same_files_in_both_forms(path: bytes, other: bytes) -> None:
     name = name_of(path)
     for end in range(len(name) + 1):

@@ -14,6 +14,7 @@ from fileserver.store.files.history import CHANGE_BYTES, History
 from tests.stage1_fileserver.store.store_commands import (
     joined,
 )
+from tests.support.effort import examples
 
 NAMES = st.sampled_from([b"a", b"b", b"c"])
 CONTENTS = st.binary(max_size=9) | st.sampled_from([PIECE_BYTES - 1, 3 * PIECE_BYTES]).map(lambda size: b"x" * size)
@@ -115,7 +116,7 @@ class HistoryMachine(RuleBasedStateMachine):
 
 
 TestHistory = HistoryMachine.TestCase
-TestHistory.settings = settings(max_examples=40, stateful_step_count=40, deadline=None)
+TestHistory.settings = settings(max_examples=examples(40), stateful_step_count=40, deadline=None)
 
 
 def test_a_growing_log_file_is_kept_once() -> None:

@@ -12,6 +12,7 @@ from fileserver.model.files import FOLDER
 from fileserver.model.names import path_of
 from fileserver.store.store import Store
 from tests.stage1_fileserver.store.store_commands import delete, delete_all, new_store, rename_all, run, write
+from tests.support.effort import examples
 
 names = st.lists(st.sampled_from([b"a", b"/", b"/", b"!", b"%20", b"%", b"0"]), min_size=1, max_size=4).map(b"".join)
 changes = st.builds(write, names) | st.builds(delete, names) | st.builds(delete_all, names)
@@ -21,7 +22,7 @@ SELECTIONS += [(b"", (b"!", b"%20", b"a/!", b"a/a"))]
 
 
 @given(st.lists(names, max_size=30), st.sampled_from(SELECTIONS), st.booleans(), st.integers(1, 3), st.data())
-@settings(max_examples=200, deadline=None)
+@settings(max_examples=examples(200), deadline=None)
 def test_a_listing_shows_the_moment_it_began(existing: list, selection: tuple, folders: bool, limit: int, data) -> None:
     prefix, readable = selection
     store = new_store()

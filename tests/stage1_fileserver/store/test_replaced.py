@@ -33,6 +33,7 @@ from tests.stage1_fileserver.store.store_commands import (
     together,
     write,
 )
+from tests.support.effort import examples
 
 LIMIT_BYTES = 1500
 NAMES = [b"a/1", b"a/2", b"a/a/1", b"b/1", b"c"]
@@ -68,7 +69,7 @@ def reloaded(store: Store) -> Store:
 
 
 @given(st.lists(steps, min_size=5, max_size=25))
-@settings(max_examples=100, deadline=None)
+@settings(max_examples=examples(100), deadline=None)
 def test_replaced_content_lasts_exactly_as_long_as_its_change(steps: list) -> None:
     """In cluster version 2. The model is a store that forgets nothing. The twin is restored from snapshots."""
     model, store, twin = (new_store(History(limit), 2) for limit in (1 << 40, LIMIT_BYTES, LIMIT_BYTES))
@@ -120,7 +121,7 @@ def held_bytes(store: Store) -> int:
     st.integers(0, 8),
     st.integers(0, 20),
 )
-@settings(max_examples=100, deadline=None)
+@settings(max_examples=examples(100), deadline=None)
 def test_large_content_has_a_budget_of_its_own(steps: list, limit_bytes: int, upgrade: int, full_disk: int) -> None:
     """The model is a store of cluster version 2 that forgets nothing. The twin is restored from snapshots."""
     model, store, twin = (new_store(History(limit), 2) for limit in (1 << 40, limit_bytes, limit_bytes))

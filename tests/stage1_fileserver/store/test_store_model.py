@@ -40,6 +40,7 @@ from tests.stage1_fileserver.store.store_commands import (
     write,
 )
 from tests.stage1_fileserver.store.store_model import StoreModel
+from tests.support.effort import examples
 
 NAMES = st.sampled_from([b"a", b"ab", b"abc", b"b", b"b/1", b"b/2", b"c", b"\xc3\xa9"])
 SESSIONS = st.integers(1, 2)
@@ -231,4 +232,4 @@ class StoreMachine(RuleBasedStateMachine):
 
 
 TestStore = StoreMachine.TestCase
-TestStore.settings = settings(max_examples=60, stateful_step_count=30, deadline=None)
+TestStore.settings = settings(max_examples=examples(60), stateful_step_count=30, deadline=None)

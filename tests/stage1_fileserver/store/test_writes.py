@@ -26,6 +26,7 @@ from tests.stage1_fileserver.store.store_commands import (
     run,
     write,
 )
+from tests.support.effort import examples
 
 OPERATOR = Author(b"operator", BY_SERVER)
 ANNA = Author(b"anna", 1)
@@ -62,7 +63,7 @@ def everything_in(store: Store) -> object:
     return store.state_hash(), store.view().next_slice(9), [*store.quotas], [*store.clients.items()], history
 
 
-@settings(max_examples=400, deadline=None)
+@settings(max_examples=examples(400), deadline=None)
 @given(st.sampled_from([1, 2, 2, 2]), st.booleans(), st.lists(STEPS, max_size=6))
 def test_the_shortcut_has_the_effect_of_the_general_path(cluster_version: int, has_users: bool, steps: list) -> None:
     fast, general = new_store(cluster_version=cluster_version), new_store(cluster_version=cluster_version)

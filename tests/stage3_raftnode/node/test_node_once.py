@@ -12,6 +12,7 @@ from trio.testing import MockClock
 from raftnode.sessions import proposer
 from statemachine.interface.options import Options
 from tests.stage3_raftnode.node.clusters import Cluster, Server, T, numbered, open_cluster
+from tests.support.effort import first
 
 
 @pytest.mark.parametrize("how", ["kill", "cut_power", "stop", "cut_off"])
@@ -124,7 +125,7 @@ DOWN_MAX = 2
 
 
 @pytest.mark.parametrize("in_threads", [True, False])
-@pytest.mark.parametrize("seed", range(6))
+@pytest.mark.parametrize("seed", first(1, range(6)))
 async def test_random_faults(autojump_clock: MockClock, seed: int, *, in_threads: bool) -> None:
     """Combine crashes, power cuts, partitions, lost and delayed messages, and leader changes.
 

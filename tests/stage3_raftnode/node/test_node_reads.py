@@ -7,6 +7,7 @@ import trio
 from trio.testing import MockClock
 
 from tests.stage3_raftnode.node.clusters import Cluster, numbered, open_cluster
+from tests.support.effort import first
 
 
 async def work(cluster: Cluster, rounds: int, pause_seconds: float) -> None:
@@ -98,7 +99,7 @@ async def test_reads_while_leaders_change(autojump_clock: MockClock) -> None:
         await all_answered(cluster, len(cluster.history))
 
 
-@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("seed", first(1, range(3)))
 async def test_reads_with_loss_delay_and_breaking_links(autojump_clock: MockClock, seed: int) -> None:
     async with open_cluster(seed=seed) as cluster:
         cluster.network.set_loss(0.05)

@@ -16,6 +16,7 @@ from raftnode.sessions.replica import Session
 from raftnode.sessions.submissions import Lane
 from statemachine.interface.configuration import Configuration
 from tests.stage3_raftnode.sessions.proposing import NONCE, Server
+from tests.support.effort import examples
 
 
 def leader() -> Server:
@@ -530,7 +531,7 @@ class World(RuleBasedStateMachine):
 
 
 TestWorld = World.TestCase
-TestWorld.settings = settings(max_examples=60, stateful_step_count=60)
+TestWorld.settings = settings(max_examples=examples(60), stateful_step_count=60)
 
 
 def test_a_server_that_was_no_member_for_a_while_gets_another_session() -> None:

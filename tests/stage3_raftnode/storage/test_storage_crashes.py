@@ -19,6 +19,7 @@ from tests.stage3_raftnode.storage.storage_tools import (
     small_segments,
     state_of,
 )
+from tests.support.effort import effort
 
 
 class Life(Workload):
@@ -84,7 +85,7 @@ def test_a_crash_in_any_call_loses_no_acknowledged_data(
 ) -> None:
     small_segments(monkeypatch, 1024)
     monkeypatch.setattr(segmented_log, "BIG_SAVE_BYTES", big_save_bytes)
-    seeds = range(4) if survival is Survival.RANDOM else range(1)
+    seeds = range(effort(1, thorough=4)) if survival is Survival.RANDOM else range(1)
     for call in range(1, count_calls() + 1):
         for seed in seeds:
             disk = SimulatedDisk()
@@ -101,7 +102,7 @@ def test_a_crash_in_any_call_loses_no_acknowledged_data(
 
 def test_a_second_crash_during_recovery(monkeypatch: pytest.MonkeyPatch) -> None:
     small_segments(monkeypatch, 1024)
-    for call in range(5, count_calls() + 1, 3):
+    for call in range(5, count_calls() + 1, effort(9, thorough=3)):
         for second in range(1, 40):
             disk = SimulatedDisk()
             workload = Life(disk)

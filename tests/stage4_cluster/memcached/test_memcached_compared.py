@@ -19,9 +19,10 @@ import trio
 from tests.stage4_cluster.memcached.generated_requests import CAS, Generated, generate
 from tests.stage4_cluster.memcached.text_client import TextClient, memcached_port, started, text_client
 from tests.support.clusters import MakeCluster, eventually
+from tests.support.effort import effort
 from tests.support.line_client import ANSWER_SECONDS
 
-REQUESTS = int(os.environ.get("MEMCACHED_REQUESTS", "3000"))
+REQUESTS = int(os.environ.get("MEMCACHED_REQUESTS", effort(500, thorough=3000)))
 MAX_FILE_BYTES = 1 << 20
 """memcached's default."""
 

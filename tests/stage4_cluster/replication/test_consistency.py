@@ -6,10 +6,10 @@ from collections import Counter
 from contextlib import AsyncExitStack
 from itertools import product
 
-import pytest
 import trio
 
 from tests.support.clusters import Cluster, Figure, eventually
+from tests.support.effort import effort
 from tests.support.line_client import LineClient, cas, connected
 
 
@@ -25,7 +25,7 @@ async def clients_of_all(stack: AsyncExitStack, cluster: Cluster, each: int = 1)
 async def test_reads_see_every_acknowledged_write(five: Cluster) -> None:
     async with AsyncExitStack() as stack:
         clients = await clients_of_all(stack, five)
-        for turn in range(3):
+        for turn in range(effort(1, thorough=3)):
             for number, (writer, reader) in enumerate(product(clients, clients)):
                 content = f"{turn} {number}".encode()
                 version = await writer.write("seen-by-all", content)
@@ -48,7 +48,7 @@ async def test_reads_never_return_an_older_version_than_before(five: Cluster) ->
         is_over = trio.Event()
 
         async def keep_writing() -> None:
-            for number in range(1, 300):
+            for number in range(1, effort(100, thorough=300)):
                 await writer.write("rising", b"%d" % number)
             is_over.set()
 
@@ -86,7 +86,6 @@ async def test_concurrent_changes_get_consecutive_versions(five: Cluster) -> Non
         assert max(given) <= first + len(versions)
 
 
-@pytest.mark.slow
 async def test_every_change_is_made_once_while_leaders_are_killed(five: Cluster, figure: Figure) -> None:
     """Clients count with append and with cas. Each OK must be one step, and there must be no errors."""
     appended: Counter[int] = Counter()
@@ -152,7 +151,6 @@ async def test_every_change_is_made_once_while_leaders_are_killed(five: Cluster,
     figure(f"two leaders killed during {appended.total()} appends and {swapped['OK']} + {swapped['ERR_VERSION']} cas")
 
 
-@pytest.mark.slow
 async def test_500_clients_write_one_file_10_times_each(five: Cluster, figure: Figure) -> None:
     async with AsyncExitStack() as stack:
         clients = await clients_of_all(stack, five, each=100)
@@ -174,7 +172,6 @@ async def test_500_clients_write_one_file_10_times_each(five: Cluster, figure: F
             assert (file.version, file.content) == (first + 5000, b"9")
 
 
-@pytest.mark.slow
 async def test_25_clients_cas_until_each_has_succeeded_10_times(five: Cluster, figure: Figure) -> None:
     """Each tries again with the version in the error. In every round at least one succeeds."""
     async with AsyncExitStack() as stack:

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from contextlib import AsyncExitStack
 
-import pytest
 import trio
 import trio.testing
 
 from tests.support.clusters import QUICK_ELECTIONS, RARE_ELECTIONS, Cluster, Figure, MakeCluster, eventually
+from tests.support.effort import effort
 from tests.support.line_client import LineClient, change, connected, version_in
 
 UNANSWERED_SECONDS = 0.7
@@ -57,7 +57,7 @@ async def test_killed_leaders_are_replaced(five: Cluster, figure: Figure) -> Non
     """A client of another server only has to wait. ``bin/bench suite --only failover`` has the limit for how long."""
     files: dict[str, bytes] = {}
     took_seconds = []
-    for turn in range(3):
+    for turn in range(effort(2, thorough=3)):
         leader = await five.leader()
         survivor = next(server_id for server_id in five.ids if server_id != leader)
         files |= await write_some(five, leader, f"turn-{turn}")
@@ -74,7 +74,6 @@ async def test_killed_leaders_are_replaced(five: Cluster, figure: Figure) -> Non
     figure(f"writes continued {', '.join(f'{each:.2f}' for each in took_seconds)} s after the leader was killed")
 
 
-@pytest.mark.slow
 async def test_two_of_five_are_killed_at_once(five: Cluster) -> None:
     """First the leader and a follower, then two followers. Writes through a third server succeed all the time."""
     acknowledged: dict[str, bytes] = {}

@@ -9,6 +9,7 @@ from urllib.parse import quote
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from tests.support.effort import examples
 from tests.support.gateway import Answer, Web
 
 
@@ -53,7 +54,7 @@ PATHS = st.lists(st.sampled_from(["%", "2", "0", "25", "%20", " ", "/", "\n", "!
 FOLDERS = count()
 
 
-@settings(max_examples=60, deadline=None)
+@settings(max_examples=examples(60), deadline=None)
 @given(st.sets(PATHS, min_size=3, max_size=12), st.integers(0, 3), st.sampled_from(["", "/"]), st.integers(1, 3))
 def test_pages_have_each_entry_once(web: Web, ends: set[str], prefix_length: int, delimiter: str, limit: int) -> None:
     folder = f"any/{next(FOLDERS)}/"
