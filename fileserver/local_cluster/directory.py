@@ -9,14 +9,15 @@ from __future__ import annotations
 import os
 from collections.abc import Callable
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
-from typing import Final
+from typing import BinaryIO, Final
 
 import attrs
 
-from fileserver.config import ClusterConfig, ServerConfig, load_config, with_s3
+from fileserver.config import ClusterConfig, load_config, with_s3
 from fileserver.host import ports
-from fileserver.host.programs import as_typed, module_command
+from fileserver.host.programs import as_typed
 from fileserver.host.server_log import LEFT_CLUSTER, LOG_NAME
 from fileserver.host.tls import Encryption
 from fileserver.local_cluster.certificates import LOCAL_TLS, CertificatesError, refresh_certificates
@@ -95,16 +96,16 @@ def prepare(directory: Path, request: Request, new_config: Callable[[Request], C
         raise Unusable(str(error)) from error
     for server in config.servers:
         Encryption(config, server.server_id)
-    places = [server_directory(directory, server) for server in config.servers]
+    places = [server_directory(directory, server.server_id) for server in config.servers]
     is_new = not is_stored and not any(place.exists() for place in places)
     try:
         if config != stored:
             write_durably(path, config.to_json())
-        for server, place in zip(config.servers, places, strict=True):
+        for place in places:
             place.mkdir(mode=0o700, exist_ok=True)
             if is_new:
                 identity.mark_founder(place)
-            os.close(open_log(directory, server))
+            open_log(place).close()
     except OSError as error:
         raise Unusable(f"{error.filename or directory}: {error.strerror or error}") from error
     return config
@@ -147,7 +148,7 @@ def _check_not_running(directory: Path, config: ClusterConfig) -> None:
     running: dict[int, pidfile.AlreadyRunning] = {}
     for server in config.servers:
         try:
-            pidfile.check_not_held(server_directory(directory, server) / PID_NAME)
+            pidfile.check_not_held(server_directory(directory, server.server_id) / PID_NAME)
         except pidfile.AlreadyRunning as error:
             running[server.server_id] = error
     if running:
@@ -160,7 +161,7 @@ def _check_not_running(directory: Path, config: ClusterConfig) -> None:
 
 def _check_same_cluster(directory: Path, config: ClusterConfig) -> None:
     """Raise Unusable if servers have the data of different clusters. They would refuse each other for ever."""
-    places = [server_directory(directory, server) for server in config.servers]
+    places = [server_directory(directory, server.server_id) for server in config.servers]
     ids = {place: cluster_id for place in places if (cluster_id := identity.read_cluster_id(place))}
     first = next(iter(ids), directory)
     others = [str(place) for place in ids if ids[place] != ids[first]]
@@ -174,21 +175,14 @@ def already_running(error: pidfile.AlreadyRunning) -> Unusable:
     return Unusable(f"this cluster is running already; to stop it: kill {error.holder}" if error.holder else str(error))
 
 
-def server_directory(directory: Path, server: ServerConfig) -> Path:
+def server_directory(directory: Path, server_id: int) -> Path:
     """Return where a server of the cluster keeps its files."""
-    return directory / f"server-{server.server_id}"
+    return directory / f"server-{server_id}"
 
 
-def server_command(directory: Path, server_id: int) -> list[str]:
-    """Return the command that runs one server of the cluster."""
-    command = [*module_command("fileserver.cli.fileserver"), "--config", str(directory / CONFIG_NAME)]
-    return [*command, "--id", str(server_id), "--dir", str(directory)]
-
-
-def open_log(directory: Path, server: ServerConfig) -> int:
-    """Open a server's log for appending; return its file descriptor."""
-    path = server_directory(directory, server) / LOG_NAME
-    return os.open(path, os.O_WRONLY | os.O_APPEND | os.O_CREAT | os.O_CLOEXEC, 0o600)
+def open_log(place: Path) -> BinaryIO:
+    """Open the log in a server's directory for appending. Only its owner can read it."""
+    return open(place / LOG_NAME, "ab", opener=partial(os.open, mode=0o600))
 
 
 def prepare_resizing(directory: Path, config: ClusterConfig, nodes: int) -> ClusterConfig:

@@ -11,20 +11,21 @@ from __future__ import annotations
 
 import math
 import os
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from contextlib import closing, suppress
 from typing import Any, Final
 
 import attrs
 import trio
 
-from fileserver.client.core.driver import Driver
+from fileserver.client.core.driver import Driver, run
 from fileserver.client.core.failures import AttemptError
 from fileserver.client.core.messages import expect
 from fileserver.client.core.servers import Servers
 from fileserver.client.drivers.asynchronous import AnyioDriver
+from fileserver.client.drivers.blocking import BlockingDriver
 from fileserver.client.errors import ClientError
-from fileserver.config import Address, ClusterConfig, ServerConfig
+from fileserver.config import Address, ClusterConfig
 from fileserver.local_cluster.certificates import client_files
 from fileserver.model.answers import Status
 from fileserver.model.queries import GetStatus
@@ -46,9 +47,8 @@ async def wait_until_ready(config: ClusterConfig, report: Callable[[str], None])
     started_at = trio.current_time()
     slow_at = started_at + SLOW_START_SECONDS
     catch_up = CatchUp()
-    driver = AnyioDriver(client_files(config))
     while True:
-        statuses = await _ask_all(driver, config)
+        statuses = await ask_statuses(config, [server.server_id for server in config.servers])
         obstacle = why_no_leader(statuses)
         if obstacle is None:
             obstacle = catch_up.obstacle(statuses, trio.current_time())
@@ -81,6 +81,18 @@ def why_no_leader(statuses: Statuses) -> str | None:
     if len({(status["leader"], status.get("term")) for status in statuses.values()}) > 1:
         return "the servers don't agree on a leader"
     return None
+
+
+def why_no_running_leader(statuses: Statuses) -> str | None:
+    """Like `why_no_leader`, but don't accept a dead leader that the other servers haven't missed yet."""
+    is_running = any(status.get("leader") in statuses for status in statuses.values())
+    return why_no_leader(statuses) or (None if is_running else "no running server leads")
+
+
+def why_not_ready(statuses: Statuses) -> str | None:
+    """Like `why_no_running_leader`, but also wait for the cluster version."""
+    obstacle = why_no_running_leader(statuses)
+    return obstacle or ("the cluster version hasn't risen" if awaiting_upgrade(statuses) else None)
 
 
 def awaiting_upgrade(statuses: Statuses) -> list[int]:
@@ -128,16 +140,23 @@ class CatchUp:
         return f"servers {', '.join(map(str, self.behind))} are still catching up"
 
 
-async def _ask_all(driver: Driver, config: ClusterConfig) -> dict[int, dict[str, Any]]:
-    statuses: dict[int, dict[str, Any]] = {server.server_id: {} for server in config.servers}
+def status_of(config: ClusterConfig, server_id: int) -> dict[str, Any]:
+    """Ask a server for its status without an event loop."""
+    return run(ask_status(BlockingDriver(client_files(config)), config.server(server_id).client))
 
-    async def ask(server: ServerConfig) -> None:
+
+async def ask_statuses(config: ClusterConfig, server_ids: Iterable[int]) -> Statuses:
+    """Ask several servers at the same time."""
+    statuses: dict[int, dict[str, Any]] = {server_id: {} for server_id in server_ids}
+    driver = AnyioDriver(client_files(config))
+
+    async def ask(server_id: int) -> None:
         with trio.move_on_after(PROBE_SECONDS):
-            statuses[server.server_id] = await ask_status(driver, server.client)
+            statuses[server_id] = await ask_status(driver, config.server(server_id).client)
 
     async with trio.open_nursery() as nursery:
-        for server in config.servers:
-            nursery.start_soon(ask, server)
+        for server_id in statuses:
+            nursery.start_soon(ask, server_id)
     return statuses
 
 

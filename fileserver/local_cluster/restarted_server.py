@@ -8,60 +8,53 @@ from __future__ import annotations
 import errno
 import signal
 from pathlib import Path
-from typing import Final
-
-import trio
 
 from fileserver.server.directory import pidfile
 
-POLL_SECONDS: Final = 0.05
-
 
 class RestartedServer:
-    """The part of `trio.Process` that the supervisor needs, for a process that isn't its child."""
+    """A `Process` that isn't a child of this one."""
 
     def __init__(self, pid_file: Path) -> None:
         self._pid_file = pid_file
-        self._signal: signal.Signals | None = None
-        """The signal that `wait` has yet to send."""
+        self._unsent: list[int] = []
+        """Signals wait for `poll`, since a server that is starting may not have written its process id yet."""
         self._was_killed = False
-        self._process_id: int | None = None
+        self.pid = 0
+        """Known once a signal has been sent."""
 
-    def terminate(self) -> None:
-        """Let `wait` send SIGTERM."""
-        self._signal = signal.SIGTERM
+    def send_signal(self, number: int) -> None:
+        """Let `poll` send a signal."""
+        self._unsent.append(number)
+        self._was_killed |= number == signal.SIGKILL
 
-    def kill(self) -> None:
-        """Let `wait` send SIGKILL."""
-        self._signal = signal.SIGKILL
-        self._was_killed = True
-
-    async def wait(self) -> int:
-        """Wait for the process to end. Return 0 unless it was killed here, since only its parent learns its status.
+    def poll(self) -> int | None:
+        """Return None while the process runs. Then return 0 unless it was killed here: only its parent knows better.
 
         Raises:
             PermissionError: the process belongs to another user.
             ProcessLookupError: it should be killed, but there was no room on the disk for its process id.
         """
-        while pidfile.is_held(self._pid_file) or self._is_exiting():
-            if self._signal is not None:
-                signalled = pidfile.signal_holder(self._pid_file, self._signal)
-                if signalled is not None:
-                    self._process_id, self._signal = signalled, None
-                elif self._was_killed and pidfile.is_held(self._pid_file):
-                    raise ProcessLookupError(errno.ESRCH, f"{self._pid_file} doesn't contain its process id")
-            await trio.sleep(POLL_SECONDS)
-        return -signal.SIGKILL if self._was_killed else 0
-
-    def _is_exiting(self) -> bool:
-        """Whether it has released its pid file after SIGTERM, but is still there."""
-        return self._process_id is not None and not self._was_killed and is_running(self._process_id)
+        # After SIGTERM, a server releases its pid file a moment before it ends.
+        if not pidfile.is_held(self._pid_file) and (self._was_killed or not is_running(self.pid)):
+            return -signal.SIGKILL if self._was_killed else 0
+        while self._unsent and (signalled := pidfile.signal_holder(self._pid_file, self._unsent[0])) is not None:
+            self.pid = signalled
+            del self._unsent[0]
+        if self._unsent and self._was_killed and pidfile.is_held(self._pid_file):
+            raise ProcessLookupError(errno.ESRCH, f"{self._pid_file} doesn't contain its process id")
+        return None
 
 
-def is_running(process_id: int) -> bool:
-    """Whether the process exists and hasn't ended; a zombie has."""
+def process_state(process_id: int) -> str:
+    """Return the state of a process as ``ps`` shows it, such as T for stopped. Empty if there is no such process."""
     try:
         status = Path(f"/proc/{process_id}/stat").read_text(encoding="utf-8", errors="replace")
     except (FileNotFoundError, ProcessLookupError):
-        return False
-    return status.rpartition(")")[2].split()[0] != "Z"
+        return ""
+    return status.rpartition(")")[2].split()[0]
+
+
+def is_running(process_id: int) -> bool:
+    """Return whether the process exists and hasn't ended; a zombie has."""
+    return process_state(process_id) not in ("", "Z")

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import os
-import socket
 import subprocess
 import sys
 import tempfile
@@ -15,16 +14,15 @@ from typing import Any, Final
 
 import attrs
 
-from fileserver.config import DEFAULT_CLUSTER_NAME, PORTS, Address, ClusterConfig, ConfigError, parse_config
+from fileserver.config import DEFAULT_CLUSTER_NAME, Address, ClusterConfig, ConfigError, parse_config
 from fileserver.local_cluster.certificates import LOCAL_TLS, CertificatesError, client_files, make_certificates
 from fileserver.local_cluster.directory import Request, Unusable, prepare
-from fileserver.local_cluster.processes import LocalCluster, NotReady
+from fileserver.local_cluster.launcher import LocalCluster, NotReady, reserve_server
 from fileserver.local_cluster.readiness import Statuses
 from fileserver.model.users import OPERATOR
 from fileserver.server.directory.operator_token import read_operator_token
 from raftnode.network.tls.files import TlsFiles
 
-_HOST: Final = "127.0.0.1"
 _WATCHDOG: Final = Path(__file__).with_name("watchdog.py")
 _LOG_LINES: Final = 20
 """How much of each server's log an error quotes."""
@@ -86,20 +84,18 @@ class Cluster:
             ClusterError: too few servers are running, one has ended by itself, or a minute has passed.
         """
         if not self._has_majority():
-            running = f"{len(self._processes.started)} of {len(self.ids)} servers are running"
+            running = f"{len(self._processes.running)} of {len(self.ids)} servers are running"
             raise ClusterError(f"there is no leader without a majority, and {running}: restart the others")
         with self._explained():
             return self._processes.leader()
 
     def kill(self, *server_ids: int) -> None:
         """End servers with SIGKILL, as in a crash."""
-        for server_id in self._running(server_ids):
-            self._processes.kill(server_id)
-        self._processes.reap()
+        self._processes.kill(*self._running(server_ids))
 
     def stop(self, *server_ids: int) -> None:
         """Stop servers cleanly. A leader hands over first."""
-        self._processes.stop(*self._running(server_ids))
+        self._processes.terminate(*self._running(server_ids))
 
     def restart(self, *server_ids: int) -> None:
         """Start servers again with their data, after stopping those that run.
@@ -110,8 +106,7 @@ class Cluster:
             ClusterError: a server has ended by itself, or a minute has passed.
         """
         self.stop(*server_ids)
-        for server_id in self._checked(*server_ids):
-            self._processes.start(server_id)
+        self._processes.launch(*self._checked(*server_ids))
         with self._explained():
             if self._has_majority():
                 self._processes.await_ready()
@@ -126,10 +121,10 @@ class Cluster:
         return sorted({*server_ids} or self.ids)
 
     def _running(self, server_ids: tuple[int, ...]) -> list[int]:
-        return [each for each in self._checked(*server_ids) if each in self._processes.started]
+        return [each for each in self._checked(*server_ids) if each in self._processes.running]
 
     def _has_majority(self) -> bool:
-        return 2 * len(self._processes.started) > len(self.ids)
+        return 2 * len(self._processes.running) > len(self.ids)
 
     @contextmanager
     def _explained(self) -> Iterator[None]:
@@ -138,7 +133,7 @@ class Cluster:
             yield
         except NotReady as error:
             lines = [str(error)]
-            for server_id in self._processes.started:
+            for server_id in self._processes.running:
                 lines += [f"--- log of server {server_id}", *self.log(server_id).splitlines()[-_LOG_LINES:]]
             raise ClusterError("\n".join(lines)) from None
 
@@ -168,28 +163,16 @@ def cluster(nodes: int = 1, *, tls: bool | Mapping[str, Any] = False, **settings
     if tls:
         settings["tls"] = {**LOCAL_TLS, **(tls if isinstance(tls, Mapping) else {})}
     with ExitStack() as stack:
-        servers = [{"id": i + 1} | {port: _reserve_address(stack) for port in PORTS} for i in range(nodes)]
+        servers = [reserve_server(stack, i + 1).to_document() for i in range(nodes)]
         config = _parse({"cluster": DEFAULT_CLUSTER_NAME, "servers": servers, **settings})
         directory, process_group = stack.enter_context(_watched_directory())
         processes = LocalCluster(
-            _prepare(directory, config), directory, environment=_environment(directory), process_group=process_group
+            _prepare(directory, config), directory, env=_environment(directory), process_group=process_group
         )
         running = Cluster(processes)
         stack.callback(running.kill)
         running.restart()
         yield running
-
-
-def _reserve_address(stack: ExitStack) -> str:
-    """Return a free address, which stays reserved even while its server is down.
-
-    Linux gives the port of a bound socket neither to outgoing connections nor to others who ask for a free one. But
-    with SO_REUSEADDR the server can bind it too, because this socket never listens.
-    """
-    placeholder = stack.enter_context(socket.socket())
-    placeholder.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-    placeholder.bind((_HOST, 0))
-    return str(Address(*placeholder.getsockname()))
 
 
 def _parse(document: Mapping[str, Any]) -> ClusterConfig:

@@ -9,8 +9,9 @@ from pathlib import Path
 import pytest
 
 from fileserver.client import Client
-from fileserver.lab.bench.local import free_cluster, local_servers
-from fileserver.local_cluster.processes import LocalCluster
+from fileserver.lab.bench.local import local_servers
+from fileserver.local_cluster.launcher import LocalCluster
+from tests.support.ports import free_cluster
 from tests.support.processes import Process
 from tests.support.programs import awaited, is_running
 

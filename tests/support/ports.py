@@ -18,6 +18,8 @@ from typing import Final
 
 import attrs
 
+from fileserver.config import ClusterConfig, local_cluster
+
 WIDTH: Final = 10
 _OFFSETS: Final = (0, 100, 200, 300, 1000)
 _FIRST_PORTS: Final = tuple(
@@ -41,6 +43,11 @@ class PortRange:
         os.close(self._lock)
 
 
+_RECENT_MAX: Final = 4
+_recent: Final[list[PortRange]] = []
+"""The ranges of the last calls of `free_cluster` stay reserved, since nothing says when a test has done with them."""
+
+
 def reserve() -> PortRange:
     """Reserve a range whose ports are all free."""
     _PLACE.mkdir(mode=0o700, exist_ok=True)
@@ -56,6 +63,15 @@ def reserve() -> PortRange:
             return PortRange(first, descriptor)
         os.close(descriptor)
     raise AssertionError("all port ranges for tests are in use on this machine")
+
+
+def free_cluster(nodes: int) -> ClusterConfig:
+    """Return the configuration that ``bin/start_cluster`` would make, on ports that are free at the moment."""
+    ports = reserve()
+    _recent.append(ports)
+    if len(_recent) > _RECENT_MAX:
+        _recent.pop(0).release()
+    return local_cluster(nodes=nodes, host="127.0.0.1", port=ports.first)
 
 
 def _is_free(port: int) -> bool:

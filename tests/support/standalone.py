@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 
 from fileserver.config import Address
-from fileserver.lab.bench.local import free_cluster
+from tests.support.ports import free_cluster
 from tests.support.processes import Process
 
 

@@ -3,38 +3,21 @@
 from __future__ import annotations
 
 import os
-import random
+import socket
+import subprocess
 import tempfile
 import time
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 from typing import Any
 
-import attrs
+from fileserver.config import DEFAULT_CLUSTER_NAME, Address, ClusterConfig, ConfigError
+from fileserver.local_cluster.directory import Request, Unusable, prepare
+from fileserver.local_cluster.launcher import READY_SECONDS, LocalCluster, NotReady, reserve_address, reserve_server
+from fileserver.local_cluster.processes import POLL_SECONDS
 
-from fileserver.config import ClusterConfig, ConfigError, local_cluster, with_s3
-from fileserver.host import ports
-from fileserver.local_cluster import directory as cluster_directory
-from fileserver.local_cluster.processes import POLL_SECONDS, LocalCluster, NotReady
-
-_LEAST_PORT = 20_000
-_MOST_PORT = 30_000  # Linux uses higher ports for outgoing connections.
 _ON_A_DISK = Path("/var/tmp")
-
-
-def free_cluster(nodes: int, *, host: str = "127.0.0.1", s3: bool = False) -> ClusterConfig:
-    """Return a configuration whose ports are free, also those for S3. Raises NotReady if none was found."""
-    for _ in range(100):
-        config = local_cluster(nodes=nodes, host=host, port=random.randrange(_LEAST_PORT, _MOST_PORT))
-        if s3:
-            config = attrs.evolve(config, servers=tuple(map(with_s3, config.servers)))
-        try:
-            ports.check_free(pair for server in config.servers for pair in ports.addresses_of(with_s3(server)))
-        except ports.AddressUnusable:
-            continue
-        return config
-    raise NotReady("no free ports were found")
 
 
 def wait_until(what: str, is_true: Callable[[], bool], timeout_seconds: float) -> None:
@@ -56,30 +39,49 @@ def temporary_directory(place: Path | None = None) -> Iterator[Path]:
 
 
 @contextmanager
-def local_servers(
-    nodes: int, directory: Path, config: ClusterConfig | None = None, **settings: Any
-) -> Iterator[LocalCluster]:
+def other_server(command: Sequence[str], host_option: str) -> Iterator[tuple[Address, int]]:
+    """Run a server that isn't part of a cluster in a ``with`` block; return its address and process id.
+
+    Raises:
+        NotReady: it has ended, or doesn't accept connections.
+    """
+
+    def accepts() -> bool:
+        if process.poll() is not None:
+            raise NotReady(f"the server at {address} has ended with exit status {process.returncode}")
+        with suppress(OSError), socket.create_connection((address.host, address.port)):
+            return True
+        return False
+
+    with ExitStack() as stack:
+        address, nowhere = reserve_address(stack), subprocess.DEVNULL
+        command = [*command, host_option, address.host, "--port", str(address.port)]
+        process = stack.enter_context(subprocess.Popen(command, stdin=nowhere, stdout=nowhere, stderr=nowhere))
+        stack.callback(process.terminate)
+        wait_until(f"{address} accepts connections", accepts, READY_SECONDS)
+        yield address, process.pid
+
+
+@contextmanager
+def local_servers(nodes: int, directory: Path, **settings: Any) -> Iterator[LocalCluster]:
     """Run a cluster in a ``with`` block, which begins when the cluster is ready.
 
     Args:
         nodes: the number of servers.
         directory: where they keep their data. If there already is a cluster, that one runs.
-        config: the configuration of a new cluster; by default it has free ports.
-        settings: changes to that :class:`ClusterConfig`.
+        settings: fields of the :class:`ClusterConfig` of a new cluster.
 
     Raises:
         NotReady: the cluster can't be started, or isn't ready within a minute.
     """
-    new_config = attrs.evolve(config or free_cluster(nodes), **settings)
-    try:
-        config = cluster_directory.prepare(directory, cluster_directory.Request(nodes), lambda _request: new_config)
-    except (cluster_directory.Unusable, ConfigError) as error:
-        raise NotReady(str(error)) from error
-    cluster = LocalCluster(config, directory)
-    try:
-        for server_id in cluster.ids:
-            cluster.start(server_id)
+    with ExitStack() as stack:
+        servers = tuple(reserve_server(stack, number + 1) for number in range(nodes))
+        config = ClusterConfig(cluster=DEFAULT_CLUSTER_NAME, servers=servers, allow_stop=True, **settings)
+        try:
+            cluster = LocalCluster(prepare(directory, Request(), lambda _request: config), directory)
+        except (Unusable, ConfigError) as error:
+            raise NotReady(str(error)) from error
+        stack.callback(lambda: cluster.terminate(*cluster.running))
+        cluster.launch(*cluster.ids)
         cluster.await_ready()
         yield cluster
-    finally:
-        cluster.stop_all()

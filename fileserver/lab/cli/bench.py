@@ -40,7 +40,7 @@ from fileserver.lab.cli.bench_profile import profile
 from fileserver.lab.cli.bench_redis import redis
 from fileserver.lab.cli.bench_steps import steps
 from fileserver.lab.cli.bench_suite import suite
-from fileserver.local_cluster.processes import NotReady
+from fileserver.local_cluster.launcher import NotReady
 
 PROGRAM = "bin/bench"
 EXIT_BAD = 1

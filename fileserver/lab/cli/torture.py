@@ -30,8 +30,7 @@ from fileserver.lab.torture.injection.plan import FaultKind, make_plan
 from fileserver.lab.torture.network import namespaces
 from fileserver.lab.torture.report import Report
 from fileserver.lab.torture.run import Options, keep, torture
-from fileserver.lab.torture.servers import TimedOut
-from fileserver.local_cluster.processes import NotReady
+from fileserver.local_cluster.launcher import NotReady
 
 EXIT_BAD = 1
 EXIT_INTERRUPTED = 130
@@ -229,7 +228,7 @@ def readable_errors() -> Iterator[None]:
         yield
     except* KeyboardInterrupt:
         interrupted = True
-    except* (TimedOut, NotReady, OSError) as group:
+    except* (NotReady, OSError) as group:
         error = group
         while isinstance(error, BaseExceptionGroup):
             error = error.exceptions[0]

@@ -17,7 +17,7 @@ from fileserver.lab.torture.network.networks import FaultyNetwork
 from fileserver.lab.torture.network.proxy_network import ProxyNetwork
 from fileserver.lab.torture.servers import Servers
 
-SETTINGS: Mapping[str, object] = {
+SETTINGS: Mapping[str, int] = {
     "snapshot_log_bytes": 2 * 1024 * 1024,
     "content_memory_bytes": 384 * 1024,
     "history_bytes": 8 * 1024 * 1024,
@@ -47,7 +47,7 @@ def make_environment(
     *,
     isolated: bool,
     proxy: bool = False,
-    settings: Mapping[str, object] = SETTINGS,
+    settings: Mapping[str, int] = SETTINGS,
 ) -> Iterator[Environment]:
     """Prepare a run in an empty directory, for a ``with`` block.
 
@@ -58,7 +58,7 @@ def make_environment(
         random: for the network.
         isolated: whether this process has its own namespaces, see `fileserver.lab.torture.network.namespaces`.
         proxy: whether to use proxies for network faults in any case.
-        settings: additional keys of cluster.json.
+        settings: fields of the cluster's configuration.
 
     Raises:
         OSError, NotReady: something failed that should be possible.
@@ -89,7 +89,7 @@ def make_environment(
                 network=network, disks=small, servers=servers, kinds=frozenset(kinds), skipped=tuple(skipped)
             )
         finally:
-            servers.end_all()
+            servers.close()
     finally:
         if small is not None:
             small.close()

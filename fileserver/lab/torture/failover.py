@@ -10,6 +10,7 @@ At the end, the last acknowledged write of every writer must still be there.
 from __future__ import annotations
 
 import math
+import signal
 from collections.abc import Callable, Sequence
 
 import attrs
@@ -20,7 +21,8 @@ from fileserver.lab.bench.load.figures import nearest_rank
 from fileserver.lab.linearizability.history import Found, Read, Write, Written, digest_of
 from fileserver.lab.torture.clients import Client, Connection, Record, connect
 from fileserver.lab.torture.environment import Environment
-from fileserver.lab.torture.servers import Servers, TimedOut
+from fileserver.lab.torture.servers import Servers
+from fileserver.local_cluster.launcher import NotReady
 
 READY_SECONDS = 60.0
 FIRST_WRITE_SECONDS = 60.0
@@ -66,20 +68,19 @@ async def measure_failovers(environment: Environment, times: int, tell: Callable
         tell: called with the number of failovers so far and the last one's time in microseconds.
 
     Raises:
-        TimedOut: the cluster doesn't start, or doesn't recover.
+        NotReady: the cluster doesn't start, or doesn't recover.
     """
     servers = environment.servers
     record = Record()
     writers = [
-        _Writer(record, server, servers.client_address(server), number)
+        _Writer(record, server, servers.config.server(server).client, number)
         for number, server in enumerate(servers.ids * WRITERS_A_SERVER)
     ]
     measured: list[int] = []
     async with trio.open_nursery() as nursery:
         await nursery.start(environment.network.run)
         try:
-            for server in servers.ids:
-                servers.launch(server)
+            servers.launch(*servers.ids)
             await servers.until_agreed(READY_SECONDS)
             async with trio.open_nursery() as working:
                 for writer in writers:
@@ -91,7 +92,7 @@ async def measure_failovers(environment: Environment, times: int, tell: Callable
                     writer.is_over = True
             lost = await _count_lost(servers, writers, record)
         finally:
-            servers.end_all()
+            servers.close()
         nursery.cancel_scope.cancel()
     return Failovers(measured, record.unknown, lost)
 
@@ -99,33 +100,21 @@ async def measure_failovers(environment: Environment, times: int, tell: Callable
 async def _once(servers: Servers, writers: Sequence[_Writer]) -> int:
     """Kill the leader, and wait until the cluster has recovered; return the time without writes in microseconds."""
     await trio.sleep(SETTLE_SECONDS)
-    leader = await servers.leader()
+    leader = await servers.current_leader()
     if leader is None:
-        raise TimedOut("there is no leader, although all servers run")
+        raise NotReady("there is no leader, although all servers run")
     this_round = _Round(victim=leader)
     for writer in writers:
         writer.round = this_round
     this_round.killed_at = trio.current_time()
-    await servers.kill((leader,))
+    await servers.end((leader,), signal.SIGKILL)
     with trio.move_on_after(FIRST_WRITE_SECONDS):
         await this_round.first.wait()
     servers.launch(leader)
-    await _until_one(servers)
+    await servers.until_agreed(READY_SECONDS, is_busy=True)
     if not this_round.first.is_set():
-        raise TimedOut(f"no write was acknowledged within {FIRST_WRITE_SECONDS:.0f} s")
+        raise NotReady(f"no write was acknowledged within {FIRST_WRITE_SECONDS:.0f} s")
     return round((this_round.first_at - this_round.killed_at) * 1e6)
-
-
-async def _until_one(servers: Servers) -> None:
-    """Wait until all servers name the same leader. Their applied indexes may differ, because clients are writing."""
-    with trio.move_on_after(READY_SECONDS):
-        while True:
-            statuses = await servers.statuses()
-            seen = {(status["leader"], status["term"]) for status in statuses.values()}
-            if len(statuses) == len(servers.ids) and len(seen) == 1 and None not in {leader for leader, _ in seen}:
-                return
-            await trio.sleep(0.05)
-    raise TimedOut(f"the servers don't agree on a leader within {READY_SECONDS:.0f} s")
 
 
 class _Writer:
@@ -172,11 +161,11 @@ class _Writer:
 
 async def _count_lost(servers: Servers, writers: Sequence[_Writer], record: Record) -> int:
     """Return the number of writers whose last acknowledged write has disappeared."""
-    address = servers.client_address(servers.ids[0])
+    address = servers.config.server(servers.ids[0]).client
     client = Client(record, [address], 0)
     stream = await connect(address)
     if stream is None:
-        raise TimedOut(f"the server at {address} doesn't accept a connection at the end")
+        raise NotReady(f"the server at {address} doesn't accept a connection at the end")
     lost = 0
     async with stream:
         connection = Connection(stream)

@@ -14,6 +14,7 @@ failed, too few operations, and a server that ended, differs from the others or 
 
 from __future__ import annotations
 
+import signal
 from collections.abc import Collection, Iterator
 from pathlib import Path
 from typing import Protocol
@@ -33,8 +34,9 @@ from fileserver.lab.torture.injection.faults import FaultInjector, Injection, Ru
 from fileserver.lab.torture.injection.plan import FaultKind, Plan
 from fileserver.lab.torture.report import Load, Report
 from fileserver.lab.torture.s3_wire import S3Wire
-from fileserver.lab.torture.servers import Servers, TimedOut
+from fileserver.lab.torture.servers import Servers
 from fileserver.lab.torture.workload import BUCKET, Workload
+from fileserver.local_cluster.launcher import NotReady
 
 READY_SECONDS = 60.0
 AGREEMENT_SECONDS = 90.0
@@ -86,7 +88,7 @@ async def torture(options: Options, environment: Environment, watcher: Watcher) 
     """Do one run. Everything that it has started has ended when it returns or raises an error.
 
     Raises:
-        TimedOut: the cluster didn't start.
+        NotReady: the cluster didn't start.
     """
     servers = environment.servers
     record = Record()
@@ -96,8 +98,7 @@ async def torture(options: Options, environment: Environment, watcher: Watcher) 
         await nursery.start(environment.network.run)
         try:
             watcher.phase("starting")
-            for server in servers.ids:
-                servers.launch(server)
+            servers.launch(*servers.ids)
             await servers.until_agreed(READY_SECONDS)
             await _until_s3_answers(servers)
             run = Run(servers, environment.network, environment.disks, trio.current_time())
@@ -116,7 +117,7 @@ async def torture(options: Options, environment: Environment, watcher: Watcher) 
             await _read_back(servers, record, workload.names, s3, problems)
             await _stop(servers, problems)
         finally:
-            servers.end_all()
+            servers.close()
         nursery.cancel_scope.cancel()
     problems += [f"invalid reply: {each}" for each in record.bad_replies]
     problems += _tracebacks(servers)
@@ -138,13 +139,13 @@ async def torture(options: Options, environment: Environment, watcher: Watcher) 
 
 
 async def _until_s3_answers(servers: Servers) -> None:
-    """Create the bucket through every server, which starts its gateway process. Raises TimedOut."""
+    """Create the bucket through every server, which starts its gateway process. Raises NotReady."""
     for server in servers.ids:
         with trio.move_on_after(READY_SECONDS) as waiting:
-            while not await _create_bucket(servers.s3_address(server)):  # noqa: ASYNC110
+            while not await _create_bucket(servers.config.server(server).addresses["s3"]):  # noqa: ASYNC110
                 await trio.sleep(BACK_OFF_SECONDS)
         if waiting.cancelled_caught:
-            raise TimedOut(f"the S3 port of server {server} doesn't answer within {READY_SECONDS:.0f} s")
+            raise NotReady(f"the S3 port of server {server} doesn't answer within {READY_SECONDS:.0f} s")
 
 
 async def _create_bucket(address: Address) -> bool:
@@ -164,8 +165,8 @@ async def _under_faults(
 ) -> None:
     """Let clients work while the plan is executed, until the time is over and everything is healed."""
     is_over = False
-    addresses = [run.servers.client_address(server) for server in run.servers.ids]
-    s3_addresses = [run.servers.s3_address(server) for server in run.servers.ids]
+    addresses = run.servers.addresses
+    s3_addresses = [run.servers.config.server(server).addresses["s3"] for server in run.servers.ids]
     pacer = Pacer(options.rate)
     async with trio.open_nursery() as watching:
         watching.start_soon(_watch, run, record, problems, watcher)
@@ -179,14 +180,14 @@ async def _under_faults(
             await trio.sleep_until(run.started_at + options.plan.duration_us / 1e6)
             is_over = True
         watching.cancel_scope.cancel()
-    problems += map(str, run.servers.deaths())
+    problems += run.servers.deaths()
 
 
 async def _watch(run: Run, record: Record, problems: list[str], watcher: Watcher) -> None:
     """Report the progress, and find servers that have ended by themselves."""
     while True:
-        problems += map(str, run.servers.deaths())
-        watcher.progress(run, record, await run.servers.leader())
+        problems += run.servers.deaths()
+        watcher.progress(run, record, await run.servers.current_leader())
         await trio.sleep(WATCH_SECONDS)
 
 
@@ -194,7 +195,7 @@ async def _agree(servers: Servers, problems: list[str]) -> str:
     """Wait until all servers have the same state and return its hash; otherwise, add a problem and return ""."""
     try:
         statuses = await servers.until_agreed(AGREEMENT_SECONDS)
-    except TimedOut as error:
+    except NotReady as error:
         problems.append(str(error))
         return ""
     for key in ("state_hash", "version", "files", "bytes"):
@@ -224,17 +225,17 @@ async def _read_back(servers: Servers, record: Record, names: Collection[str], s
 
     try:
         await _until_s3_answers(servers)
-    except TimedOut as error:
+    except NotReady as error:
         problems.append(str(error))
     async with trio.open_nursery() as nursery:
         for server in servers.ids:
-            nursery.start_soon(read_all, server, servers.client_address(server), None)
-            nursery.start_soon(read_all, server, servers.s3_address(server), s3)
+            nursery.start_soon(read_all, server, servers.config.server(server).client, None)
+            nursery.start_soon(read_all, server, servers.config.server(server).addresses["s3"], s3)
 
 
 async def _stop(servers: Servers, problems: list[str]) -> None:
     """Stop every server. They must exit cleanly."""
-    statuses = {server: await servers.stop(server) for server in servers.ids if servers.is_running(server)}
+    statuses = {server: (await servers.end((server,), signal.SIGTERM))[0] for server in servers.running}
     problems += [
         f"server {server} ended with {status} when asked to stop" for server, status in statuses.items() if status
     ]

@@ -5,7 +5,7 @@ import sys
 
 import pytest
 
-from fileserver.lab.bench.local import free_cluster
+from tests.support.ports import free_cluster
 from tests.support.processes import Process
 
 

@@ -14,8 +14,7 @@ from fileserver import __version__
 from fileserver.build import full_version
 from fileserver.cli import start_cluster
 from fileserver.config import Address
-from fileserver.lab.bench.local import free_cluster
-from tests.support.ports import reserve
+from tests.support.ports import free_cluster, reserve
 from tests.support.programs import invoke, one_line, program, redirected
 
 ROOT = Path(__file__).resolve().parents[3]

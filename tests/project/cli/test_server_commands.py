@@ -8,9 +8,9 @@ from pathlib import Path
 
 import pytest
 
-from fileserver.lab.bench.local import free_cluster
 from fileserver.server.directory import identity
 from raftnode.storage.filesystem import OsFileSystem
+from tests.support.ports import free_cluster
 from tests.support.programs import invoke, one_line
 from tests.support.released_data import ARCHIVES, unpack
 

@@ -13,7 +13,7 @@ from trio.testing import wait_all_tasks_blocked
 
 from fileserver.cli.fileserver import until_stopped
 from fileserver.host import shutdown
-from fileserver.lab.bench.local import free_cluster
+from tests.support.ports import free_cluster
 
 
 def in_shell(command: str, *arguments: str | Path) -> subprocess.CompletedProcess[str]:

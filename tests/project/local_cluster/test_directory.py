@@ -10,8 +10,8 @@ import pytest
 
 from fileserver.cli.start_cluster import new_cluster
 from fileserver.config import Address, load_config
-from fileserver.lab.bench.local import free_cluster
 from fileserver.local_cluster.directory import Request, Unusable, last_line, prepare
+from tests.support.ports import free_cluster
 
 
 def test_preparing_a_new_directory_and_the_same_again(tmp_path: Path) -> None:

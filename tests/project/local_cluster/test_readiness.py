@@ -11,9 +11,9 @@ import trio
 
 from fileserver.client.drivers.asynchronous import AnyioDriver
 from fileserver.config import Address
-from fileserver.lab.bench.local import free_cluster
 from fileserver.local_cluster.readiness import CATCH_UP_SECONDS, CatchUp, ask_status, wait_until_ready, why_no_leader
 from fileserver.server.alone import serve_alone
+from tests.support.ports import free_cluster
 
 
 @pytest.mark.parametrize(

@@ -1,11 +1,13 @@
 """Servers that the supervisor hasn't started itself."""
 
 import os
+import signal
 from pathlib import Path
 
 import pytest
 import trio
 
+from fileserver.local_cluster.processes import wait_for_end
 from fileserver.local_cluster.restarted_server import RestartedServer, is_running
 from fileserver.server.directory import pidfile
 from tests.support.processes import Process
@@ -17,9 +19,9 @@ async def test_killing_a_restarted_server_without_a_process_id_fails(tmp_path: P
     with pidfile.held(pid_file):
         pid_file.write_text("")
         server = RestartedServer(pid_file)
-        server.kill()
+        server.send_signal(signal.SIGKILL)
         with trio.fail_after(60), pytest.raises(ProcessLookupError, match="doesn't contain its process id"):
-            await server.wait()
+            await wait_for_end(server)
 
 
 def test_a_zombie_is_not_running() -> None:

@@ -17,8 +17,8 @@ import pytest
 from fileserver.client import Client, NotAppliedError
 from fileserver.config import Address, ClusterConfig, load_config
 from fileserver.host.shutdown import REPEAT_SECONDS
-from fileserver.lab.bench.local import free_cluster
 from fileserver.local_cluster.directory import Request, prepare
+from tests.support.ports import free_cluster
 from tests.support.processes import Process
 from tests.support.programs import awaited, children, invoke, is_running
 

@@ -7,10 +7,10 @@ from pathlib import Path
 
 import pytest
 
-from fileserver.lab.bench.local import free_cluster
 from fileserver.local_cluster.directory import Request, prepare
 from fileserver.local_cluster.supervisor import supervise
 from fileserver.server.directory import pidfile
+from tests.support.ports import free_cluster
 
 
 async def test_a_server_that_another_user_has_restarted_is_reported_and_left(

@@ -7,7 +7,7 @@ import pytest
 
 from fileserver.config import Address, ServerConfig
 from fileserver.host.ports import PROBE_AFTER_SECONDS, check_free, listen, unreachable_from
-from fileserver.lab.bench.local import free_cluster
+from tests.support.ports import free_cluster
 
 
 def test_checking_a_port_accepts_no_connection() -> None:

@@ -27,7 +27,7 @@ from fileserver.lab.bench.load.contents import contents
 from fileserver.lab.bench.measurements.rounds import MeasureOptions, compare, fill, fresh_cluster, measure
 from fileserver.lab.bench.results import GrowthResult
 from fileserver.lab.workers import workers
-from fileserver.local_cluster.processes import LocalCluster, NotReady
+from fileserver.local_cluster.launcher import LocalCluster, NotReady
 from raftnode.eventloop.polling import READABLE, WRITABLE, make_poller
 
 FILES: Final = 100_000

@@ -23,7 +23,7 @@ from fileserver.lab.bench.measurements.put import put
 from fileserver.lab.bench.measurements.python_client import python_client
 from fileserver.lab.bench.measurements.rounds import MeasureOptions, compare, fill, fresh_cluster, measure
 from fileserver.lab.bench.results import GrowthResult
-from fileserver.local_cluster.processes import LocalCluster
+from fileserver.local_cluster.launcher import LocalCluster
 
 FEW_FILES: Final = 10_000
 MANY_FILES: Final = 1_000_000
@@ -68,7 +68,7 @@ def many_files(options: MeasureOptions) -> list[GrowthResult]:
         fill(large, many.load)
         time.sleep(MANY_FILES_SETTLE_SECONDS)
         comparison = compare(options, "many files", partial(measure, small, few), partial(measure, large, many))
-        small.stop_all()
+        small.terminate(*small.running)
         options.tell(f"starting a server with {MANY_FILES:,} files")
         start_seconds = _start_from_snapshot(large)
     return [
@@ -87,9 +87,9 @@ def _start_from_snapshot(cluster: LocalCluster) -> float:
     """Return how many seconds a follower takes to start from a snapshot that has every file."""
     leader = cluster.leader()
     follower = next(server_id for server_id in cluster.ids if server_id != leader)
-    cluster.stop(follower)
+    cluster.terminate(follower)
     cluster.set_for_next_starts(snapshot_log_bytes=1)
-    cluster.start(follower)
+    cluster.launch(follower)
     cluster.leader()
     fill(cluster, attrs.evolve(WRITE_64.load, files=1))  # With that limit, one more change leads to a snapshot.
     applied_index = cluster.status(leader)["applied_index"]
@@ -98,9 +98,9 @@ def _start_from_snapshot(cluster: LocalCluster) -> float:
         lambda: _last_index(_newest_snapshot(cluster, follower)) >= applied_index,
         START_PATIENCE_SECONDS,
     )
-    cluster.stop(follower)
+    cluster.terminate(follower)
     started_at = time.monotonic()
-    cluster.start(follower)
+    cluster.launch(follower)
     wait_until(
         f"server {follower} has all files",
         lambda: cluster.status(follower).get("applied_index", 0) >= applied_index,
@@ -278,7 +278,7 @@ def _kill_leader(cluster: LocalCluster) -> tuple[int, int]:
             cluster.kill(leader)
 
     outcome = generator.run(load, kill_in_time)
-    cluster.start(leader)
+    cluster.launch(leader)
     cluster.leader()
     return outcome.longest_gap_us, outcome.errors.total()
 

@@ -24,7 +24,7 @@ from fileserver.lab.bench.local import local_servers, wait_until
 from fileserver.lab.bench.measurements.disk import measure_saves, open_log
 from fileserver.lab.bench.results import TextTable
 from fileserver.lab.bench.volatile_disk import VolatileDisk
-from fileserver.local_cluster.processes import READY_SECONDS, LocalCluster
+from fileserver.local_cluster.launcher import READY_SECONDS, LocalCluster
 from fileserver.model.blobs import BLOB_BYTES_MAX
 from fileserver.server.blobs.directory import DIRECTORY_NAME
 
@@ -53,7 +53,7 @@ def measure_large_files(
     files = {f"files/{number}": min(FILE_BYTES, total_bytes - start) for number, start in enumerate(starts)}
     settings = {"content_memory_bytes": memory_bytes, "max_file_bytes": max(large_bytes, FILE_BYTES)}
     rows = [("the disk's limit, with one flushed copy for each server", f"{limit / MIB:,.0f} MiB/s")]
-    with local_servers(servers, directory / "data", None, **settings) as cluster:
+    with local_servers(servers, directory / "data", **settings) as cluster:
         run = _Run(cluster, READY_SECONDS + total_bytes / _SLOWEST_BYTES_PER_SECOND)
         run.kill(*cluster.ids)
         empty_seconds = run.start(*cluster.ids)
@@ -85,7 +85,7 @@ def measure_large_files(
         tell(f"damaging a file of server {victim}, and reading through it without server {other}")
         speed = run.check_with_damage(victim, without=other)
         rows.append(("reading through that server, with a damaged file and another down", f"{speed / MIB:,.0f} MiB/s"))
-        run.kill(*cluster.started)
+        run.kill(*cluster.running)
     rows.append(("peak memory of each server", ", ".join(f"{peak / MIB:,.0f}" for peak in run.peaks.values()) + " MiB"))
     rows.append(("after the faults", f"all {len(run.files):,} files are intact, and the damage is repaired"))
     rows.append(("stolen CPU time", f"{meter.stolen_share():.0%}"))
@@ -126,9 +126,7 @@ class _Run:
     def kill(self, *server_ids: int) -> None:
         """Note the peak memory of servers, and kill them."""
         self._note_peaks(*server_ids)
-        for each in server_ids:
-            self._cluster.kill(each)
-        self._cluster.reap()
+        self._cluster.kill(*server_ids)
 
     def _note_peaks(self, *server_ids: int) -> None:
         for each in server_ids:
@@ -138,8 +136,7 @@ class _Run:
     def start(self, *server_ids: int) -> float:
         """Start servers; return the seconds until all have applied the whole log and saved its content."""
         started_at = time.monotonic()
-        for each in server_ids:
-            self._cluster.start(each)
+        self._cluster.launch(*server_ids)
         self._settle()
         return time.monotonic() - started_at
 

@@ -28,7 +28,7 @@ from fileserver.lab.bench.load.outcome import Outcome
 from fileserver.lab.bench.local import temporary_directory, wait_until
 from fileserver.lab.bench.measurements import stacks
 from fileserver.lab.bench.measurements.rounds import MeasureOptions, fill_for, fresh_cluster
-from fileserver.local_cluster.processes import LocalCluster
+from fileserver.local_cluster.launcher import LocalCluster
 
 PROGRAM: Final = "py-spy"
 START_SECONDS: Final = 30.0

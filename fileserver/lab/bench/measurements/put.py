@@ -14,7 +14,7 @@ from typing import Final
 from fileserver.lab.bench.local import temporary_directory
 from fileserver.lab.bench.measurements.rounds import MeasureOptions, fresh_cluster
 from fileserver.lab.bench.results import GrowthResult
-from fileserver.local_cluster.processes import NotReady
+from fileserver.local_cluster.launcher import NotReady
 
 FILES: Final = 5000
 FILES_PER_DIRECTORY: Final = 50

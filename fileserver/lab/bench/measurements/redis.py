@@ -8,7 +8,6 @@ from __future__ import annotations
 import csv
 import resource
 import shutil
-import socket
 import subprocess
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
@@ -18,14 +17,13 @@ from fileserver.config import Address
 from fileserver.lab.bench.cases import CASES, Case, CaseResult, Measured
 from fileserver.lab.bench.cpu import CpuMeter
 from fileserver.lab.bench.load.load import Load
-from fileserver.lab.bench.local import free_cluster, temporary_directory, wait_until
-from fileserver.local_cluster.processes import NotReady
+from fileserver.lab.bench.local import other_server, temporary_directory
+from fileserver.local_cluster.launcher import NotReady
 
 CASES_OF_REDIS: Final = tuple(case for case in CASES if not case.any_server and case.load.sample is None)
 """The cases that make sense with a single server."""
 SERVER: Final = "redis-server"
 BENCHMARK: Final = "redis-benchmark"
-START_SECONDS: Final = 20.0
 _TRIAL_REQUESTS: Final = 5_000
 """The number of requests that shows how many fill the time."""
 
@@ -56,24 +54,10 @@ def _server() -> Iterator[tuple[Address, int]]:
     for program in (SERVER, BENCHMARK):
         if shutil.which(program) is None:
             raise NotReady(f"{program} isn't installed; in Debian it is in the package redis")
-    address = free_cluster(1).servers[0].client
     with temporary_directory() as directory:
-        command = [SERVER, "--bind", address.host, "--port", str(address.port), "--dir", str(directory), "--save", ""]
-        command += ["--appendonly", "yes", "--appendfsync", "always"]
-        with subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL) as process:
-            try:
-                wait_until(f"{address} accepts connections", lambda: _accepts(address), START_SECONDS)
-                yield address, process.pid
-            finally:
-                process.terminate()
-
-
-def _accepts(address: Address) -> bool:
-    try:
-        socket.create_connection((address.host, address.port)).close()
-    except OSError:
-        return False
-    return True
+        command = [SERVER, "--dir", str(directory), "--save", "", "--appendonly", "yes", "--appendfsync", "always"]
+        with other_server(command, "--bind") as server:
+            yield server
 
 
 def _measure(address: Address, pid: int, load: Load, requests: int) -> Measured:

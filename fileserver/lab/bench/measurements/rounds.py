@@ -18,7 +18,7 @@ from fileserver.lab.bench.load import generator
 from fileserver.lab.bench.load.load import Load
 from fileserver.lab.bench.local import local_servers, temporary_directory
 from fileserver.lab.bench.results import NO_LIMIT, GrowthResult
-from fileserver.local_cluster.processes import LocalCluster, NotReady
+from fileserver.local_cluster.launcher import LocalCluster, NotReady
 
 TURNS: Final = 4
 """The number of turns in a round of a comparison."""

@@ -76,7 +76,7 @@ def _damage(path: Path, random: Random, *, removes: bool) -> None:
 
 async def _ask(run: Run, server: int, request: bytes) -> Reply:
     """Send a request, and return its reply, or an error if none comes soon."""
-    stream, replies = await connect(run.servers.client_address(server)), ReplyBuffer()
+    stream, replies = await connect(run.servers.config.server(server).client), ReplyBuffer()
     if stream is not None:
         async with stream:
             with trio.move_on_after(_ASK_SECONDS), suppress(trio.BrokenResourceError):

@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import re
 import shutil
+import signal
 from collections.abc import Callable
 from functools import partial
 from pathlib import Path
@@ -69,7 +70,7 @@ async def press(run: Run, is_enough: Callable[[], bool]) -> bool:
 
 async def _write(run: Run, server: int, request: bytes) -> None:
     """Send one request and briefly wait for any reply."""
-    stream = await connect(run.servers.client_address(server))
+    stream = await connect(run.servers.config.server(server).client)
     if stream is None:
         await trio.sleep(0.05)
         return
@@ -92,7 +93,7 @@ async def corruption(run: Run, fault: Fault, servers: tuple[int, ...]) -> str:
     """
     if fault.target is Target.SNAPSHOT:
         await press(run, lambda: all(_snapshots(run.servers.directory_of(server)) for server in servers))
-    await run.servers.kill(servers)
+    await run.servers.end(servers, signal.SIGKILL)
     said = []
     problems = []
     for server in servers:
@@ -106,7 +107,7 @@ async def corruption(run: Run, fault: Fault, servers: tuple[int, ...]) -> str:
             problems.append(str(why))
         else:
             said.append(f"server {server}: {path.name} flipped at {offset}, {refusal or 'harmless'}")
-        if not run.servers.is_running(server):
+        if server not in run.servers.running:
             shutil.rmtree(directory)
             shutil.copytree(copy, directory, symlinks=True)
             run.servers.launch(server)
@@ -127,14 +128,16 @@ async def _refusal(run: Run, server: int, path: Path) -> str | None:
     size = run.servers.log_size(server)
     printed = len(run.servers.printed(server))
     run.servers.launch(server)
-    run.servers.expect_end(server)
+    run.servers.expected_to_end.add(server)
     with trio.move_on_after(REFUSAL_SECONDS):
-        while (status := await run.servers.exit_status(server, 0.2)) is None:
-            if await run.servers.status(server) is not None:
-                run.servers.expect_end(server, is_expected=False)
+        while server not in run.servers.ended():
+            await trio.sleep(0.2)
+            if await run.servers.answers(server):
+                run.servers.expected_to_end.discard(server)
                 if path.suffix == ".snap" and path.name not in run.servers.log(server, size):
                     raise FaultFailed(f"server {server} works with a damaged {path.name} and doesn't mention it")
                 return None
+        status = await run.servers.exit_status(server)
         text = run.servers.log(server, size) + run.servers.printed(server)[printed:]
         match = _SAYS_DAMAGED.search(text)
         if match is None or path.name not in match[1] or status == 0:

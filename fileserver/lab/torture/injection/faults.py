@@ -18,7 +18,8 @@ import trio
 from fileserver.lab.torture.disks import SmallDisks
 from fileserver.lab.torture.injection.plan import Fault, FaultKind, Plan
 from fileserver.lab.torture.network.networks import FaultyNetwork
-from fileserver.lab.torture.servers import NotRunning, Servers
+from fileserver.lab.torture.servers import Servers
+from fileserver.local_cluster.processes import NotRunning
 
 EVIDENCE_SECONDS = 30.0
 """How long a fault may take to show an effect. Other faults may delay it."""
@@ -97,8 +98,8 @@ class Run:
             FaultFailed: it doesn't.
         """
         with trio.move_on_after(BACK_SECONDS):
-            while await self.servers.status(server) is None:
-                if not self.servers.is_running(server):
+            while not await self.servers.answers(server):
+                if server not in self.servers.running:
                     raise FaultFailed(f"server {server} ended instead of coming back")
                 await trio.sleep(0.1)
             return
@@ -156,7 +157,7 @@ class FaultInjector:
         """Return the servers that a fault affects, in its order. If its kind has a group, they are reserved."""
 
         async def order() -> tuple[int, ...]:
-            return fault.targets(await self._world.servers.leader() if fault.leader_first else None)
+            return fault.targets(await self._world.servers.current_leader() if fault.leader_first else None)
 
         group = _GROUPS.get(fault.kind)
         if group is None:

@@ -12,6 +12,7 @@ import trio
 
 from fileserver.lab.torture.injection.faults import EVIDENCE_SECONDS, FaultFailed, Run
 from fileserver.lab.torture.injection.plan import Fault
+from fileserver.local_cluster.restarted_server import process_state
 
 CLOCK_ERROR_SECONDS = 2.0
 """How far a server's clock may be from the expected time, because checking it takes a moment."""
@@ -21,12 +22,11 @@ _TIMESTAMP = re.compile(r"timestamp=(\S+)")
 
 async def kill(run: Run, fault: Fault, servers: tuple[int, ...]) -> str:
     """Send SIGKILL, and start the servers again when the fault's time is over."""
-    pids = [run.servers.process_id(server) for server in servers]
-    statuses = await run.servers.kill(servers)
+    pids = [run.servers.pid(server) for server in servers]
+    statuses = await run.servers.end(servers, signal.SIGKILL)
     wrong = [status for status in statuses if status != -signal.SIGKILL]
     await trio.sleep(fault.duration_us / 1e6)
-    for server in servers:
-        run.servers.launch(server)
+    run.servers.launch(*servers)
     if wrong:
         raise FaultFailed(f"servers {_names(servers)} ended with {statuses}")
     for server in servers:
@@ -41,7 +41,7 @@ async def pause(run: Run, fault: Fault, servers: tuple[int, ...]) -> str:
     try:
         await _until_state(run, servers, is_stopped=True)
         await trio.sleep(fault.duration_us / 1e6)
-        is_still = all(run.servers.process_state(server) == "T" for server in servers)
+        is_still = all(process_state(run.servers.pid(server)) == "T" for server in servers)
     finally:
         for server in servers:
             run.servers.resume(server)
@@ -53,21 +53,21 @@ async def pause(run: Run, fault: Fault, servers: tuple[int, ...]) -> str:
 
 async def _until_state(run: Run, servers: tuple[int, ...], *, is_stopped: bool) -> None:
     async def is_so(server: int) -> bool:
-        return (run.servers.process_state(server) == "T") is is_stopped
+        return (process_state(run.servers.pid(server)) == "T") is is_stopped
 
     await _until_all(servers, is_so, "having stopped" if is_stopped else "going on")
 
 
 async def restart(run: Run, fault: Fault, servers: tuple[int, ...]) -> str:
     """Restart servers one after the other with SIGTERM, so that a leader hands over."""
-    leader = await run.servers.leader()
+    leader = await run.servers.current_leader()
     said = []
     for server in servers:
         began_at = trio.current_time()
-        status = await run.servers.stop(server)
+        (status,) = await run.servers.end((server,), signal.SIGTERM)
         said.append(f"server {server} stopped in {trio.current_time() - began_at:.1f} s")
         if server == leader:
-            said.append(f"it led; now server {await run.servers.leader() or '?'} does")
+            said.append(f"it led; now server {await run.servers.current_leader() or '?'} does")
         await trio.sleep(min(fault.duration_us / 1e6, 1.0))
         run.servers.launch(server)
         if status != 0:
@@ -80,14 +80,14 @@ async def clock(run: Run, fault: Fault, servers: tuple[int, ...]) -> str:
     """Change the wall clocks of running servers until the fault's time is over."""
     offset_seconds = fault.amount_us / 1e6
     for server in servers:
-        run.servers.controls(server).set_clock(fault.amount_us)
+        run.servers.controls[server].set_clock(fault.amount_us)
     ends_at = trio.current_time() + fault.duration_us / 1e6
     try:
         await _until_all(servers, lambda server: _has_shifted(run, server, offset_seconds), "a wrong clock")
         await trio.sleep_until(ends_at)
     finally:
         for server in servers:
-            run.servers.controls(server).set_clock(0)
+            run.servers.controls[server].set_clock(0)
     return f"servers {_names(servers)}: their logs are dated {offset_seconds:+.0f} s"
 
 
@@ -112,21 +112,21 @@ async def _has_shifted(run: Run, server: int, offset_seconds: float) -> bool:
 
 async def slow_flush(run: Run, fault: Fault, servers: tuple[int, ...]) -> str:
     """Delay each flush until the fault's time is over."""
-    before = {server: run.servers.controls(server).slowed_count() for server in servers}
+    before = {server: run.servers.controls[server].slowed_count() for server in servers}
     for server in servers:
-        run.servers.controls(server).set_flush_delay(fault.amount_us)
+        run.servers.controls[server].set_flush_delay(fault.amount_us)
     ends_at = trio.current_time() + fault.duration_us / 1e6
 
     async def was_slowed(server: int) -> bool:
-        return run.servers.controls(server).slowed_count() > before[server]
+        return run.servers.controls[server].slowed_count() > before[server]
 
     try:
         await _until_all(servers, was_slowed, "a slow flush")
         await trio.sleep_until(ends_at)
     finally:
         for server in servers:
-            run.servers.controls(server).set_flush_delay(0)
-    counts = [run.servers.controls(server).slowed_count() - before[server] for server in servers]
+            run.servers.controls[server].set_flush_delay(0)
+    counts = [run.servers.controls[server].slowed_count() - before[server] for server in servers]
     return f"servers {_names(servers)}: {sum(counts)} flushes took {fault.amount_us / 1000:.0f} ms more"
 
 

@@ -9,19 +9,9 @@ from typing import Protocol
 import attrs
 import trio
 
-from fileserver.config import Address
+from fileserver.config import Address, ServerConfig
 from fileserver.lab.torture.network.impairments import Impairment
 from fileserver.lab.torture.network.shapes import Link
-
-
-@attrs.frozen(slots=True)
-class Addresses:
-    """The addresses of one server."""
-
-    client: Address
-    http: Address
-    peer: Address
-    s3: Address
 
 
 @attrs.define(slots=True)
@@ -39,7 +29,7 @@ class FaultyNetwork(Protocol):
     kind: str
     """A description for people."""
 
-    def addresses(self, server: int) -> Addresses:
+    def addresses(self, server: int) -> ServerConfig:
         """Return a server's addresses."""
         ...
 

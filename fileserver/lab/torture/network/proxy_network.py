@@ -18,11 +18,11 @@ from random import Random
 
 import trio
 
-from fileserver.config import Address
-from fileserver.lab.bench.local import free_cluster
+from fileserver.config import Address, ServerConfig
 from fileserver.lab.torture.network.impairments import Impairment, Impairments
-from fileserver.lab.torture.network.networks import Addresses, Traffic
+from fileserver.lab.torture.network.networks import Traffic
 from fileserver.lab.torture.network.shapes import Link
+from fileserver.local_cluster.launcher import reserve_server
 
 _BACKLOG = 64
 
@@ -33,19 +33,13 @@ class ProxyNetwork:
     kind = "proxies on the peer links"
 
     def __init__(self, servers: Iterable[int], random: Random) -> None:
-        """Find free ports. Raises NotReady if there are none."""
         ids = tuple(servers)
         self._random = random
         self._impairments = Impairments()
         self._traffic: defaultdict[Link, Traffic] = defaultdict(Traffic)
         self._changed = trio.Event()
         self._open = ExitStack()
-        config = free_cluster(len(ids), s3=True)
-        self._addresses = {
-            server: Addresses(found.client, found.http, found.peer, found.s3)
-            for server, found in zip(ids, config.servers, strict=True)
-            if found.s3 is not None
-        }
+        self._addresses = {server: reserve_server(self._open, server) for server in ids}
         self._listeners: dict[Link, socket.socket] = {}
         for link in ((source, to) for source in ids for to in ids if source != to):
             listener = socket.create_server(("127.0.0.1", 0), backlog=_BACKLOG)
@@ -53,7 +47,7 @@ class ProxyNetwork:
             listener.setblocking(False)
             self._listeners[link] = listener
 
-    def addresses(self, server: int) -> Addresses:
+    def addresses(self, server: int) -> ServerConfig:
         """See FaultyNetwork."""
         return self._addresses[server]
 

@@ -29,11 +29,11 @@ from random import Random
 
 import trio
 
-from fileserver.config import Address
+from fileserver.config import Address, ServerConfig
 from fileserver.lab.system_tools import run_tool
 from fileserver.lab.torture.network import namespaces
 from fileserver.lab.torture.network.impairments import Impairment, Impairments
-from fileserver.lab.torture.network.networks import Addresses, Traffic
+from fileserver.lab.torture.network.networks import Traffic
 from fileserver.lab.torture.network.shapes import Link
 
 DEVICE = Path("/dev/net/tun")
@@ -137,10 +137,11 @@ class TunNetwork:
         probe.bind((host_of(server), _PROBE_PORT))
         return probe
 
-    def addresses(self, server: int) -> Addresses:
+    def addresses(self, server: int) -> ServerConfig:
         """See FaultyNetwork."""
         host = host_of(server)
-        return Addresses(*(Address(host, port) for port in (_CLIENT_PORT, _HTTP_PORT, _PEER_PORT, _S3_PORT)))
+        client, http, peer, s3 = (Address(host, port) for port in (_CLIENT_PORT, _HTTP_PORT, _PEER_PORT, _S3_PORT))
+        return ServerConfig(server, client, http, peer, s3=s3)
 
     def peer_address(self, link: Link) -> Address:
         """See FaultyNetwork."""
