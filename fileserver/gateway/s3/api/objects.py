@@ -25,7 +25,7 @@ from fileserver.model.files import (
     File,
     with_flags,
 )
-from fileserver.model.queries import ReadRange
+from fileserver.model.queries import MayWrite, ReadRange
 
 _DIRECTIVE: Final = "x-amz-metadata-directive"
 _WANTED: Final = "x-amz-object-attributes"
@@ -96,6 +96,7 @@ async def copy_object(call: S3Call) -> Response:
 
 async def digests_of(call: S3Call, query: ReadRange, algorithm: str | None) -> tuple[bytes, tuple[str, str] | None]:
     """Return the MD5 and the checksum of a range. Raises NoSuchFileError if that version can't be read any more."""
+    await call.sender.session.call(MayWrite(call.target.name))  # Don't hash gigabytes for a copy that will be denied.
     verifier = BodyVerifier({}, None, query.length)
     if algorithm is not None:
         verifier.ensure_checksum(algorithm)
