@@ -201,7 +201,8 @@ def _main(code: Path) -> None:
     if _templates:
         _divert(may_start_templates=False)
     sys.argv = list(request.arguments)
-    sys.modules.pop(sys.argv[0], None)
+    if not hasattr(sys.modules.get(sys.argv[0]), "__path__"):
+        sys.modules.pop(sys.argv[0], None)  # Runpy warns about a module that is already imported.
     signal.pthread_sigmask(signal.SIG_SETMASK, request.blocked_signals)
     try:
         runpy.run_module(sys.argv[0], run_name="__main__", alter_sys=True)
@@ -229,7 +230,8 @@ def _import_programs() -> None:
     with suppress(ModuleNotFoundError):  # Earlier releases lack these.
         import_module("fileserver.build").build_id()  # It reads all source files, once for each process.
         for module in pkgutil.walk_packages(import_module("fileserver.gateway").__path__, "fileserver.gateway."):
-            import_module(module.name)
+            if not module.name.endswith(".__main__"):
+                import_module(module.name)
     gc.freeze()  # The collector writes to every object that it visits, so each fork would have to copy them all.
     gc.enable()
 
