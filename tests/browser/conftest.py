@@ -14,7 +14,20 @@ from playwright.sync_api import Browser, ConsoleMessage, Page, expect, sync_play
 from tests.support.browser import PATIENCE_SECONDS, Visit
 from tests.support.clusters import Cluster
 
+UNWANTED_FEATURES: Final = (
+    # Parts of Chromium's own window that are web pages. They would be loaded, unseen, for each test.
+    "InitialWebUI,PreloadTopChromeWebUI,SpareRendererForSitePerProcess,WebUIReloadButton",
+    "WebUIOmniboxAimPopup,WebUIOmniboxFullPopup,WebUIOmniboxPopup",
+    # Playwright disables these, but our list replaces its list.
+    "AimEnabled,AvoidCorsURLLoaderRestartOnRedirect,AvoidUnnecessaryBeforeUnloadCheckSync,DestroyProfileOnBrowserClose",
+    "HttpsFirstBalancedModeAutoEnable,HttpsUpgrades,LensOverlay,MediaRouter,NetworkTimeServiceQuerying",
+    "OptimizationHints,PaintHolding,PreconnectToSearch,SkipListAccountsWithoutGaiaCookies",
+    "SuppressFullscreenFromUnfocusedView,ThirdPartyStoragePartitioning,Translate",
+)
 ARGUMENTS: Final = (
+    f"--disable-features={','.join(UNWANTED_FEATURES)}",
+    "--disable-gpu",  # Emulating one takes more time than drawing without it.
+    "--disable-software-rasterizer",
     "--disable-background-networking",
     "--disable-component-update",
     "--disable-sync",

@@ -81,6 +81,7 @@ def test_opening_a_folder_lists_nothing_below_it(cluster: Cluster, visit: Visit)
     assert all("prefix=lazy%2F&delimiter=%2F" in url for url in lists), lists
 
 
+@pytest.mark.slow
 def test_every_path_is_reached_by_clicking(cluster: Cluster, visit: Visit) -> None:
     paths = [
         "a b",

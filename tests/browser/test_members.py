@@ -26,6 +26,7 @@ def cluster(tmp_path: Path) -> Iterator[Cluster]:
     cluster.close()
 
 
+@pytest.mark.slow
 def test_the_page_outlives_the_servers_that_there_were_when_it_was_opened(cluster: Cluster, visit: Visit) -> None:
     trio.run(write, cluster, 1, "before\n")
     page = visit("#/file/notes?edit", expected=("Failed to load resource", "ERR_"))

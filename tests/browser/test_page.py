@@ -130,6 +130,7 @@ def test_saving_keeps_the_expiry_and_it_can_be_changed_in_place(cluster: Cluster
     expect(page.get_by_role("button", name="Never expires")).to_be_visible()
 
 
+@pytest.mark.slow
 def test_uploads_20_megabytes(cluster: Cluster, visit: Visit, tmp_path: Path) -> None:
     content = noise(1, 20 << 20)
     film = tmp_path / "holiday film.mov"
@@ -302,6 +303,7 @@ def test_everything_works_with_the_keyboard(cluster: Cluster, visit: Visit) -> N
     expect(page.get_by_text("Deleted keys/first.txt")).to_be_visible()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("options", [{}, {"viewport": {"width": 400, "height": 780}, "color_scheme": "dark"}])
 def test_every_view_fits_its_window(cluster: Cluster, visit: Visit, options: dict[str, Any]) -> None:
     name = f"views/{'long-' * 30}end.txt"
@@ -315,6 +317,7 @@ def test_every_view_fits_its_window(cluster: Cluster, visit: Visit, options: dic
         assert width <= 0, f"{address} is {width} pixels too wide"
 
 
+@pytest.mark.slow
 def test_the_picture_in_the_readme(cluster: Cluster, visit: Visit) -> None:
     """With UPDATE_PICTURE=1 in the environment, take a new one."""
     prices = {"Violin strings": 18.5, "Rosin": 6.9, "Cello bow": 240, "Metronome": 32}

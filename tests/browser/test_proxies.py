@@ -21,6 +21,7 @@ from playwright.sync_api import Browser, Page, expect
 from fileserver.client import Client
 from fileserver.server.directory.operator_token import read_operator_token
 from tests.support.clusters import ROOT, Cluster, eventually
+from tests.support.effort import first
 from tests.support.processes import Process
 
 PROXIES = ("nginx", "haproxy")
@@ -109,6 +110,7 @@ def test_the_api(cluster: Cluster, start_proxy: StartProxy, certificates: Path, 
     trio.run(eventually, "an EventSource is told to retry", is_told_to_retry)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", PROXIES)
 def test_the_page_with_users(browser: Browser, cluster: Cluster, start_proxy: StartProxy, name: str) -> None:
     """The proxy has its own sign-in, and passes its header on."""
@@ -136,7 +138,7 @@ def test_the_page_with_users(browser: Browser, cluster: Cluster, start_proxy: St
         assert [(cookie["path"], cookie["secure"]) for cookie in context.cookies()] == [("/quintet", True)]
 
 
-@pytest.mark.parametrize(("setting", "name"), [("", ".."), ("proxy_set_header Host $host;", "a//\uffff")])
+@pytest.mark.parametrize(("setting", "name"), first(1, [("", ".."), ("proxy_set_header Host $host;", "a//\uffff")]))
 def test_odd_names_over_plain_http_through_a_proxy_that_hides_its_port(
     browser: Browser, cluster: Cluster, start_proxy: StartProxy, setting: str, name: str
 ) -> None:

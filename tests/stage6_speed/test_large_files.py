@@ -51,6 +51,7 @@ def test_a_power_cut_loses_only_what_was_not_flushed(tmp_path: Path) -> None:
         assert (disk.path / "file").read_bytes() == b"flushed"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("options", [[], ["--power-cut"]], ids=["kill", "power cut"])
 def test_content_survives_the_faults_and_no_file_remains(tmp_path: Path, options, request) -> None:
     if options:

@@ -10,6 +10,7 @@ import sys
 import pytest
 
 from fileserver.client import Client
+from tests.support.effort import first
 from tests.support.processes import Process
 from tests.support.programs import invoke
 
@@ -52,7 +53,7 @@ def type_lines(shell, directory, environment, setup, lines):
     return shown.decode()
 
 
-@pytest.mark.parametrize("shell", SHELLS)
+@pytest.mark.parametrize("shell", first(1, SHELLS))
 def test_tab_completes_commands_and_names(shell, alone, tmp_path, pytestconfig):
     if shutil.which(shell) is None:
         pytest.skip(f"{shell} isn't installed")

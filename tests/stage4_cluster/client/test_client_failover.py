@@ -10,11 +10,12 @@ import pytest
 
 from fileserver import testing
 from fileserver.client import AsyncClient, Client
+from tests.support.effort import slow
 
 PROGRAM = Path(__file__).with_name("portable_program.py")
 
 
-@pytest.fixture(scope="module", params=["open", "TLS and users"])
+@pytest.fixture(scope="module", params=["open", slow("TLS and users")])
 def cluster_and_options(request):
     """Three servers, and the keyword arguments for their clients."""
     is_protected = request.param != "open"

@@ -352,6 +352,7 @@ def python_library() -> dict[str, bytes]:
     return {path.name: path.read_bytes() for path in Path(sysconfig.get_path("stdlib")).glob("*.py")}
 
 
+@pytest.mark.slow
 async def test_text_takes_about_half_of_its_size_on_disk(make_cluster: MakeCluster, figure: Figure) -> None:
     cluster = make_cluster(3, **QUICK_ELECTIONS)
     await cluster.start()
@@ -390,6 +391,7 @@ async def test_one_full_disk_does_not_stop_the_cluster(mount: Mount, make_cluste
 # --------------------------------------------------------------------------------------- hanging disk
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("was_slow", [False, True])
 async def test_a_leader_whose_disk_hangs_is_replaced(
     make_cluster: MakeCluster, tmp_path: Path, figure: Figure, *, was_slow: bool

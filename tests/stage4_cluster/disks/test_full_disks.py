@@ -12,6 +12,7 @@ from botocore.config import Config
 from botocore.exceptions import ClientError
 
 from tests.support.clusters import QUICK_ELECTIONS, Cluster, MakeCluster, Mount, eventually, noise, run_program
+from tests.support.effort import first
 from tests.support.gateway import Web
 from tests.support.line_client import change, connected
 from tests.support.scraping import scrape
@@ -71,7 +72,7 @@ async def until_accepted(cluster: Cluster, content: bytes) -> None:
         await eventually("changes are accepted again", is_accepted, poll=0.2)
 
 
-@pytest.mark.parametrize(("file_bytes", "restarts"), [(4 * MIB, True), (100_000, False)])
+@pytest.mark.parametrize(("file_bytes", "restarts"), first(1, [(4 * MIB, True), (100_000, False)]))
 async def test_deletes_make_room(mount: Mount, make_cluster: MakeCluster, file_bytes: int, *, restarts: bool) -> None:
     """All deleted content fits into the history, and the log is too short for a snapshot."""
     cluster = on_small_disks(mount, make_cluster(3, **QUICK_ELECTIONS), 56 * MIB)
@@ -100,6 +101,7 @@ async def test_deletes_make_room(mount: Mount, make_cluster: MakeCluster, file_b
     assert not any("content is damaged" in cluster.log(server_id) for server_id in cluster.ids)
 
 
+@pytest.mark.slow
 async def test_a_server_that_was_left_behind_notices_deletes(mount: Mount, make_cluster: MakeCluster) -> None:
     cluster = make_cluster(3, history_bytes=0, snapshot_log_bytes=4 * MIB, **QUICK_ELECTIONS)
     cluster.place(3).mkdir()

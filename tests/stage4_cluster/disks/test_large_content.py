@@ -401,6 +401,7 @@ async def test_content_that_is_still_in_the_log_needs_no_file(make_cluster: Make
     await check_files(cluster, 1, FILES)
 
 
+@pytest.mark.slow
 async def test_a_released_cluster_moves_its_content_out(make_cluster: MakeCluster, previous: Path) -> None:
     cluster = make_cluster(3, snapshot_log_bytes=MIB, max_file_bytes=6 * MIB, **QUICK_ELECTIONS)
     cluster.config_file.write_text(load_config(cluster.config_file).to_json())

@@ -18,6 +18,7 @@ from tests.support.line_client import NOT_FOUND, LineClient, change, connected, 
 MIB = 1 << 20
 
 
+@pytest.mark.slow
 async def test_small_writes_continue_while_a_large_file_is_written(make_cluster: MakeCluster, figure: Figure) -> None:
     """Large files are sent in pieces, with heartbeats and small changes in between. So there is no election."""
     cluster = make_cluster(3, max_file_bytes=64 * MIB, **RARE_ELECTIONS)

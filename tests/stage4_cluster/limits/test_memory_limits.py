@@ -96,6 +96,7 @@ def peak_bytes(pid: int) -> int:
     return int(Path(f"/proc/{pid}/status").read_text().partition("VmHWM:")[2].split()[0]) * 1024
 
 
+@pytest.mark.slow
 async def test_a_short_log_of_zeros_is_replayed_in_bounded_memory(make_cluster: MakeCluster) -> None:
     """No snapshot is due, as in the data of release 0.3.0."""
     cluster = make_cluster(1, snapshot_log_bytes=1 << 40, content_memory_bytes=MIB, **QUICK_ELECTIONS)

@@ -6,6 +6,7 @@ import shutil
 from functools import partial
 from pathlib import Path
 
+import pytest
 import trio
 
 from fileserver.client import AsyncClient
@@ -36,6 +37,7 @@ async def fs(cluster: Cluster, *arguments: str | Path) -> bytes:
     return done.stdout
 
 
+@pytest.mark.slow
 async def test_a_backup_of_a_busy_cluster_is_restored_while_servers_fail(
     make_cluster: MakeCluster, tmp_path: Path
 ) -> None:

@@ -17,9 +17,10 @@ import trio
 from tests.project.deploy.test_deployment import instruction, kubernetes, objects
 from tests.stage4_cluster.security.test_tls import settings
 from tests.support.clusters import MakeCluster, eventually, program_command, program_environment
+from tests.support.effort import first
 
 
-@pytest.mark.parametrize("tls", [None, {}, {"client_cert": "required"}])
+@pytest.mark.parametrize("tls", first(1, [None, {}, {"client_cert": "required"}]))
 async def test_the_health_check(make_cluster: MakeCluster, certificates: Path, tls: dict[str, Any] | None) -> None:
     cluster = make_cluster(2, **({} if tls is None else {"tls": settings(certificates, **tls)}))
     _, option, code = instruction("HEALTHCHECK")
@@ -54,6 +55,7 @@ async def test_the_names_of_kubernetes_services_are_accepted(make_cluster: MakeC
                 response.read()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("ipv6", [True, False])
 def test_a_container_listens_on_ipv4_and_ipv6(make_cluster: MakeCluster, ipv6: bool) -> None:
     """It runs in a network namespace, where all interfaces are only loopback."""

@@ -49,7 +49,9 @@ class Site:
     def _command(self, line: str) -> list[str]:
         line = re.sub(r"bin/(\w+)", lambda match: shlex.join(program_command(match[1])), line)
         line = line.replace("10.0.0.", "127.0.0.").replace(":8080", f":{self.port}")
-        return ["sh", "-ec", line.replace("/var/lib/quintet", "state").replace("/backups/", "../")]
+        line = line.replace("/var/lib/quintet", "state").replace("/backups/", "../")
+        # Without a shell, the program can be forked.
+        return ["sh", "-ec", line] if re.search(r"[\n|&;<>$`*?~#]|^\w+=", line) else shlex.split(line)
 
     def _environment(self, machine: int, *, is_server: bool) -> dict[str, str]:
         home = self.home(machine)
@@ -59,7 +61,7 @@ class Site:
         return environment
 
     def launch(self, machine: int) -> None:
-        line = f"exec bin/fileserver --config cluster.json --id {machine} --dir /var/lib/quintet"
+        line = f"bin/fileserver --config cluster.json --id {machine} --dir /var/lib/quintet"
         environment = self._environment(machine, is_server=True)
         process = Process(self._command(line), cwd=self.home(machine), env=environment)
         self.servers[machine] = self._stack.enter_context(process)

@@ -57,6 +57,7 @@ async def compare_wrongly(cluster: Cluster, server_id: int) -> bytes:
         return await client.ask(b"compare now 0\r\n")
 
 
+@pytest.mark.slow
 async def test_clients_notice_no_upgrade(make_cluster: MakeCluster, previous: Path) -> None:
     """Nor do they notice that a server is taken back, which is possible until the last one is upgraded."""
     cluster = make_cluster(3, snapshot_log_bytes=5_000)

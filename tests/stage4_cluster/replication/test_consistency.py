@@ -6,6 +6,7 @@ from collections import Counter
 from contextlib import AsyncExitStack
 from itertools import product
 
+import pytest
 import trio
 
 from tests.support.clusters import Cluster, Figure, eventually
@@ -172,6 +173,7 @@ async def test_500_clients_write_one_file_10_times_each(five: Cluster, figure: F
             assert (file.version, file.content) == (first + 5000, b"9")
 
 
+@pytest.mark.slow
 async def test_25_clients_cas_until_each_has_succeeded_10_times(five: Cluster, figure: Figure) -> None:
     """Each tries again with the version in the error. In every round at least one succeeds."""
     async with AsyncExitStack() as stack:

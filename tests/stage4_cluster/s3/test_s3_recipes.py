@@ -95,6 +95,7 @@ def client(servers):
         yield connected
 
 
+@pytest.mark.slow
 @needs("aws")
 def test_aws_cli(reader):
     version = tuple(map(int, re.search(r"aws-cli/(\d+)\.(\d+)", reader.run("aws --version")).groups()))

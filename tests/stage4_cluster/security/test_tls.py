@@ -117,6 +117,7 @@ async def test_a_running_cluster_switches_to_tls(
         assert b"requires TLS" in await plain.ask(b"read a\r\n")
 
 
+@pytest.mark.slow
 async def test_clients_of_a_dead_server_do_not_disturb_the_leader(
     make_cluster: MakeCluster, certificates: Path, trusting: ssl.SSLContext, figure: Figure
 ) -> None:
