@@ -19,11 +19,11 @@ import click
 from fileserver.build import full_version
 from fileserver.cli.terminal import one_line
 from fileserver.config import Address
+from fileserver.config.addresses import parse_hosts
 from fileserver.host.programs import as_typed
 
 EXIT_UNUSABLE: Final = 2
 """The exit status for a wrong option, a wrong configuration, or a port in use."""
-DEFAULT_PORT: Final = 8080
 """The client port of the first server."""
 _STANDARD_ERROR: Final = 2
 CONTEXT_SETTINGS: Final = {"help_option_names": ["-h", "--help"], "max_content_width": 100}
@@ -243,12 +243,6 @@ class AddressList(click.ParamType[tuple[Address, ...]]):
         if isinstance(value, tuple):
             return value
         try:
-            return tuple(Address.parse(_with_port(each)) for each in value.replace(",", " ").split())
+            return parse_hosts(value)
         except ValueError as error:
             self.fail(str(error), param, ctx)
-
-
-def _with_port(address: str) -> str:
-    """Add the default port to a host. A bare number is more likely a port than a host, so it stays an error."""
-    is_host = address.endswith("]") or not (":" in address or address.isdigit())
-    return f"{address}:{DEFAULT_PORT}" if is_host else address

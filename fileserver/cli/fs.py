@@ -52,7 +52,8 @@ from fileserver.cli.fs_commands.lock import lock
 from fileserver.cli.fs_commands.spelling import find_name, shown
 from fileserver.cli.terminal import is_terminal
 from fileserver.cli.units import Duration, WholeDuration
-from fileserver.client.core.local_file import Readable
+from fileserver.client.local_file import Readable
+from fileserver.client.options import variable_for
 from fileserver.config import Address
 from fileserver.local_cluster.registry import default_servers
 from raftnode.network.tls.files import TlsFiles
@@ -123,7 +124,7 @@ class FileClient(ProgramGroup):
 
 def _file_option(name: str, meaning: str) -> Callable[[Callable[..., Any]], Callable[..., Any]]:
     """Return an option for the path of a file, which an environment variable can give as well."""
-    variable = f"QUINTET_{name.upper().replace('-', '_')}"
+    variable = variable_for(name)
     help_text = f"{meaning} Default: {variable}."
     return click.option(f"--{name}", type=PathOption(), envvar=variable, metavar="FILE", help=help_text)
 
@@ -139,7 +140,7 @@ def _file_option(name: str, meaning: str) -> Callable[[Callable[..., Any]], Call
 @click.option(
     "--servers",
     type=AddressList(),
-    envvar="QUINTET_SERVERS",
+    envvar=variable_for("servers"),
     default=default_servers,
     metavar="HOST[:PORT],...",
     help="Servers to try in this order, separated by commas or spaces; PORT is 8080 if left out. Default: the "
@@ -163,7 +164,7 @@ def _file_option(name: str, meaning: str) -> Callable[[Callable[..., Any]], Call
 @_file_option("key", "Its key, if that is in another file.")
 @click.option(
     "--user",
-    envvar="QUINTET_USER",
+    envvar=variable_for("user"),
     metavar="NAME",
     help="Sign in as this user, with the token from QUINTET_TOKEN or --token-file. The user operator needs none on the "
     "machine of a server, if you can read the server's files. Default: QUINTET_USER.",

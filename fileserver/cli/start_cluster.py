@@ -10,8 +10,9 @@ from typing import Final
 import click
 import trio
 
-from fileserver.cli.common import CONTEXT_SETTINGS, DEFAULT_PORT, PathOption, Program, fail
+from fileserver.cli.common import CONTEXT_SETTINGS, PathOption, Program, fail
 from fileserver.config import ClusterConfig, ConfigError, local_cluster
+from fileserver.config.addresses import DEFAULT_PORT
 from fileserver.host import shutdown
 from fileserver.host.line_writer import LineWriter
 from fileserver.local_cluster.directory import Request, Unusable, prepare, prepare_resizing

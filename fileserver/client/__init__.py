@@ -1,18 +1,21 @@
 """Clients for Python programs: `Client` blocks, and `AsyncClient` is for Trio and asyncio.
 
-Both get their methods from :mod:`~fileserver.client.operations`. :mod:`fileserver.client.core` sends the requests, and
-one of the :mod:`~fileserver.client.drivers` does the I/O. ``bulk`` is a client for whole clusters.
+Both get their methods from :mod:`~fileserver.client.operations`, which sends the model's requests through a
+:mod:`~fileserver.client.session`. Below that, ``core`` has the logic and one of the ``drivers`` does the I/O; no code
+outside this package imports either.
 """
 
 from fileserver.client.arguments import name_of
 from fileserver.client.async_client import AsyncClient
 from fileserver.client.async_lock import AsyncHeldLock, AsyncLeaderWatch, AsyncLock
 from fileserver.client.client import Client
+from fileserver.client.dump import AsyncDump, Dump
 from fileserver.client.errors import (
     BadRequestError,
     ClientError,
     DeniedError,
     GoneError,
+    IncompleteError,
     LockHeldError,
     LockLostError,
     NoSuchFileError,
@@ -25,8 +28,8 @@ from fileserver.client.errors import (
 )
 from fileserver.client.lock import HeldLock, LeaderWatch, Lock
 from fileserver.client.mirror import AsyncMirror, Mirror
-from fileserver.client.operations import DEFAULT_TIMEOUT_SECONDS
-from fileserver.client.results import Change, File, FileInfo, Leader, ListedFile, LoggedChange
+from fileserver.client.options import DEFAULT_TIMEOUT_SECONDS
+from fileserver.client.results import Change, File, FileInfo, Leader, ListedFile, LoggedChange, Summary
 from fileserver.client.snapshot import Snapshot
 from fileserver.client.transactions import AsyncTransaction, Transaction
 from fileserver.client.watch import AsyncWatch, Watch
@@ -37,6 +40,7 @@ __all__ = [
     "DEFAULT_TIMEOUT_SECONDS",
     "Address",
     "AsyncClient",
+    "AsyncDump",
     "AsyncHeldLock",
     "AsyncLeaderWatch",
     "AsyncLock",
@@ -48,10 +52,12 @@ __all__ = [
     "Client",
     "ClientError",
     "DeniedError",
+    "Dump",
     "File",
     "FileInfo",
     "GoneError",
     "HeldLock",
+    "IncompleteError",
     "Leader",
     "LeaderWatch",
     "ListedFile",
@@ -65,6 +71,7 @@ __all__ = [
     "OutcomeUnknownError",
     "ProtocolError",
     "Snapshot",
+    "Summary",
     "TlsFiles",
     "Transaction",
     "UnreachableError",

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 import operator
+import os
 import re
 from collections.abc import Iterable, Mapping
 from datetime import timedelta
@@ -14,7 +15,7 @@ from fileserver.client.errors import BadRequestError
 from fileserver.config import Address
 from fileserver.model import names
 from fileserver.model.commands import ANY_VERSION, KEEP_EXPTIME, Append, Cas, Copy, Delete, Touch, Write
-from fileserver.model.files import PATH_BYTES_MAX, Attributes
+from fileserver.model.files import PATH_BYTES_MAX, VERSION_MAX, Attributes
 from fileserver.model.names import is_forbidden, is_too_long, path_of, stored_name
 from fileserver.model.users import USER_BYTES_MAX
 from fileserver.protocol.details import attributes_of
@@ -23,6 +24,7 @@ from fileserver.protocol.fields import EXPTIME, VERSION, Field, LineError
 ServerList: TypeAlias = str | Address | Iterable[str | Address]
 """Text can list several addresses, separated by commas or spaces."""
 Content: TypeAlias = bytes | bytearray | memoryview | mmap | str
+AnyPath: TypeAlias = str | bytes | os.PathLike[str]
 Seconds: TypeAlias = float | timedelta
 
 _SECOND: Final = timedelta(seconds=1)
@@ -132,6 +134,13 @@ def encode_content(content: Content) -> bytes:
 def check_version(version: int) -> int:
     """Return a version if it is one."""
     return _not_negative(VERSION, whole_number("the version", version))
+
+
+def check_count(meaning: str, count: int) -> int:
+    """Return an offset, a length or a limit. Anything beyond the protocol's numbers is beyond any file too."""
+    if whole_number(meaning, count) < 0:
+        raise ValueError(f"{meaning} must be 0 or more, not {count}")
+    return min(int(count), VERSION_MAX)
 
 
 def check_seconds(seconds: Seconds) -> int:

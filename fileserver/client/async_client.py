@@ -7,30 +7,29 @@ async with AsyncClient(["127.0.0.1:8080", "127.0.0.1:8081"]) as client:
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Iterable
 from functools import partial
 from types import TracebackType
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from fileserver.client.arguments import (
+    AnyPath,
     Content,
     Seconds,
     ServerList,
-    check_timeout,
-    encode_client,
     encode_content,
-    parse_servers,
 )
 from fileserver.client.async_lock import AsyncLeaderWatch, AsyncLock, AsyncLocks
-from fileserver.client.core.pipelining import PipeliningSession
 from fileserver.client.core.servers import Auth
 from fileserver.client.dependents import Dependents
+from fileserver.client.dump import AsyncDump
 from fileserver.client.lock import Contenders
 from fileserver.client.mirror import AsyncMirror
-from fileserver.client.operations import DEFAULT_TIMEOUT_SECONDS, Operations, Scan
+from fileserver.client.operations import Operations, Scan
+from fileserver.client.options import DEFAULT_TIMEOUT_SECONDS, Options
 from fileserver.client.recipes.contender import Waiters
 from fileserver.client.recipes.election import Observer
-from fileserver.client.results import ListedFile
+from fileserver.client.results import ListedFile, Summary
 from fileserver.client.transactions import AsyncTransaction
 from fileserver.client.watch import AsyncFollowing, AsyncWatch, Watcher
 
@@ -48,28 +47,17 @@ class AsyncClient(Operations):
 
     def __init__(
         self,
-        servers: ServerList,
+        servers: ServerList | None = None,
         *,
         timeout_seconds: Seconds = DEFAULT_TIMEOUT_SECONDS,
         name: bytes | str = b"",
         tls: Tls | None = None,
         auth: Auth | None = None,
+        retry: bool = True,
     ) -> None:
-        """Connections are made when they are needed.
-
-        Args:
-            servers: the client addresses.
-            timeout_seconds: how long to try before a request fails.
-            name: says in the history who has made a change: up to 64 bytes, without white space.
-            tls: a :class:`TlsFiles` or :class:`ssl.SSLContext`, if the servers use TLS.
-            auth: a user and a token, if the cluster has users; or a function that returns these for an `Address`.
-        """
-        from fileserver.client.drivers.asynchronous import AnyioDriver  # noqa: PLC0415 - blocking programs needn't wait
-
-        self._options: dict[str, Any] = {"timeout_seconds": timeout_seconds, "name": name, "tls": tls, "auth": auth}
-        addresses, seconds = parse_servers(servers), check_timeout(timeout_seconds)
-        author = encode_client(name) if name else b""
-        super().__init__(PipeliningSession(AnyioDriver(tls), addresses, seconds, author, auth))
+        """Take the arguments of `Client`. Connections are made when they are needed."""
+        self._options = Options.checked(servers, timeout_seconds, name, tls, auth, retry)
+        super().__init__(self._options.async_session())
         self._waiters: Waiters = {}
         self._locks = AsyncLocks(self._session.driver)
         self._watches = Dependents[AsyncFollowing]()
@@ -84,7 +72,7 @@ class AsyncClient(Operations):
 
     def __reduce__(self) -> tuple[object, ...]:
         """Let other processes have a client like this one, with connections of its own."""
-        return partial(type(self), self._session.servers.addresses, **self._options), ()
+        return partial(type(self), **self._current_options()._asdict()), ()
 
     async def close(self) -> None:
         """End this event loop's watches and locks, and close all idle connections. A later request opens a new one."""
@@ -101,7 +89,44 @@ class AsyncClient(Operations):
 
     def scan(self, prefix: bytes | str = b"") -> AsyncIterator[ListedFile]:
         """Iterate over files with ``async for``, as `Client.scan` does."""
-        return Scan(self._session, prefix)
+        return Scan(self, prefix)
+
+    def dump(self, prefix: bytes | str = b"") -> AsyncDump:
+        """Stream files as `Client.dump` does. Begin with ``async with``, and iterate with ``async for``."""
+        return AsyncDump(self._session, prefix)
+
+    async def put(
+        self,
+        local: AnyPath,
+        path: bytes | str | None = None,
+        *,
+        delete: bool = False,
+        exclude: str | Iterable[str] = (),
+        dry_run: bool = False,
+        force: bool = False,
+    ) -> Summary:
+        """Upload a file or directory as `Client.put` does. Cancelling this leaves no file half written."""
+        from fileserver.client.sync import methods  # noqa: PLC0415 - it takes time, and few need it
+
+        job = methods.Job(self._current_options(), delete, exclude, dry_run, force)
+        return await methods.await_in_thread(job.put, local, path)
+
+    async def get(
+        self,
+        path: bytes | str,
+        local: AnyPath | None = None,
+        *,
+        delete: bool = False,
+        exclude: str | Iterable[str] = (),
+        dry_run: bool = False,
+        force: bool = False,
+        all_links: bool = False,
+    ) -> Summary:
+        """Download a file or folder as `Client.get` does. Cancelling this leaves no file half written."""
+        from fileserver.client.sync import methods  # noqa: PLC0415 - it takes time, and few need it
+
+        job = methods.Job(self._current_options(), delete, exclude, dry_run, force, all_links)
+        return await methods.await_in_thread(job.get, path, local)
 
     def transaction(self) -> AsyncTransaction:
         """Collect changes in ``async with``, as `Client.transaction` does. Collecting them needs no ``await``."""
@@ -135,6 +160,10 @@ class AsyncClient(Operations):
         watch = AsyncLeaderWatch(Observer(self._session, name))
         self._watches.add(watch)
         return watch
+
+    def _current_options(self) -> Options:
+        """Return the options with the servers that are known by now."""
+        return self._options._replace(servers=self._session.servers.addresses)
 
     @property
     def users(self) -> AsyncUsers:

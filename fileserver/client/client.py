@@ -7,33 +7,32 @@ with Client(["127.0.0.1:8080", "127.0.0.1:8081"]) as client:
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from functools import partial
 from itertools import chain
 from types import TracebackType
 from typing import TYPE_CHECKING, Any
 
 from fileserver.client.arguments import (
+    AnyPath,
     Content,
     Seconds,
     ServerList,
-    check_timeout,
-    encode_client,
     encode_content,
-    parse_servers,
 )
 from fileserver.client.core.driver import run
-from fileserver.client.core.local_file import Readable, Writable
 from fileserver.client.core.servers import Auth
 from fileserver.client.core.session import Session
 from fileserver.client.dependents import Dependents
-from fileserver.client.drivers.blocking import BlockingDriver
+from fileserver.client.dump import Dump
+from fileserver.client.local_file import Readable, Writable
 from fileserver.client.lock import Contenders, LeaderWatch, Lock
 from fileserver.client.mirror import Mirror
-from fileserver.client.operations import DEFAULT_TIMEOUT_SECONDS, Operations, Scan
+from fileserver.client.operations import Operations, Scan
+from fileserver.client.options import DEFAULT_TIMEOUT_SECONDS, Options
 from fileserver.client.recipes.contender import Waiters
 from fileserver.client.recipes.election import Observer
-from fileserver.client.results import File, FileInfo, Leader, ListedFile, LoggedChange
+from fileserver.client.results import File, FileInfo, Leader, ListedFile, LoggedChange, Summary
 from fileserver.client.transactions import Transaction
 from fileserver.client.watch import Following, Watch, Watcher
 
@@ -55,25 +54,27 @@ class Client:
 
     def __init__(
         self,
-        servers: ServerList,
+        servers: ServerList | None = None,
         *,
         timeout_seconds: Seconds = DEFAULT_TIMEOUT_SECONDS,
         name: bytes | str = b"",
         tls: Tls | None = None,
         auth: Auth | None = None,
+        retry: bool = True,
     ) -> None:
         """Connections are made when they are needed.
 
         Args:
-            servers: the client addresses.
+            servers: the client addresses. Without them, ``QUINTET_SERVERS`` has them, and the variables of ``bin/fs``
+                stand in for a missing ``name``, ``tls`` and ``auth``.
             timeout_seconds: how long to try before a request fails.
             name: says in the history who has made a change: up to 64 bytes, without white space.
             tls: a :class:`TlsFiles` or :class:`ssl.SSLContext`, if the servers use TLS.
             auth: a user and a token, if the cluster has users; or a function that returns these for an `Address`.
+            retry: whether to send a request again if its server fails or is busy. Otherwise that raises at once.
         """
-        self._options: dict[str, Any] = {"timeout_seconds": timeout_seconds, "name": name, "tls": tls, "auth": auth}
-        addresses, seconds = parse_servers(servers), check_timeout(timeout_seconds)
-        self._session = Session(BlockingDriver(tls), addresses, seconds, encode_client(name) if name else b"", auth)
+        self._options = Options.checked(servers, timeout_seconds, name, tls, auth, retry)
+        self._session = self._options.blocking_session()
         self._core = Operations(self._session)
         self._waiters: Waiters = {}
         self._watches = Dependents[Following]()
@@ -88,7 +89,7 @@ class Client:
 
     def __reduce__(self) -> tuple[object, ...]:
         """Let other processes have a client like this one, with connections of its own."""
-        return partial(type(self), self._session.servers.addresses, **self._options), ()
+        return partial(type(self), **self._current_options()._asdict()), ()
 
     def close(self) -> None:
         """End the watches, and close all idle connections. A later request opens a new one.
@@ -99,22 +100,39 @@ class Client:
             watch.close()
         run(self._core.close())
 
-    def read(self, name: bytes | str, *, version: int | None = None) -> File:
+    def read(
+        self, name: bytes | str, *, version: int | None = None, offset: int = 0, length: int | None = None
+    ) -> File:
         """Return a file with its content; with ``version``, as that change left it.
+
+        ``offset`` and ``length`` select a range of the content, which ends early where the file does. ``size_bytes`` is
+        still that of the whole file.
 
         Raises:
             NoSuchFileError: there is no such file, or that change belongs to another file or deleted this one.
             GoneError: the cluster no longer remembers that version.
         """
-        return run(self._core.read(name, version=version))
+        return run(self._core.read(name, version=version, offset=offset, length=length))
 
-    def read_into(self, name: bytes | str, file: Writable, *, version: int | None = None) -> File:
+    def read_into(
+        self,
+        name: bytes | str,
+        file: Writable,
+        *,
+        version: int | None = None,
+        offset: int = 0,
+        length: int | None = None,
+    ) -> File:
         """Write a file's content to a binary file object, in constant memory, and return the file without it.
 
         If a server fails in the middle, another one sends the rest of the same version. Raises like `read`; part of the
         content may have been written by then.
         """
-        return run(self._core.read_into(name, file, version=version))
+        return run(self._core.read_into(name, file, version=version, offset=offset, length=length))
+
+    def exists(self, name: bytes | str) -> bool:
+        """Return whether there is such a file; for a name that ends in ``/``, whether that folder has any files."""
+        return run(self._core.exists(name))
 
     def stat(self, name: bytes | str) -> File:
         """Return a file without its content. Raises NoSuchFileError."""
@@ -203,16 +221,20 @@ class Client:
         """Return all that is known about a file except its content. Raises NoSuchFileError."""
         return run(self._core.info(name))
 
-    def dir(self, prefix: bytes | str = b"", *, recursive: bool = False) -> tuple[FileInfo, ...]:
+    def dir(
+        self, prefix: bytes | str = b"", *, recursive: bool = False, after: bytes | str = b"", limit: int | None = None
+    ) -> tuple[FileInfo, ...]:
         """Return the files and folders in a folder such as ``"photos/"``, at one instant and sorted by path.
 
-        With ``recursive``, return all files below it, and no folders.
+        With ``recursive``, return all files below it, and no folders. ``after`` and ``limit`` are as for `list`.
         """
-        return run(self._core.dir(prefix, recursive=recursive))
+        return run(self._core.dir(prefix, recursive=recursive, after=after, limit=limit))
 
-    def list(self, prefix: bytes | str = b"") -> tuple[ListedFile, ...]:
-        """Return the files whose names start with a prefix, sorted by path."""
-        return run(self._core.list(prefix))
+    def list(
+        self, prefix: bytes | str = b"", *, after: bytes | str = b"", limit: int | None = None
+    ) -> tuple[ListedFile, ...]:
+        """Return the files whose names start with a prefix, sorted by path: up to ``limit``, ``after`` a name."""
+        return run(self._core.list(prefix, after=after, limit=limit))
 
     def update(self, name: bytes | str, function: Callable[[bytes], Content]) -> int:
         """Replace a file's content with the function's result for it, and return the new version.
@@ -269,8 +291,62 @@ class Client:
 
         Unlike `list`, this isn't the state at one instant. A file that exists all the time appears exactly once.
         """
-        pages = Scan(self._session, prefix)
-        return chain.from_iterable(iter(lambda: run(pages.next_page()), []))
+        pages = Scan(self._core, prefix)
+        return chain.from_iterable(iter(lambda: run(pages.next_page()), ()))
+
+    def dump(self, prefix: bytes | str = b"") -> Dump:
+        """Return a context manager that streams the files with a prefix and their content, as of one instant."""
+        return Dump(self._session, prefix)
+
+    def put(
+        self,
+        local: AnyPath,
+        path: bytes | str | None = None,
+        *,
+        delete: bool = False,
+        exclude: str | Iterable[str] = (),
+        dry_run: bool = False,
+        force: bool = False,
+    ) -> Summary:
+        """Upload a local file, or a directory's contents into a folder, as ``bin/fs put`` does.
+
+        Args:
+            local: the source.
+            path: the target, as a path and not a name. By default it is the last component of ``local``.
+            delete: whether to delete what the source doesn't have.
+            exclude: patterns of ``.gitignore``. What matches is neither transferred nor deleted.
+            dry_run: whether only to find out what would be done.
+            force: whether to transfer unchanged files too.
+
+        Raises:
+            IncompleteError: some files have failed, and the others are done.
+            ClientError: the cluster has failed. Calling this again does the rest.
+        """
+        from fileserver.client.sync import methods  # noqa: PLC0415 - it takes time, and few need it
+
+        job = methods.Job(self._current_options(), delete, exclude, dry_run, force)
+        return methods.run_in_thread(job.put, local, path)
+
+    def get(
+        self,
+        path: bytes | str,
+        local: AnyPath | None = None,
+        *,
+        delete: bool = False,
+        exclude: str | Iterable[str] = (),
+        dry_run: bool = False,
+        force: bool = False,
+        all_links: bool = False,
+    ) -> Summary:
+        """Download a file, or a folder's contents into a directory, as ``bin/fs get`` does. See `put`.
+
+        ``all_links`` allows symbolic links that point outside of the directory. Raises NoSuchFileError if there are no
+        such files.
+        """
+        from fileserver.client.sync import methods  # noqa: PLC0415 - it takes time, and few need it
+
+        job = methods.Job(self._current_options(), delete, exclude, dry_run, force, all_links)
+        return methods.run_in_thread(job.get, path, local)
 
     def transaction(self) -> Transaction:
         """Return a context manager that collects changes, and makes all of them at one instant at the end.
@@ -332,6 +408,15 @@ class Client:
         watch = LeaderWatch(Observer(self._session, name))
         self._watches.add(watch)
         return watch
+
+    @property
+    def session(self) -> Session:
+        """The level below these methods: it takes the model's requests, and streams replies."""
+        return self._session
+
+    def _current_options(self) -> Options:
+        """Return the options with the servers that are known by now."""
+        return self._options._replace(servers=self._session.servers.addresses)
 
     @property
     def users(self) -> Users:

@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from itertools import pairwise
 
+from fileserver.client.results import Summary
 from fileserver.config import Address
 from fileserver.model.errors import Error, Explained, Reason
 
@@ -94,6 +95,18 @@ class GoneError(ClientError):
 
     def __str__(self) -> str:
         return f"the history begins with version {self.version}"
+
+
+class IncompleteError(ClientError):
+    """Some files of a `put` or `get` have failed. The others are done."""
+
+    def __init__(self, summary: Summary) -> None:
+        super().__init__(summary)
+        self.summary = summary
+
+    def __str__(self) -> str:
+        (path, why), *others = self.summary.failed.items()
+        return f"{path}: {why}" + (f" (and {len(others):,} more: see summary.failed)" if others else "")
 
 
 class LockHeldError(ClientError):

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
+from itertools import starmap
 from mmap import mmap
 from typing import Any, Final, TypeGuard, cast
 
@@ -12,6 +13,7 @@ from fileserver.client.arguments import (
     Seconds,
     append_command,
     cas_command,
+    check_count,
     check_version,
     copy_command,
     delete_command,
@@ -22,14 +24,14 @@ from fileserver.client.arguments import (
     write_command,
 )
 from fileserver.client.core.call import Call
-from fileserver.client.core.local_file import Readable, Writable
-from fileserver.client.core.messages import Reply, expect
+from fileserver.client.core.messages import expect
 from fileserver.client.core.session import Session
-from fileserver.client.core.transfers import download, upload
 from fileserver.client.errors import NoSuchFileError, UnsupportedError, VersionError
+from fileserver.client.local_file import Readable, Writable
 from fileserver.client.recipes.election import read_leader
 from fileserver.client.results import File, FileInfo, Leader, ListedFile, LoggedChange, described, logged
 from fileserver.client.single_reader import SingleReader
+from fileserver.client.transfers import download, upload
 from fileserver.model import files
 from fileserver.model.admin import ChangeMembers, Compare, MoveLeader
 from fileserver.model.answers import Contents, Details, EventPage, Excerpt, FilePage, Metadata, Status
@@ -37,9 +39,8 @@ from fileserver.model.commands import Append, Cas, Checkpoint, Command, DeleteAl
 from fileserver.model.contents import bytes_of
 from fileserver.model.files import MICROSECONDS, VERSION_MAX
 from fileserver.model.queries import GetStatus, Info, ListFiles, Log, Read, ReadRange, Stat
+from fileserver.model.values import replace
 
-DEFAULT_TIMEOUT_SECONDS: Final = 20.0
-"""Longer than a server's own request_timeout, because its error says more than a timeout here."""
 PAGE_FILES: Final = 1000
 
 
@@ -49,21 +50,46 @@ class Operations:
     def __init__(self, session: Session) -> None:
         self._session: Final = session
 
+    @property
+    def session(self) -> Session:
+        """The level below these methods: it takes the model's requests, and streams replies."""
+        return self._session
+
     async def close(self) -> None:
         """Close all idle connections. A later request opens a new one."""
         await self._session.close()
 
-    async def read(self, name: bytes | str, *, version: int | None = None) -> File:
+    async def read(
+        self, name: bytes | str, *, version: int | None = None, offset: int = 0, length: int | None = None
+    ) -> File:
         """Return a file with its content; with ``version``, as that change left it."""
-        query = Read(encode_name(name), None if version is None else check_version(version))
-        file = expect(Contents, await self._session.call(query)).file
-        return File(file.version, file.size, file.deadline_us // MICROSECONDS, bytes_of(file.content))
+        reply = await self._session.call(_read_query(name, version, offset, length))
+        file = reply.file if isinstance(reply, Excerpt) else expect(Contents, reply).file
+        content = reply.content if isinstance(reply, Excerpt) else file.content
+        return File(file.version, file.size, file.deadline_us // MICROSECONDS, bytes_of(content))
 
-    async def read_into(self, name: bytes | str, file: Writable, *, version: int | None = None) -> File:
+    async def read_into(
+        self,
+        name: bytes | str,
+        file: Writable,
+        *,
+        version: int | None = None,
+        offset: int = 0,
+        length: int | None = None,
+    ) -> File:
         """Write a file's content to a binary file object, in constant memory, and return the file without it."""
-        query = Read(encode_name(name), None if version is None else check_version(version))
-        found = await download(self._session, query, file)
+        found = await download(self._session, _read_query(name, version, offset, length), file)
         return File(found.version, found.size, found.deadline_us // MICROSECONDS)
+
+    async def exists(self, name: bytes | str) -> bool:
+        """Return whether there is such a file; for a name that ends in ``/``, whether that folder has any files."""
+        if (encoded := encode_name(name)).endswith(b"/") and await self.list(encoded, limit=1):
+            return True
+        try:  # A listing silently leaves out what the user may not read, whereas this raises DeniedError.
+            await self._session.call(Stat(encoded))
+        except NoSuchFileError:
+            return False
+        return True
 
     async def stat(self, name: bytes | str) -> File:
         """Return a file without its content. Raises NoSuchFileError."""
@@ -136,15 +162,21 @@ class Operations:
         details = expect(Details, await self._session.call(Info(encode_name(name))))
         return described(details.name, details.file)
 
-    async def dir(self, prefix: bytes | str = b"", *, recursive: bool = False) -> tuple[FileInfo, ...]:
+    async def dir(
+        self, prefix: bytes | str = b"", *, recursive: bool = False, after: bytes | str = b"", limit: int | None = None
+    ) -> tuple[FileInfo, ...]:
         """Return the files and folders in a folder such as ``"photos/"``, at one instant and sorted by path."""
         query = ListFiles(encode_prefix(prefix), with_details=True, with_folders=not recursive)
-        pages = expect(list, await self._session.call(query))
-        return tuple(described(name, file) for page in pages for name, file in expect(FilePage, page).files)
+        return tuple(starmap(described, await self._list(query, after, limit)))
 
-    async def list(self, prefix: bytes | str = b"") -> tuple[ListedFile, ...]:
-        """Return the files whose names start with a prefix, sorted by path."""
-        return tuple(_listed(await self._session.call(ListFiles(encode_prefix(prefix)))))
+    async def list(
+        self, prefix: bytes | str = b"", *, after: bytes | str = b"", limit: int | None = None
+    ) -> tuple[ListedFile, ...]:
+        """Return the files whose names start with a prefix, sorted by path: up to ``limit``, ``after`` a name."""
+        return tuple(
+            ListedFile(name, file.version, file.size, file.deadline_us // MICROSECONDS)
+            for name, file in await self._list(ListFiles(encode_prefix(prefix)), after, limit)
+        )
 
     async def update(self, name: bytes | str, function: Callable[[bytes], Content]) -> int:
         """Replace a file's content with the function's result for it, and return the new version."""
@@ -193,6 +225,15 @@ class Operations:
         """Tell a server the digest of most servers. If its own is another one, it stops."""
         await self._session.call(Compare(encode_client(checkpoint), digest.encode()))
 
+    async def _list(
+        self, query: ListFiles, after: bytes | str, limit: int | None
+    ) -> Sequence[tuple[bytes, files.File]]:
+        start, limit = encode_prefix(after), None if limit is None else check_count("limit", limit)
+        # A server begins with the name ``start`` itself, so one more file may be needed.
+        query = replace(query, start=start, limit=limit and min(limit + bool(start), VERSION_MAX))
+        pages = expect(list, await self._session.call(query))
+        return [each for page in pages for each in expect(FilePage, page).files if each[0] != start][:limit]
+
     async def _read_with_attributes(self, name: bytes) -> files.File:
         try:
             whole = expect(Excerpt, await self._session.call(ReadRange(name, 0, VERSION_MAX, with_details=True)))
@@ -221,24 +262,24 @@ def _inline(content: Content | Readable) -> Content:
     return b"" if _is_file(content) else cast("Content", content)
 
 
-def _listed(reply: Reply) -> Iterator[ListedFile]:
-    return (
-        ListedFile(name, version, size_bytes, deadline_us // MICROSECONDS)
-        for page in expect(list, reply)
-        for name, (version, deadline_us, size_bytes, _, _, _) in expect(FilePage, page).files
-    )
+def _read_query(name: bytes | str, version: int | None, offset: int, length: int | None) -> Read | ReadRange:
+    encoded, version = encode_name(name), None if version is None else check_version(version)
+    if offset == 0 and length is None:
+        return Read(encoded, version)
+    count = VERSION_MAX if length is None else check_count("length", length)
+    return ReadRange(encoded, check_count("offset", offset), count, version)
 
 
 class Scan:
     """Lists files page by page. It holds no connection in between, so it needn't be closed."""
 
-    def __init__(self, session: Session, prefix: bytes | str) -> None:
-        self._session: Final = session
+    def __init__(self, client: Operations, prefix: bytes | str) -> None:
+        self._client: Final = client
         self._prefix: Final = encode_prefix(prefix)
         self._page: Iterator[ListedFile] = iter(())
-        self._last_name = b""
-        self._has_more = True
-        self._reader: Final = SingleReader(session.driver, "scan")
+        self._after: bytes | None = b""
+        """The last name so far; None after the last page."""
+        self._reader: Final = SingleReader(client.session.driver, "scan")
 
     def __aiter__(self) -> Scan:
         return self
@@ -252,13 +293,10 @@ class Scan:
             self._page = iter(page)
         return file
 
-    async def next_page(self) -> list[ListedFile]:
+    async def next_page(self) -> Sequence[ListedFile]:
         """Return the next files; none at the end."""
-        if not self._has_more:
-            return []
-        page = [*_listed(await self._session.call(ListFiles(self._prefix, self._last_name, PAGE_FILES)))]
-        self._has_more = len(page) == PAGE_FILES
-        if page and page[0].name == self._last_name:
-            del page[0]
-        self._last_name = page[-1].name if page else self._last_name
+        if self._after is None:
+            return ()
+        page = await self._client.list(self._prefix, after=self._after, limit=PAGE_FILES)
+        self._after = page[-1].name if len(page) == PAGE_FILES else None
         return page

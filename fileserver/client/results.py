@@ -119,6 +119,21 @@ class Leader:
     """A fencing token: higher than that of every earlier leader."""
 
 
+@attrs.define
+class Summary:
+    """What `Client.put` or `Client.get` has done, or would do in a dry run. A directory's path ends in ``/``."""
+
+    transferred: list[str] = attrs.Factory(list)
+    """The paths that were created or changed in the target."""
+    deleted: list[str] = attrs.Factory(list)
+    size_bytes: int = 0
+    """The total size of what was transferred."""
+    unchanged: int = 0
+    failed: dict[str, str] = attrs.Factory(dict)
+    """The reason for each path of the source that has failed. Only an `IncompleteError` has any."""
+    warnings: list[str] = attrs.Factory(list)
+
+
 def described(name: bytes, file: files.File) -> FileInfo:
     """Return the result for a file or folder in a reply with details."""
     seconds = file.deadline_us // MICROSECONDS

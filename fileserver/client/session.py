@@ -10,6 +10,10 @@ All three raise only the exceptions of :mod:`fileserver.client.errors`. A `Pipel
 few connections. A program with an event loop or a network of its own implements a `Driver`.
 """
 
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
 from fileserver.client.core.downloads import Download
 from fileserver.client.core.driver import Channel, Driver, Event, Task, run
 from fileserver.client.core.failures import NoConnectionError
@@ -18,9 +22,14 @@ from fileserver.client.core.pipelining import PipeliningSession
 from fileserver.client.core.servers import Auth
 from fileserver.client.core.session import Retry, Session
 from fileserver.client.core.uploads import Upload
+from fileserver.client.drivers.blocking import BlockingDriver
+
+if TYPE_CHECKING:
+    from fileserver.client.drivers.encryption import Tls
 
 __all__ = [
     "Auth",
+    "BlockingDriver",
     "Channel",
     "Download",
     "Driver",
@@ -32,6 +41,14 @@ __all__ = [
     "Session",
     "Task",
     "Upload",
+    "async_driver",
     "expect",
     "run",
 ]
+
+
+def async_driver(tls: Tls | None = None) -> Driver:
+    """Return a driver for Trio and asyncio."""
+    from fileserver.client.drivers.asynchronous import AnyioDriver  # noqa: PLC0415 - blocking programs needn't wait
+
+    return AnyioDriver(tls)

@@ -20,7 +20,7 @@ from fileserver.client.arguments import (
 from fileserver.client.core.driver import run
 from fileserver.client.core.messages import expect
 from fileserver.client.core.session import Session
-from fileserver.model.commands import Check, DeleteAll, Proposal, Rename, RenameAll, TransactionCommand
+from fileserver.model.commands import Check, CheckPrefix, DeleteAll, Proposal, Rename, RenameAll, TransactionCommand
 
 
 class _Changes:
@@ -51,6 +51,10 @@ class _Changes:
     def check(self, name: bytes | str, version: int) -> None:
         """Require that a file has this version; 0 means that there is none."""
         self._add(Check(encode_name(name), check_version(version)))
+
+    def check_prefix(self, prefix: bytes | str, *, has_files: bool) -> None:
+        """Require that some file has a prefix, or that none has; or else raise NoSuchFileError or VersionError."""
+        self._add(CheckPrefix(encode_name(prefix), bool(has_files)))
 
     def write(
         self,

@@ -6,6 +6,7 @@ from ipaddress import IPv4Address, IPv6Address
 
 import attrs
 
+DEFAULT_PORT = 8080
 LAST_PORT = 65535
 PORTS = ("client", "http", "peer", "memcached", "s3")
 """The keys of a server's addresses."""
@@ -66,3 +67,14 @@ class Address:
         ):
             raise ValueError(f"{text!r} needs a port from 1 to {LAST_PORT}")
         return cls(host, int(port_text))
+
+
+def parse_hosts(text: str) -> tuple[Address, ...]:
+    """Parse addresses ``host[:port]``, separated by commas or spaces. Raises ValueError."""
+
+    def with_port(address: str) -> str:
+        """A bare number is more likely a port than a host, so it stays an error."""
+        is_host = address.endswith("]") or not (":" in address or address.isdigit())
+        return f"{address}:{DEFAULT_PORT}" if is_host else address
+
+    return tuple(Address.parse(with_port(each)) for each in text.replace(",", " ").split())

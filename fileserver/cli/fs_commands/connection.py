@@ -8,8 +8,6 @@ import socket
 import sys
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
-from pathlib import Path
-from typing import Any
 
 import click
 from click.core import ParameterSource
@@ -20,9 +18,9 @@ from fileserver.cli.fs_commands.errors import explained_errors
 from fileserver.cli.terminal import is_terminal
 from fileserver.client import Client, ClientError, DeniedError
 from fileserver.client.bulk import BulkClient
-from fileserver.client.core.servers import Auth
+from fileserver.client.options import Options, read_token, setting
+from fileserver.client.session import Auth
 from fileserver.config import Address
-from fileserver.config.loading import read_text
 from fileserver.local_cluster.registry import DIRECTORY_VARIABLE, default_servers, operator_token_of, tls_of
 from fileserver.model.users import OPERATOR, USER_BYTES_MAX
 from raftnode.network.tls.files import TlsFiles
@@ -34,21 +32,20 @@ _STATUS_SECONDS = 2.0
 @contextmanager
 def connected(context: click.Context) -> Iterator[Client]:
     """Connect to the servers from the command line; end the program with one line and an exit status on an error."""
-    arguments = client_arguments(context)
-    with explained_errors(), Client(**arguments) as client:
+    options = client_options(context)
+    with explained_errors(), Client(**options._asdict()) as client:
         yield client
 
 
-def client_arguments(context: click.Context) -> dict[str, Any]:
-    """Return the arguments for a `Client` or an `AsyncClient` that follow from the command line."""
+def client_options(context: click.Context) -> Options:
+    """Return the options of a client that follow from the command line."""
     auth = auth_for(context)
     servers = context.obj["servers"]
     if os.environ.pop("QUINTET_JUST_INSTALLED", None):
         is_default = context.find_root().get_parameter_source("servers") is ParameterSource.DEFAULT
         servers = first_run.wait_for_cluster(default_servers if is_default else lambda: servers)
     with explained_errors():
-        tls = tls_for(context, servers)
-    return {"servers": servers, "timeout_seconds": context.obj["timeout"], "name": _author(), "tls": tls, "auth": auth}
+        return Options.checked(servers, context.obj["timeout"], _author(), tls_for(context, servers), auth, retry=True)
 
 
 def tls_for(context: click.Context, servers: Sequence[Address]) -> TlsFiles | None:
@@ -66,7 +63,7 @@ def auth_for(context: click.Context) -> Auth | None:
     user = context.obj["user"]
     if user is None:
         return _as_operator_if_local if context.obj.get("may_be_operator") else None
-    if user == OPERATOR_NAME and not (os.environ.get("QUINTET_TOKEN") or context.obj["token_file"]):
+    if user == OPERATOR_NAME and not (setting("token") or context.obj["token_file"]):
         context.obj["servers"] = _local(context.obj["servers"]) or context.obj["servers"]
         return _as_operator
     if "token" not in context.obj:
@@ -119,14 +116,11 @@ def _as_operator(server: Address) -> tuple[str, str]:
 
 def _token(user: str, file: str | None) -> str:
     """Return the token from a file, the environment or the terminal. The command line would show it to everybody."""
-    if file is not None:
-        try:
-            return read_text(Path(file)).strip()
-        except (OSError, UnicodeDecodeError) as error:
-            fail(f"--token-file: {file}: {getattr(error, 'strerror', None) or 'is not UTF-8 text'}")
-    token = os.environ.get("QUINTET_TOKEN")
-    if token:
-        return token.strip()
+    try:
+        if (token := read_token(file)) is not None:
+            return token
+    except ValueError as error:
+        fail(f"--token-file: {error}")
     if not is_terminal(sys.stdin):
         fail(f"the token of {user} is missing: set QUINTET_TOKEN, or use --token-file")
     return getpass.getpass(f"Token of {user}: ").strip()
@@ -135,7 +129,7 @@ def _token(user: str, file: str | None) -> str:
 def bulk_client(
     context: click.Context, servers: Sequence[Address] | None = None, tls: TlsFiles | None = None
 ) -> BulkClient:
-    """Return a client for many files, by default for the servers from the command line.
+    """Return a client without a name for backups and copies, by default for the servers from the command line.
 
     A token is only for the cluster that it belongs to. Other servers have a user and a token of their own.
     """
@@ -143,7 +137,7 @@ def bulk_client(
         auth = auth_for(context)
         servers = context.obj["servers"]
     else:
-        user, token = os.environ.get("QUINTET_TO_USER"), os.environ.get("QUINTET_TO_TOKEN")
+        user, token = setting("to-user"), setting("to-token")
         auth = (user, token) if user and token else None
     return BulkClient(servers, context.obj["timeout"], tls or tls_for(context, servers), auth)
 

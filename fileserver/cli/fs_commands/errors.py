@@ -24,6 +24,7 @@ EXIT_STATUS: Final[dict[type[library.ClientError], int]] = {
     library.UnreachableError: 4,
     library.OutcomeUnknownError: 5,
     library.ProtocolError: 5,
+    library.IncompleteError: 5,
     library.LockLostError: 5,
 }
 EXIT_UNWRITABLE: Final = 6

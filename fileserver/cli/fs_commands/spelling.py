@@ -71,7 +71,7 @@ def is_file(client: Client, name: bytes) -> bool:
 def is_folder(client: Client, name: bytes) -> bool:
     """Return whether a folder has this name, with or without its slash. Raises ClientError."""
     prefix = with_slash(name)
-    return not is_too_long(prefix) and next(client.scan(prefix), None) is not None
+    return not is_too_long(prefix) and bool(client.list(prefix, limit=1))
 
 
 def with_slash(name: bytes) -> bytes:

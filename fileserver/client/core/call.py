@@ -3,14 +3,16 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
-from typing import Protocol
+from typing import Any, Protocol, TypeAlias
 
 from fileserver.client.core.messages import Reply, is_change, is_long
 from fileserver.client.core.retries import Retries
 from fileserver.model.commands import Append, Cas, Proposal, PutPart, Write
 from fileserver.model.contents import size_of
-from fileserver.protocol.reply_parser import Item
 from fileserver.protocol.requests import Request
+
+Transfer: TypeAlias = Callable[[Any], Awaitable[Reply]]
+"""Takes a `Connection`, and returns the reply. Raises AttemptError and ClientError."""
 
 
 class Source(Protocol):
@@ -36,8 +38,8 @@ class Call:
         "reply",
         "request",
         "retries",
-        "sink",
         "source",
+        "transfer",
     )
 
     reply: Reply
@@ -57,8 +59,8 @@ class Call:
         """Whether `reply` is only the first item, and the rest stays in the connection's stream."""
         self.source: Source | None = None
         """The content of a change, if the request doesn't have it."""
-        self.sink: Callable[[Item], Awaitable[None]] | None = None
-        """Gets the reply and then the pieces of large content, which isn't collected."""
+        self.transfer: Transfer | None = None
+        """Makes an attempt in place of `Connection.exchange`, to stream content. The call has the connection alone."""
         self.error: Exception | None = None
         """An AttemptError if the request can be sent again."""
 

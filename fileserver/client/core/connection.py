@@ -44,7 +44,7 @@ from fileserver.model.answers import DumpHead, EventPage, FilePage, Status
 from fileserver.model.commands import Proposal
 from fileserver.model.queries import GetStatus, SignIn
 from fileserver.protocol.encoder import encode_end, encode_line
-from fileserver.protocol.reply_parser import End, Item, Streamed
+from fileserver.protocol.reply_parser import End, Item
 from fileserver.protocol.requests import Introduce, Request
 
 RECENT_SECONDS = 1.0
@@ -57,7 +57,7 @@ _ELECTION_SECONDS: Final = 3.0
 """A server that knows no leader for longer is cut off from the others."""
 _SIGN_IN_SECONDS: Final = 5.0
 """How long a server may take to refuse a token. It waits on purpose."""
-_PARTS_OF_LISTINGS: Final = frozenset((DumpHead, FilePage, EventPage, End))
+_LISTING_ITEMS: Final = frozenset((DumpHead, FilePage, EventPage, End))
 _KEEPING_CONNECTION: Final = (NoSuchFileError, VersionError, GoneError)
 """After other errors the server may close the connection."""
 
@@ -299,29 +299,15 @@ class Connection:
             self.reply_seconds += self._last_reply_at - asked_at
         if call.is_relayed:
             return await stream.receive(silence_seconds, whole=False)
-        whole = call.sink is None
-        if (item := stream.reader.next_item(whole)) is None:
-            item = await stream.receive(silence_seconds, whole)
-        if not whole and type(item) not in ERRORS:
-            return await self._fill_sink(call, item, silence_seconds)
-        if type(item) not in _PARTS_OF_LISTINGS:
+        if (item := stream.reader.next_item()) is None:
+            item = await stream.receive(silence_seconds)
+        if type(item) not in _LISTING_ITEMS:
             return item
         pages: list[Item] = []
-        while type(item) in _PARTS_OF_LISTINGS and type(item) is not End:
+        while type(item) in _LISTING_ITEMS and type(item) is not End:
             pages.append(item)
             item = await stream.receive(silence_seconds)
         return pages if type(item) is End else item
-
-    async def _fill_sink(self, call: Call, item: Item, silence_seconds: float) -> Item:
-        assert call.sink is not None, "the caller has checked that"
-        left_bytes, started_at = item.size_bytes if type(item) is Streamed else 0, self._now()
-        await call.sink(item)
-        while left_bytes:
-            piece = expect(bytes, await self.stream.receive(silence_seconds, whole=False))
-            await call.sink(piece)
-            self.stream.flow_seconds = self._now() - started_at  # A slow file doesn't use up the timeout.
-            left_bytes -= len(piece)
-        return item
 
     async def _wait_while_working(
         self, late: LateReplyError, asked_at: float, reply_seconds: float, silence_seconds: float

@@ -21,6 +21,12 @@ _BEGINNINGS: Final = (DumpHead, FilePage, EventPage, Watching)
 """The first items of replies that have several."""
 
 
+def pass_on(_: Connection, failure: AttemptError | None) -> None:
+    """The `Release` for a transfer that is an attempt at a call: raise the failure, so that the session retries."""
+    if failure is not None:
+        raise failure
+
+
 class Download:
     """A reply that is read at the caller's pace, in constant memory. Its methods raise ClientError.
 

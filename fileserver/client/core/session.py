@@ -20,12 +20,13 @@ from fileserver.client.core.connection import Connection
 from fileserver.client.core.downloads import Download
 from fileserver.client.core.driver import Driver
 from fileserver.client.core.failures import AttemptError, BatchCutShortError, NoConnectionError, NoReplyError
-from fileserver.client.core.messages import Reply, name_file
+from fileserver.client.core.messages import ERRORS, Reply, encode, exception_for, name_file
 from fileserver.client.core.retries import OnlyAttempt, Patience, Retries
 from fileserver.client.core.servers import Auth, Servers
 from fileserver.client.core.uploads import Upload
 from fileserver.client.errors import ClientError, DeniedError, NoSuchFileError
 from fileserver.config import Address
+from fileserver.model.answers import DONE
 from fileserver.model.commands import Command, ImportFile, Proposal, name_in
 from fileserver.model.errors import Error
 from fileserver.model.queries import Query, Stat
@@ -101,6 +102,17 @@ class Session:
                 raise error
             await self._pause_after(error, retries)
 
+    async def call_idempotent(self, commands: Sequence[Command]) -> None:
+        """Make many changes in order, without waiting for each reply. Raises ClientError for the first that fails.
+
+        The changes get no identity, and all are sent again if one gets no reply. So each must be idempotent.
+        """
+        call = Call(Proposal((commands[0],)))
+        call.needs_identity = False
+        if len(commands) > 1:  # A `Call` for each would make a restore a quarter slower.
+            call.is_long, call.transfer = True, partial(_send_all, call, commands, self.name)
+        await self.perform(call)
+
     async def download(self, query: Query) -> Download:
         """Begin to receive a reply that may be large or endless, on a connection of its own. Close the result.
 
@@ -152,12 +164,15 @@ class Session:
                     call.error = connection.lack_of_space(call)
                 sent = [call for call in calls if call.error is None]
             silence_seconds = retries.silence_seconds
-            is_transfer = retries.is_long or calls[0].sink is not None
+            is_transfer = retries.is_long or calls[0].transfer is not None
             connection.stream.stall_seconds_max = retries.left_seconds / 2 if is_transfer else 0.0
-            await connection.exchange(
-                sent, silence_seconds, retries.left_seconds if retries.is_long else silence_seconds
-            )
-        except (AttemptError, DeniedError) as failure:
+            if sent and sent[0].transfer is not None:
+                connection.is_reusable, connection.stream.flow_seconds = False, 0.0
+                sent[0].reply = await sent[0].transfer(connection)
+            else:
+                reply_seconds = retries.left_seconds if retries.is_long else silence_seconds
+                await connection.exchange(sent, silence_seconds, reply_seconds)
+        except (AttemptError, ClientError) as failure:
             for call in calls:
                 call.error = failure if len(calls) == 1 else copy(failure)
         except BaseException:
@@ -272,6 +287,25 @@ class Session:
         while self._idle:
             with suppress(IndexError):  # Another thread may take the last one.
                 self._idle.pop().close()
+
+
+async def _send_all(call: Call, commands: Sequence[Command], author: bytes, connection: Connection) -> Reply:
+    """Make one attempt at `Session.call_idempotent`. A command that is refused becomes the call's request."""
+    stream, seconds, introduction = connection.stream, call.retries.left_seconds, connection.introduction(author)
+    try:
+        with suppress(NoReplyError):  # The server's reply, or the lack of one, tells why.
+            await stream.send(introduction + [each for one in commands for each in encode(Proposal((one,)))], seconds)
+        for command in [commands[0]] * bool(introduction) + [*commands]:
+            if (reply := stream.reader.next_item()) is None:
+                reply = await stream.receive(seconds)
+            if type(reply) in ERRORS:
+                call.request = Proposal((command,))
+                raise exception_for(reply, connection.server)
+    except NoReplyError as failure:
+        failure.maybe_applied = True
+        raise
+    connection.is_reusable = True
+    return DONE
 
 
 async def _look_first(connection: Connection, command: Command, seconds: float) -> None:

@@ -1,8 +1,9 @@
-"""Copies trees of files between a local directory and a folder of the cluster, for ``bin/fs put`` and ``get``.
+"""Copies trees of files between a local directory and a folder of the cluster, for the clients and ``bin/fs``.
 
-Start with `upload` or `download`. Each lists both sides (`local`, `remote`) without the `exclusions`, skips what is the
-same (`comparison`), and transfers the rest in parallel (`transfer`). A download makes all local changes through
-`target`, which flushes them. `follow` repeats a download whenever the folder changes.
+Start with `put` or `get`. Each lists both sides (`local`, `remote`) of a `transfer` without the `exclusions`, skips
+what is the same (`comparison`), and copies the rest in `parallel`. `get` makes all local changes through `target`,
+which flushes them, and `follow` repeats it whenever the folder changes. `ends` interprets the caller's arguments, and
+`methods` has the clients' methods.
 
 Paths are bytes, relative to the directory or folder. That of a directory ends in ``/``, and that of the top is empty.
 """

@@ -13,7 +13,6 @@ from typing import Final, NamedTuple
 
 import anyio.to_thread
 
-from fileserver.client.core.transfers import PIECE_BYTES
 from fileserver.model.checksums import ALGORITHMS, Hash
 from fileserver.model.files import CHECKSUM_PREFIX
 
@@ -21,7 +20,7 @@ FASTEST: Final = "crc32c"
 _ETAG: Final = "etag"
 STORED: Final = (FASTEST, _ETAG)
 """What ``put`` stores. S3 clients expect the MD5 as the ETag."""
-
+_PIECE_BYTES: Final = 1 << 20
 
 _md5: Final = partial(hashlib.md5, usedforsecurity=False)
 _ALGORITHMS: Final[Mapping[str, Callable[[], Hash]]] = {
@@ -66,12 +65,12 @@ class Digests:
         """Add a file that is expected to have this size, without moving its position. Return these digests."""
 
         def add_piece(offset: int) -> None:
-            self.write(os.pread(file.fileno(), min(PIECE_BYTES, size_bytes + 1), offset))
+            self.write(os.pread(file.fileno(), min(_PIECE_BYTES, size_bytes + 1), offset))
 
-        if size_bytes < PIECE_BYTES:
+        if size_bytes < _PIECE_BYTES:
             add_piece(0)
         else:
-            for offset in range(0, size_bytes + 1, PIECE_BYTES):
+            for offset in range(0, size_bytes + 1, _PIECE_BYTES):
                 await anyio.to_thread.run_sync(add_piece, offset)
         return self
 

@@ -12,9 +12,11 @@ from typing import Final, NoReturn
 
 import anyio
 
-from fileserver.client import AsyncWatch, BadRequestError, ClientError, NoSuchFileError
-from fileserver.client.sync.download import Download
-from fileserver.client.sync.transfer import Transfer, reason_for
+from fileserver.client.errors import BadRequestError, ClientError, NoSuchFileError
+from fileserver.client.sync.get import Get
+from fileserver.client.sync.report import reason_for
+from fileserver.client.sync.transfer import Transfer
+from fileserver.client.watch import AsyncWatch
 
 _QUIET_SECONDS: Final = 0.1
 """Changes belong to one group until there is such a pause,"""
@@ -23,7 +25,7 @@ _GROUP_SECONDS_MAX: Final = 2.0
 _RETRY_SECONDS: Final = 1.0
 
 
-async def follow(transfer: Transfer, download: Download, after_run: Callable[[bool], Awaitable[None]]) -> NoReturn:
+async def follow(transfer: Transfer, get: Get, after_run: Callable[[bool], Awaitable[None]]) -> NoReturn:
     """Download after each group of changes. ``after_run`` is told whether the directory is complete.
 
     Errors are reported and outlasted. Only those of the very first download are raised, since they point to a mistake.
@@ -37,7 +39,7 @@ async def follow(transfer: Transfer, download: Download, after_run: Callable[[bo
                 if not transfer.client.keeps_attributes:
                     await transfer.client.check_status()
                 watch = watch or await _begin_watch(transfer)  # Before the listing, so that no change falls in between.
-                is_complete = await download.run()
+                is_complete = await get.run()
             except NoSuchFileError as error:
                 kept = "the local files are kept; " if transfer.rules.deletes else ""
                 transfer.report.failed(b"", f"{error}; {kept}waiting for it")

@@ -3,14 +3,17 @@
 from __future__ import annotations
 
 import stat
-from collections.abc import Mapping
+from collections.abc import AsyncIterator, Mapping
+from contextlib import asynccontextmanager
 from typing import NamedTuple
 
-from fileserver.client import AsyncClient, AsyncWatch, BadRequestError, DeniedError, GoneError, NoSuchFileError
-from fileserver.client.core.messages import expect
+from fileserver.client.errors import BadRequestError, DeniedError, GoneError, NoSuchFileError
+from fileserver.client.operations import Operations
+from fileserver.client.options import Options
+from fileserver.client.session import expect
 from fileserver.client.sync.checksums import Checksum, checksum_in
 from fileserver.client.sync.paths import is_directory
-from fileserver.client.watch import Watcher
+from fileserver.client.watch import AsyncWatch, Watcher
 from fileserver.model.answers import Details, FilePage, Metadata
 from fileserver.model.files import MTIME_ATTRIBUTE, File, Name
 from fileserver.model.metadata import MODE_ATTRIBUTE, mode_in, parse_mtime, permissions_of
@@ -36,13 +39,24 @@ class RemoteFile(NamedTuple):
     """Whether it is from a ``put`` that stores unusual modes of directories. Only that writes a leading zero."""
 
 
-class SyncClient(AsyncClient):
+class Remote(Operations):
     """A client with the listings and watches that transfers need."""
 
     keeps_attributes = True
     """Whether the cluster version has dates and attributes."""
     has_damage = False
     """Whether a server has found damaged content, and hasn't been able to repair it."""
+
+    @classmethod
+    @asynccontextmanager
+    async def connected(cls, options: Options) -> AsyncIterator[Remote]:
+        """Yield a client with connections of its own, which knows what the cluster supports."""
+        client = cls(options.async_session())
+        try:
+            await client.check_status()
+            yield client
+        finally:
+            await client.close()
 
     async def check_status(self) -> None:
         """Find out what the cluster supports, and how it is."""

@@ -31,6 +31,8 @@ _ACL: Final = "system.posix_acl_access"
 _WRONG_GROUP: Final = "user.quintet.wrong-group"
 """The extended attribute that tells later runs which group a file only has because its own couldn't be kept."""
 _REFUSALS: Final = frozenset((errno.EPERM, errno.EACCES, errno.EINVAL, errno.ENOSYS, errno.ENOTSUP, errno.EOVERFLOW))
+_in_progress: Final[set[bytes]] = set()
+"""The names of this process's temporary files. A program can run several downloads into one directory."""
 
 
 class Unrepresentable(OSError):
@@ -150,7 +152,7 @@ class Target:
             is_bad_name = error.errno in (errno.EINVAL, errno.EILSEQ) and not isinstance(error, Unrepresentable)
             new.report(Unrepresentable("the local file system doesn't allow this name") if is_bad_name else error)
         else:
-            self._unfinished.discard(temporary)
+            self._forget(temporary)
             new.report(None)
 
     @contextmanager
@@ -158,6 +160,7 @@ class Target:
         """Yield the path, directory and name for a temporary file, which is removed if the block fails."""
         temporary = parent_of(path) + temporary_name()
         self._unfinished.add(temporary)
+        _in_progress.add(last_of(temporary))
         try:
             with self._changing(temporary) as (directory, name):
                 yield temporary, directory, name
@@ -168,7 +171,11 @@ class Target:
     def _discard(self, temporary: bytes) -> None:
         with suppress(OSError), self._directory.beside(temporary) as (directory, name):
             os.unlink(name, dir_fd=directory)
+        self._forget(temporary)
+
+    def _forget(self, temporary: bytes) -> None:
         self._unfinished.discard(temporary)
+        _in_progress.discard(last_of(temporary))
 
     def check_name(self, path: bytes) -> None:
         """Raise Unrepresentable if the file system takes a new name for that of another file."""
@@ -213,6 +220,8 @@ class Target:
     def remove_stale(self, temporary: Collection[bytes]) -> None:
         """Remove the temporary files of processes that were killed."""
         for path in temporary:
+            if last_of(path) in _in_progress:
+                continue
             if writer_of(path) == os.getpid() or not _is_running(writer_of(path)):  # In containers, ids repeat.
                 with suppress(OSError):
                     self.remove(path)

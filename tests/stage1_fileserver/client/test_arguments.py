@@ -52,7 +52,7 @@ def test_malformed_addresses(servers, why: str) -> None:
         Client(servers)
 
 
-@pytest.mark.parametrize("servers", [None, 8080, b"127.0.0.1:8080", ("127.0.0.1:1", 8080), [("127.0.0.1", 8080)]])
+@pytest.mark.parametrize("servers", [8080, b"127.0.0.1:8080", ("127.0.0.1:1", 8080), [("127.0.0.1", 8080)]])
 def test_servers_of_a_wrong_type(servers) -> None:
     with pytest.raises(TypeError, match="a server must be given as 'host:port' or as an Address, not as"):
         Client(servers)

@@ -52,6 +52,13 @@ SCENARIOS = {
         then="assert Path('copy.mp4').read_bytes() == video",
     ),
     ("client.md", "drafts/"): Scenario(after={"letters/to%20do": "call the bank"}, prints="to%20do letters/to do"),
+    ("client.md", "client.put"): Scenario(
+        before={"www/old": ""},
+        given="from pathlib import Path; Path('public').mkdir(); Path('public/a').write_text('new')",
+        prints="['www/a'] ['www/old'] 0 3 []",
+        then="assert Path('copy/a').read_text() == 'new'",
+    ),
+    ("client.md", "client.dump"): Scenario(before={"videos/a": "123456"}, prints="videos/a b'1234'"),
     ("client.md", "client.scan"): Scenario(before={"videos/a": "123", "videos/b": "45", "z": "6"}, prints="5 bytes"),
     ("files.md", "site/index.html"): Scenario(after={"site/index.html": "<h1>Hello</h1>"}, prints="text/html"),
     ("sync.md", "staging/"): Scenario(before={"nginx/a": "old", "staging/a": "new"}, after={"nginx/a": "new"}),

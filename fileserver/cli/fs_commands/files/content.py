@@ -17,7 +17,7 @@ import click
 from fileserver.cli.common import PathOption, fail
 from fileserver.cli.terminal import is_terminal, one_line
 from fileserver.client import bulk
-from fileserver.client.core.local_file import ChangeGuard, Readable
+from fileserver.client.local_file import ChangeGuard, Readable
 from fileserver.config import LARGEST_CONTENT_BYTES
 
 _READ_BYTES: Final = 1024 * 1024

@@ -35,7 +35,7 @@ from fileserver.model.commands import BY_PREFIX_FILES_MAX
 from fileserver.model.files import PATH_BYTES_MAX
 from fileserver.model.names import is_too_long, path_of
 
-_PART_FILES: Final = 500
+_TRANSACTION_FILES: Final = 500
 """The files in one transaction."""
 
 Action: TypeAlias = Literal["move", "copy", "delete"]
@@ -336,8 +336,8 @@ class _Job:
         elif self._action == "copy" or len(pairs) > BY_PREFIX_FILES_MAX:
             if len(pairs) > BY_PREFIX_FILES_MAX:
                 warn(f"{selection.prefix.decode()} has {len(pairs):,} files: they are done in parts, not all at once")
-            for start in range(0, len(pairs), _PART_FILES):
-                self._change(pairs[start : start + _PART_FILES])
+            for start in range(0, len(pairs), _TRANSACTION_FILES):
+                self._change(pairs[start : start + _TRANSACTION_FILES])
         else:
             if self._action == "move":
                 self._client.rename_all(selection.prefix, selection.target)

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Final, TextIO
 
 from fileserver.cli.common import discard_output
 from fileserver.cli.terminal import is_terminal, one_line
-from fileserver.client.sync.transfer import Action
+from fileserver.client.sync.report import Action
 
 if TYPE_CHECKING:
     from rich.progress import Progress

@@ -6,7 +6,8 @@ import os
 import signal
 import sys
 from collections.abc import Awaitable, Callable, Sequence
-from contextlib import aclosing, closing
+from contextlib import closing
+from functools import partial
 from types import FrameType
 from typing import Final
 
@@ -15,21 +16,19 @@ import attrs
 import click
 
 from fileserver.cli.common import EXIT_UNUSABLE, fail, handled_signals
-from fileserver.cli.fs_commands.connection import client_arguments
+from fileserver.cli.fs_commands.connection import client_options
 from fileserver.cli.fs_commands.errors import EXIT_STATUS, explained_errors
-from fileserver.cli.fs_commands.files import sync_arguments
-from fileserver.cli.fs_commands.files.sync_arguments import Ends
 from fileserver.cli.fs_commands.files.sync_report import PrintedReport
 from fileserver.cli.fs_commands.files.targets import command_line, refuse_local_target
 from fileserver.client import ClientError, OutcomeUnknownError
-from fileserver.client.sync.download import Download
+from fileserver.client.sync.ends import UsageError, transfers_to_get, transfers_to_put
 from fileserver.client.sync.exclusions import Exclusions
 from fileserver.client.sync.follow import follow
-from fileserver.client.sync.local import Directory
-from fileserver.client.sync.paths import as_folder, is_directory
-from fileserver.client.sync.remote import SyncClient
-from fileserver.client.sync.transfer import Rules, Transfer, reason_for
-from fileserver.client.sync.upload import Upload
+from fileserver.client.sync.get import Get
+from fileserver.client.sync.put import Put
+from fileserver.client.sync.remote import Remote
+from fileserver.client.sync.report import Report, reason_for
+from fileserver.client.sync.transfer import Rules, Transfer
 
 _EXIT_PARTLY_DONE: Final = EXIT_STATUS[OutcomeUnknownError]
 
@@ -52,8 +51,8 @@ class Options:
 def put(context: click.Context, sources: Sequence[str], target: str | None, options: Options) -> None:
     """Upload files and directories."""
     _check_not_empty(*sources)
-    run = _Run(options, is_upload=True)
-    found = sync_arguments.local_sources([*map(os.fsencode, sources)], run.report)
+    run = _Run(options, is_put=True)
+    found = _local_sources([*map(os.fsencode, sources)], run.report)
     path = None if target is None else os.fsencode(target)
     if target is not None:
         if len(sources) > 1 and os.path.isfile(target):
@@ -62,22 +61,27 @@ def put(context: click.Context, sources: Sequence[str], target: str | None, opti
                 f"{command_line(context, 'put', *sources, target, 'FOLDER/')}, or end the target with /"
             )
         refuse_local_target(context, sources, target)
+    run.start(
+        context,
+        lambda client: transfers_to_put(client, found, path, run.report, run.rules, are_several=len(sources) > 1),
+        lambda transfer: Put(transfer).run(),
+    )
 
-    async def find_ends(client: SyncClient) -> list[Ends]:
-        if path is not None and len(sources) > 1:
-            ends = await sync_arguments.upload_several(client, found, path)
-        else:
-            ends = await sync_arguments.upload_one(client, *found.popitem(), path)
-        if options.deletes and b"" in ends[0].roots.values():
-            raise click.UsageError("--delete would delete every other file of the cluster: name a folder")
-        if path:
-            await sync_arguments.warn_about_escapes(client, path, run.report)
-        if not client.keeps_attributes:
-            run.report.warn("times and permissions aren't stored until all servers are upgraded")
-        await client.prefer_leader()
-        return ends
 
-    run.start(context, find_ends, lambda transfer: Upload(transfer).run())
+def _local_sources(arguments: Sequence[bytes], report: Report) -> dict[bytes, bytes]:
+    """Return the real path for each argument of ``put`` that exists. End the program if none does."""
+    found, errors = {}, {}
+    for argument in arguments:
+        try:
+            found[argument] = os.path.realpath(argument, strict=True)
+        except OSError as error:
+            errors[argument] = error
+    for number, (argument, reason) in enumerate(errors.items(), 1):
+        if not found and number == len(errors):
+            status = 1 if isinstance(reason, FileNotFoundError) else EXIT_UNUSABLE
+            fail(f"{os.fsdecode(argument)}: {reason_for(reason)}", status)
+        report.failed(argument, reason_for(reason))
+    return found
 
 
 def get(context: click.Context, sources: Sequence[str], target: str | None, options: Options) -> None:
@@ -87,11 +91,11 @@ def get(context: click.Context, sources: Sequence[str], target: str | None, opti
     if target == "-":
         raise click.UsageError("for standard output, use the command read; for a local file named -, write ./-")
     _check_not_empty(target)
-    run = _Run(options, is_upload=False)
+    run = _Run(options, is_put=False)
     report, paths, local = run.report, [*map(os.fsencode, sources)], None if target is None else os.fsencode(target)
 
     async def download(transfer: Transfer) -> None:
-        runs = Download(transfer, follows=options.follows)
+        runs = Get(transfer, follows=options.follows)
         run.tidy = runs.target.tidy
         is_held_back = False
 
@@ -129,7 +133,7 @@ def get(context: click.Context, sources: Sequence[str], target: str | None, opti
 
     run.start(
         context,
-        lambda client: sync_arguments.download_ends(client, paths, local, report, follows=options.follows),
+        lambda client: transfers_to_get(client, paths, local, report, run.rules, follows=options.follows),
         download,
     )
 
@@ -142,39 +146,39 @@ def _check_not_empty(*local_paths: str | None) -> None:
 class _Run:
     """One run of either command."""
 
-    def __init__(self, options: Options, *, is_upload: bool) -> None:
+    def __init__(self, options: Options, *, is_put: bool) -> None:
         self.report: Final = PrintedReport(lists=options.is_verbose or options.is_dry_run, as_json=options.as_json)
         self.tidy: Callable[[], None] = lambda: None
         """Cleans up before a signal ends the program."""
         self.has_failed = False
         """Whether something other than a file has failed."""
         self._options: Final = options
-        self._is_upload: Final = is_upload
+        self._is_put: Final = is_put
         self._is_summarized = False
         try:
             exclusions = Exclusions(options.patterns)
         except ValueError as error:
             fail(f"--exclude: {error}")
-        self._rules: Final = Rules(
+        self.rules: Final = Rules(
             options.deletes, options.is_dry_run, options.is_forced, options.allows_all_links, exclusions
         )
 
     def start(
         self,
         context: click.Context,
-        find_ends: Callable[[SyncClient], Awaitable[list[Ends]]],
+        plan: Callable[[Remote], Awaitable[list[Transfer]]],
         copy: Callable[[Transfer], Awaitable[None]],
     ) -> None:
         """Connect, copy, and end the program."""
-        arguments = client_arguments(context)
+        options = client_options(context)
 
         async def main() -> tuple[int, str]:
-            async with aclosing(SyncClient(**arguments)) as client:
-                await client.check_status()
-                ends = await find_ends(client)
-                if self._rules.deletes and not any(is_directory(root) for each in ends for root in each.roots):
-                    raise click.UsageError("--delete is for directories and folders, not for single files")
-                return await self._copy_all(client, ends, copy)
+            async with Remote.connected(options) as client:
+                try:
+                    transfers = await plan(client)
+                except UsageError as error:
+                    raise click.UsageError(str(error)) from None
+                return await self._copy_all(transfers, copy)
 
         with explained_errors(), handled_signals(self._end_by_signal, signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
             status, message = anyio.run(main)
@@ -183,19 +187,18 @@ class _Run:
         sys.exit(status)
 
     async def _copy_all(
-        self, client: SyncClient, all_ends: list[Ends], copy: Callable[[Transfer], Awaitable[None]]
+        self, transfers: list[Transfer], copy: Callable[[Transfer], Awaitable[None]]
     ) -> tuple[int, str]:
         """Return the exit status, and the last line if there is one."""
         counts = self.report.counts
-        for ends in all_ends:
-            transfer = Transfer(client, Directory(ends.directory), ends.roots, self.report, self._rules)
-            self.report.paths_of = self._paths_in(transfer)
+        for transfer in transfers:
+            self.report.paths_of = partial(transfer.whole_paths, is_put=self._is_put)
             try:
                 with closing(transfer.directory):
                     await copy(transfer)
             except OSError as error:
                 status = _EXIT_PARTLY_DONE if self._has_changed() else EXIT_UNUSABLE
-                return status, f"{os.fsdecode(ends.directory)}: {reason_for(error)}"
+                return status, f"{os.fsdecode(transfer.directory.path)}: {reason_for(error)}"
             except ClientError as error:
                 if not self._has_changed():
                     raise
@@ -207,22 +210,14 @@ class _Run:
             return EXIT_UNUSABLE, ""
         return _EXIT_PARTLY_DONE if self.has_failed or counts["failed"] else 0, ""
 
-    def _paths_in(self, transfer: Transfer) -> Callable[[bytes], tuple[bytes, bytes]]:
-        def paths_of(path: bytes) -> tuple[bytes, bytes]:
-            local = as_folder(transfer.directory.path) + path
-            remote = transfer.remote_path(path) if path else transfer.prefix
-            return (local, remote) if self._is_upload else (remote, local)
-
-        return paths_of
-
     def _has_changed(self) -> bool:
-        return not self._rules.is_dry_run and bool(self.report.counts["transferred"] or self.report.counts["deleted"])
+        return not self.rules.is_dry_run and bool(self.report.counts["transferred"] or self.report.counts["deleted"])
 
     def summarize(self) -> None:
         """Print the summary, unless that has been done."""
         if not self._is_summarized:
             self._is_summarized = True
-            self.report.summarize(is_dry_run=self._rules.is_dry_run)
+            self.report.summarize(is_dry_run=self.rules.is_dry_run)
 
     def _end_by_signal(self, number: int, _: FrameType | None) -> None:
         self.tidy()
@@ -232,5 +227,5 @@ class _Run:
             advice = "no file is half written, and running the command again does the rest"
             if self._options.command is not None:
                 advice = f"the command of --exec hasn't run; {advice}"
-            self.report.interrupted(advice, is_dry_run=self._rules.is_dry_run)
+            self.report.interrupted(advice, is_dry_run=self.rules.is_dry_run)
         signal.raise_signal(number)

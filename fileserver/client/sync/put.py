@@ -9,13 +9,15 @@ from contextlib import suppress
 from io import FileIO
 from typing import Final
 
-from fileserver.client import GoneError, NoSuchFileError, NotAppliedError, VersionError
+from fileserver.client.errors import GoneError, NoSuchFileError, NotAppliedError, VersionError
 from fileserver.client.sync.checksums import STORED, Digests
 from fileserver.client.sync.comparison import downloaded_checksum, has_same_content, has_same_time, is_foreign
 from fileserver.client.sync.local import LocalFile, Tree
+from fileserver.client.sync.parallel import SMALL_BYTES, for_each, gathered
 from fileserver.client.sync.paths import ancestors_of, counterpart_of, is_directory, parent_of, parents_of
 from fileserver.client.sync.remote import RemoteFile
-from fileserver.client.sync.transfer import SMALL_BYTES, Meter, Transfer, gathered, reason_for
+from fileserver.client.sync.report import Meter, reason_for
+from fileserver.client.sync.transfer import Transfer
 from fileserver.model.files import PATH_BYTES_MAX
 from fileserver.model.metadata import USUAL_DIRECTORY_PERMISSIONS, attributes_for, permissions_of
 from fileserver.model.names import name_of
@@ -28,7 +30,7 @@ _KINDS: Final = {
 }
 
 
-class Upload:
+class Put:
     """One run of ``put``."""
 
     def __init__(self, transfer: Transfer) -> None:
@@ -64,16 +66,16 @@ class Upload:
         self._parents = parents_of(accepted)
         # Directories go first, so that nobody gets the files of a private one without its mode.
         directories = {path: 0 for path in accepted if is_directory(path) and self._needs_marker(path)}
-        is_complete &= await transfer.for_each(directories, self._put_directory)
+        is_complete &= await for_each(directories, self._put_directory, self._report)
         sizes = {path: tree.files[path].size_bytes for path in accepted if not is_directory(path)}
-        is_complete &= await transfer.for_each(sizes, self._put_file)
+        is_complete &= await for_each(sizes, self._put_file, self._report)
         # After a failure, an extra file may be the only copy of one that was renamed.
         if extra and not is_complete:
             self._report.failed(b"", "nothing was deleted, because some files couldn't be uploaded")
         elif extra:
             # Folders go last, for the same reason as above.
             for paths in ([each for each in extra if not is_directory(each)], filter(is_directory, extra)):
-                await transfer.for_each(dict.fromkeys(paths, 0), self._delete)
+                await for_each(dict.fromkeys(paths, 0), self._delete, self._report)
 
     def _refused(self, tree: Tree) -> dict[bytes, str]:
         """Return why local files can't be read or stored."""
@@ -141,10 +143,8 @@ class Upload:
         async def is_taken(root: bytes) -> bool:
             return bool(transfer.roots[root]) and await transfer.client.has(counterpart_of(transfer.roots[root]))
 
-        roots = [path for path in new if path in transfer.roots]
-        for root, has_counterpart in zip(roots, await gathered(is_taken, roots), strict=True):
-            if has_counterpart:
-                advices[root] = "delete it, or choose another PATH"
+        taken = await gathered(is_taken, [path for path in new if path in transfer.roots])
+        advices |= {root: "delete it, or choose another PATH" for root in taken if taken[root]}
         return {
             path: f"the cluster has a {'file' if is_directory(path) else 'folder'} of this name; {advice}"
             for path, advice in advices.items()

@@ -4,96 +4,113 @@ from __future__ import annotations
 
 import os
 from collections import Counter
-from collections.abc import Iterable, Sequence
-from os.path import abspath, basename, exists, isdir, realpath, split
+from collections.abc import Iterable, Mapping, Sequence
+from os.path import abspath, basename, exists, isdir, split
 from typing import NamedTuple
 
-import click
-
-from fileserver.cli.common import EXIT_UNUSABLE, fail
-from fileserver.client import BadRequestError, NoSuchFileError
+from fileserver.client.errors import BadRequestError, NoSuchFileError
+from fileserver.client.sync.local import Directory
+from fileserver.client.sync.parallel import gathered
 from fileserver.client.sync.paths import ancestors_of, as_folder, is_directory, is_plain, last_of
-from fileserver.client.sync.remote import SyncClient
-from fileserver.client.sync.transfer import Report, gathered, reason_for
+from fileserver.client.sync.remote import Remote
+from fileserver.client.sync.report import Report
+from fileserver.client.sync.transfer import Rules, Transfer
 from fileserver.model.names import path_of
 
 
-class Ends(NamedTuple):
+class UsageError(ValueError):
+    """The arguments don't fit together. Nothing was changed."""
+
+
+class _Ends(NamedTuple):
     """What is copied to or from one local directory; see `Transfer`."""
 
     directory: bytes
     roots: dict[bytes, bytes]
 
 
-def local_sources(arguments: Sequence[bytes], report: Report) -> dict[bytes, bytes]:
-    """Return the real path for each argument of ``put`` that exists. End the program if none does."""
-    found, errors = {}, {}
-    for argument in arguments:
-        try:
-            found[argument] = realpath(argument, strict=True)
-        except OSError as error:
-            errors[argument] = error
-    for number, (argument, reason) in enumerate(errors.items(), 1):
-        if not found and number == len(errors):
-            status = 1 if isinstance(reason, FileNotFoundError) else EXIT_UNUSABLE
-            fail(f"{os.fsdecode(argument)}: {reason_for(reason)}", status)
-        report.failed(argument, reason_for(reason))
-    return found
+async def transfers_to_put(
+    client: Remote,
+    sources: Mapping[bytes, bytes],
+    path: bytes | None,
+    report: Report,
+    rules: Rules,
+    *,
+    are_several: bool,
+) -> list[Transfer]:
+    """Return what ``put`` does. ``sources`` has the real path of each source that exists."""
+    if path is not None and are_several:
+        ends = await _put_several(client, sources, path)
+    else:
+        ends = [await _put_one(client, local, real, path) for local, real in sources.items()]
+    if rules.deletes and b"" in ends[0].roots.values():
+        raise UsageError("--delete would delete every other file of the cluster: name a folder")
+    # A target with escapes was probably copied from the output of ``ls``.
+    if path and (meant := path_of(path)) != path and not await _found(client, path) and await _found(client, meant):
+        report.warn(f"put takes paths, so {path.decode()} is new, and not the existing '{meant.decode()}'")
+    if not client.keeps_attributes:
+        report.warn("times and permissions aren't stored until all servers are upgraded")
+    await client.prefer_leader()
+    return _transfers(client, ends, report, rules)
 
 
-async def upload_one(client: SyncClient, local: bytes, real: bytes, path: bytes | None) -> list[Ends]:
+async def transfers_to_get(
+    client: Remote, sources: Sequence[bytes], local: bytes | None, report: Report, rules: Rules, *, follows: bool
+) -> list[Transfer]:
+    """Return what ``get`` does. Missing sources are reported, unless all are missing."""
+    return _transfers(client, [await _get_ends(client, sources, local, report, follows=follows)], report, rules)
+
+
+def _transfers(client: Remote, ends: Sequence[_Ends], report: Report, rules: Rules) -> list[Transfer]:
+    if rules.deletes and not any(is_directory(root) for each in ends for root in each.roots):
+        raise UsageError("--delete is for directories and folders, not for single files")
+    return [Transfer(client, Directory(directory), roots, report, rules) for directory, roots in ends]
+
+
+async def _put_one(client: Remote, local: bytes, real: bytes, path: bytes | None) -> _Ends:
     """Return what ``put`` does with one source."""
     name = basename(abspath(local))
     if isdir(real):
-        ends = Ends(local, {b"": as_folder(name if path is None else path)})
+        ends = _Ends(local, {b"": as_folder(name if path is None else path)})
     else:
-        check_utf8(path or b"")
+        _check_utf8(path or b"")
         if path is None or is_directory(path) or (not await client.has(path) and await client.has(path + b"/")):
             path = as_folder(path or b"") + name
         directory, file_name = split(real)
-        ends = Ends(directory, {file_name: path})
+        ends = _Ends(directory, {file_name: path})
     (target,) = ends.roots.values()
     await _check_folders(client, target)
-    return [ends]
+    return ends
 
 
-async def upload_several(client: SyncClient, sources: dict[bytes, bytes], path: bytes) -> list[Ends]:
+async def _put_several(client: Remote, sources: Mapping[bytes, bytes], path: bytes) -> list[_Ends]:
     """Return what ``put`` does with several sources. Those in one directory are transferred together."""
     folder = as_folder(path)
     names = {local: basename(abspath(local)) for local in sources}
     _check_names(names.values())
     await _check_folders(client, folder)
-    result: list[Ends] = []
-    latest: dict[bytes, Ends] = {}
+    result: list[_Ends] = []
+    latest: dict[bytes, _Ends] = {}
     for local, real in sources.items():
         (directory, name), slash = split(real), b"/" * isdir(real)
         if directory not in latest or name + slash in latest[directory].roots:  # Two links can lead to one file.
-            latest[directory] = Ends(directory, {})
+            latest[directory] = _Ends(directory, {})
             result.append(latest[directory])
         latest[directory].roots[name + slash if name else b""] = folder + names[local] + slash
     return result
 
 
-async def _check_folders(client: SyncClient, path: bytes) -> None:
+async def _check_folders(client: Remote, path: bytes) -> None:
     """Refuse a target that would make a folder next to a file of the same name, since ``get`` can't have both."""
-    check_utf8(path)
+    _check_utf8(path)
     for folder in filter(None, (path, *ancestors_of(path))):
         if is_directory(folder) and folder != b"/" and await client.has(folder[:-1]) and not await client.has(folder):
             raise BadRequestError(f"{folder[:-1].decode()} is a file, not a folder: delete it, or choose another PATH")
 
 
-async def warn_about_escapes(client: SyncClient, path: bytes, report: Report) -> None:
-    """Point out a target of ``put`` that was probably copied from the output of ``ls``."""
-    meant = path_of(path)
-    if meant != path and await _found(client, path) is None and await _found(client, meant) is not None:
-        report.warn(f"put takes paths, so {path.decode()} is new, and not the existing '{meant.decode()}'")
-
-
-async def download_ends(
-    client: SyncClient, arguments: Sequence[bytes], local: bytes | None, report: Report, *, follows: bool
-) -> list[Ends]:
-    """Return what ``get`` does. Missing sources are reported, unless all are missing."""
-
+async def _get_ends(
+    client: Remote, arguments: Sequence[bytes], local: bytes | None, report: Report, *, follows: bool
+) -> _Ends:
     async def find(argument: bytes) -> bytes | None:
         """An argument is a path, or else the name that another command has printed."""
         for path in dict.fromkeys((argument, path_of(argument))):
@@ -106,8 +123,8 @@ async def download_ends(
         return None
 
     for argument in arguments:
-        check_utf8(argument)
-    found = dict(zip(arguments, await gathered(find, arguments), strict=True))
+        _check_utf8(argument)
+    found = await gathered(find, arguments)
     paths = [*dict.fromkeys(path for path in found.values() if path is not None)]
     for missing in (argument for argument, path in found.items() if path is None):
         if follows or not paths:
@@ -116,19 +133,19 @@ async def download_ends(
         report.failed(missing, "there is no such file or folder")
     if len(arguments) > 1 and local is not None:
         if exists(local) and not isdir(local):
-            raise click.UsageError(f"with several sources, LOCAL must be a directory, and {os.fsdecode(local)} isn't")
+            raise UsageError(f"with several sources, LOCAL must be a directory, and {os.fsdecode(local)} isn't")
         _check_names(map(last_of, paths))
-        return [Ends(local, {last_of(path) + b"/" * is_directory(path): path for path in paths})]
+        return _Ends(local, {last_of(path) + b"/" * is_directory(path): path for path in paths})
     (path,) = paths
     if is_directory(path):
-        return [Ends(local or _local_name(path), {b"": path})]
+        return _Ends(local or _local_name(path), {b"": path})
     if local is None or local.endswith(b"/") or isdir(local):
-        return [Ends(local or b".", {_local_name(path): path})]
+        return _Ends(local or b".", {_local_name(path): path})
     directory, name = split(local)
-    return [Ends(directory or b".", {name: path})]
+    return _Ends(directory or b".", {name: path})
 
 
-async def _found(client: SyncClient, path: bytes) -> bytes | None:
+async def _found(client: Remote, path: bytes) -> bytes | None:
     """Return the file with this path, or else the folder with its slash."""
     for candidate in dict.fromkeys((path, as_folder(path))):
         if await client.has(candidate):
@@ -138,19 +155,19 @@ async def _found(client: SyncClient, path: bytes) -> bytes | None:
 
 def _local_name(path: bytes) -> bytes:
     if not is_plain(name := last_of(path)):
-        raise click.UsageError(f"no local name follows from {path.decode()!r}: add LOCAL")
+        raise UsageError(f"no local name follows from {path.decode()!r}: add LOCAL")
     return name
 
 
 def _check_names(names: Iterable[bytes]) -> None:
     for name, count in Counter(names).items():
         if not is_plain(name):
-            raise click.UsageError("one of the sources has no name of its own: transfer that one by itself")
+            raise UsageError("one of the sources has no name of its own: transfer that one by itself")
         if count > 1:
-            raise click.UsageError(f"{count} sources have the name {os.fsdecode(name)}, and would replace each other")
+            raise UsageError(f"{count} sources have the name {os.fsdecode(name)}, and would replace each other")
 
 
-def check_utf8(path: bytes) -> None:
+def _check_utf8(path: bytes) -> None:
     """Raise BadRequestError unless the cluster can have this path."""
     try:
         path.decode()

@@ -12,10 +12,11 @@ from typing import Final
 
 import attrs
 
-from fileserver.client import GoneError, NoSuchFileError
+from fileserver.client.errors import GoneError, NoSuchFileError
 from fileserver.client.sync.checksums import FASTEST, Digests
 from fileserver.client.sync.comparison import has_same_content, has_same_time, is_foreign, needs_memo, remember
 from fileserver.client.sync.local import LocalFile
+from fileserver.client.sync.parallel import SMALL_BYTES, for_each, gathered
 from fileserver.client.sync.paths import (
     ancestors_of,
     counterpart_of,
@@ -28,8 +29,9 @@ from fileserver.client.sync.paths import (
     parents_of,
 )
 from fileserver.client.sync.remote import RemoteFile
+from fileserver.client.sync.report import Meter, reason_for
 from fileserver.client.sync.target import Replacement, Target, Unrepresentable
-from fileserver.client.sync.transfer import SMALL_BYTES, Meter, Transfer, gathered, reason_for
+from fileserver.client.sync.transfer import Transfer
 from fileserver.model.files import Name
 from fileserver.model.metadata import USUAL_DIRECTORY_PERMISSIONS, permissions_of
 from fileserver.model.names import name_of
@@ -39,7 +41,7 @@ _LINK_BYTES_MAX: Final = 4095
 _BARE_FOLDER: Final = RemoteFile(b"", 0, 0, 0, None, None, False, None)
 
 
-class Download:
+class Get:
     """Runs of ``get`` with the same sources and target."""
 
     def __init__(self, transfer: Transfer, *, follows: bool) -> None:
@@ -90,8 +92,8 @@ class Download:
         """Return the roots whose listings don't prove that a file is gone."""
         transfer = self._transfer
         roots = [*filter(is_directory, transfer.roots)] if transfer.rules.deletes else []
-        answers = await gathered(transfer.client.may_read_all, [transfer.roots[root] for root in roots])
-        return {root for root, may_read in zip(roots, answers, strict=True) if not may_read}
+        may_read = await gathered(transfer.client.may_read_all, [transfer.roots[root] for root in roots])
+        return {root for root in roots if not may_read[transfer.roots[root]]}
 
     async def _check_sources(self, listed: dict[bytes, RemoteFile]) -> None:
         """Refuse a source without files, which may be a typing error or a new cluster that is yet to be restored."""
@@ -173,7 +175,7 @@ class _Attempt:
             if path not in directories and parent_of(path) not in blocked
         }
         try:
-            has_succeeded = await transfer.for_each(sizes, self._get)
+            has_succeeded = await for_each(sizes, self._get, transfer.report)
         finally:  # What has arrived is kept even if the cluster fails.
             await self._target.publish_group()
         self.is_complete &= has_succeeded

@@ -5,7 +5,8 @@ from __future__ import annotations
 from typing import Final
 
 from fileserver.client.core.call import Call
-from fileserver.client.core.local_file import FileReader, FileWriter, Readable, Writable
+from fileserver.client.core.connection import Connection
+from fileserver.client.core.downloads import Download, pass_on
 from fileserver.client.core.messages import LONG_BYTES, Reply, expect, name_file
 from fileserver.client.core.session import Session
 from fileserver.client.errors import (
@@ -13,18 +14,17 @@ from fileserver.client.errors import (
     NoSuchFileError,
     NotAppliedError,
     OutcomeUnknownError,
-    ProtocolError,
     VersionError,
 )
+from fileserver.client.local_file import FileReader, FileWriter, Readable, Writable
 from fileserver.model.answers import Contents, Excerpt
 from fileserver.model.commands import Append, Cas, Proposal, Write
-from fileserver.model.contents import bytes_of
 from fileserver.model.files import File
 from fileserver.model.queries import Read, ReadRange
 from fileserver.model.values import replace
-from fileserver.protocol.reply_parser import Item, Streamed
 
-PIECE_BYTES: Final = 1 << 20
+_FILE_IO_BYTES: Final = 1 << 20
+"""How much to read or write at a time. An `AsyncClient` needs a thread for each access to an ordinary file."""
 
 
 async def upload(session: Session, command: Write | Cas | Append, file: Readable) -> Reply:
@@ -46,7 +46,7 @@ async def upload(session: Session, command: Write | Cas | Append, file: Readable
         with await session.upload((command,), None) as only_attempt:
             while piece:
                 await only_attempt.send(piece)
-                piece = await reader.read_next(PIECE_BYTES)
+                piece = await reader.read_next(_FILE_IO_BYTES)
             return await only_attempt.commit()
     except ClientError as error:
         error.args = _without_transaction(error)
@@ -65,46 +65,35 @@ def _without_transaction(error: ClientError) -> tuple[object, ...]:
     return error.args
 
 
-async def download(session: Session, query: Read, file: Writable) -> File:
-    """Write a file's content to a file object, and return the rest of what is known about it."""
-    sink = _FileSink(query, FileWriter(session.driver, file))
-    await session.perform(sink.call)
-    await sink.flush()
-    assert sink.metadata is not None, "the sink has had the reply"
-    return sink.metadata
+async def download(session: Session, query: Read | ReadRange, file: Writable) -> File:
+    """Write a file's content to a file object, and return the rest of what is known about it.
 
+    If a server fails, the next attempt asks for the rest of the same version.
+    """
+    writer, call, now = FileWriter(session.driver, file), Call(query), session.driver.now
+    offset = query.start if isinstance(query, ReadRange) else 0
+    pieces: list[bytes] = []
+    written_up_to = offset
+    found: File | None = None
 
-class _FileSink:
-    """Writes content while it arrives. If a server fails, the next attempt asks for the rest of the same version."""
+    async def attempt(connection: Connection) -> Reply:
+        nonlocal offset, pieces, written_up_to, found
+        with await Download.begin(connection, call.request, call.retries.silence_seconds, pass_on) as reply:
+            found = found or (reply.item if isinstance(reply.item, Excerpt) else expect(Contents, reply.item)).file
+            started_at = now()
+            while True:
+                call.request = ReadRange(query.name, offset, reply.streamed_bytes, found.version)
+                if not (piece := await reply.read()):
+                    return reply.item
+                pieces.append(piece)
+                offset += len(piece)
+                if offset - written_up_to >= _FILE_IO_BYTES:
+                    await writer.write(pieces)
+                    pieces, written_up_to = [], offset
+                connection.stream.flow_seconds = now() - started_at  # A slow file doesn't use up the timeout.
 
-    def __init__(self, query: Read, file: FileWriter) -> None:
-        self.call: Final = Call(query)
-        self.call.sink = self._take
-        self.metadata: File | None = None
-        self._name: Final = query.name
-        self._file: Final = file
-        self._received_bytes = 0
-        self._pieces: list[bytes] = []
-        self._written_bytes = 0
-
-    async def flush(self) -> None:
-        """Write what has been received."""
-        pieces, self._pieces, self._written_bytes = self._pieces, [], self._received_bytes
-        await self._file.write(pieces)
-
-    async def _take(self, item: Item) -> None:
-        answer = item.item if isinstance(item, Streamed) else item
-        if isinstance(answer, Contents) and self.metadata is None:
-            self.metadata, piece = answer.file, bytes_of(answer.file.content)
-        elif isinstance(answer, Excerpt):
-            piece = bytes_of(answer.content)
-        else:
-            piece = expect(bytes, answer)
-        if self.metadata is None:
-            raise ProtocolError(f"expected Contents as the reply, got {type(answer).__name__}")
-        self._pieces.append(piece)
-        self._received_bytes += len(piece)
-        left_bytes = self.metadata.size - self._received_bytes
-        self.call.request = ReadRange(self._name, self._received_bytes, left_bytes, self.metadata.version)
-        if self._received_bytes - self._written_bytes >= PIECE_BYTES:
-            await self.flush()
+    call.transfer = attempt
+    await session.perform(call)
+    await writer.write(pieces)
+    assert found is not None, "an attempt has had the reply"
+    return found

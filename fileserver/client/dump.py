@@ -1,0 +1,113 @@
+"""Streams files with their content, as they all were at one instant."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from io import BytesIO
+from typing import Final
+
+from fileserver.client.arguments import encode_prefix
+from fileserver.client.errors import UnsupportedError
+from fileserver.client.results import FileInfo, described
+from fileserver.client.session import Download, Session, expect, run
+from fileserver.model import queries
+from fileserver.model.answers import DumpHead, FilePage
+from fileserver.model.contents import bytes_of
+from fileserver.model.files import File, Name
+from fileserver.protocol.reply_parser import End
+
+
+class _Files:
+    """A dump for both clients. It raises NotAppliedError if its server fails: no other one has the same instant."""
+
+    def __init__(self, session: Session, prefix: bytes | str) -> None:
+        self.version = 0
+        """The cluster's latest version at that instant. A watch ``after`` it has all later changes."""
+        self._session: Final = session
+        self._prefix: Final = encode_prefix(prefix)
+        self._download: Download | None = None
+        self._page: Iterator[tuple[Name, File]] = iter(())
+        self._piece = BytesIO()
+        """What has arrived of the current file, but hasn't been read."""
+
+    async def _open(self) -> None:
+        if self.version or self._download is not None:
+            raise RuntimeError("a dump can be opened only once: call dump() again for a new one")
+        try:
+            self._download = await self._session.download(queries.Dump(self._prefix, with_details=True))
+        except UnsupportedError:  # While a server is that old, no file has a date or attributes.
+            self._download = await self._session.download(queries.Dump(self._prefix))
+        self.version = expect(DumpHead, self._download.item).version
+
+    def _close(self) -> None:
+        self._opened().close()
+        self._download = None
+
+    def _opened(self) -> Download:
+        if self._download is None:
+            raise RuntimeError("this dump isn't open: use it inside its `with` block")
+        return self._download
+
+    async def _next(self) -> FileInfo | None:
+        download, self._piece = self._opened(), BytesIO()
+        while (named := next(self._page, None)) is None:
+            if isinstance(download.item, End) or isinstance(await download.receive(), End):
+                return None
+            self._page = iter(expect(FilePage, download.item).files)
+        self._piece = BytesIO(bytes_of(named[1].content))
+        return described(*named)
+
+    async def _read(self, size: int) -> bytes:
+        download = self._opened()
+        if size < 0:
+            pieces = [self._piece.read()]
+            while piece := await download.read():
+                pieces.append(piece)
+            return b"".join(pieces)
+        if not (piece := self._piece.read(size)) and size:
+            self._piece = BytesIO(await download.read())
+            return self._piece.read(size)
+        return piece
+
+
+class Dump(_Files, Iterator[FileInfo]):
+    """An iterator over files, by path. It is also a binary file that has the content of the current one."""
+
+    def __enter__(self) -> Dump:
+        run(self._open())
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self._close()
+
+    def __next__(self) -> FileInfo:
+        if (file := run(self._next())) is None:
+            raise StopIteration
+        return file
+
+    def read(self, size: int = -1, /) -> bytes:
+        """Return up to ``size`` bytes of the current file, by default all that is left; none at its end."""
+        return run(self._read(size))
+
+
+class AsyncDump(_Files):
+    """A `Dump` for ``async with`` and ``async for``."""
+
+    async def __aenter__(self) -> AsyncDump:
+        await self._open()
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        self._close()
+
+    def __aiter__(self) -> AsyncDump:
+        return self
+
+    async def __anext__(self) -> FileInfo:
+        if (file := await self._next()) is None:
+            raise StopAsyncIteration
+        return file
+
+    async def read(self, size: int = -1, /) -> bytes:
+        """Return bytes of the current file, as `Dump.read` does."""
+        return await self._read(size)

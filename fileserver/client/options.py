@@ -1,0 +1,104 @@
+"""How a client reaches its cluster: from its arguments, or from the environment variables that ``bin/fs`` reads too."""
+
+from __future__ import annotations
+
+import os
+from pathlib import Path
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+from fileserver.client.arguments import Seconds, ServerList, check_timeout, encode_client, parse_servers
+from fileserver.client.session import Auth, BlockingDriver, PipeliningSession, Session, async_driver
+from fileserver.config import Address
+from fileserver.config.addresses import parse_hosts
+from fileserver.config.loading import read_text
+from raftnode.network.tls.files import TlsFiles
+
+if TYPE_CHECKING:
+    from fileserver.client.drivers.encryption import Tls
+
+DEFAULT_TIMEOUT_SECONDS: Final = 20.0
+"""Longer than a server's own request_timeout, because its error says more than a timeout here."""
+
+
+class Options(NamedTuple):
+    """The checked arguments of a client."""
+
+    servers: tuple[Address, ...]
+    timeout_seconds: float = DEFAULT_TIMEOUT_SECONDS
+    name: bytes = b""
+    tls: Tls | None = None
+    auth: Auth | None = None
+    retry: bool = True
+
+    @classmethod
+    def checked(
+        cls,
+        servers: ServerList | None,
+        timeout_seconds: Seconds,
+        name: bytes | str,
+        tls: Tls | None,
+        auth: Auth | None,
+        retry: bool,
+    ) -> Options:
+        """Check the arguments. Without ``servers``, those that are missing come from the environment.
+
+        The other variables belong to the cluster in ``QUINTET_SERVERS``, so its token is never sent to other servers.
+        """
+        if servers is None:
+            servers, name = _servers(), name or os.fsencode(setting("client") or "")
+            tls, auth = tls or _tls(), auth or _auth()
+        author = encode_client(name) if name else b""
+        return cls(parse_servers(servers), check_timeout(timeout_seconds), author, tls, auth, bool(retry))
+
+    def blocking_session(self) -> Session:
+        """Return a new session whose coroutines never suspend. `run` returns their results."""
+        return Session(BlockingDriver(self.tls), self.servers, self.timeout_seconds, self.name, self.auth, self.retry)
+
+    def async_session(self) -> Session:
+        """Return a new session for Trio and asyncio."""
+        driver = async_driver(self.tls)
+        return PipeliningSession(driver, self.servers, self.timeout_seconds, self.name, self.auth, self.retry)
+
+
+def variable_for(option: str) -> str:
+    """Return the name of the environment variable for an option of ``bin/fs``, such as ``token-file``."""
+    return f"QUINTET_{option.upper().replace('-', '_')}"
+
+
+def setting(option: str) -> str | None:
+    """Return the value of an option's variable. An empty one counts as unset, as containers often pass those."""
+    return os.environ.get(variable_for(option)) or None
+
+
+def read_token(file: str | None) -> str | None:
+    """Return the token in a file, or else that in the environment. Raises ValueError if the file is unreadable."""
+    try:
+        token = setting("token") if file is None else read_text(Path(file))
+    except (OSError, UnicodeDecodeError) as error:
+        raise ValueError(f"{file}: {getattr(error, 'strerror', None) or 'is not UTF-8 text'}") from error
+    return token and token.strip()
+
+
+def _servers() -> tuple[Address, ...]:
+    try:
+        servers = parse_hosts(setting("servers") or "")
+    except ValueError as error:
+        raise ValueError(f"QUINTET_SERVERS: {error}") from None
+    if not servers:
+        raise ValueError("no servers are named: pass their addresses, or set QUINTET_SERVERS, e.g. to 127.0.0.1:8080")
+    return servers
+
+
+def _tls() -> TlsFiles | None:
+    cert, key, ca = map(setting, ("cert", "key", "ca"))
+    if key and not cert:
+        raise ValueError("QUINTET_KEY needs QUINTET_CERT")
+    return TlsFiles(cert, key, ca) if ca or cert else None
+
+
+def _auth() -> Auth | None:
+    if (user := setting("user")) is None:
+        return None
+    if not (token := read_token(setting("token-file"))):
+        raise ValueError(f"the token of {user} is missing: set QUINTET_TOKEN or QUINTET_TOKEN_FILE")
+    return user, token

@@ -1,0 +1,132 @@
+"""`Client.put` and `Client.get`, for both clients.
+
+A transfer has an event loop of its own in another thread. It waits for the local disk, which must not stall the
+caller's tasks; and a blocking program may have a running loop in its own thread, as a notebook does.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Awaitable, Callable, Iterable
+from contextlib import ExitStack, closing
+from functools import partial
+from typing import Final
+
+import anyio
+import anyio.to_thread
+from anyio.from_thread import start_blocking_portal
+
+from fileserver.client.arguments import AnyPath
+from fileserver.client.errors import IncompleteError
+from fileserver.client.options import Options
+from fileserver.client.results import Summary
+from fileserver.client.sync.ends import transfers_to_get, transfers_to_put
+from fileserver.client.sync.exclusions import Exclusions
+from fileserver.client.sync.get import Get
+from fileserver.client.sync.put import Put
+from fileserver.client.sync.remote import Remote
+from fileserver.client.sync.report import Action
+from fileserver.client.sync.transfer import Rules
+
+
+class Job:
+    """One call of `put` or `get`. It is its own `Report`."""
+
+    def __init__(
+        self,
+        options: Options,
+        delete: bool,
+        exclude: str | Iterable[str],
+        dry_run: bool,
+        force: bool,
+        all_links: bool = False,
+    ) -> None:
+        exclusions = Exclusions([exclude] if isinstance(exclude, str) else exclude)
+        self._options: Final = options
+        self._rules: Final = Rules(delete, dry_run, force, all_links, exclusions)
+        self._summary: Final = Summary()
+        self._paths_of: Callable[[bytes], tuple[bytes, bytes]] = lambda path: (path, path)
+
+    async def put(self, local: AnyPath, path: bytes | str | None) -> Summary:
+        """Upload a file or directory."""
+        source, target = _local(local), None if path is None else _remote(path)
+        sources = {source: os.path.realpath(source, strict=True)}
+        async with Remote.connected(self._options) as client:
+            (transfer,) = await transfers_to_put(client, sources, target, self, self._rules, are_several=False)
+            self._paths_of = partial(transfer.whole_paths, is_put=True)
+            with closing(transfer.directory):
+                await Put(transfer).run()
+        return self._result()
+
+    async def get(self, path: bytes | str, local: AnyPath | None) -> Summary:
+        """Download a file or folder."""
+        source, target = _remote(path), None if local is None else _local(local)
+        async with Remote.connected(self._options) as client:
+            (transfer,) = await transfers_to_get(client, [source], target, self, self._rules, follows=False)
+            self._paths_of = partial(transfer.whole_paths, is_put=False)
+            with closing(transfer.directory):
+                await Get(transfer, follows=False).run()
+        return self._result()
+
+    def _result(self) -> Summary:
+        self._summary.transferred.sort()
+        self._summary.deleted.sort()
+        if self._summary.failed:
+            raise IncompleteError(self._summary)
+        return self._summary
+
+    def expect(self, files: int, size_bytes: int) -> None:
+        """Ignore progress."""
+
+    advance = expect
+
+    def changed(self, action: Action, path: bytes, size_bytes: int) -> None:
+        """Record a change."""
+        target = os.fsdecode(self._paths_of(path)[1])
+        if action == "delete":
+            self._summary.deleted.append(target)
+        else:
+            self._summary.transferred.append(target)
+            self._summary.size_bytes += size_bytes
+
+    def unchanged(self) -> None:
+        """Count a file that was skipped."""
+        self._summary.unchanged += 1
+
+    def failed(self, path: bytes, why: str) -> None:
+        """Record a failure."""
+        self._summary.failed[os.fsdecode(self._paths_of(path)[0])] = why
+
+    def warn(self, text: str) -> None:
+        """Record a warning."""
+        self._summary.warnings.append(text)
+
+
+def _local(path: AnyPath) -> bytes:
+    if not (encoded := os.fsencode(path)):  # An unset variable would mean the current directory.
+        raise ValueError("the local path is empty: use '.' for the current directory")
+    return encoded
+
+
+def _remote(path: bytes | str) -> bytes:
+    if not isinstance(path, bytes | str):
+        raise TypeError(f"a path in the cluster must be str or bytes, not {type(path).__name__}")
+    return path.encode(errors="surrogateescape") if isinstance(path, str) else path
+
+
+def run_in_thread(method: Callable[..., Awaitable[Summary]], *arguments: object) -> Summary:
+    """Run a method of a `Job`, and wait for it. ^C cancels it, and waits until it has cleaned up."""
+    with start_blocking_portal() as portal:
+        return portal.call(method, *arguments)
+
+
+async def await_in_thread(method: Callable[..., Awaitable[Summary]], *arguments: object) -> Summary:
+    """Like `run_in_thread`, for a task, which can be cancelled."""
+    with ExitStack() as thread:
+        future = thread.enter_context(start_blocking_portal()).start_task_soon(method, *arguments)
+        try:
+            return await anyio.to_thread.run_sync(future.result, abandon_on_cancel=True)
+        finally:
+            future.cancel()
+            with anyio.CancelScope(shield=True):  # Ending the thread blocks until the job has cleaned up.
+                await anyio.to_thread.run_sync(thread.close, limiter=anyio.CapacityLimiter(1))
