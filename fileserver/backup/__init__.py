@@ -1,5 +1,5 @@
 """Backups of a running cluster, and copies from one to another.
 
 :mod:`~fileserver.backup.archive` is the format of backup files. The other modules do one job each, through a
-:class:`~fileserver.client.bulk.BulkClient` and with little memory, however many files there are.
+:class:`~fileserver.client.Client` and with little memory, however many files there are.
 """

@@ -2,17 +2,25 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+import time
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import contextmanager
 from typing import Final, TypeAlias
 
+from fileserver.backup.dumps import Interrupted
 from fileserver.backup.progress import Progress
-from fileserver.client.bulk import BulkClient
+from fileserver.client import BadRequestError, Client, NotAppliedError, OutcomeUnknownError
+from fileserver.client.session import expect, run
+from fileserver.model.answers import Status
 from fileserver.model.commands import ImportFile, Write
 from fileserver.model.contents import size_of
 from fileserver.model.files import attributes_bytes
+from fileserver.model.queries import GetStatus
 
 BATCH_FILES: Final = 2000
 BATCH_BYTES: Final = 1024 * 1024
+_UPGRADE_SECONDS: Final = 10.0
+_POLL_SECONDS: Final = 0.05
 
 Change: TypeAlias = tuple[Write | ImportFile, int]
 """A command and the size of its content, which it may lack if that is very large."""
@@ -21,14 +29,14 @@ Change: TypeAlias = tuple[Write | ImportFile, int]
 class Sender:
     """Sends the files of a dump to a cluster."""
 
-    def __init__(self, client: BulkClient, progress: Progress) -> None:
+    def __init__(self, client: Client, progress: Progress) -> None:
         self.count = 0
         """How many files have arrived."""
-        self._client: Final = client
+        self._session: Final = client.session
         self._progress: Final = progress
 
-    def send_all(self, changes: Iterable[Change], pieces: Callable[[], Iterable[bytes]]) -> bool:
-        """Send changes of any number. Return False as soon as one finds another version than it requires.
+    def send_all(self, changes: Iterable[Change], pieces: Callable[[], Iterable[bytes]]) -> None:
+        """Send changes of any number. Raises ClientError.
 
         ``pieces`` yields the content that the latest change lacks. Raises Interrupted if a server fails during that.
         """
@@ -36,27 +44,58 @@ class Sender:
         batch_bytes = 0
         for command, size_bytes in changes:
             if size_of(command.content) < size_bytes:
-                if not (self._flush(batch) and self._client.stream(command, size_bytes, pieces())):
-                    return False
-                self._add(size_bytes)
+                self._flush(batch)
+                self._stream(command, size_bytes, pieces())
                 continue
+            if size_bytes > BATCH_BYTES:  # Large content goes alone, so that a server can refuse it early.
+                self._flush(batch)
             batch.append(command)
             batch_bytes += len(command.name) + size_bytes + attributes_bytes(command.attributes)
             del command  # Large content is dropped before the next is read.
             if len(batch) == BATCH_FILES or batch_bytes >= BATCH_BYTES:
-                if not self._flush(batch):
-                    return False
+                self._flush(batch)
                 batch_bytes = 0
-        return self._flush(batch)
+        self._flush(batch)
 
-    def _flush(self, batch: list[Write | ImportFile]) -> bool:
-        if batch and not self._client.change(batch):
-            return False
+    def _flush(self, batch: list[Write | ImportFile]) -> None:
+        if batch:
+            with naming():
+                run(self._session.call_idempotent(batch))
         for command in batch:
             self._add(size_of(command.content))
         batch.clear()
-        return True
+
+    def _stream(self, command: Write | ImportFile, size_bytes: int, pieces: Iterable[bytes]) -> None:
+        with naming(command.name.decode()), run(self._session.upload((command,), size_bytes)) as upload:
+            try:
+                for piece in pieces:
+                    run(upload.send(piece))
+                run(upload.commit())
+            except (NotAppliedError, OutcomeUnknownError) as error:
+                raise Interrupted(str(error)) from error
+        self._add(size_bytes)
 
     def _add(self, size_bytes: int) -> None:
         self.count += 1
         self._progress.add(size_bytes)
+
+
+@contextmanager
+def naming(subject: str = "") -> Iterator[None]:
+    """Say what a refusal in the ``with`` block is about; by default, the file of the refused command."""
+    try:
+        yield
+    except BadRequestError as error:
+        error.args = (f"{subject or error.name}: {error}",)
+        raise
+
+
+def cluster_version_of(client: Client) -> int:
+    """Return the cluster version. That of a new cluster rises shortly after its start, so wait a little."""
+    deadline = time.monotonic() + _UPGRADE_SECONDS
+    while True:
+        status = expect(Status, run(client.session.call(GetStatus()))).values  # Unlike `status`, this awaits a leader.
+        version = int(status.get("cluster_version", 1))
+        if version == status.get("supported_version", 1) or time.monotonic() > deadline:
+            return version
+        time.sleep(_POLL_SECONDS)

@@ -5,13 +5,16 @@ from __future__ import annotations
 import math
 import time
 from collections.abc import Iterator, Sequence
-from functools import cache
+from functools import cache, partial
 
 import attrs
 
-from fileserver.backup.batches import Change, Sender
+from fileserver.backup.batches import Change, Sender, cluster_version_of
+from fileserver.backup.dumps import Dump, dump_of
 from fileserver.backup.progress import Progress
-from fileserver.client.bulk import BulkClient
+from fileserver.client import Client
+from fileserver.client.arguments import encode_prefix
+from fileserver.model import queries
 from fileserver.model.commands import Write
 from fileserver.model.files import (
     ATTRIBUTES_BYTES_MAX,
@@ -38,13 +41,17 @@ class Copied:
     """The files that the source can't read."""
 
 
-def copy(source: BulkClient, target: BulkClient, prefix: bytes, progress: Progress) -> Copied:
+def copy(source: Client, target: Client, prefix: bytes, progress: Progress) -> Copied:
     """Write the files whose names begin with ``prefix`` to the target, with their attributes.
 
     They expire there when they do in the source. Those that expire in the meantime are left out.
     """
-    dump = source.dump(prefix)
-    started_at, copied, target_version = time.monotonic(), Copied(), cache(target.cluster_version)
+    with dump_of(source, queries.Dump(encode_prefix(prefix))) as dump:
+        return _copy(dump, target, progress)
+
+
+def _copy(dump: Dump, target: Client, progress: Progress) -> Copied:
+    started_at, copied, target_version = time.monotonic(), Copied(), cache(partial(cluster_version_of, target))
 
     def attributes_for(file: File) -> Attributes:
         if not file.modified_us:

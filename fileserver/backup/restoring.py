@@ -21,18 +21,15 @@ from typing import BinaryIO, Final
 import attrs
 
 from fileserver.backup.archive import ArchiveReader, BadBackup
-from fileserver.backup.batches import Change, Sender
+from fileserver.backup.batches import Change, Sender, cluster_version_of, naming
+from fileserver.backup.dumps import Dump, Interrupted, dump_in
 from fileserver.backup.progress import Progress
-from fileserver.client.bulk import BulkClient, Dump, Interrupted
-from fileserver.client.core.replies import ReplyReader
-from fileserver.client.errors import DeniedError, ProtocolError
+from fileserver.client import Client, DeniedError, NoSuchFileError, OutcomeUnknownError, ProtocolError, VersionError
+from fileserver.client.session import run
 from fileserver.model.commands import BeginImport, EndImport, ImportFile, Proposal
-from fileserver.model.contents import PIECE_BYTES
-from fileserver.model.errors import Error
 from fileserver.model.files import File, Name
 from fileserver.model.settings import ClusterSettings
 from fileserver.model.versions import REAL_FILES_SINCE, RECENT_IMPORTS_SINCE
-from fileserver.protocol.reply_parser import End
 from fileserver.store.imports import SKIPPED_VERSIONS, last_skipped_version
 
 _BUFFER_BYTES: Final = 1024 * 1024
@@ -70,7 +67,7 @@ def check(file: BinaryIO) -> Backup:
     """Read the whole file. Raises BadBackup if it is damaged or isn't a backup."""
     archive = ArchiveReader(file)
     try:
-        dump = _dump_in(archive)
+        dump = dump_in(archive)
     except ProtocolError as error:
         raise BadBackup("it has no files") from error
     try:
@@ -78,9 +75,8 @@ def check(file: BinaryIO) -> Backup:
     except ValueError as error:
         raise BadBackup("its users or quotas are malformed") from error
     try:
-        while not isinstance(item := dump.receive(), End):
-            if isinstance(item, Error):
-                raise BadBackup("its files end with an error")
+        for _ in dump.pages():
+            pass
     except ProtocolError as error:
         raise BadBackup("its files are malformed") from error
     while archive.read(_BUFFER_BYTES):
@@ -89,7 +85,7 @@ def check(file: BinaryIO) -> Backup:
     return Backup(dump.head.version, files, settings, checksum, archive.has_details, tuple(dump.lost))
 
 
-def restore(client: BulkClient, file: BinaryIO, progress: Progress) -> Backup:
+def restore(client: Client, file: BinaryIO, progress: Progress) -> Backup:
     """Load a backup. Nothing is changed if the file is damaged or the cluster isn't new.
 
     Raises:
@@ -103,10 +99,10 @@ def restore(client: BulkClient, file: BinaryIO, progress: Progress) -> Backup:
     start = file.tell()
     backup = check(file)
     file.seek(start)
-    cluster_version = cache(client.cluster_version)
+    cluster_version = cache(partial(cluster_version_of, client))
     if backup.has_details and cluster_version() < REAL_FILES_SINCE:
         # A new cluster keeps version 1 while a server is missing. After a disaster, dates aren't worth waiting for.
-        imports = _imports(_dump_in(ArchiveReader(file)), with_dates=False)
+        imports = _imports(dump_in(ArchiveReader(file)), with_dates=False)
         if any(Proposal((each,)).needed_version > cluster_version() for each, _ in imports):
             raise ClusterTooOld
         file.seek(start)
@@ -115,27 +111,33 @@ def restore(client: BulkClient, file: BinaryIO, progress: Progress) -> Backup:
     base = last_skipped_version(backup.version, time.time_ns() // 1000) - SKIPPED_VERSIONS
     if base < backup.version and cluster_version() < RECENT_IMPORTS_SINCE:
         base = backup.version
-    if not client.change([BeginImport(name, base)]):
-        raise NotEmpty
-    progress.start(backup.files)
-    if not _send_files(Sender(client, progress), file, with_dates=not backup.has_lost_dates):
-        raise NotEmpty
-    settings = backup.settings.encode()  # In today's form, whichever release has made the backup.
     try:
-        if not client.change([EndImport(name, settings)]):
-            raise NotEmpty
-    except DeniedError:
-        # Everything else was allowed. So the users took effect, but the reply was lost, and the request was sent again.
-        if not backup.settings.users:
-            raise
+        with naming("restore"):
+            run(client.session.call_idempotent([BeginImport(name, base)]))
+        progress.start(backup.files)
+        _send_files(Sender(client, progress), file, with_dates=not backup.has_lost_dates)
+        _end(client, name, backup.settings)
+    except (NoSuchFileError, VersionError) as error:
+        raise NotEmpty from error
     return backup
 
 
-def _send_files(sender: Sender, file: BinaryIO, *, with_dates: bool) -> bool:
-    """Send all files, and return whether the cluster took them. Read a large one again if its server fails."""
+def _end(client: Client, name: bytes, settings: ClusterSettings) -> None:
+    """End the import, with the settings in today's form, whichever release has made the backup."""
+    try:
+        with naming("restore"):
+            run(client.session.call_idempotent([EndImport(name, settings.encode())]))
+    except (DeniedError, OutcomeUnknownError) as error:
+        # Everything else was allowed. So the users took effect, but the reply was lost, and the request was sent again.
+        if not (settings.users and isinstance(error.__cause__ or error, DeniedError)):
+            raise
+
+
+def _send_files(sender: Sender, file: BinaryIO, *, with_dates: bool) -> None:
+    """Send all files. Read a large one again if its server fails."""
     start, failures = file.tell(), Counter[int]()
     while True:
-        dump = _dump_in(ArchiveReader(file))
+        dump = dump_in(ArchiveReader(file))
         try:
             return sender.send_all(islice(_imports(dump, with_dates=with_dates), sender.count, None), dump.pieces)
         except Interrupted:
@@ -158,15 +160,6 @@ def _spooled(pipe: BinaryIO) -> Iterator[BinaryIO]:
             why = f"can't keep a copy in {tempfile.gettempdir()} ({error.strerror}): set TMPDIR to another directory"
             raise OSError(error.errno, why) from error
         yield copy
-
-
-def _dump_in(archive: ArchiveReader) -> Dump:
-    def read() -> bytes:
-        if not (data := archive.read(PIECE_BYTES)):
-            raise ProtocolError("not a dump: it ends too early")
-        return data
-
-    return Dump(partial(ReplyReader().pull, read, whole=False))
 
 
 def _imports(dump: Dump, *, with_dates: bool) -> Iterator[Change]:

@@ -17,7 +17,6 @@ from fileserver.cli.fs_commands import first_run
 from fileserver.cli.fs_commands.errors import explained_errors
 from fileserver.cli.terminal import is_terminal
 from fileserver.client import Client, ClientError, DeniedError
-from fileserver.client.bulk import BulkClient
 from fileserver.client.options import Options, read_token, setting
 from fileserver.client.session import Auth
 from fileserver.config import Address
@@ -128,7 +127,7 @@ def _token(user: str, file: str | None) -> str:
 
 def bulk_client(
     context: click.Context, servers: Sequence[Address] | None = None, tls: TlsFiles | None = None
-) -> BulkClient:
+) -> Client:
     """Return a client without a name for backups and copies, by default for the servers from the command line.
 
     A token is only for the cluster that it belongs to. Other servers have a user and a token of their own.
@@ -139,7 +138,7 @@ def bulk_client(
     else:
         user, token = setting("to-user"), setting("to-token")
         auth = (user, token) if user and token else None
-    return BulkClient(servers, context.obj["timeout"], tls or tls_for(context, servers), auth)
+    return Client(servers, timeout_seconds=context.obj["timeout"], tls=tls or tls_for(context, servers), auth=auth)
 
 
 def _author() -> bytes:

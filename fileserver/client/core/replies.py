@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from typing import Final
 
 from fileserver.client.errors import ProtocolError
@@ -48,12 +47,6 @@ class ReplyReader:
             why = str(error) if error.line is None else f"not a reply: {error.line.partition(b' ')[0][:80]!r}"
             raise ProtocolError(why) from error
         return None
-
-    def pull(self, read: Callable[[], bytes], whole: bool = True) -> Item:
-        """Return the next item, feeding as much from ``read`` as that takes. Raises ProtocolError."""
-        while (item := self.next_item(whole)) is None:
-            self.feed(read())
-        return item
 
 
 def _with_content(streamed: Streamed, pieces: tuple[bytes, ...]) -> Item:

@@ -13,8 +13,9 @@ from pathlib import Path
 
 import pytest
 
+from fileserver.backup import dumps
 from fileserver.cli.fs import main
-from fileserver.client import Client, bulk
+from fileserver.client import Client
 from fileserver.config import Address
 from tests.support.processes import Process
 from tests.support.programs import Run, invoke
@@ -26,7 +27,7 @@ LARGE = random.Random(1).randbytes(MIB) * 20 + b"end"
 
 @pytest.fixture(autouse=True)
 def small_limit(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(bulk, "COLLECTED_BYTES_MAX", MIB)
+    monkeypatch.setattr(dumps, "COLLECTED_BYTES_MAX", MIB)
 
 
 @pytest.fixture(scope="module")

@@ -8,7 +8,7 @@ import pytest
 
 from fileserver.backup.archive import ArchiveWriter
 from fileserver.backup.restoring import restore
-from fileserver.client.bulk import BulkClient
+from fileserver.client import Client
 from fileserver.client.errors import DeniedError
 from tests.stage1_fileserver.backup.test_saving import Count
 from tests.support.scripted_server import Script, in_thread, scripted
@@ -27,7 +27,7 @@ async def test_the_last_request_is_denied_if_it_is_sent_again() -> None:
     users = b"SETTINGS 17\r\nuser root admin \n\r\nDUMP 2 0\r\nEND\r\n"
     script = Script(b"OK 9\r\n", None, b"ERR_DENIED sign in first closes\r\n")
     async with scripted(script) as servers:
-        with BulkClient(servers, 10) as client:
+        with Client(servers, timeout_seconds=10) as client:
             restored = await in_thread(lambda: restore(client, backup(users), Count()))
     assert [*restored.settings.users] == [b"root"]
     assert script.requests[1] == script.requests[2]
@@ -35,7 +35,7 @@ async def test_the_last_request_is_denied_if_it_is_sent_again() -> None:
 
 async def test_a_restore_without_permission() -> None:
     async with scripted(Script(b"OK 9\r\n", b"ERR_DENIED sign in first closes\r\n")) as servers:
-        with BulkClient(servers, 10) as client, pytest.raises(DeniedError):
+        with Client(servers, timeout_seconds=10) as client, pytest.raises(DeniedError):
             await in_thread(lambda: restore(client, backup(b"DUMP 2 0\r\nEND\r\n"), Count()))
 
 
@@ -43,18 +43,18 @@ async def test_a_cluster_without_dates_still_gets_the_files() -> None:
     file = backup(b"DUMP 2 1\r\nFILE 1 1 0 a @7 {}\r\nx\r\nEND\r\n", has_details=True)
     script = Script(b"OK 9\r\n", b"OK 1\r\n", b"OK\r\n")
     async with scripted(script) as servers:
-        with BulkClient(servers, 10) as client:
+        with Client(servers, timeout_seconds=10) as client:
             assert (await in_thread(lambda: restore(client, file, Count()))).has_lost_dates
     assert script.requests[1] == b"import-file a 1 1\r\nx\r\n"
 
 
 async def test_a_very_large_file_is_read_again_if_its_server_fails(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("fileserver.client.bulk.COLLECTED_BYTES_MAX", 0)
+    monkeypatch.setattr("fileserver.backup.dumps.COLLECTED_BYTES_MAX", 0)
     content, progress = b"y" * 200_000, Count()
     file = backup(b"DUMP 2 2\r\nFILE 1 1 0 a\r\nx\r\nFILE 2 200000 0 b\r\n%b\r\nEND\r\n" % content)
     script = Script(b"OK 9\r\n", b"OK 1\r\n", None, b"OK 2\r\n", b"OK\r\n")
     async with scripted(script) as servers:
-        with BulkClient(servers, 10) as client:
+        with Client(servers, timeout_seconds=10) as client:
             await in_thread(lambda: restore(client, file, progress))
     assert script.requests[2:4] == [b"import-file b 2 200000\r\n%b\r\n" % content] * 2
     assert (progress.files, len(script.requests)) == (2, 5)

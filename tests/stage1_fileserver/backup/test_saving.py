@@ -9,8 +9,9 @@ from pathlib import Path
 import pytest
 
 from fileserver.backup.archive import ArchiveReader
+from fileserver.backup.dumps import Interrupted
 from fileserver.backup.saving import ATTEMPTS, save
-from fileserver.client.bulk import BulkClient, Interrupted
+from fileserver.client import Client
 from tests.support.scripted_server import Script, in_thread, scripted
 
 FILE = b"FILE 1 3 0 a\r\nabc\r\n"
@@ -34,7 +35,7 @@ class Count:
 async def test_a_backup_starts_again_with_the_next_server() -> None:
     progress, file = Count(), BytesIO()
     async with scripted(Script(STOPPED), Script(WHOLE)) as servers:
-        with BulkClient(servers, 10) as client:
+        with Client(servers, timeout_seconds=10) as client:
             dump = await in_thread(lambda: save(client, file, progress))
     assert (dump.head.version, progress.files, progress.size_bytes) == (2, 1, 3)
     assert BufferedReader(ArchiveReader(BytesIO(file.getvalue()))).read() == WHOLE
@@ -42,7 +43,7 @@ async def test_a_backup_starts_again_with_the_next_server() -> None:
 
 async def test_a_backup_gives_up_in_the_end() -> None:
     async with scripted(Script(*[STOPPED] * ATTEMPTS)) as servers:
-        with BulkClient(servers, 10) as client, pytest.raises(Interrupted):
+        with Client(servers, timeout_seconds=10) as client, pytest.raises(Interrupted):
             await in_thread(lambda: save(client, BytesIO(), Count()))
 
 
@@ -50,7 +51,7 @@ async def test_a_large_file_is_saved_without_holding_it_in_memory(tmp_path: Path
     content = bytes(range(256)) * (1 << 17)
     dump = b"DUMP 2 2\r\n" + FILE + b"FILE 2 %d 0 b\r\n%b\r\nEND\r\n" % (len(content), content)
     async with scripted(Script(dump)) as servers:
-        with BulkClient(servers, 10) as client, (tmp_path / "backup").open("wb") as file:
+        with Client(servers, timeout_seconds=10) as client, (tmp_path / "backup").open("wb") as file:
             tracemalloc.start()
             try:
                 await in_thread(lambda: save(client, file, Count()))
@@ -65,10 +66,10 @@ async def test_a_large_file_is_saved_without_holding_it_in_memory(tmp_path: Path
 async def test_the_new_format_is_only_used_once_files_have_dates(date_us: int, first_line: bytes) -> None:
     """During an upgrade, a backup has to suit the previous release."""
     exported, file = b"DUMP 2 1\r\nFILE 1 3 0 a @%d {}\r\nabc\r\nEND\r\n" % date_us, BytesIO()
-    script = Script(exported, statuses=[b'STATUS 24\r\n{"supported_version": 2}\r\n'])
+    script = Script(b"ERR_CMD_ERR unknown command; the commands are read closes\r\n", exported)
     async with scripted(script) as servers:
-        with BulkClient(servers, 10) as client:
+        with Client(servers, timeout_seconds=10) as client:
             await in_thread(lambda: save(client, file, Count()))
-    assert script.requests == [b"export-all\r\n"]
+    assert script.requests == [b"salvage 1\r\n", b"export-all\r\n"]
     assert file.getvalue().startswith(first_line)
     assert BufferedReader(ArchiveReader(BytesIO(file.getvalue()))).read() == (exported if date_us else WHOLE)

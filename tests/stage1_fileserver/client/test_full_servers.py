@@ -6,10 +6,11 @@ from contextlib import suppress
 import pytest
 import trio
 
+from fileserver.backup.batches import Sender
 from fileserver.client import Client, NotAppliedError
-from fileserver.client.bulk import BulkClient
 from fileserver.model.commands import Write
 from fileserver.model.errors import Reason
+from tests.stage1_fileserver.backup.test_saving import Count
 from tests.support.scripted_server import HEALTHY, Script, in_thread, scripted
 
 MIB = 1 << 20
@@ -67,6 +68,6 @@ async def test_another_server_may_have_room():
 async def test_a_restore_stops_sending_refused_content():
     pieces = iter([bytes(MIB)] * (SIZE // MIB))
     async with scripted(FullServer(DISK_FULL)) as addresses:
-        with BulkClient(addresses, 20) as client, pytest.raises(NotAppliedError, match="no room"):
-            await in_thread(lambda: client.stream(Write(b"large", b""), SIZE, pieces))
+        with Client(addresses, timeout_seconds=20) as client, pytest.raises(NotAppliedError, match="no room"):
+            await in_thread(lambda: Sender(client, Count()).send_all([(Write(b"large", b""), SIZE)], lambda: pieces))
     assert len([*pieces]) > SIZE // MIB / 2

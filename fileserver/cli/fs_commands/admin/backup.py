@@ -14,6 +14,7 @@ import click
 
 from fileserver.backup.archive import BadBackup
 from fileserver.backup.copying import copy as copy_files
+from fileserver.backup.dumps import Dump
 from fileserver.backup.new_file import new_file
 from fileserver.backup.restoring import ClusterTooOld, NotEmpty
 from fileserver.backup.restoring import check as check_backup
@@ -25,8 +26,8 @@ from fileserver.cli.fs_commands.errors import EXIT_STATUS, EXIT_UNWRITABLE, expl
 from fileserver.cli.fs_commands.json_output import JSON, print_json
 from fileserver.cli.terminal import is_terminal, one_line
 from fileserver.client import BadRequestError, NotAppliedError, OutcomeUnknownError, UnreachableError
-from fileserver.client.bulk import Dump
 from fileserver.config import Address
+from fileserver.model.errors import Reason
 from fileserver.model.files import Name
 from fileserver.model.names import path_of
 from fileserver.model.settings import ClusterSettings
@@ -246,10 +247,10 @@ def told_how_far(bar: Bar, targets: tuple[Address, ...] = ()) -> Iterator[None]:
     try:
         yield
     except BadRequestError as error:
-        if not bar.expected or "larger than" not in str(error):
+        if not bar.expected or error.reason not in (Reason.CONTENT_TOO_LARGE, Reason.TOO_LARGE):
             raise
         raise BadRequestError(f"{error} (see max_file_bytes in the configuration of the other cluster)") from error
-    except NotAppliedError as error:
+    except (NotAppliedError, OutcomeUnknownError) as error:
         if not bar.files:
             if isinstance(error, UnreachableError) and error.servers == targets:
                 raise NotAppliedError(f"--to: {error}") from error

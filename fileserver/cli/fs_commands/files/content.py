@@ -14,9 +14,9 @@ from typing import Any, BinaryIO, Final
 
 import click
 
+from fileserver.backup import dumps
 from fileserver.cli.common import PathOption, fail
 from fileserver.cli.terminal import is_terminal, one_line
-from fileserver.client import bulk
 from fileserver.client.local_file import ChangeGuard, Readable
 from fileserver.config import LARGEST_CONTENT_BYTES
 
@@ -79,7 +79,7 @@ def from_pieces(pieces: Iterator[bytes]) -> bytes | Readable:
     beginning = BytesIO()
     for piece in pieces:
         beginning.write(piece)
-        if beginning.tell() > bulk.COLLECTED_BYTES_MAX:
+        if beginning.tell() > dumps.COLLECTED_BYTES_MAX:
             beginning.seek(0)
             return _Pipe(beginning, pieces)
     return beginning.getvalue()

@@ -10,7 +10,7 @@ import click
 
 from fileserver.cli.common import PlainNumber, warn
 from fileserver.cli.fs_commands.completion import complete_name
-from fileserver.cli.fs_commands.connection import bulk_client, connected
+from fileserver.cli.fs_commands.connection import connected
 from fileserver.cli.fs_commands.files.content import from_pieces
 from fileserver.cli.fs_commands.files.listing import describe
 from fileserver.cli.fs_commands.json_output import JSON, print_json
@@ -18,7 +18,9 @@ from fileserver.cli.fs_commands.spelling import find_name, shown
 from fileserver.cli.terminal import is_terminal, visible
 from fileserver.client import Client, FileInfo, LoggedChange, NoSuchFileError
 from fileserver.client.arguments import encode_name
+from fileserver.client.session import run
 from fileserver.model.files import after_edit
+from fileserver.model.queries import Read
 
 _HEADINGS = f"{'version':>12}  {'seconds ago':>11}  {'change':<6}  {'bytes':>13}  {'client':<12}  name"
 _NOBODY = "-"
@@ -103,16 +105,18 @@ def revert(context: click.Context, name: str, version: int) -> None:
     the same moment, that change is kept, and the exit status is 3. Its expiry and its attributes stay the same,
     except for mtime and checksums. A deleted file comes back without its mode and other attributes.
     """
-    with connected(context) as client, bulk_client(context) as reader:
+    with connected(context) as client:
         encoded = find_name(client, name)
         try:
             current = describe(client, encoded)
         except NoSuchFileError:
             current = FileInfo(encoded, 0, 0, 0, None, {})
         with explaining_absence(client, encoded, version):
-            content = from_pieces(reader.read(encode_name(encoded), version))
+            download = run(client.session.download(Read(encoded, version)))
         seconds, attributes = current.expires_in_seconds, dict(after_edit(tuple(current.attributes.items())))
-        print(client.cas(encoded, current.version, content, expires_in_seconds=seconds, attributes=attributes))
+        with download:
+            content = from_pieces(iter(lambda: run(download.read()), b""))
+            print(client.cas(encoded, current.version, content, expires_in_seconds=seconds, attributes=attributes))
     if not current.version and is_terminal(sys.stderr):
         warn(f"warning: the mode and other attributes that {name} had aren't known, so get gives it the default mode")
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from functools import partial
 from typing import Final
@@ -13,7 +13,7 @@ import click
 
 from fileserver.cli.common import warn
 from fileserver.cli.fs_commands.completion import complete_name
-from fileserver.cli.fs_commands.connection import bulk_client, connected
+from fileserver.cli.fs_commands.connection import connected
 from fileserver.cli.fs_commands.errors import EXIT_STATUS
 from fileserver.cli.fs_commands.files.file_command import FileCommand
 from fileserver.cli.fs_commands.files.targets import command_line, plain_path
@@ -23,11 +23,14 @@ from fileserver.cli.terminal import is_terminal, one_line, visible
 from fileserver.cli.units import short_size
 from fileserver.client import Client, DeniedError, FileInfo, NoSuchFileError, UnsupportedError
 from fileserver.client.arguments import encode_name
-from fileserver.client.bulk import BulkClient
 from fileserver.client.results import described
+from fileserver.client.session import Download, expect, run
+from fileserver.model.answers import FilePage
 from fileserver.model.metadata import shown_mode
 from fileserver.model.names import is_too_long
+from fileserver.model.queries import ListFiles
 from fileserver.protocol.replies import encode_listed_files
+from fileserver.protocol.reply_parser import End
 
 HUMAN_READABLE: Final = click.option(
     "-h", "--human-readable", "is_short", is_flag=True, help="Show sizes such as 1.5M, in powers of 1,024."
@@ -154,29 +157,37 @@ def list_files(context: click.Context, prefix: str, as_json: bool) -> None:
     Each file has a line with its name, its version, its size in bytes, and the seconds until it expires (0: never). On
     a terminal there are headings, and the name comes last.
     """
-    with connected(context) as finder, bulk_client(context) as client:
-        found = find_name(finder, prefix) if prefix else b""
-        if as_json:
-            _list_as_json(client, found)
-            return
-        pages = client.listing(found)
-        if not is_terminal(sys.stdout):
-            for page in pages:
-                sys.stdout.buffer.write(encode_listed_files(page))
-            sys.stdout.buffer.flush()
-            return
-        click.secho(f"{'version':>12}  {'bytes':>13}  {'expires':>10}  name", bold=True)
-        for name, file in (each for page in pages for each in page.files):
-            expires = f"in {file.exptime(0)} s" if file.deadline_us else "never"
-            path = visible(shown(name.decode("utf-8", "replace")))
-            print(f"{file.version:>12}  {file.size:>13,}  {expires:>10}  {path}")
+    with connected(context) as client:
+        found = find_name(client, prefix) if prefix else b""
+        try:
+            download = run(client.session.download(ListFiles(found, with_details=as_json)))
+        except UnsupportedError:  # While a server is that old, no file has a date or attributes.
+            download = run(client.session.download(ListFiles(found)))
+        with download:
+            (_list_as_json if as_json else _list_as_text)(pages_of(download))
 
 
-def _list_as_json(client: BulkClient, prefix: bytes) -> None:
-    try:
-        pages = client.listing(prefix, with_details=True)
-    except UnsupportedError:
-        pages = client.listing(prefix)
+def pages_of(listing: Download) -> Iterator[FilePage]:
+    """Yield the pages of a listing while they arrive."""
+    while not isinstance(listing.item, End):
+        yield expect(FilePage, listing.item)
+        run(listing.receive())
+
+
+def _list_as_text(pages: Iterator[FilePage]) -> None:
+    if not is_terminal(sys.stdout):
+        for page in pages:
+            sys.stdout.buffer.write(encode_listed_files(page))
+        sys.stdout.buffer.flush()
+        return
+    click.secho(f"{'version':>12}  {'bytes':>13}  {'expires':>10}  name", bold=True)
+    for name, file in (each for page in pages for each in page.files):
+        expires = f"in {file.exptime(0)} s" if file.deadline_us else "never"
+        path = visible(shown(name.decode("utf-8", "replace")))
+        print(f"{file.version:>12}  {file.size:>13,}  {expires:>10}  {path}")
+
+
+def _list_as_json(pages: Iterator[FilePage]) -> None:
     for page in pages:
         for name, file in page.files:
             print_json(**fields_of(described(name, file)))

@@ -10,16 +10,17 @@ import click
 
 from fileserver.cli.common import PlainNumber
 from fileserver.cli.fs_commands.completion import complete_name
-from fileserver.cli.fs_commands.connection import bulk_client, connected
+from fileserver.cli.fs_commands.connection import connected
 from fileserver.cli.fs_commands.errors import EXIT_STATUS
 from fileserver.cli.fs_commands.files.file_command import FileCommand
-from fileserver.cli.fs_commands.files.listing import HUMAN_READABLE, print_line, report_missing
+from fileserver.cli.fs_commands.files.listing import HUMAN_READABLE, pages_of, print_line, report_missing
 from fileserver.cli.fs_commands.json_output import JSON, print_json
 from fileserver.cli.fs_commands.spelling import find_name, folders_above, is_file, is_folder, shown, with_slash
 from fileserver.cli.units import short_size
-from fileserver.client import NoSuchFileError
-from fileserver.client.bulk import BulkClient
+from fileserver.client import Client, NoSuchFileError
+from fileserver.client.session import run
 from fileserver.model.names import AFTER_ALL_PATHS, path_of
+from fileserver.model.queries import ListFiles
 
 
 @click.command(cls=FileCommand)
@@ -51,11 +52,11 @@ def du(
             print_line(shown(name.decode()) or "''")
 
     exit_status = 0
-    with connected(context) as client, bulk_client(context) as lister:
+    with connected(context) as client:
         for argument in folders or [""]:
             name = find_name(client, argument) if argument else b""
             if not name or is_folder(client, name):
-                for row in _add_up(lister, name and with_slash(name), 0 if summarize else max_depth):
+                for row in _add_up(client, name and with_slash(name), 0 if summarize else max_depth):
                     show(*row)
             elif is_file(client, name):
                 show(name, client.stat(name).size_bytes, 1)
@@ -65,12 +66,13 @@ def du(
     sys.exit(exit_status)
 
 
-def _add_up(lister: BulkClient, prefix: bytes, max_depth: int | None) -> list[tuple[bytes, int, int]]:
+def _add_up(client: Client, prefix: bytes, max_depth: int | None) -> list[tuple[bytes, int, int]]:
     """Return each folder with its bytes and files at one instant. A folder comes after those that it contains."""
     sizes, files = Counter({prefix: 0}), Counter[bytes]()
-    for name, file in (each for page in lister.listing(prefix) for each in page.files):
-        for relative in b"", *folders_above(name[len(prefix) :])[:max_depth]:
-            sizes[prefix + relative] += file.size
-            files[prefix + relative] += not name.endswith(b"/")
+    with run(client.session.download(ListFiles(prefix))) as listing:
+        for name, file in (each for page in pages_of(listing) for each in page.files):
+            for relative in b"", *folders_above(name[len(prefix) :])[:max_depth]:
+                sizes[prefix + relative] += file.size
+                files[prefix + relative] += not name.endswith(b"/")
     ordered = sorted(sizes, key=lambda folder: path_of(folder) + AFTER_ALL_PATHS)
     return [(folder, sizes[folder], files[folder]) for folder in ordered]

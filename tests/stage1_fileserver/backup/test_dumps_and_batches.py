@@ -3,35 +3,67 @@
 from __future__ import annotations
 
 import pickle
+from collections.abc import Iterator
 from functools import partial
 
 import pytest
 
-from fileserver.client import BadRequestError, NotAppliedError, ProtocolError, UnreachableError
-from fileserver.client.bulk import BulkClient, Interrupted
+from fileserver.backup.batches import Sender
+from fileserver.backup.copying import copy
+from fileserver.backup.dumps import Interrupted, dump_of
+from fileserver.cli.fs_commands.files.listing import pages_of
+from fileserver.client import (
+    BadRequestError,
+    Client,
+    NoSuchFileError,
+    NotAppliedError,
+    ProtocolError,
+    UnreachableError,
+    VersionError,
+)
+from fileserver.client.session import run
 from fileserver.config import Address
+from fileserver.model import queries
+from fileserver.model.answers import DumpHead, FilePage
 from fileserver.model.commands import Write
 from fileserver.model.files import MICROSECONDS, File
+from tests.stage1_fileserver.backup.test_saving import Count
 from tests.support.scripted_server import Script, in_thread, scripted
 
 CHANGES = [Write(name, b"x") for name in (b"a", b"b")]
 SENT = b"write a 1\r\nx\r\nwrite b 1\r\nx\r\n"
 
 
+def send(client: Client, changes: list[Write]) -> int:
+    sender = Sender(client, Count())
+    sender.send_all([(each, 1) for each in changes], tuple)
+    return sender.count
+
+
+def listing(client: Client, prefix: bytes = b"") -> Iterator[FilePage]:
+    with run(client.session.download(queries.ListFiles(prefix))) as download:
+        yield from pages_of(download)
+
+
+def dumped(client: Client) -> tuple[DumpHead, list[tuple[bytes, File]]]:
+    with dump_of(client, queries.Dump()) as dump:
+        return dump.head, [*dump]
+
+
 @pytest.mark.parametrize("failure", [None, b"OK 1\r\nERR_INTERNAL outcome unknown: why\r\n", b"ERR_BUSY 0 why\r\n"])
 async def test_changes_are_sent_again(failure: bytes | None) -> None:
     failing, working = Script(failure), Script(b"OK 2\r\nOK 3\r\n")
     async with scripted(failing, working) as servers:
-        with BulkClient(servers, 10) as client:
-            assert await in_thread(partial(client.change, CHANGES))
+        with Client(servers, timeout_seconds=10) as client:
+            assert await in_thread(partial(send, client, CHANGES))
     assert failing.requests == working.requests == [SENT]
 
 
 @pytest.mark.parametrize("refusal", [b"ERR_VERSION 5\r\n", b"ERR_FILE_NOT_FOUND\r\n"])
 async def test_a_change_that_finds_another_version(refusal: bytes) -> None:
     async with scripted(Script(refusal + b"OK 3\r\n")) as servers:
-        with BulkClient(servers, 10) as client:
-            assert not await in_thread(partial(client.change, CHANGES))
+        with Client(servers, timeout_seconds=10) as client, pytest.raises((VersionError, NoSuchFileError)):
+            await in_thread(partial(send, client, CHANGES))
 
 
 async def test_redirects_are_followed() -> None:
@@ -39,8 +71,8 @@ async def test_redirects_are_followed() -> None:
     async with scripted(leader, Script()) as (address, unused):
         follower = Script(b"ERR_REDIRECT %b\r\n" % str(address).encode())
         async with scripted(follower) as (first,):
-            with BulkClient([first, unused], 10) as client:
-                assert await in_thread(partial(client.change, CHANGES[:1]))
+            with Client([first, unused], timeout_seconds=10) as client:
+                assert await in_thread(partial(send, client, CHANGES[:1]))
 
 
 @pytest.mark.parametrize(
@@ -53,37 +85,37 @@ async def test_redirects_are_followed() -> None:
 )
 async def test_final_errors(reply: bytes, error: type[Exception], text: str) -> None:
     async with scripted(Script(reply)) as servers:
-        with BulkClient(servers, 10) as client, pytest.raises(error) as caught:
-            await in_thread(partial(client.change, CHANGES))
+        with Client(servers, timeout_seconds=10) as client, pytest.raises(error) as caught:
+            await in_thread(partial(send, client, CHANGES))
     assert str(caught.value).startswith(text)
     assert str(pickle.loads(pickle.dumps(caught.value))) == str(caught.value)
 
 
 def test_servers_that_are_down() -> None:
-    with BulkClient([Address("127.0.0.1", 1)], 0.1) as client, pytest.raises(UnreachableError):
-        client.dump()
+    with Client([Address("127.0.0.1", 1)], timeout_seconds=0.1) as client, pytest.raises(UnreachableError):
+        dumped(client)
 
 
 async def test_a_list_arrives_line_by_line() -> None:
     lines = [b"a 1 2 0\n", b"b 3 4 0\n"]
     files = [(b"a", File(1, 0, 2, b"")), (b"b", File(3, 0, 4, b""))]
     async with scripted(Script(b"LIST 16\r\n" + b"".join(lines) + b"\r\n", b"LIST 16\r\na 1 2 0\ncloses")) as servers:
-        with BulkClient(servers, 10) as client:
-            assert await in_thread(lambda: [each for page in client.listing() for each in page.files]) == files
-            half = await in_thread(lambda: client.listing(b"a"))
+        with Client(servers, timeout_seconds=10) as client:
+            assert await in_thread(lambda: [each for page in listing(client) for each in page.files]) == files
+            half = await in_thread(lambda: listing(client, b"a"))
             assert await in_thread(lambda: next(half).files) == files[:1]
-            with pytest.raises(Interrupted):
+            with pytest.raises(NotAppliedError):
                 await in_thread(lambda: [*half, *half])
 
 
 async def test_a_prefix_cannot_contain_another_request() -> None:
     script = Script(b"ERR_CMD_ERR no\r\n", b"ERR_CMD_ERR no\r\n")
     async with scripted(script) as servers:
-        with BulkClient(servers, 10) as client:
-            for ask in (client.listing, client.dump):
+        with Client(servers, timeout_seconds=10) as client:
+            for ask in (client.list, lambda prefix: copy(client, client, prefix, Count())):
                 with pytest.raises(BadRequestError):
                     await in_thread(partial(ask, b"a\r\ndelete a"))
-    assert [each.split()[1:] for each in script.requests] == [[b"a%0D%0Adelete%20a"]] * 2
+    assert script.requests == [b"list a%0D%0Adelete%20a\r\n", b"salvage 0 a%0D%0Adelete%20a\r\n"]
 
 
 FILE_A = b"FILE 1 3 0 a\r\nabc\r\n"
@@ -91,10 +123,9 @@ FILE_A = b"FILE 1 3 0 a\r\nabc\r\n"
 
 async def test_a_dump() -> None:
     async with scripted(Script(b"DUMP 7 2\r\n" + FILE_A + b"FILE 7 2 60 b\r\n\r\n\r\nEND\r\n")) as servers:
-        with BulkClient(servers, 10) as client:
-            dump = await in_thread(partial(client.dump, b"a"))
-            files = await in_thread(lambda: [*dump])
-    assert (dump.head.version, dump.head.files) == (7, 2)
+        with Client(servers, timeout_seconds=10) as client:
+            head, files = await in_thread(partial(dumped, client))
+    assert (head.version, head.files) == (7, 2)
     assert files == [(b"a", File(1, 0, 3, b"abc")), (b"b", File(7, 60 * MICROSECONDS, 2, b"\r\n"))]
 
 
@@ -111,7 +142,5 @@ async def test_a_dump() -> None:
 )
 async def test_a_dump_that_stops_or_is_wrong(rest: bytes, error: type[Exception]) -> None:
     async with scripted(Script(b"DUMP 2 2\r\n" + FILE_A + rest)) as servers:
-        with BulkClient(servers, 10) as client:
-            dump = await in_thread(client.dump)
-            with pytest.raises(error):
-                await in_thread(lambda: [*dump])
+        with Client(servers, timeout_seconds=10) as client, pytest.raises(error):
+            await in_thread(partial(dumped, client))

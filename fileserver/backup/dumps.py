@@ -1,0 +1,115 @@
+"""Reads the files of a dump, from a cluster or from a backup file, in constant memory."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from typing import Final
+
+from fileserver.backup.archive import ArchiveReader, BadBackup
+from fileserver.client import Client, NotAppliedError, ProtocolError, UnsupportedError
+from fileserver.client.session import Download, expect, run
+from fileserver.model import queries
+from fileserver.model.answers import DumpHead, FilePage, LostFile
+from fileserver.model.contents import PIECE_BYTES
+from fileserver.model.errors import Error
+from fileserver.model.files import File, Name
+from fileserver.model.names import path_of
+from fileserver.model.values import replace
+from fileserver.protocol.reply_buffer import MalformedReplyError
+from fileserver.protocol.reply_parser import End, Item, ReplyParser, Streamed
+
+COLLECTED_BYTES_MAX: Final = 64 << 20
+"""Content up to this size is held in memory, so that it can be sent again if a server fails."""
+
+
+class Interrupted(NotAppliedError):
+    """A server has failed in the middle of a dump, or of content that can be read only once."""
+
+
+class Dump:
+    """The files of a cluster as they were at one version. Their deadlines count from the start of the dump."""
+
+    def __init__(self, items: Iterator[Item]) -> None:
+        self.head: Final = expect(DumpHead, next(items))
+        self.lost: Final[list[Name]] = []
+        """The files so far that are left out because no server could read them. The head counts them."""
+        self._items: Final = items
+        self._left_bytes = 0
+
+    def pages(self) -> Iterator[FilePage]:
+        """Yield the files in order of name. A large one has a page of its own, without its content; see `pieces`."""
+        while not isinstance(item := next(self._items), End):
+            if isinstance(item, LostFile):
+                self.lost.append(item.name)
+                continue
+            item, self._left_bytes = (item.item, item.size_bytes) if isinstance(item, Streamed) else (item, 0)
+            if (page := expect(FilePage, item)).files:  # An empty one only shows that the server is alive.
+                yield page
+            for _ in self.pieces():  # The caller has skipped the content.
+                pass
+
+    def __iter__(self) -> Iterator[tuple[Name, File]]:
+        """Yield each file with its content, unless that exceeds `COLLECTED_BYTES_MAX`."""
+        for page in self.pages():
+            if 0 < self._left_bytes <= COLLECTED_BYTES_MAX:
+                ((name, file),) = page.files
+                yield name, file._replace(content=tuple(self.pieces()))
+            else:
+                yield from page.files
+
+    def pieces(self) -> Iterator[bytes]:
+        """Yield the content that was left out of the last file."""
+        while self._left_bytes:
+            piece = expect(bytes, next(self._items))
+            self._left_bytes -= len(piece)
+            yield piece
+
+
+@contextmanager
+def dump_of(client: Client, query: queries.Dump) -> Iterator[Dump]:
+    """Yield a dump, with all options that the server's release has. Reading it can raise Interrupted."""
+    with _begin(client, query) as download:
+        yield Dump(_received(download))
+
+
+def _begin(client: Client, query: queries.Dump) -> Download:
+    for newer in replace(query, with_details=True, skips_lost=True), replace(query, with_details=True):
+        with suppress(UnsupportedError):
+            return run(client.session.download(newer))
+    return run(client.session.download(query))
+
+
+def _received(download: Download) -> Iterator[Item]:
+    try:
+        while True:
+            item = download.item
+            yield Streamed(expect(FilePage, item), download.streamed_bytes) if download.streamed_bytes else item
+            while download.streamed_bytes:
+                yield run(download.read())
+            run(download.receive())
+    except NotAppliedError as error:
+        why = str(error)
+        if download.streamed_bytes:  # In the middle of content, closing the connection is all that a server can do.
+            path = path_of(expect(FilePage, item).files[0][0]).decode(errors="replace")
+            why += f" while sending {path}; bin/fs verify shows whether that is damaged"
+        raise Interrupted(why) from error
+
+
+def dump_in(archive: ArchiveReader) -> Dump:
+    """Return the dump in a backup file. It raises BadBackup and ProtocolError."""
+    return Dump(_parsed(archive))
+
+
+def _parsed(archive: ArchiveReader) -> Iterator[Item]:
+    parser = ReplyParser()
+    while data := archive.read(PIECE_BYTES):
+        parser.feed(data)
+        try:
+            while (item := parser.next_item()) is not None:
+                if isinstance(item, Error):
+                    raise BadBackup("its files end with an error")
+                yield item
+        except MalformedReplyError as error:
+            raise ProtocolError(str(error)) from error
+    raise ProtocolError("not a dump: it ends too early")
