@@ -175,6 +175,14 @@ def test_the_two_processes_share_only_what_is_below_them() -> None:
     assert findings("fileserver/server", lambda name: not f"{name}.".startswith("fileserver.gateway.")) == []
 
 
+def test_programs_use_only_the_public_interface_of_the_client() -> None:
+    private = ("fileserver.client.core.", "fileserver.client.drivers.")
+    # The gateway is exempt until it has moved to the public session.
+    exempt = ("fileserver/client/", "fileserver/gateway/")
+    found = findings("fileserver", lambda name: not f"{name}.".startswith(private))
+    assert [each for each in found if "client/sync/" in each or not each.startswith(exempt)] == []
+
+
 def test_no_modules_import_each_other_in_a_circle() -> None:
     graph = {}
     for package in LAYERS:

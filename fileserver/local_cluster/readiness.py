@@ -12,23 +12,20 @@ from __future__ import annotations
 import math
 import os
 from collections.abc import Callable, Iterable, Mapping
-from contextlib import closing, suppress
+from contextlib import ExitStack, suppress
 from typing import Any, Final
 
 import attrs
 import trio
 
-from fileserver.client.core.driver import Driver, run
-from fileserver.client.core.failures import AttemptError
-from fileserver.client.core.messages import expect
-from fileserver.client.core.servers import Servers
-from fileserver.client.drivers.asynchronous import AnyioDriver
-from fileserver.client.drivers.blocking import BlockingDriver
 from fileserver.client.errors import ClientError
+from fileserver.client.session import BlockingDriver, Driver, Session, async_driver, expect, run
 from fileserver.config import Address, ClusterConfig
 from fileserver.local_cluster.certificates import client_files
 from fileserver.model.answers import Status
+from fileserver.model.errors import Reason
 from fileserver.model.queries import GetStatus
+from fileserver.protocol.error_parser import parse_failure
 from fileserver.protocol.requests import Quit
 from fileserver.server.exposure import SILENCE, why_exposed
 
@@ -37,6 +34,7 @@ POLL_SECONDS: Final = 0.05
 CATCH_UP_SECONDS: Final = 10.0
 SLOW_START_SECONDS: Final = 20.0
 """When to say what a cluster is waiting for."""
+_ELECTION_OBSTACLES: Final = (Reason.NO_LEADER_REFUSED, Reason.NO_LEADER_NO_DATA, Reason.NO_LEADER_FORGETFUL)
 
 Statuses = Mapping[int, Mapping[str, Any]]
 """The `status` reply of each server, by id; an empty mapping if the server didn't answer."""
@@ -76,8 +74,9 @@ def why_no_leader(statuses: Statuses) -> str | None:
         if not status:
             return f"server {server_id} doesn't answer"
         if status.get("leader") is None:
-            why = str(status.get("failure") or "").removeprefix("no leader is known")
-            return f"server {server_id} knows no leader{why if why.startswith(':') else ''}"
+            failure = parse_failure(str(status.get("failure") or ""))
+            cause = f": {failure.message.split(': ', 1)[-1]}" if failure.reason in _ELECTION_OBSTACLES else ""
+            return f"server {server_id} knows no leader{cause}"
     if len({(status["leader"], status.get("term")) for status in statuses.values()}) > 1:
         return "the servers don't agree on a leader"
     return None
@@ -148,7 +147,7 @@ def status_of(config: ClusterConfig, server_id: int) -> dict[str, Any]:
 async def ask_statuses(config: ClusterConfig, server_ids: Iterable[int]) -> Statuses:
     """Ask several servers at the same time."""
     statuses: dict[int, dict[str, Any]] = {server_id: {} for server_id in server_ids}
-    driver = AnyioDriver(client_files(config))
+    driver = async_driver(client_files(config))
 
     async def ask(server_id: int) -> None:
         with trio.move_on_after(PROBE_SECONDS):
@@ -166,9 +165,10 @@ async def ask_status(driver: Driver, address: Address) -> dict[str, Any]:
     This makes one attempt. A client would back off and retry, and notice late that the server has come up.
     """
     values: dict[str, Any] = {}
-    servers, until = Servers(driver, (address,)), driver.now() + PROBE_SECONDS
-    with suppress(AttemptError, ClientError), closing(await servers.connect(address, until)) as connection:
-        values.update(expect(Status, await connection.request(GetStatus(), PROBE_SECONDS, 0)).values)
+    session = Session(driver, (address,), PROBE_SECONDS, retry=False)
+    with suppress(ClientError), ExitStack() as stack:
+        stack.callback(session.close_idle)
+        values.update(expect(Status, await session.call(GetStatus())).values)
         # The side that closes first keeps its port for a minute, and another server may be about to listen on ours.
-        await connection.request(Quit(), PROBE_SECONDS, 0)
+        await session.call(Quit())
     return values

@@ -83,6 +83,11 @@ def parse_error(line: bytes) -> Error | AbortedAt | None:
     return AbortedAt(error, name) if name else error
 
 
+def parse_failure(text: str) -> NotApplied:
+    """Return the error that ``failure`` in a server's status stands for."""
+    return NotApplied(*_explanation(text))
+
+
 def _split_name(text: str) -> tuple[str, Name]:
     """Separate a known explanation from the name of the file that follows it in the reply to ``commit``."""
     explanation, _, name = text.rpartition(" ")

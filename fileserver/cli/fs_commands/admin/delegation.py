@@ -15,7 +15,7 @@ import click
 
 from fileserver.cli.fs_commands.connection import OPERATOR_NAME, auth_for, tls_for
 from fileserver.client import Client, ClientError, DeniedError
-from fileserver.client.core.servers import Auth
+from fileserver.client.session import Auth
 from fileserver.config import Address
 from fileserver.host.programs import as_typed
 from fileserver.local_cluster.registry import operator_token_of

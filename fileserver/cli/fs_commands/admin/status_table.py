@@ -7,7 +7,6 @@ why. Servers are shown by the address that the user has given, if any.
 from __future__ import annotations
 
 import math
-import time
 from collections.abc import Iterable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
@@ -18,8 +17,7 @@ import attrs
 from fileserver import client as library
 from fileserver.cli.terminal import visible
 from fileserver.client import Client
-from fileserver.client.core.failures import NoConnectionError
-from fileserver.client.drivers.lookups import Lookups
+from fileserver.client.session import BlockingDriver, NoConnectionError, run
 from fileserver.config import Address
 from fileserver.config.addresses import ALL_INTERFACES
 from raftnode.network.tls.files import TlsFiles
@@ -36,7 +34,7 @@ _TEXT_COLUMNS = frozenset({"server", "role"})
 _GAP = "  "
 _MIB = 1 << 20
 _LOOKUP_SECONDS = 1.0
-_lookups = Lookups()
+_driver = BlockingDriver()
 
 
 @attrs.frozen(slots=True)
@@ -118,7 +116,7 @@ def _is_same(one: Address, other: Address) -> bool:
 
 def _hosts_of(address: Address) -> set[str]:
     try:
-        return set(_lookups.find(address.host, time.monotonic() + _LOOKUP_SECONDS))
+        return set(run(_driver.resolve(address.host, _driver.now() + _LOOKUP_SECONDS)))
     except NoConnectionError:
         return set()
 

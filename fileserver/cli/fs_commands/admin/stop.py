@@ -17,11 +17,8 @@ from fileserver.cli.fs_commands.admin import status_table
 from fileserver.cli.fs_commands.admin.status_table import Row
 from fileserver.cli.fs_commands.connection import administrator, auth_for, tls_for
 from fileserver.cli.fs_commands.errors import explained_errors
-from fileserver.client import ClientError, DeniedError, NotAppliedError, UnreachableError
-from fileserver.client.core.driver import run
-from fileserver.client.core.failures import AttemptError
-from fileserver.client.core.servers import Auth, Servers
-from fileserver.client.drivers.blocking import BlockingDriver
+from fileserver.client import Client, ClientError, DeniedError, NotAppliedError, UnreachableError
+from fileserver.client.session import Auth, run
 from fileserver.config import Address
 from fileserver.host.programs import as_typed
 from fileserver.local_cluster.registry import operator_token_of, running_servers
@@ -76,17 +73,13 @@ def _check_operator(context: click.Context, running: Sequence[Row]) -> None:
 
 def _stop(row: Row, tls: TlsFiles | None, auth: Auth | None) -> ClientError | None:
     """Stop a server and wait until it has. If that fails, return why."""
-    servers, connection = Servers(BlockingDriver(tls), [row.address], auth), None
     try:
-        connection = run(servers.connect(None, time.monotonic() + _REPLY_SECONDS))
-        run(connection.request(Stop(), _REPLY_SECONDS, _REPLY_SECONDS))
-    except AttemptError as error:
-        return NotAppliedError(str(error))
+        with Client(row.address, timeout_seconds=_REPLY_SECONDS, tls=tls, auth=auth, retry=False) as client:
+            run(client.session.call(Stop()))
+    except UnreachableError as error:
+        return NotAppliedError(error.why)
     except ClientError as error:
         return error
-    finally:
-        if connection is not None:
-            connection.close()
     deadline = time.monotonic() + _STOP_SECONDS
     while any(map(first_run.accepts, _ports(row))):
         if time.monotonic() > deadline:

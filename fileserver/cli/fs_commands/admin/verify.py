@@ -20,7 +20,7 @@ from fileserver.cli.fs_commands.errors import EXIT_STATUS
 from fileserver.cli.fs_commands.json_output import JSON, print_json
 from fileserver.cli.terminal import visible
 from fileserver.client import BadRequestError, Client, ClientError, DeniedError, NotAppliedError
-from fileserver.client.core.servers import Auth
+from fileserver.client.session import Auth
 from fileserver.config import Address
 
 POLL_SECONDS: Final = 0.1

@@ -16,7 +16,7 @@ from random import Random
 from types import coroutine
 from typing import Final, TypeVar
 
-from fileserver.client.core.failures import NoConnectionError
+from fileserver.client.session import NoConnectionError
 from fileserver.config import Address
 from fileserver.lab.simulation.cluster.connected_client import LATENCY_US
 from fileserver.lab.simulation.cluster.server import SimulatedServer
@@ -38,7 +38,7 @@ class Cancelled(BaseException):
 
 
 class SimulatedDriver:
-    """A :class:`~fileserver.client.core.driver.Driver` on simulated time. Its seed decides all that it does."""
+    """A :class:`~fileserver.client.session.Driver` on simulated time. Its seed decides all that it does."""
 
     is_blocking = False
     current: _Task

@@ -11,7 +11,6 @@ from collections.abc import Awaitable, Mapping
 from contextlib import suppress
 from typing import Final
 
-from fileserver.client.core.messages import Reply, expect
 from fileserver.client.errors import (
     LockHeldError,
     LockLostError,
@@ -22,6 +21,7 @@ from fileserver.client.errors import (
 )
 from fileserver.client.recipes.contender import Contender, Terms, Waiters
 from fileserver.client.recipes.holding import Holding
+from fileserver.client.session import Reply, expect
 from fileserver.lab.simulation.checks.locks import LockChecker
 from fileserver.lab.simulation.checks.requests import LOCK
 from fileserver.lab.simulation.cluster.server import SimulatedServer

@@ -5,8 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import ClassVar, Final
 
-from fileserver.client.core.pipelining import PipeliningSession
-from fileserver.client.core.session import Session
+from fileserver.client.session import PipeliningSession, Session
 from fileserver.lab.simulation.checks.requests import Violation
 from fileserver.lab.simulation.cluster.server import SimulatedServer
 from fileserver.lab.simulation.environment import Environment

@@ -10,7 +10,6 @@ from collections.abc import Mapping
 from functools import partial
 from typing import Final
 
-from fileserver.client.core.messages import Reply, expect
 from fileserver.client.errors import (
     BadRequestError,
     NoSuchFileError,
@@ -18,6 +17,7 @@ from fileserver.client.errors import (
     OutcomeUnknownError,
     VersionError,
 )
+from fileserver.client.session import Reply, expect
 from fileserver.lab import replies
 from fileserver.lab.simulation.checks.requests import ANY_IDENTITY, Request
 from fileserver.lab.simulation.cluster.clients import judge
