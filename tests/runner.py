@@ -60,7 +60,7 @@ COVERED = (
     "tests/stage1_fileserver/server/service/test_watches.py",
     "tests/stage1_fileserver/server/blobs",
     "tests/stage1_fileserver/server/frontends/memcached",
-    "tests/stage1_fileserver/server/frontends/test_backlog.py",
+    "tests/stage1_fileserver/server/frontends/test_output.py",
     "tests/stage1_fileserver/gateway/s3/test_integrity.py",
     "tests/stage1_fileserver/gateway/s3/test_signatures.py",
     "tests/stage1_fileserver/model",

@@ -209,18 +209,18 @@ class Client:
         """Send bytes in chunks, as a socket does. Execute changes only while the conversation wants no more."""
         for start in range(0, len(data), chunk_bytes):
             self.server.settle()
-            if self.conversation.is_input_full:
+            if self.conversation.input.is_full:
                 self.server.complete_all()
-            assert not self.conversation.is_input_full
+            assert not self.conversation.input.is_full
             self.sends(data[start : start + chunk_bytes])
         self.server.settle()
 
     def takes(self) -> bytes:
         """Take everything that there is to send."""
         taken = []
-        while buffers := self.conversation.next_output():
+        while buffers := self.conversation.output.next_buffers():
             taken.append(b"".join(buffers))
-            self.conversation.sent(len(taken[-1]))
+            self.conversation.output.sent(len(taken[-1]))
         return b"".join(taken)
 
     def takes_all(self) -> bytes:

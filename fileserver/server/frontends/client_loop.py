@@ -158,7 +158,7 @@ class ClientLoop:
                 if mask == WRITABLE:
                     continue
             conversation = connection.conversation
-            if conversation.staging is not None and self._receive_content(connection):
+            if conversation.input.staging is not None and self._receive_content(connection):
                 continue
             try:
                 data = connection.socket.recv(RECEIVE_BYTES)
@@ -167,12 +167,14 @@ class ClientLoop:
             except OSError:
                 self._drop(connection)
                 continue
-            if not data and (conversation.ended or (conversation.closing and not conversation.unsent_bytes)):
+            if not data and (
+                conversation.input.has_ended or (conversation.output.is_closed and not conversation.output.unsent_bytes)
+            ):
                 self._drop(connection)
                 continue
             connection.received_at = now
             conversation.receive(data)
-            if conversation.has_input or not data:  # It may not want more.
+            if conversation.input.is_unparsed or not data:  # It may not want more.
                 self._updated.append(connection)
         self.service.end_pass()
         self._flush()
@@ -182,10 +184,10 @@ class ClientLoop:
         conversation = connection.conversation
         has_come = False
         for _ in range(PIECES_RECEIVED_AT_ONCE):
-            if conversation.staging is None or (has_come and conversation.is_input_full):
+            if conversation.input.staging is None or (has_come and conversation.input.is_full):
                 break
             try:  # TLS would yield nothing for less than a record.
-                data = connection.socket.recv(max(conversation.staging.missing_bytes, RECORD_BYTES_MAX))
+                data = connection.socket.recv(max(conversation.input.staging.missing_bytes, RECORD_BYTES_MAX))
             except OSError:  # If the connection is broken, the next call will tell, too.
                 break
             if not data:
@@ -221,25 +223,25 @@ class ClientLoop:
         while updated:
             connection = updated.popleft()
             conversation = connection.conversation
-            output = conversation.output
-            if output:
+            output, buffers = conversation.output, conversation.output.buffers
+            if buffers:
                 try:
                     client = connection.socket
-                    size = client.send(output[0]) if len(output) == 1 else client.sendmsg(conversation.next_output())
+                    size = client.send(buffers[0]) if len(buffers) == 1 else client.sendmsg(output.next_buffers())
                 except BlockingIOError:
                     size = 0
                 except OSError:
                     self._drop(connection)
                     continue
-                conversation.sent(size)
+                output.sent(size)
                 if size or not connection.mask & WRITABLE:
                     connection.sent_at = self._now
-            if conversation.closing and not conversation.unsent_bytes:
-                if not conversation.lost:
+            if output.is_closed and not output.unsent_bytes:
+                if not output.is_lost:
                     self._end(connection)
                 continue
-            mask = 0 if conversation.ended or conversation.is_input_full else READABLE
-            if output:
+            mask = 0 if conversation.input.has_ended or conversation.input.is_full else READABLE
+            if buffers:
                 mask |= WRITABLE
             if mask != connection.mask:
                 self._watch(connection, mask)
@@ -332,7 +334,7 @@ class ClientLoop:
         if connection.conversation.stops_server:
             connection.conversation.stops_server = False
             self._stop_server()
-        if connection.conversation.ended:
+        if connection.conversation.input.has_ended:
             self._drop(connection)
         elif connection.linger_until is None:
             connection.linger_until = self._now + LINGER_SECONDS
@@ -366,7 +368,7 @@ class ClientLoop:
             needs_sign_in = service.access.must_sign_in()
             for connection in list(self._connections.values()):
                 conversation = connection.conversation
-                if conversation.output:
+                if conversation.output.buffers:
                     connection.check_progress(now)
                 must_sign_in = needs_sign_in and not service.access.user_of(conversation)
                 if connection.is_overdue(limits, now, must_sign_in=must_sign_in):

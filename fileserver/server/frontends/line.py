@@ -56,15 +56,9 @@ from fileserver.protocol.requests import (
     Trailer,
     Unwatch,
 )
-from fileserver.server.frontends.conversation import (
-    OUTPUT_BYTES_MAX,
-    SIGN_IN_FIRST,
-    Conversation,
-    LongReply,
-    Reply,
-    Sink,
-    discard,
-)
+from fileserver.server.frontends.conversation import SIGN_IN_FIRST, Conversation, LongReply, discard
+from fileserver.server.frontends.input import Sink
+from fileserver.server.frontends.output import OUTPUT_BYTES_MAX, Reply
 from fileserver.server.frontends.transactions import Transaction
 from fileserver.server.service.scheduler import QUERY_COST
 from fileserver.server.service.service import Service
@@ -85,18 +79,6 @@ def _is_allowed_during(watch: Subscription, request: Request) -> bool:
 
 class LineConversation(Conversation[Request]):
     """One client's conversation in the line protocol."""
-
-    __slots__ = (
-        "_counts_each",
-        "_is_answered",
-        "_is_counted",
-        "_max_file_bytes",
-        "_owed",
-        "_transaction",
-        "_was_collected",
-        "_watch",
-        "is_relayed",
-    )
 
     def __init__(self, service: Service, notify: Callable[[], None], address: str, max_file_bytes: int) -> None:
         super().__init__(service, RequestParser(max_file_bytes), notify, address)
@@ -119,13 +101,13 @@ class LineConversation(Conversation[Request]):
     def _begin_group(self, budget: int) -> None:
         if self.is_relayed and self._transaction is None and self._watch is None and self._begin_transactions(budget):
             return
-        request = self._requests.pop(0)
+        request = self.input.requests.pop(0)
         if self._transaction is not None:
             self._continue_transaction(self._transaction, request)
         elif self._watch is not None and not _is_allowed_during(self._watch, request):
             self._reply_at_once(_WATCHING)
-        elif self.staging is not None and type(request) is Proposal:
-            self._propose_staging(self.staging, request)
+        elif self.input.staging is not None and type(request) is Proposal:
+            self._propose_staging(self.input.staging, request)
         elif self._is_answered and type(request) is Proposal:
             self._is_answered = False
         elif type(request) is Proposal and type(request.commands[0]) is not Check:
@@ -142,7 +124,7 @@ class LineConversation(Conversation[Request]):
             staging = self._open_staging(request)
             staging.add_commands(request.commands, size)
             if staging.lacks_room:  # A client that reads while it sends can save itself the rest.
-                self._close_staging()
+                self.input.close_staging()
                 self._reply_at_once(self._refuse(NO_ROOM))
                 self._is_answered = True
         else:
@@ -150,8 +132,8 @@ class LineConversation(Conversation[Request]):
         return discard if staging is None else staging.add
 
     def _begin_changes(self, first: Proposal, budget: int) -> None:
-        service, requests = self._service, self._requests
-        is_restricted = service.is_restricted or self._follows_timeout
+        service, requests = self._service, self.input.requests
+        is_restricted = service.is_restricted or self.input.follows_timeout
         if is_restricted and (error := self._refusal(first)):
             self._reply_at_once(self._refuse(error))
             return
@@ -170,8 +152,8 @@ class LineConversation(Conversation[Request]):
         service.propose(self, group)
 
     def _begin_reads(self, first: Request, budget: int) -> None:
-        service, requests, queries = self._service, self._requests, self._queries
-        is_restricted = service.is_restricted or self._follows_timeout
+        service, requests, queries = self._service, self.input.requests, self._queries
+        is_restricted = service.is_restricted or self.input.follows_timeout
         if is_restricted and (error := self._refusal(None)):
             self._reply_at_once(self._refuse(error))
             return
@@ -246,15 +228,15 @@ class LineConversation(Conversation[Request]):
     # Transactions
 
     def _new_transaction(self) -> Transaction:
-        return Transaction(self._service.staging_memory, self._max_file_bytes, self._open_staging)
+        return Transaction(self._service.stagings.memory, self._max_file_bytes, self._open_staging)
 
     def _begin_transactions(self, budget: int) -> bool:
         """Begin the next transactions as one group, if they have arrived whole and are valid; return whether so.
 
         Each of the gateway's S3 writes is a transaction. One by one, each would take a round of replication.
         """
-        service, requests = self._service, self._requests
-        is_restricted = service.is_restricted or self._follows_timeout
+        service, requests = self._service, self.input.requests
+        is_restricted = service.is_restricted or self.input.follows_timeout
         group: list[Proposal] = []
         owed: list[bytes] = []
         start = 0
@@ -278,10 +260,10 @@ class LineConversation(Conversation[Request]):
 
         Return None if there is no complete and valid one, or if it may need a staging.
         """
-        if type(self._requests[start]) is not Begin:
+        if type(self.input.requests[start]) is not Begin:
             return None
         with closing(self._new_transaction()) as transaction:
-            for queued, request in enumerate(islice(self._requests, start + 1, None)):
+            for queued, request in enumerate(islice(self.input.requests, start + 1, None)):
                 if type(request) is Commit:
                     proposal = transaction.commit(request.once)
                     return (proposal, queued) if isinstance(proposal, Proposal) else None
@@ -295,18 +277,18 @@ class LineConversation(Conversation[Request]):
             self._close_after(OK)
         elif isinstance(request, Abort):
             self._end_transaction()
-            self._close_staging()
+            self.input.close_staging()
             self._reply_at_once(OK)
         elif isinstance(request, Commit):
             self._end_transaction()
             proposal = transaction.commit(request.once)
             if not isinstance(proposal, Proposal):
-                self._close_staging()
+                self.input.close_staging()
                 self._reply_at_once(encode_error(proposal))
-            elif self.staging is None:
+            elif self.input.staging is None:
                 self._begin_changes(proposal, 0)
             else:
-                self._propose_staging(self.staging, proposal)
+                self._propose_staging(self.input.staging, proposal)
         else:
             error = transaction.add(request)
             reply = QUEUED if error is None else encode_error(error)
@@ -395,13 +377,13 @@ class LineConversation(Conversation[Request]):
         watch = self._watch
         if watch is None:
             return
-        if self.unsent_bytes > OUTPUT_BYTES_MAX:
-            self._awaits_room = True
+        if self.output.unsent_bytes > OUTPUT_BYTES_MAX:
+            self.output.awaits_room = True
             return
         page = self._service.watches.fetch(watch)
         if isinstance(page, EventPage):
             cost = self.account.cost
-            self._send(encode_events(page, with_content=watch.with_content))
+            self.output.add(encode_events(page, with_content=watch.with_content))
             self.account.cost = cost  # Watches aren't charged.
             if watch.awaited is not None:
                 self.synchronized()
@@ -451,4 +433,4 @@ class LineConversation(Conversation[Request]):
     @property
     def unread_list_bytes(self) -> int:
         """How much memory a list takes that the client has not read yet."""
-        return self.unsent_bytes if self._was_collected else 0
+        return self.output.unsent_bytes if self._was_collected else 0

@@ -56,7 +56,7 @@ class SocketConnection:
         self.counted_address = ""
         """Where the client comes from, if connections from there are counted."""
         self.is_relayed = False
-        """Whether the gateway is the client. It times out its own clients, whose progress its buffers hide from us."""
+        """Whether the gateway is the client. It enforces its own timeouts; its buffering hides client progress."""
         self.linger_until: float | None = None
         """When to close the socket, after the last reply."""
 
@@ -72,7 +72,7 @@ class SocketConnection:
         conversation = self.conversation
         if self.linger_until is not None:
             return now >= self.linger_until
-        if conversation.output:
+        if conversation.output.buffers:
             return not self.is_relayed and now - self.sent_at > limits.request_progress_timeout_seconds
         idle_seconds = now - max(self.received_at, self.sent_at)
         if must_sign_in and idle_seconds > limits.sign_in_seconds:

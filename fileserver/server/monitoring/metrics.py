@@ -147,7 +147,7 @@ class Metrics(Collector):
         yield _gauge("quintet_client_connections_max", "How many there may be.", clients.connections_max)
         yield _gauge("quintet_watches", "Clients that watch for changes.", service.watches.count)
         yield _gauge(
-            "quintet_upload_bytes", "Memory that large files take on their way.", service.staging_memory.used_bytes
+            "quintet_upload_bytes", "Memory that large files take on their way.", service.stagings.memory.used_bytes
         )
 
     def _certificate_metrics(self) -> Iterator[Metric]:

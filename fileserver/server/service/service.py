@@ -90,7 +90,6 @@ class Service:
         self.clock_us: Final = backend.clock_us
         self.access: Final = access or AccessControl(backend.store)
         self.scheduler: Final = Scheduler(now_us, wake, backend.is_busy)
-        self.staging_memory: Final = StagingMemory(staging_memory_bytes)
         self.watches: Final = Watches(backend, self.access, self.scheduler)
         self.failures: Final[Counter[type[Error]]] = Counter()
         """How many requests were refused or timed out since the server started, for monitoring."""
@@ -103,7 +102,8 @@ class Service:
         self.answer: Final = self._reader.answer
         self.stream: Final = self._streams.open
         self._new_batch: Final = partial(ChangeBatch, self._observe)
-        self.stagings: Final = Stagings(backend, self.scheduler, self.staging_memory, self._new_batch, blob_bytes)
+        memory = StagingMemory(staging_memory_bytes)
+        self.stagings: Final = Stagings(backend, self.scheduler, memory, self._new_batch, blob_bytes)
         self._changes = self._new_batch()
         self._reads = QueryBatch(Barrier.READ, self._observe_barrier)
         self._other_queries: dict[Barrier, QueryBatch] = {}

@@ -822,13 +822,13 @@ class SimulatedServer:
 
     def _reply(self, connection: AnyConnection) -> None:
         client = self._clients.get(connection)
-        if connection.lost or client is None:
+        if connection.output.is_lost or client is None:
             return
-        data = b"".join(connection.output)
-        connection.sent(len(data))
+        data = b"".join(connection.output.buffers)
+        connection.output.sent(len(data))
         if data:
             self.reply(client, data)
-        if connection.closing and not connection.unsent_bytes:
+        if connection.output.is_closed and not connection.output.unsent_bytes:
             self.disconnect(connection)
             self.reply(client, b"")
 

@@ -15,13 +15,15 @@ from fileserver.model.contents import Piece
 from fileserver.model.errors import Error
 from fileserver.model.queries import ReadMany
 from fileserver.model.values import replace
-from fileserver.server.frontends import conversation
-from fileserver.server.frontends.conversation import SEND_BYTES, Conversation, LongReply, Sink, discard
+from fileserver.server.frontends import output
+from fileserver.server.frontends.conversation import Conversation, LongReply, discard
+from fileserver.server.frontends.input import Sink
 from fileserver.server.frontends.memcached.calls import Call, Change, Immediate, Lookup, Outcome, Statistics
 from fileserver.server.frontends.memcached.classic_commands import END, STORED, VERSION
 from fileserver.server.frontends.memcached.parser import NO_BINARY_PROTOCOL, MemcachedParser
 from fileserver.server.frontends.memcached.replies import Reply, client_error, encode_error, joined
 from fileserver.server.frontends.memcached.sign_in import Verdict, classify, credentials_in, may_be_sign_in
+from fileserver.server.frontends.output import SEND_BYTES, take_chunk
 from fileserver.server.service.piece_queue import FileCommand
 from fileserver.server.service.scheduler import ITEM_COST, QUERY_COST
 from fileserver.server.service.service import Service
@@ -40,8 +42,6 @@ _log: Final = logging.getLogger(__name__)
 
 class MemcachedConversation(Conversation[Call]):
     """One client's conversation in memcached's text protocol."""
-
-    __slots__ = ("_allow_flush", "_changes", "_next_step")
 
     def __init__(
         self,
@@ -65,12 +65,12 @@ class MemcachedConversation(Conversation[Call]):
     # Requests
 
     def _begin_group(self, budget: int) -> None:
-        call = self._requests.pop(0)
+        call = self.input.requests.pop(0)
         is_counted, self._next_step = call is not self._next_step, None
         if isinstance(call, Immediate):
             self._reply_immediately(call)
-        elif self.staging is not None and isinstance(call, Change):
-            self._begin_with_staging(self.staging, call, is_first=is_counted)
+        elif self.input.staging is not None and isinstance(call, Change):
+            self._begin_with_staging(self.input.staging, call, is_first=is_counted)
         elif isinstance(call, Change) and not may_be_sign_in(self._service, self, call):
             self._begin_changes(call, budget, is_counted=is_counted)
         else:
@@ -93,7 +93,7 @@ class MemcachedConversation(Conversation[Call]):
         """Begin a step of a request whose value is in a staging."""
         (proposal,) = change.proposals
         if is_first and change.has_steps:
-            self._requests.insert(0, _END_OF_STEPS)
+            self.input.requests.insert(0, _END_OF_STEPS)
         if isinstance(proposal.commands[0], FileCommand):
             self._changes = (change,)
             self._propose_staging(staging, proposal)
@@ -102,7 +102,7 @@ class MemcachedConversation(Conversation[Call]):
 
     def _reply_immediately(self, call: Immediate) -> None:
         if call is _END_OF_STEPS:
-            self._close_staging()
+            self.input.close_staging()
         elif call is NO_BINARY_PROTOCOL:  # Such clients can't show the reply to anyone.
             _log.warning(
                 "a memcached client tried the binary protocol; configure it to use the text protocol",
@@ -111,8 +111,8 @@ class MemcachedConversation(Conversation[Call]):
         (self._close_after if call.is_last else self._reply_at_once)(call.reply)
 
     def _begin_changes(self, first: Change, budget: int, *, is_counted: bool) -> None:
-        service, calls, proposals = self._service, self._requests, [*first.proposals]
-        is_restricted = service.is_restricted or self._follows_timeout
+        service, calls, proposals = self._service, self.input.requests, [*first.proposals]
+        is_restricted = service.is_restricted or self.input.follows_timeout
         if type(proposals[0].commands[0]) is Flush and not self._allow_flush:
             self._reject(first, _FLUSH_REFUSED)
             return
@@ -137,8 +137,8 @@ class MemcachedConversation(Conversation[Call]):
 
     def _begin_queries(self, first: Lookup | Statistics | Change, budget: int, *, is_counted: bool) -> None:
         """Wait for the read barrier. A change does so to find out whether it is a sign-in."""
-        service, calls, queries = self._service, self._requests, self._queries
-        is_restricted = service.is_restricted or self._follows_timeout
+        service, calls, queries = self._service, self.input.requests, self._queries
+        is_restricted = service.is_restricted or self.input.follows_timeout
         if is_restricted and (error := self._refusal(None, is_counted=is_counted)):
             self._reject(first, self._refuse(error))
             return
@@ -164,7 +164,7 @@ class MemcachedConversation(Conversation[Call]):
     def _continue_with(self, step: Call) -> None:
         """Execute the next step of a request before any later request."""
         self._next_step = step
-        self._requests[:0] = [step, *self._queries]
+        self.input.requests[:0] = [step, *self._queries]
         self._queries.clear()
 
     # Outcomes
@@ -173,7 +173,7 @@ class MemcachedConversation(Conversation[Call]):
         """Reply to a group of changes."""
         outcomes = cast("Sequence[Outcome]", results)  # There are no transactions in this protocol.
         changes, self._changes = self._changes, ()
-        if self.closing:
+        if self.output.is_closed:
             return
         if type(results) is range and all(each.is_set and not each.is_silent for each in changes):
             self._complete(STORED * len(changes))  # A range means that all have succeeded.
@@ -196,7 +196,7 @@ class MemcachedConversation(Conversation[Call]):
         changes, self._changes = self._changes, ()
         self._fail(error, sum(not _is_silent(call) for call in changes or self._queries))
 
-    def _answer(self, call: Call) -> conversation.Reply | None:
+    def _answer(self, call: Call) -> output.Reply | None:
         if isinstance(call, Lookup):  # A class pattern would be slower.
             return self._look_up(call)
         match call:
@@ -210,7 +210,7 @@ class MemcachedConversation(Conversation[Call]):
             case _:
                 assert_never(call)
 
-    def _look_up(self, lookup: Lookup) -> conversation.Reply | None:
+    def _look_up(self, lookup: Lookup) -> output.Reply | None:
         found = self._service.answer(self, ReadMany(lookup.names))
         if type(found) is not Files:
             return None if found is None else encode_error(cast("Error", found))
@@ -250,12 +250,12 @@ class MemcachedConversation(Conversation[Call]):
         }
         return "".join(f"STAT {name} {value}\r\n" for name, value in numbers.items()).encode() + END
 
-    def _begin_reply(self, reply: Reply) -> conversation.Reply:
+    def _begin_reply(self, reply: Reply) -> output.Reply:
         """Return the start of a reply. If it is long, the rest follows as the client reads it."""
         if isinstance(reply, bytes):
             return reply
         pieces = iter(reply)
-        chunk = _next_chunk(pieces)
+        chunk = take_chunk(pieces)
         if sum(map(len, chunk)) >= SEND_BYTES:
             self._long_reply = _chunks_of(pieces)
         return chunk
@@ -265,18 +265,6 @@ def _is_silent(call: Call) -> bool:
     return isinstance(call, Change) and call.is_silent
 
 
-def _next_chunk(pieces: Iterator[Piece]) -> list[Piece]:
-    """Take pieces until they add up to `SEND_BYTES`, or none are left."""
-    chunk = []
-    size = 0
-    for piece in pieces:
-        chunk.append(piece)
-        size += len(piece)
-        if size >= SEND_BYTES:
-            break
-    return chunk
-
-
 def _chunks_of(pieces: Iterator[Piece]) -> LongReply:
-    while chunk := _next_chunk(pieces):
+    while chunk := take_chunk(pieces):
         yield chunk

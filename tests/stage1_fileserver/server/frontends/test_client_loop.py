@@ -404,7 +404,7 @@ async def test_a_client_that_waits_for_the_cluster_is_held_back_but_has_not_stal
         await idle.send(b"read")
         assert b"nothing came" in await idle.reply()
         idle = await server.connect()
-    assert server.loop.service.staging_memory.used_bytes < len(content) // 2
+    assert server.loop.service.stagings.memory.used_bytes < len(content) // 2
 
     def is_written() -> bool:
         manual.complete_changes()
@@ -439,7 +439,7 @@ async def test_an_abandoned_upload_leaves_nothing_behind(nursery: trio.Nursery, 
         client.stream.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", end == "reset", 0))
         await client.stream.aclose()
     await server.until(lambda: not uploads.staged())
-    assert server.loop.service.staging_memory.used_bytes == 0
+    assert server.loop.service.stagings.memory.used_bytes == 0
     assert server.backend.store.version == 0
 
 

@@ -13,11 +13,8 @@ from fileserver.model.contents import PIECE_BYTES
 from fileserver.model.errors import Busy, NotApplied, OutcomeUnknown, Reason
 from fileserver.protocol.replies import encode_error
 from fileserver.server.frontends.client_loop import STOPPING
-from fileserver.server.frontends.conversation import (
-    INPUT_BYTES_MAX,
-    OUTPUT_BYTES_MAX,
-    SEND_BYTES,
-)
+from fileserver.server.frontends.input import INPUT_BYTES_MAX
+from fileserver.server.frontends.output import OUTPUT_BYTES_MAX, SEND_BYTES
 from fileserver.server.service.scheduler import BUDGET_MAX, BUDGET_MIN, CHANGE_COST, QUERY_COST
 from tests.support.fake_backend import Client, Server
 
@@ -92,7 +89,7 @@ def test_every_request_sees_those_before_it(client: Client, chunk_bytes: int) ->
         b"ERR_CMD_ERR too many fields; usage: help\r\nCONTENTS 3 3 0\r\n123\r\nOK\r\n"
         b'STATUS 9\r\n{"id": 1}\r\n' + NOT_FOUND + b"OK\r\n"
     )
-    assert client.conversation.closing
+    assert client.conversation.output.is_closed
     assert client.backend.store.version == 4
 
 
@@ -172,7 +169,7 @@ def test_requests_after_a_timeout_are_carried_out(client: Client) -> None:
 def test_quit_ends_the_conversation(client: Client) -> None:
     client.sends(b"write x 1\r\n1\r\nquit\r\nwrite x 1\r\n2\r\n")
     assert client.takes_all() == b"OK 1\r\nOK\r\n"
-    assert client.conversation.closing
+    assert client.conversation.output.is_closed
     client.sends(b"read x\r\n")
     assert client.takes_all() == b""
 
@@ -180,9 +177,9 @@ def test_quit_ends_the_conversation(client: Client) -> None:
 def test_the_end_of_the_input_comes_after_the_last_request(client: Client) -> None:
     client.sends(b"write x 1\r\n1\r\nread x\r\nwri")
     client.sends(b"")
-    assert not client.conversation.closing
+    assert not client.conversation.output.is_closed
     assert client.takes_all().startswith(b"OK 1\r\nCONTENTS 1 1 0\r\n1\r\nERR_CMD_ERR the last request is incomplete")
-    assert client.conversation.closing
+    assert client.conversation.output.is_closed
 
 
 @pytest.mark.parametrize(
@@ -201,13 +198,13 @@ def test_half_a_request_at_the_end_is_an_error(client: Client, half: bytes, why:
     client.sends(half)
     client.sends(b"")
     assert client.takes_all() == b"ERR_CMD_ERR the last request is incomplete: " + why + b"\r\n"
-    assert client.conversation.closing
+    assert client.conversation.output.is_closed
     assert client.backend.store.version == 0
 
 
 def test_an_idle_client_ends_its_input(client: Client) -> None:
     client.sends(b"")
-    assert client.conversation.closing
+    assert client.conversation.output.is_closed
     assert client.takes() == b""
 
 
@@ -216,7 +213,7 @@ def test_when_the_server_ends_the_conversation_what_is_under_way_is_answered_fir
     client.conversation.end_with(STOPPING)
     client.sends(b"read x\r\n")
     assert client.takes_all() == b"OK 1\r\n" + encode_error(STOPPING)
-    assert client.conversation.closing
+    assert client.conversation.output.is_closed
 
 
 def test_reads_that_wait_for_the_client_are_answered_before_the_end(client: Client) -> None:
@@ -224,7 +221,7 @@ def test_reads_that_wait_for_the_client_are_answered_before_the_end(client: Clie
     client.backend.apply(Write(b"x", content))
     client.sends(b"read x\r\n" * 20 + b"rea")
     client.backend.complete_reads()
-    assert client.conversation.unsent_bytes < 20 * PIECE_BYTES
+    assert client.conversation.output.unsent_bytes < 20 * PIECE_BYTES
     client.conversation.end_with(STOPPING)
     assert client.takes_all() == b"CONTENTS 1 %d 0\r\n%b\r\n" % (len(content), content) * 20 + encode_error(STOPPING)
 
@@ -247,7 +244,7 @@ def test_a_client_lost_during_a_read(client: Client) -> None:
     client.sends(b"read x\r\nlist\r\n")
     client.conversation.lose()
     client.backend.complete_reads()
-    assert client.conversation.unsent_bytes == 0
+    assert client.conversation.output.unsent_bytes == 0
 
 
 # Bounds
@@ -269,11 +266,11 @@ def test_a_group_is_bounded(client: Client) -> None:
 
 def test_input_is_bounded_while_a_request_is_under_way(client: Client) -> None:
     client.sends(b"read x\r\nwrite x 1\r\n1\r\n")
-    assert not client.conversation.is_input_full
+    assert not client.conversation.input.is_full
     client.sends(b"#" * INPUT_BYTES_MAX)
-    assert client.conversation.is_input_full
+    assert client.conversation.input.is_full
     assert client.takes_all().startswith(NOT_FOUND + b"OK 1\r\nERR_CMD_ERR ")
-    assert not client.conversation.is_input_full
+    assert not client.conversation.input.is_full
 
 
 def test_output_is_bounded_while_the_client_does_not_read(client: Client) -> None:
@@ -283,8 +280,8 @@ def test_output_is_bounded_while_the_client_does_not_read(client: Client) -> Non
     client.sends(b"read x\r\n" * 100 + b"quit\r\n")
     client.backend.complete_reads()
     taken = b""
-    while not client.conversation.closing:
-        assert OUTPUT_BYTES_MAX < client.conversation.unsent_bytes <= OUTPUT_BYTES_MAX + len(reply)
+    while not client.conversation.output.is_closed:
+        assert OUTPUT_BYTES_MAX < client.conversation.output.unsent_bytes <= OUTPUT_BYTES_MAX + len(reply)
         taken += client.takes()
         client.server.settle()
     assert taken + client.takes() == reply * 100 + b"OK\r\n"
@@ -294,13 +291,13 @@ def test_output_comes_in_portions(client: Client) -> None:
     client.backend.apply(Write(b"x", b"x" * PIECE_BYTES))
     client.sends(b"read x\r\n" * 5)
     client.backend.complete_reads()
-    total = client.conversation.unsent_bytes
+    total = client.conversation.output.unsent_bytes
     sizes = []
-    while buffers := client.conversation.next_output():
+    while buffers := client.conversation.output.next_buffers():
         size = sum(map(len, buffers))
         sizes.append(size)
-        client.conversation.sent(size)
-        assert client.conversation.unsent_bytes == total - sum(sizes)
+        client.conversation.output.sent(size)
+        assert client.conversation.output.unsent_bytes == total - sum(sizes)
     assert max(sizes) < SEND_BYTES + PIECE_BYTES
     assert len(sizes) == 3
 
@@ -313,11 +310,11 @@ def test_output_may_be_taken_in_any_portions(cuts: list[int]) -> None:
     taken = b""
     while len(taken) < len(expected):
         for cut in cuts:
-            portion = b"".join(client.conversation.next_output())[:cut]
-            client.conversation.sent(len(portion))
+            portion = b"".join(client.conversation.output.next_buffers())[:cut]
+            client.conversation.output.sent(len(portion))
             taken += portion
     assert taken == expected
-    assert client.conversation.unsent_bytes == 0
+    assert client.conversation.output.unsent_bytes == 0
     assert client.conversation.is_idle
 
 

@@ -115,11 +115,11 @@ def test_a_number_that_was_used_for_a_longer_transaction_gets_its_result(client:
 
 
 def test_open_transactions_share_the_memory_for_uploads(client: Client) -> None:
-    client.service.staging_memory.take(STAGING_MEMORY_BYTES)
+    client.service.stagings.memory.take(STAGING_MEMORY_BYTES)
     *_, refused, commit = asks(client, b"begin", b"check y 0", b"write x 1", b"1", b"commit")
     assert refused.startswith(b"ERR_BUSY")
     assert commit == refused
-    client.service.staging_memory.release(1)
+    client.service.stagings.memory.release(1)
     assert asks(client, b"begin", b"write x 1", b"1", b"commit")[-1] == b"OK 1"
 
 

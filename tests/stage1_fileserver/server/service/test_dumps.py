@@ -8,7 +8,7 @@ from fileserver.model.commands import Delete, Write
 from fileserver.model.contents import PIECE_BYTES, as_content
 from fileserver.model.errors import Busy, NotApplied, Reason
 from fileserver.protocol.replies import encode_error
-from fileserver.server.frontends.conversation import OUTPUT_BYTES_MAX
+from fileserver.server.frontends.output import OUTPUT_BYTES_MAX
 from fileserver.server.service.streams import DUMPS_MAX, PAGE_BYTES, PAGE_ITEMS
 from tests.support.fake_backend import SECOND_US, Client, ManualBackend, Server
 
@@ -32,8 +32,8 @@ def file(name: bytes, version: int, content: bytes = b"x", exptime: int = 0) -> 
 def send_next(client: Client) -> bytes:
     """Let the server produce what it wants to without the client's help, and return what the client can take now."""
     client.server.settle()
-    taken = b"".join(client.conversation.next_output())
-    client.conversation.sent(len(taken))
+    taken = b"".join(client.conversation.output.next_buffers())
+    client.conversation.output.sent(len(taken))
     return taken
 
 
@@ -76,7 +76,7 @@ def test_a_dump_shows_one_version_and_waits_for_its_reader(client: Client) -> No
     received = b""
     while not received.endswith(b"END\r\n"):
         part = send_next(client)
-        assert client.conversation.unsent_bytes <= OUTPUT_BYTES_MAX + PAGE_BYTES + 100 * PAGE_ITEMS
+        assert client.conversation.output.unsent_bytes <= OUTPUT_BYTES_MAX + PAGE_BYTES + 100 * PAGE_ITEMS
         received += part
         backend.apply(Delete(b"%05d" % (count - 1)))
         backend.apply(Write(b"%05d" % (count - 2), b"new"))

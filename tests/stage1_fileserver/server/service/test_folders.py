@@ -76,9 +76,9 @@ def test_attributes_count_like_content(client: Client) -> None:
 
 def test_a_transaction_has_room_for_the_longest_names_and_attributes(client: Client) -> None:
     client.asks(b"begin\r\n" + (WITH_LARGEST + b"write %b 0\r\n\r\n" % (b"n" * 1024)) * TRANSACTION_COMMANDS_MAX)
-    assert client.service.staging_memory.used_bytes > TRANSACTION_COMMANDS_MAX * ATTRIBUTES_BYTES_MAX
+    assert client.service.stagings.memory.used_bytes > TRANSACTION_COMMANDS_MAX * ATTRIBUTES_BYTES_MAX
     assert client.asks(b"commit\r\n") == b"OK 1006\r\n"
-    assert client.service.staging_memory.used_bytes == 0
+    assert client.service.stagings.memory.used_bytes == 0
 
 
 def test_a_transaction_cannot_fill_the_memory_with_tiny_attributes(client: Client) -> None:

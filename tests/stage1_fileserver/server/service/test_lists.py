@@ -108,7 +108,7 @@ def test_many_short_lists_take_several_turns() -> None:
         client.sends(b"list\r\n" * 2)
     server.backend.complete_reads()
     assert server.turn()
-    answered = sum(client.conversation.unsent_bytes > 0 for client in clients)
+    answered = sum(client.conversation.output.unsent_bytes > 0 for client in clients)
     assert 1 <= answered <= 5
     assert [client.takes_all() for client in clients] == [listing(lines) * 2] * len(clients)
 

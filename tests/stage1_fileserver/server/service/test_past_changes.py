@@ -6,7 +6,7 @@ import pytest
 
 from fileserver.model.commands import Append, Delete, Write
 from fileserver.model.contents import PIECE_BYTES
-from fileserver.server.frontends.conversation import OUTPUT_BYTES_MAX
+from fileserver.server.frontends.output import OUTPUT_BYTES_MAX
 from fileserver.server.service.streams import COLLECTED_MAX
 from fileserver.store.files.history import History
 from tests.support.fake_backend import SECOND_US, Client
@@ -115,5 +115,5 @@ def test_refused_logs_that_nobody_reads_do_not_hold_up_lists() -> None:
         deaf = Client(client.server)
         deaf.sends(b"read x\r\nlog 1\r\n")
         client.server.complete_all()
-        assert deaf.conversation.output[-1].startswith(b"ERR_GONE")
+        assert deaf.conversation.output.buffers[-1].startswith(b"ERR_GONE")
     assert client.asks(b"list\r\n").startswith(b"LIST")

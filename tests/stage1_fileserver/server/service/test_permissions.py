@@ -230,7 +230,7 @@ def test_watches_show_what_may_be_read_and_end_with_the_permission(anna: Client,
     assert ask(root, b"remove-user anna") == OK
     ask(root, b"write conf/a 6\r\nsecret\r\n")
     assert anna.takes_all() == DENIED
-    assert anna.conversation.closing
+    assert anna.conversation.output.is_closed
 
 
 @pytest.mark.parametrize("root", [2], indirect=True)
@@ -238,7 +238,7 @@ def test_a_subscription_ends_when_other_files_become_readable(anna: Client, root
     assert ask(anna, b"subscribe") == b"WATCH 5\r\n"
     assert ask(root, b"add-user anyone 10\r\nread other") == OK
     assert ask(anna, b"progress") == b"ERR_GONE 6\r\n"
-    assert anna.conversation.closing
+    assert anna.conversation.output.is_closed
 
 
 def test_a_user_who_is_removed_while_connected(anna: Client, root: Client) -> None:
@@ -267,7 +267,7 @@ def test_strangers_get_little_memory(root: Client) -> None:
     stranger.sends(b"write x 1000000\r\n" + b"x" * PIECE_BYTES)
     stranger.sends(b"x")
     assert stranger.takes_all() == SIGN_IN_FIRST
-    assert stranger.conversation.closing
+    assert stranger.conversation.output.is_closed
 
 
 def test_signing_in_together_with_a_large_file(root: Client) -> None:

@@ -52,7 +52,7 @@ def test_a_proposal_that_cannot_be_encoded_costs_only_its_connection(
     assert len(server.backend.batches) == 1
     assert (before.takes_all(), after.takes_all()) == (b"OK 1\r\nOK 2\r\n", b"OK 3\r\nOK 4\r\n")
     assert unlucky.takes_all() == BUG
-    assert [client.conversation.closing for client in clients] == [False, True, False]
+    assert [client.conversation.output.is_closed for client in clients] == [False, True, False]
     assert server.backend.store.lookup(b"1") is None
     assert "ValueError" in caplog.text
 
@@ -60,6 +60,6 @@ def test_a_proposal_that_cannot_be_encoded_costs_only_its_connection(
 @pytest.mark.parametrize("size", [0, 3 * PIECE_BYTES])
 def test_it_may_be_alone_in_its_batch_and_leaves_nothing_behind(server: Server, size: int) -> None:
     assert unlucky_client(server).asks(b"write x %d\r\n%b\r\n" % (size, bytes(size))) == BUG
-    assert server.service.staging_memory.used_bytes == 0
+    assert server.service.stagings.memory.used_bytes == 0
     assert server.backend.store.stagings.staged() == []
     assert Client(server).asks(b"write x 0\r\n\r\n") == b"OK 1\r\n"

@@ -26,7 +26,7 @@ def client(request: pytest.FixtureRequest) -> Iterator[Client]:
     client = Client(Server(cluster_version=request.param))
     yield client
     client.server.complete_all()
-    assert client.service.staging_memory.used_bytes == 0
+    assert client.service.stagings.memory.used_bytes == 0
     assert client.backend.store.stagings.staged() == []
 
 
@@ -164,7 +164,7 @@ def test_a_large_transaction(client: Client, sizes: tuple[int, ...]) -> None:
     files = {b"%03d" % number: Random(number).randbytes(size) for number, size in enumerate(sizes)}
     writes = b"".join(b"write %b %d\r\n%b\r\n" % (name, len(content), content) for name, content in files.items())
     begin(client, b"begin\r\ncheck none 0\r\n" + writes + b"commit\r\n")
-    assert 0 < client.service.staging_memory.used_bytes <= sum(sizes)
+    assert 0 < client.service.stagings.memory.used_bytes <= sum(sizes)
     assert all(batch.content_bytes <= PIECE_BYTES for batch in client.backend.bulk)
     assert client.takes_all().endswith(b"QUEUED\r\nOK %d\r\n" % len(files))
     for version, (name, content) in enumerate(files.items(), 1):

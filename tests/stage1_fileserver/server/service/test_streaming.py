@@ -34,7 +34,7 @@ def server(request: pytest.FixtureRequest) -> Iterator[Server]:
     server = Server(cluster_version=getattr(request, "param", 2), blob_bytes=BLOB_BYTES)
     yield server
     server.complete_all()
-    assert server.service.staging_memory.used_bytes == 0
+    assert server.service.stagings.memory.used_bytes == 0
     assert server.backend.store.stagings.staged() == []
     assert not server.service.stagings.unfinished
 
@@ -133,7 +133,7 @@ def test_a_client_waits_while_the_cluster_is_behind(server: Server, client: Clie
     client.sends(b"write x %d\r\n" % MAX_FILE_BYTES)
     for _ in range(3):
         pieces = 0
-        while not client.conversation.is_input_full:
+        while not client.conversation.input.is_full:
             client.is_notified = False
             client.sends(bytes(PIECE_BYTES))
             server.settle()
@@ -145,7 +145,7 @@ def test_a_client_waits_while_the_cluster_is_behind(server: Server, client: Clie
         server.complete_all()
         assert client.is_notified
         assert client.conversation.awaits_input
-        assert server.service.staging_memory.used_bytes < BLOB_BYTES
+        assert server.service.stagings.memory.used_bytes < BLOB_BYTES
     client.conversation.lose()
 
 
@@ -154,7 +154,7 @@ def test_earlier_requests_are_answered_first(server: Server, client: Client) -> 
     client.sends(request(b"append x")[100:-1])
     server.settle()
     assert not client.backend.bulk
-    assert client.conversation.is_input_full
+    assert client.conversation.input.is_full
     assert streamed(client, b"\n") == b"OK 1\r\nCONTENTS 1 1 0\r\n1\r\nOK 2\r\n"
     assert stored(server) == b"1" + CONTENT
 
@@ -167,7 +167,7 @@ def test_many_uploads_seal_earlier_even_if_their_clients_pause() -> None:
         each.streams(request(b"write x")[:-1])
     server.service.tick()
     assert staged_bytes(server) > 2 * limit_bytes
-    assert loose_bytes(server) == server.service.staging_memory.used_bytes <= limit_bytes // 2
+    assert loose_bytes(server) == server.service.stagings.memory.used_bytes <= limit_bytes // 2
     for version, each in enumerate(clients, 1):
         assert streamed(each, b"\n") == b"OK %d\r\n" % version
         assert stored(server) == CONTENT
@@ -200,7 +200,7 @@ def test_an_unfinished_upload_is_dropped(server: Server, client: Client, end: st
         else:
             client.sends(b"x\r\n" if end == "wrong numbytes" else b"")
         assert client.takes_all().startswith(b"ERR_CMD_ERR ")
-    assert client.conversation.closing
+    assert client.conversation.output.is_closed
     assert stored(server) is None
 
 
@@ -222,7 +222,7 @@ def test_after_a_failure_the_rest_is_discarded(server: Server, client: Client, c
     assert streamed(client, data[300_000:600_000]) == b""
     backend.refused = None
     assert streamed(client, data[600_000:-1]) == b""
-    assert staged_bytes(server) == server.service.staging_memory.used_bytes == 0
+    assert staged_bytes(server) == server.service.stagings.memory.used_bytes == 0
     assert streamed(client, b"\n") == encode_error(error)
     assert streamed(client, data) == b"OK 1\r\n"
 
@@ -244,7 +244,7 @@ def test_content_of_an_invalid_request_is_not_staged(
     server: Server, client: Client, before: bytes, line: bytes
 ) -> None:
     client.streams(before + request(line)[:-1])
-    assert staged_bytes(server) == server.service.staging_memory.used_bytes == 0
+    assert staged_bytes(server) == server.service.stagings.memory.used_bytes == 0
     assert streamed(client, b"\n").splitlines()[-1].startswith(b"ERR_CMD_ERR ")
 
 
@@ -252,12 +252,12 @@ def test_content_that_the_store_reads_is_collected_while_there_is_room(server: S
     settings = b"".join(b"quota 1 1 %b%d\n" % (b"p" * 200, number) for number in range(1000))
     data = request(b"import-end backup", settings)
     streamed(client, b"import backup 5\r\n" + data[:-1])
-    assert server.service.staging_memory.used_bytes >= len(settings)
+    assert server.service.stagings.memory.used_bytes >= len(settings)
     assert streamed(client, b"\n") == OK
     assert len(server.backend.store.quotas) == 1000
-    server.service.staging_memory.take(STAGING_MEMORY_BYTES)
+    server.service.stagings.memory.take(STAGING_MEMORY_BYTES)
     assert streamed(client, data) == encode_error(MEMORY_FULL)
-    server.service.staging_memory.release(STAGING_MEMORY_BYTES)
+    server.service.stagings.memory.release(STAGING_MEMORY_BYTES)
 
 
 # Permissions and quotas
@@ -355,7 +355,7 @@ def test_a_transaction_seals_only_its_large_content(server: Server, client: Clie
 def test_content_of_unknown_size_is_streamed_into_whole_blobs(server: Server, client: Client, size: int) -> None:
     more = b"".join(request(b"more", CONTENT[start : start + size]) for start in range(0, len(CONTENT), size))
     client.streams(b"begin\r\nwrite x 0\r\n\r\n" + more)
-    assert loose_bytes(server) == server.service.staging_memory.used_bytes == PIECE_BYTES
+    assert loose_bytes(server) == server.service.stagings.memory.used_bytes == PIECE_BYTES
     assert streamed(client, request(b"trailer", b'{"a":"b"}') + b"commit\r\n").endswith(b"QUEUED\r\nOK 1\r\n")
     assert stored(server) == CONTENT
     assert blob_sizes(server) == [BLOB_BYTES, BLOB_BYTES, PIECE_BYTES + 7]

@@ -93,7 +93,7 @@ def test_a_server_that_leaves_redirects_watchers_without_waiting_for_a_barrier(c
     client.sends(b"progress\r\n")
     client.conversation.end_with(Redirect("other:1"))
     assert client.takes() == b"ERR_REDIRECT other:1\r\n"
-    assert client.conversation.closing
+    assert client.conversation.output.is_closed
     assert client.takes_all() == b""
 
 

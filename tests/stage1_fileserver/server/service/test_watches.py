@@ -6,7 +6,7 @@ import pytest
 
 from fileserver.model.commands import Delete, Write
 from fileserver.model.contents import PIECE_BYTES, as_content
-from fileserver.server.frontends.conversation import OUTPUT_BYTES_MAX
+from fileserver.server.frontends.output import OUTPUT_BYTES_MAX
 from fileserver.server.service.streams import PAGE_BYTES
 from fileserver.server.service.watches import RECENT_MAX
 from fileserver.store.files.history import History
@@ -89,7 +89,7 @@ def test_many_changes_come_in_order_however_slowly_they_are_read(client: Client)
     for number in range(40):
         write(client, b"%d" % number, b"x" * PIECE_BYTES)
         client.server.settle()
-        assert client.conversation.unsent_bytes < OUTPUT_BYTES_MAX + PAGE_BYTES + PIECE_BYTES
+        assert client.conversation.output.unsent_bytes < OUTPUT_BYTES_MAX + PAGE_BYTES + PIECE_BYTES
     events = client.takes_all()
     assert events == b"".join(written(number + 1, b"%d" % number, b"x" * PIECE_BYTES) for number in range(40))
 
@@ -159,7 +159,7 @@ def test_a_waiting_client_is_told_if_this_server_skips_changes(client: Client) -
     client.backend.store.version = 49
     write(client, b"y")
     assert client.takes_all() == b"ERR_BUSY 1 1\r\n"
-    assert client.conversation.closing
+    assert client.conversation.output.is_closed
 
 
 def test_a_watching_client_may_quit_and_is_never_idle(client: Client) -> None:
@@ -167,7 +167,7 @@ def test_a_watching_client_may_quit_and_is_never_idle(client: Client) -> None:
     assert not client.conversation.is_idle
     client.sends(b"quit\r\n")
     assert client.takes_all() == b"OK\r\n"
-    assert client.conversation.closing
+    assert client.conversation.output.is_closed
 
 
 def test_a_client_that_falls_behind_the_history_is_told_where_to_continue(client: Client) -> None:
@@ -179,7 +179,7 @@ def test_a_client_that_falls_behind_the_history_is_told_where_to_continue(client
     events = client.takes_all()
     *_, last = (line for line in events.splitlines() if line.startswith(b"EVENT"))
     assert events.endswith(b"ERR_BUSY 1 %b\r\n" % last.split()[1])
-    assert client.conversation.closing
+    assert client.conversation.output.is_closed
 
 
 def test_a_watch_from_before_the_history(client: Client) -> None:
@@ -211,5 +211,5 @@ def test_a_client_that_stops_reading_is_told_where_to_continue(client: Client) -
     assert client.conversation.end_slow_watch()
     write(client, b"c")
     assert client.takes_all() == first + b"ERR_BUSY 1 1\r\n"
-    assert client.conversation.closing
+    assert client.conversation.output.is_closed
     assert not client.conversation.end_slow_watch()

@@ -10,9 +10,9 @@ import pytest
 from fileserver.model.commands import EXPIRE_NOW, Proposal, Write
 from fileserver.model.errors import Busy, Error, NotApplied, OutcomeUnknown, Reason, Redirect
 from fileserver.model.users import hash_token
-from fileserver.server.frontends.conversation import OUTPUT_BYTES_MAX
 from fileserver.server.frontends.memcached.conversation import MemcachedConversation
 from fileserver.server.frontends.memcached.fields import seconds_to_live
+from fileserver.server.frontends.output import OUTPUT_BYTES_MAX
 from fileserver.server.service.scheduler import BUDGET_MAX, ITEM_COST
 from tests.support.fake_backend import SECOND_US, Client, Server
 
@@ -113,7 +113,7 @@ def test_what_has_expired_already_ends_the_file(client: Memcached, command: byte
 def test_a_large_value_that_has_expired_already_takes_no_memory() -> None:
     client = Memcached(Server())
     client.sends(b"set a 0 -1 300000\r\n" + bytes(290_000))
-    assert client.service.staging_memory.used_bytes == 0
+    assert client.service.stagings.memory.used_bytes == 0
     assert client.asks(bytes(10_000) + b"\r\n") == b"STORED\r\n"
 
 
@@ -193,7 +193,7 @@ def test_a_long_reply_waits_for_its_reader(server: Server, client: Memcached) ->
     server.backend.apply(Write(b"k", value))
     client.sends(b"get" + b" k" * 100 + b"\r\nget none\r\n")
     server.complete_all()
-    assert client.conversation.unsent_bytes < 2 * OUTPUT_BYTES_MAX
+    assert client.conversation.output.unsent_bytes < 2 * OUTPUT_BYTES_MAX
     assert client.takes_all() == b"VALUE k 0 100000\r\n%b\r\n" % value * 100 + b"END\r\n" * 2
 
 
@@ -234,7 +234,7 @@ def test_a_value_over_the_limit_is_skipped(client: Memcached) -> None:
 )
 def test_the_conversation_ends_if_content_could_be_taken_for_commands(client: Memcached, said: bytes) -> None:
     assert client.asks(said + b"mn\r\n").split()[0] in (b"CLIENT_ERROR", b"ERROR")
-    assert client.conversation.closing
+    assert client.conversation.output.is_closed
 
 
 def test_long_values_have_flags(server: Server, client: Memcached) -> None:
@@ -306,7 +306,7 @@ def test_statistics(client: Memcached) -> None:
 
 def test_quit(client: Memcached) -> None:
     assert client.asks(b"mn\r\nquit\r\nmn\r\n") == b"MN\r\n"
-    assert client.conversation.closing
+    assert client.conversation.output.is_closed
 
 
 # Meta commands

@@ -8,9 +8,9 @@ from random import Random
 from fileserver.model.blobs import BLOB_BYTES_MAX, BLOCK_BYTES
 from fileserver.model.commands import Append, Write
 from fileserver.model.contents import as_content, extents_of
-from fileserver.server.frontends.backlog import LOADED_AT_ONCE_BYTES
 from fileserver.server.frontends.line import LineConversation
 from fileserver.server.frontends.memcached.conversation import MemcachedConversation
+from fileserver.server.frontends.output import LOADED_AT_ONCE_BYTES
 from tests.support.fake_backend import Client
 
 DATA = Random(0).randbytes(BLOB_BYTES_MAX + 3 * BLOCK_BYTES)
@@ -65,7 +65,7 @@ def test_a_client_that_has_stopped_sending_gets_everything() -> None:
     client = DiskClient()
     client.sends(b"range large 0 3\r\nquit\r\n")
     client.server.complete_all()
-    assert client.conversation.closing
+    assert client.conversation.output.is_closed
     client.loads()
     assert client.takes().endswith(DATA[:3] + b"\r\nOK\r\n")
 
@@ -83,7 +83,11 @@ def test_content_that_nobody_has_is_an_error() -> None:
     client.backend.loads.pop()[1](None)
     reply = client.takes()
     assert reply.startswith(b"ERR_INTERNAL not applied: the content is damaged")
-    assert (reply.count(b"\n"), client.conversation.closing, client.conversation.unsent_bytes) == (1, True, 0)
+    assert (reply.count(b"\n"), client.conversation.output.is_closed, client.conversation.output.unsent_bytes) == (
+        1,
+        True,
+        0,
+    )
 
 
 def test_a_failure_in_the_middle_adds_nothing_to_the_content() -> None:
@@ -93,7 +97,7 @@ def test_a_failure_in_the_middle_adds_nothing_to_the_content() -> None:
     received = client.takes()
     client.backend.loads.pop()[1](None)
     assert CONTENTS[:-9].startswith(received + client.takes_all())
-    assert (client.conversation.closing, client.conversation.unsent_bytes) == (True, 0)
+    assert (client.conversation.output.is_closed, client.conversation.output.unsent_bytes) == (True, 0)
 
 
 def test_a_lost_connection_loads_no_more() -> None:
@@ -101,4 +105,4 @@ def test_a_lost_connection_loads_no_more() -> None:
     client.asks(b"read large\r\n")
     client.conversation.lose()
     client.loads()
-    assert (client.backend.loads, client.takes(), client.conversation.unsent_bytes) == ([], b"", 0)
+    assert (client.backend.loads, client.takes(), client.conversation.output.unsent_bytes) == ([], b"", 0)

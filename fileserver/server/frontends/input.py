@@ -1,0 +1,117 @@
+"""What a client has sent, until its requests begin.
+
+Bytes are parsed only when all earlier requests have begun, since one of those may sign the client in, and only a client
+that has signed in may send large content. Such content goes into a staging (:mod:`fileserver.server.service.staging`)
+as it arrives. If it can't, the parser collects it, and it counts against the memory for stagings.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any, Final, Generic, Protocol, TypeAlias, TypeVar
+
+from fileserver.server.service.staging import Staging
+from fileserver.server.service.staging_memory import StagingMemory
+
+INPUT_BYTES_MAX: Final = 128 * 1024
+PARSED_AT_ONCE: Final = 512
+
+Sink: TypeAlias = Callable[[bytes], None]
+"""Takes content as it arrives."""
+RequestT = TypeVar("RequestT")
+
+
+class Parser(Protocol):
+    """What a conversation needs from its parser; see :class:`~fileserver.protocol.parser.RequestParser`."""
+
+    @property
+    def unparsed_bytes(self) -> int:
+        """The size of what has been fed and not yet parsed."""
+
+    @property
+    def in_request(self) -> bool:
+        """Whether a request has begun to arrive and is not complete."""
+
+    @property
+    def why_incomplete(self) -> str:
+        """What is wrong with that request if nothing follows."""
+
+    @property
+    def large_content_bytes(self) -> int | None:
+        """How much it holds of large content; None if none is arriving, or if it is diverted."""
+
+    def announced(self) -> tuple[Any, int] | None:
+        """Return the request that this content belongs to, and the content's size; None if it can't be diverted."""
+
+    def divert(self, sink: Sink) -> None:
+        """Pass that content on instead of collecting it."""
+
+    def feed(self, data: bytes) -> None:
+        """Take more bytes."""
+
+    def next_requests(self, count_max: int) -> list[Any]:
+        """Return the next complete requests."""
+
+    def close(self) -> None:
+        """Ignore what follows."""
+
+
+class Input(Generic[RequestT]):
+    """The conversation feeds the `parser`, and takes the `requests`."""
+
+    def __init__(self, parser: Parser, memory: StagingMemory) -> None:
+        self.parser: Final = parser
+        self._memory: Final = memory
+        self._collected_bytes = 0
+        self.is_unparsed = False
+        """Whether something has been received that the parser hasn't looked at."""
+        self.requests: list[RequestT] = []
+        """Parsed, but not begun."""
+        self.follows_timeout = False
+        """Whether the requests received so far are refused, since one before them has timed out."""
+        self.staging: Staging | None = None
+        """Has the large content of the current request or transaction."""
+        self.has_ended = False
+        """Whether the client sends nothing more."""
+
+    @property
+    def is_full(self) -> bool:
+        """Whether nothing more should be received for now."""
+        if self.staging is not None and self.staging.is_full:
+            return True
+        return self.is_unparsed and self.parser.unparsed_bytes >= INPUT_BYTES_MAX
+
+    def parse(self) -> bool:
+        """Parse what has arrived; return whether it contains a complete request."""
+        self.requests = self.parser.next_requests(PARSED_AT_ONCE)
+        if not self.requests:
+            self.is_unparsed = False
+            return False
+        self.is_unparsed = self.has_ended or self.parser.in_request
+        if self._collected_bytes:
+            self._count_collected(0)
+        return True
+
+    def collect(self, size_bytes: int) -> bool:
+        """Let the parser hold this much large content. Return False if there is no memory for it."""
+        if has_room := self._memory.has_room(self._collected_bytes):
+            self._count_collected(size_bytes)
+        return has_room
+
+    def _count_collected(self, size_bytes: int) -> None:
+        self._memory.take(size_bytes - self._collected_bytes)
+        self._collected_bytes = size_bytes
+
+    def close_staging(self) -> None:
+        """Drop the staging, if there is one."""
+        staging, self.staging = self.staging, None
+        if staging is not None:
+            staging.close()
+
+    def drop(self) -> None:
+        """Drop everything, and ignore what follows."""
+        self.parser.close()
+        self.requests = []
+        self.is_unparsed = False
+        self._count_collected(0)
+        self.close_staging()

@@ -1,0 +1,194 @@
+"""The replies that a client has yet to read.
+
+The output of a connection is *open* until it has the last reply, and *closed* from then on: it is still sent, but
+nothing more is added. It is *lost* once the client has disconnected, and then it is both closed and empty.
+
+Replies with content that is on disk wait in a backlog, and so does everything behind them, to keep the order. Content
+is loaded only a little ahead of what the client has read, so a reply of any size takes little memory.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable, Collection, Iterator, Sequence, Sized
+from functools import partial
+from itertools import islice
+from typing import Final, Protocol, TypeAlias, TypeVar
+
+from fileserver.model.blobs import BLOCK_BYTES, Extent
+from fileserver.model.contents import Piece
+from fileserver.server.service.backend import Load
+from fileserver.server.service.scheduler import SENT_BYTES_PER_COST, Account
+
+OUTPUT_BYTES_MAX: Final = 1024 * 1024
+"""No request is executed while the client has more than this to read."""
+SEND_BYTES: Final = 256 * 1024
+"""Roughly how much to offer a socket at once."""
+LOADED_AT_ONCE_BYTES: Final = 8 * BLOCK_BYTES
+_SEND_BUFFERS: Final = 512  # Linux takes at most 1024.
+
+Buffer: TypeAlias = bytes | memoryview
+Reply: TypeAlias = bytes | Sequence[Piece]
+"""A long reply comes in pieces, so that large content is never copied."""
+_SizedT = TypeVar("_SizedT", bound=Sized)
+
+
+class Writer(Protocol):
+    """The conversation that writes the output."""
+
+    @property
+    def account(self) -> Account:
+        """Is charged for the replies."""
+
+    def resume(self) -> None:
+        """Continue, since the client has read enough."""
+
+    def end_unreadable(self, *, is_between_replies: bool) -> None:
+        """Close the output, since content can't be loaded. The backlog has been dropped."""
+
+
+class _Head(bytes):
+    """The beginning of a reply. It waits for the first content, so that an error can still take its place."""
+
+    __slots__ = ()
+
+
+class Output:
+    """The conversation calls `add`. The owner of the socket sends the `buffers`, and then calls `sent`."""
+
+    def __init__(self, writer: Writer, load: Load, notify: Callable[[], None]) -> None:
+        """``notify`` tells the owner that there are buffers again."""
+        self._writer: Final = writer
+        self._load: Final = load
+        self._notify: Final = notify
+        self.buffers: Final[deque[Buffer]] = deque()
+        self._backlog: Final[deque[Piece]] = deque()
+        self._backlog_bytes = 0
+        self._is_loading = False
+        self.unsent_bytes = 0
+        """The size of the buffers and the backlog together."""
+        self.awaits_room = False
+        """Set by the writer when it stops because of `OUTPUT_BYTES_MAX`, so that it is resumed."""
+        self.is_closed = False
+        self.is_lost = False
+
+    def add(self, reply: Reply, *, is_whole: bool = False) -> None:
+        """Add a reply or a chunk of one, unless the output is closed."""
+        if not reply or self.is_closed:
+            return
+        if not self.buffers:
+            self._notify()
+        if isinstance(reply, bytes) and not self._backlog:
+            self.buffers.append(reply)
+            size = len(reply)
+            self.unsent_bytes += size
+        else:
+            size = self._add_pieces((reply,) if isinstance(reply, bytes) else reply, is_whole=is_whole)
+        self._writer.account.cost += size // SENT_BYTES_PER_COST
+
+    def _add_pieces(self, pieces: Sequence[Piece], *, is_whole: bool) -> int:
+        size = sum(map(len, pieces))
+        self.unsent_bytes += size
+        if not self._backlog and Extent not in map(type, pieces):
+            self.buffers.extend(pieces)  # type: ignore[arg-type]  # all are bytes
+            return size
+        if is_whole and len(pieces) > 1 and isinstance(pieces[0], bytes) and isinstance(pieces[1], Extent):
+            pieces = [_Head(pieces[0]), *pieces[1:]]
+        self._backlog.extend(filter(None, pieces))
+        self._backlog_bytes += size
+        self._refill()
+        return size
+
+    def next_buffers(self) -> Collection[Buffer]:
+        """Return the buffers to send next: about `SEND_BYTES`, and at least one if there is any."""
+        if self.unsent_bytes <= SEND_BYTES and len(self.buffers) <= _SEND_BUFFERS:
+            return self.buffers
+        return take_chunk(islice(self.buffers, _SEND_BUFFERS))
+
+    def sent(self, size: int) -> None:
+        """Remove ``size`` bytes from the start of the buffers."""
+        self.unsent_bytes -= size
+        if self.awaits_room and self.unsent_bytes <= OUTPUT_BYTES_MAX:
+            self.awaits_room = False
+            self._writer.resume()
+        buffers = self.buffers
+        if not self.unsent_bytes:
+            buffers.clear()
+            return
+        while size > 0:
+            buffer = buffers.popleft()
+            if len(buffer) > size:
+                buffers.appendleft(memoryview(buffer)[size:])
+            size -= len(buffer)
+        if self._backlog:
+            self._refill()
+
+    def lose(self) -> None:
+        """Drop everything, and ignore what is being loaded."""
+        self._drop_backlog()
+        self.buffers.clear()
+        self.unsent_bytes = 0
+        self.is_lost = self.is_closed = True
+
+    # The backlog
+
+    def _refill(self) -> None:
+        """Move what the client is about to need from the backlog to the buffers, and begin to load what follows."""
+        backlog, was_empty = self._backlog, not self.buffers
+        while backlog and not self._is_loading and self.unsent_bytes - self._backlog_bytes < LOADED_AT_ONCE_BYTES:
+            first = backlog[0]
+            place = int(type(first) is _Head)
+            if isinstance(extent := backlog[place], Extent):
+                self._expand(place, extent)
+            else:
+                assert isinstance(first, bytes), "it is a head, or the piece that was just looked at"
+                self.buffers.append(first)
+                backlog.popleft()
+                self._backlog_bytes -= len(first)
+        if was_empty and self.buffers:
+            self._notify()
+
+    def _expand(self, place: int, extent: Extent) -> None:
+        """Replace the beginning of an extent by its bytes, now or later."""
+        beginning = extent[: LOADED_AT_ONCE_BYTES - extent.start % BLOCK_BYTES]
+        if loaded := beginning.from_memory():
+            self._replace(place, loaded)
+        else:
+            self._is_loading = True
+            self._load(beginning, partial(self._loaded, place))
+
+    def _replace(self, place: int, loaded: list[bytes]) -> None:
+        backlog = self._backlog
+        *head, extent = [backlog.popleft() for _ in range(place + 1)]
+        if rest := extent[sum(map(len, loaded)) :]:
+            backlog.appendleft(rest)
+        backlog.extendleft(reversed([*head, *loaded]))
+
+    def _loaded(self, place: int, loaded: list[bytes] | None) -> None:
+        self._is_loading = False
+        if self.is_lost:
+            return
+        if loaded is None:
+            self._drop_backlog()
+            self.is_closed = False  # If there was a last reply, it has been dropped with the backlog.
+            self._writer.end_unreadable(is_between_replies=place > 0)
+        else:
+            self._replace(place, loaded)
+            self._refill()
+
+    def _drop_backlog(self) -> None:
+        self._backlog.clear()
+        self.unsent_bytes -= self._backlog_bytes
+        self._backlog_bytes = 0
+
+
+def take_chunk(pieces: Iterator[_SizedT]) -> list[_SizedT]:
+    """Take pieces until they add up to `SEND_BYTES`, or none are left."""
+    chunk = []
+    size = 0
+    for piece in pieces:
+        chunk.append(piece)
+        size += len(piece)
+        if size >= SEND_BYTES:
+            break
+    return chunk
