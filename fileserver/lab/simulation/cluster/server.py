@@ -31,6 +31,7 @@ from fileserver.model.users import ANONYMOUS
 from fileserver.server.backend.cluster_backend import ClusterBackend
 from fileserver.server.backend.machine import EARLIER, SUPPORTED, StoreMachine
 from fileserver.server.backend.members import configuration_of
+from fileserver.server.backend.pending_changes import PendingChanges
 from fileserver.server.blobs.blob_store import BlobStore
 from fileserver.server.blobs.messages import BlobMessage
 from fileserver.server.directory.new_cluster import NewCluster, make_new_cluster
@@ -91,27 +92,19 @@ class _StrictMemcached(MemcachedConversation):
         raise error
 
 
-class WatchedBackend(ClusterBackend):
-    """A backend whose batches must decode to what was put into them, since the model reads the same bytes."""
+class WatchedChanges(PendingChanges):
+    """Batches must decode to what was put into them, since the model reads the same bytes."""
 
-    def __init__(self, server: SimulatedServer) -> None:
-        """Use the parts of a server that is starting."""
-        super().__init__(
-            config_of(server.options),
-            server.node,
-            server.store,
-            server.blobs,
-            server.runtime,
-            server.wall_clock.read_us,
-        )
-        self._wall_clock = server.wall_clock
+    def __init__(self, wall_clock: WallClock, *arguments: Any) -> None:
+        super().__init__(*arguments)
+        self._wall_clock = wall_clock
 
     def _submission(self, batch: ChangeBatch, lane: Lane, since_us: int) -> Submission:
         submission = super()._submission(batch, lane, since_us)
         proposals, date_us = batch_in(submission.payload)
         if [*map(_meaning, proposals)] != [*map(_meaning, batch.proposals)]:
             raise Violation(f"{batch.proposals} is read back as {proposals}")
-        if self.store.cluster_version == FIRST_VERSION.number:
+        if self._store.cluster_version == FIRST_VERSION.number:
             if any(needs_upgrade(each.commands) for each in proposals):
                 raise Violation(f"cluster version 1 doesn't refuse {proposals}")
         elif date_us != self._wall_clock.last_us:
@@ -582,7 +575,15 @@ class SimulatedServer:
                     raise
                 distrusted.append(error.path)
         self.blobs = WatchedBlobs(self, self._log)
-        self.backend = WatchedBackend(self)
+        self.backend = ClusterBackend(
+            config_of(self.options),
+            self.node,
+            self.store,
+            self.blobs,
+            self.runtime,
+            self.wall_clock.read_us,
+            partial(WatchedChanges, self.wall_clock),
+        )
         self._updated.clear()
         self._clients.clear()
         self._busy_ticks = 0
