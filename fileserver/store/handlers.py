@@ -268,7 +268,7 @@ def _put_part(command: PutPart | CopyPart, upload: MultipartUpload, content: Con
     if not 0 < command.number <= PARTS_MAX or attributes_bytes(command.attributes) > PART_ATTRIBUTES_BYTES_MAX:
         raise Refused(Invalid(Reason.BAD_PART, (PARTS_MAX, PART_ATTRIBUTES_BYTES_MAX)))
     upload = changes.put_part(upload, command.number, content, command.attributes)
-    if upload.size > 2 * command.size_max:  # Not all parts have to be used, but a hopeless upload should fail early.
+    if upload.size > 2 * command.size_max:  # Parts may go unused, but an upload that is far too large fails early.
         raise Refused(TOO_LARGE)
     if isinstance(command, CopyPart):
         changes.limit_pieces(upload)

@@ -1,4 +1,4 @@
-"""Cuts the content of a proposal's commands into the pieces of a staging, however it arrives."""
+"""Cuts the content of a proposal's commands into pieces, however it arrives, and follows them through the log."""
 
 from __future__ import annotations
 
@@ -6,9 +6,23 @@ from collections import deque
 from collections.abc import Sequence
 from typing import Final, NamedTuple, TypeAlias
 
-from fileserver.model.commands import Append, Cas, Command, Extend, ImportFile, Prepend, PutPart, Write, content_in
+from fileserver.model.commands import (
+    Append,
+    Cas,
+    Command,
+    Extend,
+    ImportFile,
+    Prepend,
+    Proposal,
+    PutPart,
+    SealStaging,
+    StagePiece,
+    Write,
+    content_in,
+)
 from fileserver.model.contents import PIECE_BYTES, loaded_pieces
 from fileserver.model.values import replace
+from fileserver.server.service.staging_memory import StagingMemory
 
 FileCommand: TypeAlias = Write | Cas | Append | Extend | Prepend | PutPart | ImportFile
 """The commands whose content becomes part of a file. The store has to read that of the others."""
@@ -103,3 +117,61 @@ class PieceQueue:
         if pieces and pieces[-1].command is None and len(pieces[-1].data) + len(data) <= PIECE_BYTES:
             data = pieces.pop().data + data
         pieces.append(QueuedPiece(data))
+
+
+class PiecePipeline:
+    """The pieces of one staging. Each is queued, then in flight, then unsealed in the store, and at last in a blob.
+
+    A piece counts against the memory for stagings until the step that seals it has been applied.
+    """
+
+    def __init__(self, number: int, memory: StagingMemory) -> None:
+        self.number: Final = number
+        self.queue: Final = PieceQueue()
+        self.in_flight: Final[deque[tuple[QueuedPiece, int]]] = deque()
+        """Each piece without its data, and how much memory it frees by being applied."""
+        self.unsealed_bytes = 0
+        self.held_bytes = 0
+        self.are_in_store = False
+        """Whether the store may have pieces, which have to be used or dropped."""
+        self.is_discarded = False
+        self._memory: Final = memory
+        self._streamed_bytes = self._freed_bytes = 0
+
+    def count_memory(self) -> None:
+        """Bring the memory for stagings up to date."""
+        streamed_bytes = 0 if self.is_discarded else self.queue.sealable_bytes - self._freed_bytes
+        held_bytes = 0 if self.is_discarded else self.queue.loose_bytes
+        self._memory.streamed_bytes += streamed_bytes - self._streamed_bytes
+        self._memory.take(held_bytes - self.held_bytes)
+        self._streamed_bytes, self.held_bytes = streamed_bytes, held_bytes
+
+    def next_step(self, blob_bytes: int | None) -> tuple[list[Proposal], int]:
+        """Return the proposals for the next piece, and its size. With an empty queue, they only seal.
+
+        ``blob_bytes`` is None if the cluster version has no blobs.
+        """
+        piece = self.queue.pieces.popleft() if self.queue.pieces else QueuedPiece(b"", is_last=True)
+        proposals = [Proposal((StagePiece(self.number, piece.data),))] if piece.data else []
+        freed_bytes = 0 if piece.command is None else len(piece.data)  # Without blobs, they are the store's concern.
+        if blob_bytes is not None:
+            self.unsealed_bytes += freed_bytes
+            freed_bytes = 0
+            if piece.is_last or self.unsealed_bytes >= blob_bytes:
+                freed_bytes, self.unsealed_bytes = self.unsealed_bytes, 0
+                proposals.append(Proposal((SealStaging(self.number, freed_bytes),)))
+        self.are_in_store = True
+        self.in_flight.append((piece._replace(data=b""), freed_bytes))
+        return proposals, len(piece.data)
+
+    def complete_step(self) -> QueuedPiece:
+        """Return the oldest piece in flight, which has an outcome now."""
+        piece, freed_bytes = self.in_flight.popleft()
+        self._freed_bytes += freed_bytes
+        return piece
+
+    def discard(self) -> None:
+        """Drop what is queued, and stop counting the rest. Pieces in flight still get their outcomes."""
+        self.is_discarded = True
+        self.queue.clear()
+        self.unsealed_bytes = 0

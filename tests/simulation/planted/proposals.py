@@ -101,7 +101,7 @@ class UploadProposedWithoutAPiece(BuggyServer):
         failed = staging.Staging.failed
 
         def go_on(self: Any, error: Error) -> None:
-            if self._is_proposed:
+            if not self._pieces.in_flight:
                 failed(self, error)
             else:
                 self.applied((), ())
