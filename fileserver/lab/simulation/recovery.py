@@ -297,7 +297,10 @@ def _wrong_blobs(server: SimulatedServer) -> str | None:
         restore.feed(chunk)
     needed = [blob.id for blob in restore.blobs]
     lacking = [blob_id for blob_id in needed if not server.blob_files.is_intact(blob_id)]
-    if damaged := [blob_id for blob_id in lacking if not _had_last_copy(server, blob_id)] or server.blobs.damaged:
+    if (
+        damaged := [blob_id for blob_id in lacking if not _had_last_copy(server, blob_id)]
+        or server.blobs.repairs.damaged
+    ):
         return f"{who} hasn't repaired {[*damaged]}"
     if unneeded := {*names} - {*map(file_name, needed)}:
         return f"{who} keeps content that it doesn't need: {sorted(unneeded)}"

@@ -99,8 +99,8 @@ def _content_of(blobs: BlobStore) -> Mapping[str, int]:
         "disk_bytes": blobs.writer.saved_bytes,
         "cached_bytes": blobs.cache.size_bytes,
         "unsaved_bytes": blobs.writer.unsaved_bytes,
-        "missing_bytes": 0 if blobs.progress is None else blobs.progress.missing_bytes,
-        "damaged_files": len(blobs.damaged),
+        "missing_bytes": 0 if blobs.repairs.progress is None else blobs.repairs.progress.missing_bytes,
+        "damaged_files": len(blobs.repairs.damaged),
     }
 
 
@@ -109,7 +109,7 @@ def _failure(node: Node, store: Store, blobs: BlobStore) -> Explained | None:
     if node.is_left_behind:
         return NotApplied(Reason.LEFT_BEHIND)
     if node.catching_up.look():
-        if (progress := blobs.progress) is not None:
+        if (progress := blobs.repairs.progress) is not None:
             fetched_bytes = progress.total_bytes - progress.missing_bytes
             return NotApplied(Reason.FETCHING, (fetched_bytes >> 20, math.ceil(progress.total_bytes / (1 << 20))))
         return NotApplied(Reason.CATCHING_UP)

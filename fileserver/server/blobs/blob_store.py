@@ -1,7 +1,7 @@
-"""A server's blobs: connects their cache, writer, reader and scrubber to the store and the node, and repairs damage.
+"""A server's blobs: connects their cache, writer, reader, scrubber and repairs to the store and the node.
 
 Invariants
-    Every blob of the store is in the log after the newest snapshot, or in a flushed file, unless it is `damaged` or a
+    Every blob of the store is in the log after the newest snapshot, or in a flushed file, unless it is damaged or a
     committed change has freed it. A snapshot is published or installed only when that holds for it.
 """
 
@@ -13,14 +13,13 @@ from typing import Final
 
 from fileserver.model.blobs import Blob, BlobId, Extent
 from fileserver.server.blobs.cache import BlobCache
-from fileserver.server.blobs.condition import Condition
 from fileserver.server.blobs.directory import BlobDirectory
 from fileserver.server.blobs.exchange import BlobExchange
 from fileserver.server.blobs.fetcher import FETCHERS, BlobFetcher
 from fileserver.server.blobs.messages import BlobMessage, Kind
 from fileserver.server.blobs.options import BlobOptions
-from fileserver.server.blobs.progress import FetchProgress
 from fileserver.server.blobs.reader import READERS, BlobReader, ReadCallback
+from fileserver.server.blobs.repairs import Repairs
 from fileserver.server.blobs.scrubber import Scrubber
 from fileserver.server.blobs.sweeper import Sweeper
 from fileserver.server.blobs.writer import BlobWriter
@@ -39,35 +38,24 @@ class BlobStore:
         self, directory: BlobDirectory, store: Store, node: Node, options: BlobOptions, runtime: Runtime, say: Say
     ) -> None:
         """Attach to a node that has loaded its snapshot and applied nothing yet. Raises DiskFailed."""
-        self.damaged: Final[dict[BlobId, None]] = {}
-        """The blobs that this server should have, and has yet to get from another one."""
-        self.damage_count = 0
-        """How many damaged or missing files have been found since the start."""
-        self.repair_count = 0
         self.created_bytes = 0
-        self.cache_bytes_max = options.memory_bytes
-        """A further limit for the cache, which is lowered while the machine is short of memory."""
-        self.progress: FetchProgress | None = None
-        """Set while the blobs of a received snapshot are fetched."""
         self.has_migrated: Final = runtime.signal()
         """Set when large files from before an upgrade get blobs."""
-        self._gone: Final[set[BlobId]] = set()
-        """Blobs that this server lacks, and that others have freed already."""
         self._next_number = store.sealer.next_number
-        self._directory: Final = directory
         self._store: Final = store
         self._table: Final = store.sealer.table
         self._node: Final = node
         self._options: Final = options
         self._runtime: Final = runtime
         self._say: Final = say
-        self._has_damage: Final = Condition(runtime)
+        gone: set[BlobId] = set()
         self.cache: Final = BlobCache(self._table, self._cache_limit_bytes)
         self.writer: Final = BlobWriter(directory, store, self.cache, node, options, runtime, self._note_damage)
         self.reader: Final = BlobReader(directory, self.cache, self.writer, runtime, self._note_damage)
-        self.exchange: Final = BlobExchange(store, node, self.reader, self.writer, self._gone, runtime)
+        self.exchange: Final = BlobExchange(store, node, self.reader, self.writer, gone, runtime)
         self.scrubber: Final = Scrubber(store, node, self.cache, self.writer, self.reader, options, runtime)
-        self._fetcher: Final = BlobFetcher(self._table, self.exchange, self.reader, self.writer, runtime, self._fetched)
+        new_fetcher = partial(BlobFetcher, self._table, self.exchange, self.reader, self.writer, runtime)
+        self.repairs: Final = Repairs(directory, self._table, node, self.writer, gone, new_fetcher, runtime, say)
         self._sweeper: Final = Sweeper(node, self.writer, self.exchange, runtime, self._discard)
         self._table.on_sealed, self._table.on_freed = self._sealed, self._freed
         node.attach(self)
@@ -89,8 +77,9 @@ class BlobStore:
 
     def tasks(self) -> tuple[Callable[[], Awaitable[None]], ...]:
         """Return the tasks to run until cancelled. They raise DiskFailed."""
-        workers = [self.reader.run] * READERS + [self._fetcher.run] * FETCHERS
-        return self.writer.run, self.scrubber.run, self._sweeper.run, self._retry_repairs, *workers
+        workers = [self.reader.run] * READERS + [self.repairs.fetcher.run] * FETCHERS
+        repair = partial(self.repairs.run, self._options.repair_pause_us)
+        return self.writer.run, self.scrubber.run, self._sweeper.run, repair, *workers
 
     def turn(self) -> None:
         """Notice the blobs that have been freed, and the files that the log or a received snapshot has passed."""
@@ -102,7 +91,7 @@ class BlobStore:
 
     def _cache_limit_bytes(self) -> int:
         uncached_bytes = self._store.table.resident_bytes + self.writer.unsaved_bytes
-        return min(self._options.memory_bytes - uncached_bytes, self.cache_bytes_max)
+        return self._options.memory_bytes - uncached_bytes
 
     def _sealed(self, blob: Blob) -> None:
         if not self._node.disk_space.is_full:
@@ -114,13 +103,15 @@ class BlobStore:
             self.has_migrated.set()
 
     def _freed(self, blob_id: BlobId) -> None:
-        self.damaged.pop(blob_id, None)
-        self._gone.discard(blob_id)
+        self.repairs.forget(blob_id)
         self.writer.release(blob_id)
+
+    def _note_damage(self, blob: Blob, why: str) -> None:
+        self.repairs.note_damage(blob, why)
 
     def _discard(self, blob_id: BlobId) -> None:
         if self._table.get(blob_id) is not None:
-            self._gone.add(blob_id)
+            self.repairs.gone.add(blob_id)
         self.writer.discard(blob_id)
 
     # Reading
@@ -131,7 +122,7 @@ class BlobStore:
 
     def _fetch_unless_read(self, extent: Extent, done: ReadCallback, pieces: list[bytes] | None) -> None:
         if pieces is None:
-            self._fetcher.add(extent.blob.id, partial(self._read_if_fetched, extent, done))
+            self.repairs.fetcher.add(extent.blob.id, partial(self._read_if_fetched, extent, done))
         else:
             done(pieces)
 
@@ -140,10 +131,6 @@ class BlobStore:
             self.load(extent, done)
         else:
             done(None)
-
-    def is_gone(self, blob_id: BlobId) -> bool:
-        """Return whether this server lacks a blob that others have freed, and will therefore never get it."""
-        return blob_id in self._gone
 
     async def load_and_check(self, extent: Extent) -> list[bytes] | None:
         """Return what `load` would get, and check the file even if its bytes are in memory."""
@@ -161,49 +148,6 @@ class BlobStore:
         await is_loaded.wait()
         return outcomes[0]
 
-    # Damage
-
-    def _note_damage(self, blob: Blob, why: str) -> None:
-        if blob.id in self.damaged or blob.id in self._gone:
-            return
-        self.damage_count += 1
-        self.damaged[blob.id] = None
-        self._say("content is damaged: fetching it again", path=str(self._directory.path_of(blob.id)), why=why)
-        self.writer.distrust(blob.id)
-        if blob.is_in_memory:
-            self.writer.add(blob)
-        self._fetcher.add(blob.id)
-        self._has_damage.notify_all()
-
-    def _fetched(self, blob_id: BlobId, outcome: Kind) -> None:
-        if self.progress is not None and outcome is not Kind.UNKNOWN:
-            self.progress.note_done(blob_id)
-        if self._table.get(blob_id) is None:
-            return
-        if outcome is Kind.GONE:
-            self.damaged.pop(blob_id, None)
-            self._gone.add(blob_id)
-        elif outcome is Kind.DAMAGED and blob_id not in self.damaged:
-            # A leader that has just started may not know yet that a committed change has freed it.
-            self._node.read_barrier(partial(self._note_if_missing, blob_id))
-        elif outcome is Kind.BLOCKS:
-            self._gone.discard(blob_id)
-            if blob_id in self.damaged:
-                del self.damaged[blob_id]
-                self.repair_count += 1
-                self._say("content repaired", path=str(self._directory.path_of(blob_id)))
-
-    def _note_if_missing(self, blob_id: BlobId) -> None:
-        if (blob := self._table.get(blob_id)) is not None and not self.writer.has(blob_id):
-            self._note_damage(blob, "it is missing, and the leader can't read its own copy")
-
-    async def _retry_repairs(self) -> None:
-        while True:
-            await self._has_damage.wait_for(lambda: self.damaged)
-            await self._runtime.sleep(self._options.repair_pause_us)
-            for blob_id in self.damaged:
-                self._fetcher.add(blob_id)
-
     # For the node; see `Attachments`
 
     @property
@@ -220,19 +164,8 @@ class BlobStore:
         await self.writer.flush()
 
     async def fetch(self, restore: StoreRestore) -> bool:
-        """Get the blobs that a received snapshot names and this server lacks. Return False if that has failed.
-
-        A blob that even the leader can't read counts as damage. Waiting for it would keep this server from helping
-        with all other files, and from voting to delete that one.
-        """
-        missing = [blob.id for blob in restore.blobs if not self.writer.has(blob.id)]
-        if missing:
-            total_bytes = sum(blob.id.size for blob in restore.blobs)
-            self.progress = FetchProgress(missing, total_bytes, self._runtime.now_us, self._say)
-        try:
-            return await self._fetcher.fetch_all(missing)
-        finally:
-            self.progress = None
+        """Get the blobs that a received snapshot names and this server lacks. Return False if that has failed."""
+        return await self.repairs.fetch_for(restore)
 
     def receive(self, sender: int, message: ApplicationMessage) -> None:
         """Handle a message from another server's blob store."""

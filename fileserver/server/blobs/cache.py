@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 from collections import OrderedDict
 from collections.abc import Callable, Mapping
 from typing import Final
@@ -15,13 +16,15 @@ class BlobCache:
 
     def __init__(self, table: BlobTable, limit_bytes: Callable[[], int]) -> None:
         self.size_bytes = 0
+        self.bytes_max = sys.maxsize
+        """A further limit, which is lowered while the machine is short of memory."""
         self._table: Final = table
         self._limit_bytes: Final = limit_bytes
         self._sizes: Final[OrderedDict[BlobId, int]] = OrderedDict()
 
     def has_room(self, size_bytes: int) -> bool:
         """Return whether ``size_bytes`` more would fit without an eviction."""
-        return self.size_bytes + size_bytes <= self._limit_bytes()
+        return self.size_bytes + size_bytes <= min(self._limit_bytes(), self.bytes_max)
 
     def add(self, blob: Blob, blocks: Mapping[int, bytes] = {}) -> None:
         """Count a blob that is on disk, after adding blocks to it."""
@@ -37,7 +40,7 @@ class BlobCache:
 
     def trim(self) -> None:
         """Evict blobs until the rest fits. A blob that was read recently gets a second chance."""
-        limit_bytes = max(self._limit_bytes(), 0)
+        limit_bytes = max(min(self._limit_bytes(), self.bytes_max), 0)
         while self.size_bytes > limit_bytes:
             blob_id = next(iter(self._sizes))
             blob = self._table.get(blob_id)

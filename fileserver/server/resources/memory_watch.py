@@ -97,8 +97,8 @@ class MemoryWatch:
         """Adapt the cache to the free memory, and to what small files have left of its budget."""
         cache = blobs.cache
         self._most_cached_bytes = max(self._most_cached_bytes, cache.size_bytes)
-        blobs.cache_bytes_max = cache_bytes_max(memory, cache.size_bytes)
-        is_short = blobs.cache_bytes_max < cache.size_bytes
+        cache.bytes_max = cache_bytes_max(memory, cache.size_bytes)
+        is_short = cache.bytes_max < cache.size_bytes
         cache.trim()
         if is_short or self._most_cached_bytes - cache.size_bytes >= RETURNED_BYTES_MIN:
             self._most_cached_bytes = cache.size_bytes
