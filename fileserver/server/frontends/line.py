@@ -349,7 +349,7 @@ class LineConversation(Conversation[Request]):
         return encode_answer(answer) if isinstance(answer, Answer) else encode_error(answer)
 
     def _stream(self, query: StreamQuery) -> LongReply:
-        with closing(self._service.stream(self, query)) as items:
+        with closing(self._service.streams.open(self, query)) as items:
             yield from encode_stream(query, map(self._inspect_item, items))
 
     def _inspect_item(self, item: StreamItem | Error | None) -> StreamItem | Error | None:

@@ -64,7 +64,7 @@ class Reader:
         self._backend: Final = backend
         self._store: Final = backend.store
         self._access: Final = access
-        self._may_stop: Final = may_stop
+        self.may_stop: Final = may_stop
         self._status: Status | None = None
 
     def answer(self, caller: Caller, query: SimpleQuery | AdminRequest) -> Answer | Error | None:  # noqa: C901 - a case for each
@@ -263,7 +263,7 @@ class Reader:
         return Quotas([quota for quota in self._store.quotas if rights.readable(quota.prefix)])
 
     def _administer(self, caller: Caller, request: AdminRequest) -> Error | None:
-        if isinstance(request, Stop) and not self._may_stop:
+        if isinstance(request, Stop) and not self.may_stop:
             return Invalid(Reason.MAY_NOT_STOP)
         if not self._access.rights(caller).has_all:
             return self._access.deny(caller, _TITLES[type(request)])

@@ -69,6 +69,7 @@ class Scheduler:
         self._pass_us = 0
         self._pass_budget = PASS_BUDGET
         self._budget = BUDGET_MAX
+        # Debts are positions on the scale of `_granted`, so granting a budget pays off all of them in one step.
         self._granted = 0  # The sum of the budgets of all rounds.
         self._granted_before = 0  # Without this round: unused budgets of earlier ones are lost.
         self._granted_us = 0  # When the last budget was granted.

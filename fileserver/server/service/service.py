@@ -62,11 +62,11 @@ class Service:
     """Executes the requests of one server's clients.
 
     A connection passes a group of changes to `propose`. For a group of queries it calls `synchronize`, and when it is
-    told that the store is recent enough, it gets the answers from `answer`, `stream` and `watches`.
+    told that the store is recent enough, it gets the answers from `answer`, `streams` and `watches`.
     Content that is still arriving goes to `stagings`.
 
     Front ends receive requests between `begin_pass` and `end_pass`. All requests of a pass share one batch of
-    changes and one read barrier, so batches grow with the load. It also calls `turn` after each turn of the backend,
+    changes and one read barrier, so batches grow with the load. The owner calls `turn` after each turn of the backend,
     at the latest at ``scheduler.deadline_us``, and `tick` about once a second.
     """
 
@@ -96,11 +96,9 @@ class Service:
         self.is_restricted = False
         """Whether requests have to pass `refusal` and `count_request` now. Usually they can skip both."""
         self._backend: Final = backend
-        self._may_stop: Final = may_stop
         self._reader: Final = Reader(backend, self.access, may_stop=may_stop)
-        self._streams: Final = Streams(backend, self.access)
+        self.streams: Final = Streams(backend, self.access)
         self.answer: Final = self._reader.answer
-        self.stream: Final = self._streams.open
         self._new_batch: Final = partial(ChangeBatch, self._observe)
         memory = StagingMemory(staging_memory_bytes)
         self.stagings: Final = Stagings(backend, self.scheduler, memory, self._new_batch, blob_bytes)
@@ -150,7 +148,7 @@ class Service:
 
     def tick(self) -> None:
         """Do the housekeeping."""
-        self._streams.limit_memory()
+        self.streams.limit_memory()
         self.stagings.tick()
         self.access.answer_failed_sign_ins()
 
@@ -261,7 +259,7 @@ class Service:
             return None if query.name == OPERATOR else Barrier.SIGN_IN
         if not isinstance(query, AdminRequest):
             return Barrier.READ
-        is_forbidden = isinstance(query, Stop) and not self._may_stop
+        is_forbidden = isinstance(query, Stop) and not self._reader.may_stop
         return None if is_forbidden or (is_operator(caller) and not isinstance(query, Compare)) else Barrier.ADMIN
 
     def _observe(self, batch: ChangeBatch, results: Sequence[Result]) -> None:
