@@ -6,7 +6,6 @@ The blocking methods need no event loop and no signal handlers, so they work in 
 from __future__ import annotations
 
 import socket
-import subprocess
 import time
 from collections.abc import Callable
 from contextlib import ExitStack
@@ -19,7 +18,7 @@ from fileserver.config import PORTS, Address, ClusterConfig, ServerConfig
 from fileserver.host.programs import how_it_ended, module_command
 from fileserver.host.server_log import LOG_NAME
 from fileserver.local_cluster.directory import CONFIG_NAME, last_line, open_log, server_directory
-from fileserver.local_cluster.processes import POLL_SECONDS, Process, Processes
+from fileserver.local_cluster.processes import POLL_SECONDS, Process, Processes, spawn
 from fileserver.local_cluster.readiness import Statuses, status_of, why_no_running_leader, why_not_ready
 from fileserver.server.directory.durable_file import write_durably
 
@@ -48,27 +47,16 @@ def reserve_server(stack: ExitStack, server_id: int) -> ServerConfig:
 
 
 def spawn_server(config_file: Path, server_id: int, directory: Path, output: Any, **options: Any) -> Process:
-    """Start ``bin/fileserver`` with its standard streams in a file. The options are those of `subprocess.Popen`.
-
-    Unless it joins a process group, the server gets a session of its own. So ^C at the terminal reaches only its
-    parent, which decides how the servers stop.
-    """
+    """Start ``bin/fileserver``; see `spawn`."""
     arguments = ["--config", str(config_file), "--id", str(server_id), "--dir", str(directory)]
-    return subprocess.Popen(
-        [*module_command("fileserver.cli.fileserver"), *arguments],
-        stdin=subprocess.DEVNULL,
-        stdout=output,
-        stderr=output,
-        start_new_session="process_group" not in options,
-        **options,
-    )
+    return spawn([*module_command("fileserver.cli.fileserver"), *arguments], output, **options)
 
 
 class LocalCluster(Processes):
     """The servers of a directory that :func:`~fileserver.local_cluster.directory.prepare` has checked."""
 
     def __init__(self, config: ClusterConfig, directory: Path, **options: Any) -> None:
-        """Nothing runs yet. The options are for `spawn_server`."""
+        """Nothing runs yet. The options are for `spawn`."""
         super().__init__()
         self.config = config
         self.directory: Final = directory

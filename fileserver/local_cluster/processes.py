@@ -10,9 +10,10 @@ import os
 import signal
 import subprocess
 import time
+from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
-from typing import Final, Protocol
+from typing import Any, Final, Protocol
 
 import trio
 
@@ -37,6 +38,16 @@ class Process(Protocol):
 
     def send_signal(self, sig: int, /) -> None:
         """Send a signal, unless the process has ended."""
+
+
+def spawn(command: Sequence[str], output: Any, **options: Any) -> Process:
+    """Start a server with its standard streams in a file. The options are those of `subprocess.Popen`.
+
+    Unless it joins a process group, the server gets a session of its own. So ^C at the terminal reaches only its
+    parent, which decides how the servers stop.
+    """
+    options["start_new_session"] = "process_group" not in options
+    return subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=output, stderr=output, **options)
 
 
 async def wait_for_end(process: Process) -> int:

@@ -3,8 +3,8 @@
 Tests wait for what a server reports: a reply, its ``status``, or the end of its process. `eventually` polls for it.
 Only failing tests reach a deadline, so deadlines are long enough for a busy machine.
 
-Signals are sent only to processes started here, through their handles. At the end of a test, every server that the test
-didn't end must still be running, and no log may contain a traceback.
+The launcher keeps track of the processes. At the end of a test, every server that the test didn't end must still be
+running, and no log may contain a traceback.
 """
 
 from __future__ import annotations
@@ -22,6 +22,8 @@ from typing import Any, Final, TypeVar
 
 import trio
 
+from fileserver.local_cluster.processes import Process, Processes, spawn
+from fileserver.local_cluster.readiness import why_no_running_leader
 from tests.support import ports
 from tests.support.forks import NOT_FORKED
 from tests.support.line_client import connected
@@ -101,13 +103,12 @@ def configuration(first_port: int, nodes: int, **settings: Any) -> dict[str, Any
     }
 
 
-class Cluster:
+class Cluster(Processes):
     """The servers of one cluster, some or all of them running."""
 
     def __init__(self, directory: Path, nodes: int = 5, **settings: Any) -> None:
+        super().__init__()
         self._ports = ports.reserve()
-        self._processes: dict[int, subprocess.Popen[bytes]] = {}
-        self._paused: set[int] = set()
         self._ending: set[int] = set()
         self.directory: Final = directory
         self.ids: Final = tuple(range(1, nodes + 1))
@@ -126,7 +127,7 @@ class Cluster:
         directory.mkdir(exist_ok=True)
         self.config_file.write_text(json.dumps(configuration(self._ports.first, nodes, **settings)))
 
-    # Ports, files and memory
+    # Ports and files
 
     def port(self, server_id: int) -> int:
         """Return the client port of a server."""
@@ -145,65 +146,23 @@ class Cluster:
         path = self.place(server_id) / "server.log"
         return path.read_text() if path.exists() else ""
 
-    def pid(self, server_id: int) -> int:
-        """Return a server's process ID, for reading about the process. Use `kill` to end it."""
-        return self._processes[server_id].pid
-
-    def memory_bytes(self, server_id: int) -> int:
-        """Return the resident memory of a server."""
-        pages = Path(f"/proc/{self.pid(server_id)}/statm").read_text().split()[1]
-        return int(pages) * os.sysconf("SC_PAGE_SIZE")
-
     # Processes
 
-    @property
-    def running(self) -> tuple[int, ...]:
-        """The servers that were started and not ended, including paused ones."""
-        return tuple(sorted(self._processes))
-
-    def launch(self, *server_ids: int) -> None:
-        """Start servers without waiting for them."""
-        for server_id in server_ids:
-            assert server_id not in self._processes, f"server {server_id} is running already"
-            self.place(server_id).mkdir(mode=0o700, exist_ok=True)
-            arguments = ("--config", self.config_file, "--id", server_id, "--dir", self.directory, *self.options)
-            environment = program_environment(self.checkout) | ({} if self.are_forked else NOT_FORKED)
-            with (self.place(server_id) / "output").open("ab") as file:
-                self._processes[server_id] = subprocess.Popen(
-                    [*self.prefix, *program_command("fileserver", *arguments)],
-                    env=environment,
-                    stdin=subprocess.DEVNULL,
-                    stdout=file,
-                    stderr=file,
-                    start_new_session=True,
-                )
+    def _spawn(self, server_id: int) -> Process:
+        self.place(server_id).mkdir(mode=0o700, exist_ok=True)
+        arguments = ("--config", self.config_file, "--id", server_id, "--dir", self.directory, *self.options)
+        environment = program_environment(self.checkout) | ({} if self.are_forked else NOT_FORKED)
+        with (self.place(server_id) / "output").open("ab") as output:
+            return spawn([*self.prefix, *program_command("fileserver", *arguments)], output, env=environment)
 
     async def start(self, *server_ids: int) -> int:
         """Start servers, all by default. Wait until all running servers agree on a leader, and return its ID."""
         self.launch(*(server_ids or self.ids))
         return await self.leader()
 
-    def kill(self, *server_ids: int) -> None:
-        """Kill servers at the same time, and wait until their processes have ended."""
-        for server_id in server_ids:
-            self._processes[server_id].kill()
-        for server_id in server_ids:
-            self._processes.pop(server_id).wait(END_SECONDS)
-        self._paused.difference_update(server_ids)
-
-    def pause(self, server_id: int) -> None:
-        """Suspend a server with SIGSTOP, which it can't notice."""
-        self._processes[server_id].send_signal(signal.SIGSTOP)
-        self._paused.add(server_id)
-
-    def resume(self, server_id: int) -> None:
-        """Continue a paused server."""
-        self._processes[server_id].send_signal(signal.SIGCONT)
-        self._paused.discard(server_id)
-
     def ask_to_stop(self, server_id: int) -> None:
         """Send SIGTERM. Use `exit_status` to wait for the end of the process."""
-        self._processes[server_id].terminate()
+        self.process(server_id).send_signal(signal.SIGTERM)
 
     def expect_end(self, server_id: int) -> None:
         """Let a server end by itself. Use `exit_status` to wait for that."""
@@ -211,15 +170,9 @@ class Cluster:
 
     async def exit_status(self, server_id: int) -> int:
         """Wait until a server ends, and return its exit status."""
-        process = self._processes[server_id]
-
-        async def look() -> int | None:
-            return process.poll()
-
-        # `eventually` ignores None, which means that the process is running, and would take 0 for False.
-        status = await eventually(f"server {server_id} ends", lambda: _boxed(look), END_SECONDS)
-        del self._processes[server_id]
-        return status[0]
+        with trio.move_on_after(END_SECONDS):
+            return await super().exit_status(server_id)
+        raise AssertionError(f"not within {END_SECONDS:.0f} s: server {server_id} ends")
 
     async def stop(self, *server_ids: int) -> None:
         """Stop servers cleanly."""
@@ -230,9 +183,9 @@ class Cluster:
 
     async def mend(self) -> int:
         """Start or continue every server that isn't running, wait for a leader, and return its ID."""
-        for server_id in tuple(self._paused):
+        for server_id in tuple(self.paused):
             self.resume(server_id)
-        down = [server_id for server_id in self.ids if server_id not in self._processes]
+        down = [server_id for server_id in self.ids if server_id not in self.running]
         self.launch(*down)
         return await self.leader()
 
@@ -260,9 +213,9 @@ class Cluster:
         wanted = tuple(self.running if server_ids is None else server_ids)
         async with trio.open_nursery() as nursery:
             for server_id in wanted:
-                if server_id not in self._paused:
+                if server_id not in self.paused:
                     nursery.start_soon(ask, server_id)
-        awaited = set(wanted) - self._paused
+        awaited = set(wanted) - self.paused
         return found if set(found) == awaited else None
 
     async def leader(self) -> int:
@@ -271,17 +224,14 @@ class Cluster:
         async def look() -> int | None:
             self.check_alive()
             # Asking everybody during an election would take more processor time than the servers need to start.
-            one = await self.statuses([each for each in self.running if each not in self._paused][:1])
+            one = await self.statuses([each for each in self.running if each not in self.paused][:1])
             if not one or any(status["leader"] is None for status in one.values()):
                 return None
             statuses = await self.statuses()
-            if not statuses:
+            if not statuses or why_no_running_leader(statuses):
                 return None
-            named = {(status["leader"], status["term"]) for status in statuses.values()}
-            if len(named) > 1:
-                return None
-            ((leader, _),) = named
-            return leader if leader in statuses and statuses[leader]["role"] == "leader" else None
+            leader = next(iter(statuses.values()))["leader"]
+            return leader if statuses[leader]["role"] == "leader" else None
 
         return await eventually(f"servers {self.running} agree on a leader", look, poll=2 * POLL_SECONDS)
 
@@ -320,10 +270,9 @@ class Cluster:
 
     def check_alive(self) -> None:
         """Check that no server has ended by itself."""
-        for server_id, process in self._processes.items():
-            if (status := process.poll()) is not None and server_id not in self._ending:
-                said = self._output(server_id)[-6000:] + self.log(server_id)[-2000:]
-                raise AssertionError(f"server {server_id} ended with {status}: {said}")
+        for server_id, status in self.ended().items():
+            said = self._output(server_id)[-6000:] + self.log(server_id)[-2000:]
+            assert server_id in self._ending, f"server {server_id} ended with {status}: {said}"
 
     def check_logs(self) -> None:
         """Check that no server has logged or printed a traceback."""
@@ -337,11 +286,7 @@ class Cluster:
 
     def close(self) -> None:
         """Kill the servers that are running, and release the ports."""
-        for process in self._processes.values():
-            process.kill()
-        for process in self._processes.values():
-            process.wait(END_SECONDS)
-        self._processes.clear()
+        self.kill(*self.running)
         self._ports.release()
 
 
@@ -349,9 +294,3 @@ class Cluster:
 MakeCluster = Callable[..., Cluster]
 Mount = Callable[[Path, int], None]
 Figure = Callable[[str], None]
-
-
-async def _boxed(look: Callable[[], Awaitable[Value | None]]) -> tuple[Value] | None:
-    """Wrap a result other than None, so that `eventually` accepts it even if it is false."""
-    value = await look()
-    return None if value is None else (value,)
