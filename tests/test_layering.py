@@ -54,6 +54,7 @@ FOLDERS = {
         "http",
         "server",
     ),
+    "fileserver.gateway": ("asyncio_channel", "asyncio_driver", "sessions", "http", "s3", "rest", "serving"),
     "fileserver.cli": (
         "terminal",
         "common",
@@ -177,10 +178,8 @@ def test_the_two_processes_share_only_what_is_below_them() -> None:
 
 def test_programs_use_only_the_public_interface_of_the_client() -> None:
     private = ("fileserver.client.core.", "fileserver.client.drivers.")
-    # The gateway is exempt until it has moved to the public session.
-    exempt = ("fileserver/client/", "fileserver/gateway/")
     found = findings("fileserver", lambda name: not f"{name}.".startswith(private))
-    assert [each for each in found if "client/sync/" in each or not each.startswith(exempt)] == []
+    assert [each for each in found if "client/sync/" in each or not each.startswith("fileserver/client/")] == []
 
 
 def test_no_modules_import_each_other_in_a_circle() -> None:

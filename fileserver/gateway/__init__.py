@@ -1,14 +1,10 @@
-"""The HTTP API and the web page: a process of its own next to each server, built with Starlette.
+"""The second process of a server, which translates HTTP and S3 into requests of the client.
 
-Start reading at :func:`~fileserver.gateway.rest.app.make_app`, which lists the routes.
+Start reading at :mod:`~fileserver.gateway.serving`, which puts the parts together.
 
-* ``serving``, ``http_connection``, ``https_connection``, ``metrics``: accept connections and count their requests
-* ``line_client``, ``asyncio_channel``, ``asyncio_driver``, ``private_connections``, ``server_status``: talk to
-  the server
-* ``request_guard``, ``authentication``: decide whether a request is allowed, and who sends it
-* ``arguments``, ``preconditions``, ``uploads``, ``digests``, ``kept_attributes``: read requests
-* ``content_responses``, ``content_types``, ``problems``: build responses
-* ``routes``: a module for each group of paths
-* ``s3``: the S3 port
-* ``page``: the web page, in JavaScript
+* ``http``: the one HTTP server, with all that the APIs have in common
+* ``sessions``, ``asyncio_driver``, ``asyncio_channel``, ``private_connections``: reach the server process
+* ``rest``: the API of the HTTP port
+* ``s3``: the API of the S3 port
+* ``page``: the web page, in JavaScript, which ``rest`` serves
 """

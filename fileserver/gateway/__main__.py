@@ -25,7 +25,7 @@ def main() -> None:
     heap.reuse_buffers()
     server_id = int(sys.argv[1])
     with server_log.configure(None, to_stderr=True, context={"server": server_id, "process": "web"}):
-        logging.getLogger().setLevel(logging.WARNING)  # Uvicorn logs every start.
+        logging.getLogger().setLevel(logging.WARNING)  # The server process logs renewed certificates itself.
         try:
             import uvloop  # noqa: PLC0415 - a missing library gets one line in the log
 

@@ -1,4 +1,4 @@
-"""A channel for the client's core on an asyncio transport.
+"""A channel for the client on an asyncio transport.
 
 The client's own channel registers its socket with the event loop for each reply. A transport stays registered, which
 saves two system calls per request.
@@ -9,7 +9,6 @@ from __future__ import annotations
 import asyncio
 import math
 from collections import deque
-from collections.abc import Callable
 from ssl import SSLContext
 from typing import Final, cast
 
@@ -22,8 +21,6 @@ class AsyncioChannel(asyncio.Protocol):
     _transport: asyncio.Transport
 
     def __init__(self) -> None:
-        self.on_arrival: Callable[[], None] | None = None
-        """Called when data arrives or the connection ends."""
         self._loop: Final = asyncio.get_running_loop()
         self._arrived: Final = deque[bytes]()
         self._is_full = False
@@ -49,7 +46,7 @@ class AsyncioChannel(asyncio.Protocol):
             if self._transport.is_closing():
                 return b""
             if not await self._wait(seconds):
-                raise TimeoutError
+                raise TimeoutError("timed out")
         data = self._arrived.popleft()
         if not self._arrived:
             self._transport.resume_reading()
@@ -91,12 +88,12 @@ class AsyncioChannel(asyncio.Protocol):
         if self._arrived:
             self._transport.pause_reading()
         self._arrived.append(data)
-        self._announce()
+        self._wake()
 
     def connection_lost(self, exc: Exception | None) -> None:
         """Wake the task that waits."""
         self._error = exc
-        self._announce()
+        self._wake()
 
     def eof_received(self) -> None:
         """Close at once. A graceful close would wait for the server to read what is left."""
@@ -110,11 +107,6 @@ class AsyncioChannel(asyncio.Protocol):
         """Let `send` continue."""
         self._is_full = False
         self._wake()
-
-    def _announce(self) -> None:
-        self._wake()
-        if self.on_arrival is not None:
-            self.on_arrival()
 
     def _wake(self) -> None:
         if self._waiter is not None:

@@ -1,30 +1,51 @@
-"""A driver for the client's core with asyncio's own events and tasks, which cost much less than those of AnyIO."""
+"""A driver for the client with asyncio's own events and tasks, which cost much less than those of AnyIO."""
 
 from __future__ import annotations
 
 import asyncio
 import math
 from collections.abc import Awaitable, Callable
-from typing import Final
+from contextlib import nullcontext
+from typing import Final, TypeVar
 
-from fileserver.client.core.driver import Event, Task
-from fileserver.client.drivers.asynchronous import AnyioDriver
+from fileserver.client.session import Channel, Event, NoConnectionError, SystemDriver, Task
+from fileserver.config import Address
+
+T = TypeVar("T")
 
 
-class AsyncioDriver(AnyioDriver):
-    """Enough for a `PipeliningSession`, which keeps its tasks and never cancels one that hasn't begun."""
+class AsyncioDriver(SystemDriver):
+    """A `Driver` for one server. It is enough for sessions, which never cancel a task that hasn't begun."""
+
+    is_blocking = False
+    sleep = staticmethod(asyncio.sleep)
+    shield = staticmethod(nullcontext)
+
+    def __init__(self, open_channel: Callable[[], Awaitable[Channel]]) -> None:
+        """``open_channel`` connects to the server, or raises OSError."""
+        super().__init__()
+        self._open_channel: Final = open_channel
 
     def home(self) -> object:
-        """See `Driver`. The gateway has one event loop."""
-        return self
+        return self  # The gateway has one event loop.
 
     def event(self) -> Event:
-        """See `Driver`."""
         return _Event()
 
     def spawn(self, function: Callable[[], Awaitable[None]], name: str) -> Task:
-        """See `Driver`."""
         return _Task(function)
+
+    async def run_blocking(self, function: Callable[[], T]) -> T:
+        return await asyncio.to_thread(function)
+
+    async def resolve(self, host: str, until: float) -> tuple[str, ...]:
+        return (host,)
+
+    async def connect(self, server: Address, endpoint: Address, until: float) -> Channel:
+        try:
+            return await self._open_channel()
+        except OSError as error:
+            raise NoConnectionError(str(error.strerror or error)) from error
 
 
 class _Event:

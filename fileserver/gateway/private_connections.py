@@ -10,7 +10,6 @@ import socket
 from typing import Final
 
 from fileserver.gateway.asyncio_channel import AsyncioChannel
-from fileserver.gateway.line_client import Requester
 from fileserver.host.introductions import send_introduction
 
 _TURNS_MAX: Final = 100
@@ -18,7 +17,7 @@ _TURNS_MAX: Final = 100
 
 
 async def connect_privately(
-    channel: socket.socket, writer: asyncio.StreamWriter, requester: Requester
+    channel: socket.socket, writer: asyncio.StreamWriter, address: str, certified_user: bytes
 ) -> AsyncioChannel:
     """Return a new connection for the line protocol. ``writer`` is that of the channel. Raises OSError."""
     turns = 0
@@ -29,7 +28,7 @@ async def connect_privately(
     ours, theirs = socket.socketpair()
     try:
         with theirs:
-            send_introduction(ours, requester.address, requester.certified_user)
+            send_introduction(ours, address, certified_user)
             socket.send_fds(channel, [b"\n"], [theirs.fileno()])
         return (await asyncio.get_running_loop().create_unix_connection(AsyncioChannel, sock=ours))[1]
     except BaseException:

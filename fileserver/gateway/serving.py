@@ -1,34 +1,30 @@
-"""What the gateway does: serve the application on the sockets that the server process has sent."""
+"""What the gateway does: serve both APIs on the sockets that the server process has sent."""
 
 from __future__ import annotations
 
 import asyncio
 import json
-import logging
 import os
 import signal
 import socket
-from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
 from typing import Final
 
 import attrs
-import uvicorn
-from starlette.types import ASGIApp
 
 from fileserver.config import parse_config
+from fileserver.gateway.http.guard import Guard
 from fileserver.gateway.http.metrics import HttpMetrics
-from fileserver.gateway.http.port import S3Port
-from fileserver.gateway.http.tls import HttpsServer, follow_certificates
-from fileserver.gateway.http_connection import HttpConnection, PathOnly, WholeBody
+from fileserver.gateway.http.port import Port
+from fileserver.gateway.http.tls import follow_certificates
 from fileserver.gateway.private_connections import connect_privately
-from fileserver.gateway.rest.app import make_app
+from fileserver.gateway.rest.app import RestApi, rest_sessions
 from fileserver.gateway.rest.probes import Probes
-from fileserver.gateway.s3.app import make_application
-from fileserver.gateway.s3.guard import guarded
-from fileserver.host.http_limits import REQUEST_SECONDS, ConnectionLimits
+from fileserver.gateway.s3.app import S3Api, s3_sessions
+from fileserver.host.http_limits import ConnectionLimits
+from fileserver.host.origins import Origins
 
 HEARTBEAT_SECONDS: Final = 0.5
 LAST_RESPONSES_SECONDS: Final = 3
@@ -52,18 +48,16 @@ async def serve(server_id: int, channel: socket.socket) -> None:
     config = attrs.evolve(parse_config(text), directory=Path(directory))
     metrics = HttpMetrics()
     probes = Probes(reader, writer, metrics.text)
-    make: Callable[[uvicorn.Config], uvicorn.Server] = uvicorn.Server
-    limits = ConnectionLimits.of(config)
-    to_other_servers = s3_tls = None
-    if certificates:
-        encryption = follow_certificates(config, server_id, certificates)
-        to_other_servers = encryption.dialling("client")
-        s3_tls = encryption.ports.get("s3")
-        if "http" in encryption.ports:
-            make = partial(HttpsServer, port=encryption.ports["http"], limits=limits)
+    encryption = follow_certificates(config, server_id, certificates) if certificates else None
     connect = partial(connect_privately, channel, writer)
-    app = make_app(config, server_id, probes, connect, to_other_servers)
-    server = make_server(metrics.counting(app), limits, make)
+    sessions = rest_sessions(config, connect)
+    guard = Guard(Origins(config), sessions.status)
+    rest = RestApi(
+        config, server_id, sessions, guard, probes.answer, encryption.dialling("client") if encryption else None
+    )
+    limits, tls = ConnectionLimits.of(config), encryption.ports if encryption else {}
+    http_port = Port(rest, limits, metrics.http, tls.get("http"))
+    s3_port = Port(S3Api(config, s3_sessions(config, connect), guard), limits, metrics.s3, tls.get("s3"))
 
     async def follow_server() -> None:
         with suppress(ConnectionError):  # It was killed before it had read everything.
@@ -77,37 +71,10 @@ async def serve(server_id: int, channel: socket.socket) -> None:
 
     tasks = [asyncio.create_task(each()) for each in (follow_server, send_heartbeats)]
     stop = asyncio.Event()
-    s3_port = S3Port(guarded(make_application(config, connect), config), limits, metrics.s3, s3_tls)
-
-    async def notice_stop() -> None:
-        while not server.should_exit:  # Uvicorn handles the signals.  # noqa: ASYNC110
-            await asyncio.sleep(0.1)
-        stop.set()
-
-    signal.signal(signal.SIGTERM, server.handle_exit)  # Uvicorn raises the signal again when it has finished.
+    asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, stop.set)
     await asyncio.gather(
-        server.serve(listeners["http"]), notice_stop(), s3_port.serve(listeners["s3"], stop, LAST_RESPONSES_SECONDS)
+        http_port.serve(listeners["http"], stop, LAST_RESPONSES_SECONDS),
+        s3_port.serve(listeners["s3"], stop, LAST_RESPONSES_SECONDS),
     )
     for task in tasks:
         task.cancel()
-
-
-def make_server(
-    app: ASGIApp, limits: ConnectionLimits, make: Callable[[uvicorn.Config], uvicorn.Server] = uvicorn.Server
-) -> uvicorn.Server:
-    """Make an HTTP server for the application, with our settings."""
-    return make(
-        uvicorn.Config(
-            PathOnly(WholeBody(app)),
-            http=partial(HttpConnection, limits),  # type: ignore[arg-type]  # Uvicorn only calls it.
-            ws="none",
-            loop="asyncio",
-            log_config=None,
-            log_level=logging.ERROR,
-            access_log=False,
-            server_header=False,
-            proxy_headers=False,
-            timeout_keep_alive=round(REQUEST_SECONDS),
-            timeout_graceful_shutdown=LAST_RESPONSES_SECONDS,
-        )
-    )

@@ -1,179 +1,198 @@
-"""The sessions through which S3 requests reach this gateway's own server, one for each sender."""
+"""The sessions through which the requests of both APIs reach the server process, shared by those of one sender.
+
+A connection has one user's permissions, so each sender has connections of its own. An HTTP request counts once against
+its user's limit, however many requests to the server it takes. So a sender has two sessions: the server counts every
+request of the first, and none of the second.
+"""
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Sequence
-from contextvars import ContextVar
-from typing import Final, NamedTuple, TypeVar
+import time
+from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence
+from functools import partial
+from typing import Any, Final, NamedTuple, Self, TypeAlias, TypeVar
 
-from fileserver.client.core.call import Call
-from fileserver.client.core.connection import Connection
-from fileserver.client.core.driver import Channel
-from fileserver.client.core.failures import AttemptError, NoConnectionError
-from fileserver.client.core.messages import Reply
-from fileserver.client.core.pipelining import PipeliningSession
-from fileserver.client.core.retries import Retries
-from fileserver.client.errors import BadRequestError, NotAppliedError, OutcomeUnknownError
-from fileserver.config import Address
+from fileserver.client.errors import ClientError
+from fileserver.client.session import Channel, Download, PipeliningSession, Reply, Retry, Session, Upload, expect
+from fileserver.config import Address, ClusterConfig
 from fileserver.gateway.asyncio_driver import AsyncioDriver
-from fileserver.gateway.line_client import Connect, Requester
-from fileserver.gateway.s3.errors import S3Error
-from fileserver.model.errors import Busy, Reason
-from fileserver.model.users import NOT_SIGNED_IN
+from fileserver.model.answers import Status
+from fileserver.model.commands import Command, Proposal
+from fileserver.model.queries import GetStatus, Query, SignIn
+from fileserver.model.users import NOT_SIGNED_IN, Author
 from fileserver.protocol.requests import ActAs, Request
 
 T = TypeVar("T")
-_SERVER: Final = Address("server", 0)
-_IDLE_SECONDS: Final = 10.0
-_SESSIONS_MAX: Final = 64
-_is_counted: Final = ContextVar("is_counted", default=False)
-"""Whether the S3 request that this task handles has been counted against its user's limit."""
+Connect: TypeAlias = Callable[[str, bytes], Awaitable[Channel]]
+"""Opens a connection to the server for a client with this address and certified user. Raises OSError."""
+STATUS_SECONDS: Final = 2.0
+_UNUSED_SECONDS: Final = 10.0
+_SENDERS_MAX: Final = 64
 
 
-class RedirectedError(NotAppliedError):
-    """This server doesn't lead, and is configured not to forward requests."""
+class _OwnServer(Address):
+    """What errors call the server. A private connection has no address."""
 
-    def __init__(self, leader: Address) -> None:
-        super().__init__(f"this server doesn't forward requests, and the leader has the client address {leader}")
-        self.leader: Final = leader
+    def __str__(self) -> str:
+        return "this server"
 
 
 class Identity(NamedTuple):
-    """Whose rights a session has."""
+    """Whose permissions a session has."""
 
     address: str = ""
     certified_user: bytes = b""
     user: bytes = b""
-    """Empty unless the sender has proved to be this user."""
+    """Empty unless the gateway has verified that the sender is this user."""
     credential: int = NOT_SIGNED_IN
+    sign_in: SignIn | None = None
+    """A user and a token that the server has to verify."""
 
 
-class _PrivateDriver(AsyncioDriver):
-    """Connects to the own server, whichever is asked for."""
+class _Sender:
+    """The two sessions of one identity."""
 
-    def __init__(self, connect: Connect, identity: Identity, *, is_counted: bool) -> None:
-        super().__init__()
-        address, certified_user, user, credential = identity
-        self._connect: Final = connect
-        self._requester: Final = Requester(address, certified_user)
-        self._act_as: Final = ActAs(user or certified_user or address.encode() or b"-", credential, is_counted)
-
-    async def resolve(self, host: str, _until: float) -> tuple[str, ...]:
-        return (host,)
-
-    async def connect(self, server: Address, endpoint: Address, until: float) -> Channel:
-        try:
-            channel = await self._connect(self._requester)
-        except OSError as error:
-            raise NoConnectionError(str(error.strerror or error)) from error
-        try:
-            await Connection(self, channel, server, endpoint).request(self._act_as, until - self.now(), 0)
-        except BaseException:
-            channel.close()
-            raise
-        return channel
-
-
-class _PrivateSession(PipeliningSession):
-    """A session that can be given up while requests still use it."""
-
-    is_retired = False
+    def __init__(self, connect: Connect, identity: Identity, timeout_seconds: float, retry: Retry) -> None:
+        address, certified_user, user, credential, sign_in = identity
+        driver, name = (
+            AsyncioDriver(partial(connect, address, certified_user)),
+            user or certified_user or address.encode(),
+        )
+        self.counted, self.uncounted = (
+            PipeliningSession(
+                driver,
+                [_OwnServer("server", 0)],
+                timeout_seconds,
+                retry=retry,
+                greeting=[*filter(None, [sign_in]), ActAs(name or b"-", credential, is_counted)],
+            )
+            for is_counted in (True, False)
+        )
+        self.made_at: Final = time.monotonic()
+        self.was_used = True
+        self.is_retired = False
 
     def retire(self) -> None:
-        """Keep no idle connections from now on."""
+        """Keep no idle connections from now on. Requests may still use the sessions, and call this again."""
         self.is_retired = True
-        self.close_idle()
-
-    async def attempt(self, calls: Sequence[Call], retries: Retries) -> None:
-        await super().attempt(calls, retries)
-        if self.is_retired:
-            self.close_idle()
-
-    async def _pause_after(self, failure: AttemptError, retries: Retries) -> None:
-        """Give up at a redirect, since private connections lead only to this server."""
-        if failure.redirect is None:
-            await super()._pause_after(failure, retries)
-        elif retries.maybe_applied:
-            raise OutcomeUnknownError("the change got no reply, and this server no longer leads")
-        else:
-            raise RedirectedError(failure.redirect)
+        self.counted.close_idle()
+        self.uncounted.close_idle()
 
 
-class _SenderSession(_PrivateSession):
-    """Sends the first request for each S3 request on connections where it counts, and the rest on others."""
+class RequestSession:
+    """The client's `Session` as one HTTP request sees it. Its methods raise ClientError. Close it at the end."""
 
-    def __init__(self, connect: Connect, identity: Identity, timeout_seconds: float) -> None:
-        super().__init__(_PrivateDriver(connect, identity, is_counted=True), [_SERVER], timeout_seconds, retry=bool)
-        driver = _PrivateDriver(connect, identity, is_counted=False)
-        self._uncounted: Final = _PrivateSession(driver, [_SERVER], timeout_seconds, retry=bool)
-        self.was_used = True
+    __slots__ = ("_download", "_next", "_sender", "author")
 
-    def retire(self) -> None:
-        super().retire()
-        self._uncounted.retire()
+    def __init__(self, sender: _Sender) -> None:
+        self.author: Author | None = None
+        """Who makes the changes, if the sender has named somebody. The name of a user takes precedence."""
+        self._sender: Final = sender
+        self._next: Session = sender.counted
+        self._download: Download | None = None
 
-    async def perform(self, call: Call, timeout_seconds: float | None = None) -> Reply:
-        try:
-            return await super().perform(call, timeout_seconds)
-        except BadRequestError as error:
-            # A server can refuse a repetition without recognizing it, for example if the key was replaced meanwhile.
-            if call.retries.maybe_applied:
-                raise OutcomeUnknownError(
-                    f"the change got no reply, and its repetition was refused: {error}"
-                ) from error
-            raise
+    def __enter__(self) -> Self:
+        return self
 
-    async def open(
-        self,
-        example: Request,
-        begin: Callable[[Connection], Awaitable[T]],
-        timeout_seconds: float | None = None,
-        connection: Connection | None = None,
-        *,
-        takes_idle: bool = False,
-    ) -> T:
-        """Begin a transfer. It is never the first request for an S3 request, so it doesn't count."""
-        return await self._uncounted.open(example, begin, timeout_seconds, connection, takes_idle=takes_idle)
+    def __exit__(self, *_: object) -> None:
+        self.close()
 
-    def _take_back(self, connection: Connection, failure: AttemptError | None) -> None:
-        connection.close()
+    def close(self) -> None:
+        """End the download, if there is one."""
+        if self._download is not None:
+            self._download.close()
+        if self._sender.is_retired:
+            self._sender.retire()
 
-    def submit(self, call: Call) -> Awaitable[None]:
-        self.was_used = True
-        return self._uncounted.submit(call) if _is_counted.get() else self._submit_first(call)
+    def call(self, request: Request) -> Awaitable[Reply]:
+        """See `Session.call`."""
+        if self.author is not None and type(request) is Proposal:
+            request.author = self.author
+        return self._session().call(request)
 
-    async def _submit_first(self, call: Call) -> None:
-        await super().submit(call)
-        if isinstance(refusal := getattr(call.error, "error", None), Busy) and refusal.reason is Reason.RATE_LIMIT:
-            raise S3Error("SlowDown", f"Send fewer requests: {refusal.message}.")
-        _is_counted.set(True)
+    async def ask(self, request: Request, kind: type[T]) -> T:
+        """Return the reply to a request, which must have this type."""
+        return expect(kind, await self.call(request))
+
+    def change(self, *commands: Command) -> Awaitable[Reply]:
+        """Execute one command, or several as a transaction."""
+        return self.call(Proposal(commands, is_transaction=len(commands) > 1))
+
+    async def download(self, query: Query) -> Download:
+        """See `Session.download`. The result lasts until the next one, or until the response has been sent."""
+        if self._download is not None:
+            self._download.close()
+        self._download = await self._session().download(query)
+        return self._download
+
+    def upload(self, commands: Sequence[Command], size: int | None, *, with_trailer: bool = False) -> Awaitable[Upload]:
+        """See `Session.upload`."""
+        author = b"" if self.author is None else self.author.name
+        return self._session().upload(commands, size, with_trailer=with_trailer, author=author)
+
+    def _session(self) -> Session:
+        session, self._next = self._next, self._sender.uncounted
+        return session
+
+
+async def content_of(download: Download, beginning: bytes = b"") -> AsyncGenerator[bytes, None]:
+    """Yield what has been read already, and then the content of a download."""
+    if beginning:
+        yield beginning
+    while piece := await download.read():
+        yield piece
 
 
 class Sessions:
-    """Keeps the sessions of recent senders."""
+    """Keeps the sessions of an API's recent senders."""
 
-    def __init__(self, connect: Connect, timeout_seconds: float) -> None:
-        self._connect: Final = connect
-        self._timeout_seconds: Final = timeout_seconds
-        self._sessions: Final[dict[Identity, _SenderSession]] = {}
+    def __init__(self, config: ClusterConfig, connect: Connect, timeout_seconds: float, retry: Retry) -> None:
+        self._new_sender: Final = partial(_Sender, connect, timeout_seconds=timeout_seconds, retry=retry)
+        self._senders: Final[dict[Identity, _Sender]] = {}
+        # The server must not close an idle connection at the moment when a request is sent on it.
+        self._age_max: Final = config.idle_timeout_us / 2e6 or float("inf")
         self._timer: asyncio.TimerHandle | None = None
 
-    def for_request(self, identity: Identity) -> PipeliningSession:
-        """Return the session for a new S3 request, which the calling task handles."""
-        _is_counted.set(False)
-        session = self._sessions.pop(identity, None) or _SenderSession(self._connect, identity, self._timeout_seconds)
-        self._sessions[identity] = session  # The least recently used one comes first.
-        if len(self._sessions) > _SESSIONS_MAX:
-            self._sessions.pop(next(iter(self._sessions))).retire()
-        self._timer = self._timer or asyncio.get_running_loop().call_later(_IDLE_SECONDS, self._retire_idle)
-        return session
+    def open(self, identity: Identity, *, is_fresh: bool = False) -> RequestSession:
+        """Return the session for one HTTP request. With ``is_fresh`` it has new connections, and so signs in again."""
+        sender = self._senders.pop(identity, None)
+        if sender is not None and (is_fresh or time.monotonic() > sender.made_at + self._age_max):
+            sender.retire()
+        if sender is None or sender.is_retired:
+            sender = self._new_sender(identity)
+        self._senders[identity], sender.was_used = sender, True  # The least recently used one comes first.
+        if len(self._senders) > _SENDERS_MAX:
+            self._senders.pop(next(iter(self._senders))).retire()
+        self._timer = self._timer or asyncio.get_running_loop().call_later(_UNUSED_SECONDS, self._retire_unused)
+        return RequestSession(sender)
 
-    def _retire_idle(self) -> None:
-        for identity, session in [*self._sessions.items()]:
-            if not session.was_used:
-                self._sessions.pop(identity).retire()
-            session.was_used = False
-        self._timer = (
-            asyncio.get_running_loop().call_later(_IDLE_SECONDS, self._retire_idle) if self._sessions else None
-        )
+    async def status(self) -> dict[str, Any] | None:
+        """Return the server's status; None if it doesn't send one soon."""
+        with self.open(Identity()) as session:
+            found: dict[str, Any] | None = (await ask_status(session))["status"]
+        return found
+
+    def close(self) -> None:
+        """Close the idle connections of all senders."""
+        while self._senders:
+            self._senders.popitem()[1].retire()
+
+    def _retire_unused(self) -> None:
+        for identity, sender in [*self._senders.items()]:
+            if not sender.was_used:
+                self._senders.pop(identity).retire()
+            sender.was_used = False
+        loop = asyncio.get_running_loop()
+        self._timer = loop.call_later(_UNUSED_SECONDS, self._retire_unused) if self._senders else None
+
+
+async def ask_status(session: Session | RequestSession) -> dict[str, Any]:
+    """Return a server's ``status``, or None for it and ``why`` the server didn't send one."""
+    try:
+        async with asyncio.timeout(STATUS_SECONDS):
+            return {"status": expect(Status, await session.call(GetStatus())).values}
+    except TimeoutError:
+        return {"status": None, "why": f"no answer within {STATUS_SECONDS:g} s"}
+    except ClientError as error:
+        return {"status": None, "why": "it can't be reached" if error.error is None else str(error)}

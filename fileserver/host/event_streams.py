@@ -12,6 +12,7 @@ from collections.abc import Mapping
 from typing import Final
 
 MEDIA_TYPE: Final = "text/event-stream"
+CONTENT_TYPE: Final = f"{MEDIA_TYPE}; charset=utf-8"
 
 
 def is_event_source(method: str, path: str, headers: Mapping[str, str]) -> bool:

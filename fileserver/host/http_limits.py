@@ -1,18 +1,22 @@
-"""The limits of connections to the HTTP port, whether the gateway or the fallback serves it."""
+"""The limits of connections to the HTTP and S3 ports, whether the gateway or the fallback serves it."""
 
 from __future__ import annotations
 
 from collections import Counter
+from http import HTTPStatus
 from typing import Final
 
 import attrs
 
 from fileserver.config import ClusterConfig
+from fileserver.host.problems import Problem
 
 REQUEST_SECONDS: Final = 10.0
 """The longest wait for a request, without its body, whatever the configuration allows on other ports."""
+LINGER_SECONDS: Final = 1
+"""How long to wait for more from a client whose request has been refused."""
 UNAUTHENTICATED_BYTES_MAX: Final = 128 * 1024
-"""How much of a body to receive from a client that has to sign in first, or that the fallback serves."""
+"""How much of a body to receive from a client that has to sign in first."""
 
 
 @attrs.define(eq=False)
@@ -41,9 +45,14 @@ class ConnectionLimits:
         )
 
     @property
-    def why_too_many(self) -> str:
-        """What to tell a client that isn't admitted."""
-        return f"your address has {self.per_address} connections already (connections_per_address); close one first"
+    def body_seconds(self) -> float:
+        """How long a client may pause within a body. The server's own timeout is longer, so the gateway can explain."""
+        return 0.9 * self.unread_seconds
+
+    def too_many(self) -> Problem:
+        """Return what to tell a client that isn't admitted."""
+        why = f"your address has {self.per_address} connections already (connections_per_address); close one first"
+        return Problem(HTTPStatus.SERVICE_UNAVAILABLE, why, {"Retry-After": "1"})
 
     def is_full(self, address: str) -> bool:
         """Return whether an address has as many connections as it may. The empty one, this machine, never has."""

@@ -1,4 +1,4 @@
-"""Which requests of browsers the HTTP port accepts.
+"""Which requests of browsers the HTTP and S3 ports accept.
 
 Any web page can make its visitor's browser send requests to servers that only the visitor can reach, for example with
 ``<img src="http://10.0.0.1:8180/set?key=a&val=b">``. Two things give such requests away:
@@ -22,6 +22,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping
+from functools import lru_cache
 from ipaddress import ip_address
 from typing import Any, Final
 from urllib.parse import urlsplit
@@ -37,6 +38,9 @@ _FOREIGN: Final = (
     "pages of other sites can't use this cluster; open its own page at /, or use a program such as curl. "
     "A proxy has to pass on the Host header with its port, and its name has to be in http_hosts"
 )
+_FOREIGN_TO_S3: Final = "web pages can't use the S3 port, except to link to a presigned URL"
+_PATH_STYLE: Final = "If the name begins with a bucket, add only the rest, or make the client use path-style addresses"
+_find_signature: Final = re.compile(rb"(?:^|&)(?:X-Amz-)?Signature=").search
 
 
 class Origins:
@@ -96,6 +100,21 @@ class Origins:
         if method == "GET" and path == "/" and navigation == ("navigate", "document"):
             return None  # A link from elsewhere to our page.
         return _FOREIGN
+
+    def s3_refusal(self, method: str, raw_query: bytes, headers: Mapping[str, str]) -> str | None:
+        """Return the `refusal` for the S3 port. That port has no page of its own, so browsers may only download.
+
+        Of what comes from other sites, only a presigned link that the user follows is accepted, since the page can't
+        see where it leads. A signature alone proves nothing, because a cluster without users accepts any.
+        """
+        host, site = headers.get("host", ""), headers.get("sec-fetch-site")
+        if (why := self.host_refusal(host)) and not self.bucket_in(host):
+            return f"{why}. {_PATH_STYLE}"
+        if "origin" in headers or (site is not None and method not in {"GET", "HEAD"}):
+            return _FOREIGN_TO_S3
+        if site in {None, "none", "same-origin"}:
+            return None
+        return None if headers.get("sec-fetch-mode") == "navigate" and _find_signature(raw_query) else _FOREIGN_TO_S3
 
     def _is_of_other_page(self, headers: Mapping[str, str]) -> bool:
         """Return whether a request without ``Sec-Fetch-Site`` and ``Origin`` comes from a page of another site."""
@@ -158,12 +177,14 @@ def _as_sent(name: str) -> str:
     return (name if name.isascii() else name.encode("idna").decode()).lower().removesuffix(".")
 
 
+@lru_cache(maxsize=64)
 def _host_name(host: str) -> str:
     """Return the name in a ``Host`` header; the whole header if it is malformed."""
     match = _match_host(host)
     return (match[1] or match[2] or "").lower().removesuffix(".") if match else host
 
 
+@lru_cache(maxsize=64)
 def _is_ip_address(name: str) -> bool:
     try:
         ip_address(name)

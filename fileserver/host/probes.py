@@ -17,13 +17,14 @@ This module uses no networking library, since both the server and the gateway im
 from __future__ import annotations
 
 import json
-import re
 from collections.abc import Callable, Mapping
 from http import HTTPStatus
 from typing import Any, Final
 from urllib.parse import unquote_to_bytes
 
 import attrs
+
+from fileserver.host.problems import MEDIA_TYPE, Problem
 
 Status = Callable[[], Mapping[str, Any]]
 Metrics = Callable[[], str]
@@ -32,13 +33,11 @@ PATHS: Final = ("/health", "/livez", "/readyz", "/status", "/metrics")
 RETRY_SECONDS: Final = 2
 READ_ONLY = "read-only: disks are full; changes other than deletes are refused until there is space"
 MEMORY_FULL = "memory is nearly full; files can only be read and deleted until there is more"
-NOT_HTTP = "this port speaks HTTP; the line protocol is on the client port, 100 lower unless configured otherwise"
 METRICS_TYPE: Final = "text/plain; version=0.0.4; charset=utf-8"
 NEEDS_HTTPS = "this port requires TLS: use https:// instead of http://"
 _TEXT: Final = "text/plain; charset=utf-8"
 _METHODS: Final = "GET, HEAD, OPTIONS"
 _PATHS: Final = frozenset(path.encode() for path in PATHS)
-_match_origin: Final = re.compile(rb"https?://[^/?#]*", re.IGNORECASE).match
 
 
 @attrs.frozen(slots=True)
@@ -57,30 +56,27 @@ class Response:
         return json.dumps({"status": self.status, "headers": headers, "body": self.body.decode()}).encode() + b"\n"
 
 
-def problem(status: HTTPStatus, detail: str, headers: Mapping[str, str] | None = None) -> Response:
-    """Return a response that says what is wrong, in the format of RFC 9457."""
-    body = json.dumps({"title": status.phrase, "status": status, "detail": detail})
-    return Response(status, f"{body}\n".encode(), "application/problem+json", headers or {})
+def response_for(problem: Problem) -> Response:
+    """Return the response that reports a problem."""
+    return Response(problem.status, f"{json.dumps(problem.document())}\n".encode(), MEDIA_TYPE, problem.headers)
 
 
-def respond(method: bytes, target: bytes, status: Status, metrics: Metrics, gateway_trouble: str = "") -> Response:
+def respond(method: bytes, raw_path: bytes, status: Status, metrics: Metrics, gateway_trouble: str = "") -> Response:
     """Return the response to a request. Call ``status`` and ``metrics`` only if it needs them.
 
     Args:
         method: of the request.
-        target: its path and query.
+        raw_path: its path, percent-encoded.
         status: returns the status.
         metrics: returns the metrics.
         gateway_trouble: why the gateway, which answers everything but probes, doesn't do so.
     """
-    if origin := _match_origin(target):  # Clients send it to proxies, and servers have to accept it.
-        target = target[origin.end() :]
-    path = unquote_to_bytes(target.partition(b"?")[0]) or b"/"
-    if method == b"OPTIONS" and path in {b"/", b"*", *_PATHS}:  # Load balancers use it as a probe.
+    path = unquote_to_bytes(raw_path)
+    if method == b"OPTIONS" and path in {b"/", *_PATHS}:  # Load balancers use it as a probe.
         return Response(HTTPStatus.OK, b"", headers={"Allow": _METHODS})
     if path not in _PATHS:
         why = f"only the probes work here at the moment: {gateway_trouble or 'the gateway is missing'}"
-        return problem(HTTPStatus.SERVICE_UNAVAILABLE, why, {"Retry-After": str(RETRY_SECONDS), "Connection": "close"})
+        return response_for(Problem(HTTPStatus.SERVICE_UNAVAILABLE, why, {"Retry-After": str(RETRY_SECONDS)}))
     if method not in {b"GET", b"HEAD"}:
         allowed = {"Allow": _METHODS}
         return Response(HTTPStatus.METHOD_NOT_ALLOWED, b"only GET and HEAD are allowed\n", headers=allowed)
@@ -104,9 +100,3 @@ def why_unhealthy(status: Mapping[str, Any]) -> str | None:
     if failure:
         return str(failure)
     return None if status.get("leader") is not None else "no leader is known"
-
-
-def is_other_protocol(received: bytes) -> bool:
-    """Tell from the beginning of a request whether it isn't HTTP, but perhaps the line protocol."""
-    line, line_end, _ = received.partition(b"\n")
-    return bool(line_end) and b" HTTP/" not in line

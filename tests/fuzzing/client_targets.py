@@ -2,15 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Coroutine, Hashable
+from collections.abc import Hashable
 from functools import partial
-from typing import Any
-
-import h11
-import trio
 
 from fileserver.config import Address, ConfigError, addresses, json_format, list_format, parse_config, servers, tls
-from fileserver.host import probes
+from fileserver.host import http_parser, probes
+from fileserver.host.http_parser import Head
+from fileserver.host.http_parser import RequestParser as HttpParser
 from fileserver.host.probes import Response, respond
 from fileserver.model.commands import Proposal
 from fileserver.model.values import replace
@@ -197,51 +195,23 @@ MEMCACHED = Target(
 _STATUS = {"cluster": "demo", "id": 1, "role": "leader", "leader": 1, "servers": [{"id": 2, "lag": 5}]}
 
 
-class _Script(trio.abc.Stream):
-    """A client that sends these chunks and closes the connection. No call waits."""
-
-    def __init__(self, pieces: list[bytes]) -> None:
-        self._pieces = pieces[::-1]
-        self.answers: list[bytes] = []
-        """The status lines."""
-
-    async def receive_some(self, max_bytes: int | None = None) -> bytes:
-        return self._pieces.pop() if self._pieces else b""
-
-    async def send_all(self, data: bytes | bytearray | memoryview) -> None:
-        self.answers.append(bytes(data[:12]))
-
-    async def wait_send_all_might_not_block(self) -> None:
-        return
-
-    async def aclose(self) -> None:
-        return
-
-
-def _result_of(coroutine: Coroutine[Any, Any, bool]) -> bool:
-    """Run a coroutine that never waits, and return its result."""
-    try:
-        coroutine.send(None)
-    except StopIteration as stop:
-        return bool(stop.value)
-    raise AssertionError("it waits, though its client is ready")
-
-
-def _answer(request: h11.Request) -> Response:
-    return respond(request.method, request.target, lambda: _STATUS, str)
+def _answer(request: Head) -> Response:
+    return respond(request.method.encode(), request.raw_path, lambda: _STATUS, str)
 
 
 def run_http(data: bytes) -> Hashable:
-    """Serve what arrives on one connection. The first bytes are as in :func:`run_parser`."""
+    """Parse what arrives on one connection, and answer each request. The first bytes are as in :func:`run_parser`."""
     plan_bytes = data[0] % 8 if data else 0
     plan, conversation = data[1 : 1 + plan_bytes], data[1 + plan_bytes :]
-    stream = _Script(chunks(conversation, plan))
-    connection = h11.Connection(h11.SERVER, max_incomplete_event_size=fallback.HEAD_BYTES_MAX)
-    answered_count = 0
-    while _result_of(fallback.serve_request(connection, stream, _answer)):
-        answered_count += 1
-    assert answered_count <= len(stream.answers)
-    return (min(answered_count, 4), *stream.answers[:2], str(connection.our_state), str(connection.their_state))
+    parser, statuses = HttpParser(), []
+    for chunk in chunks(conversation, plan):
+        parser.feed(chunk)
+        while parser.requests and parser.requests[0].body.is_complete:
+            statuses.append(fallback.reply_to(parser, _answer)[:12])
+            body = parser.requests.popleft().body
+            assert sum(map(len, body.pieces)) == body.size_bytes <= len(conversation)
+            parser.feed()
+    return (min(len(statuses), 4), *statuses[:2], fallback.reply_to(parser, _answer)[:12])
 
 
 def http_examples() -> list[bytes]:
@@ -260,7 +230,7 @@ def http_examples() -> list[bytes]:
 
 HTTP = Target(
     "http",
-    (fallback, probes),
+    (fallback, http_parser, probes),
     run_http,
     (),
     http_examples,

@@ -2,26 +2,30 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 import socket
 import subprocess
 import sys
 import threading
-from collections.abc import Iterator, Mapping
-from contextlib import contextmanager
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager, suppress
 from http.client import HTTPConnection
 from pathlib import Path
 from typing import Any, Final
 from urllib.parse import quote
 
 import attrs
+import uvloop
 
 from fileserver.config import Address, ClusterConfig, ServerConfig
-from fileserver.gateway.asyncio_channel import AsyncioChannel, open_channel
-from fileserver.gateway.line_client import Requester
-from fileserver.gateway.rest.app import make_app
-from fileserver.gateway.serving import make_server
+from fileserver.gateway.asyncio_channel import open_channel
+from fileserver.gateway.http.guard import Guard
+from fileserver.gateway.http.metrics import RequestCounts
+from fileserver.gateway.http.port import Port
+from fileserver.gateway.rest.app import RestApi, rest_sessions
 from fileserver.host.http_limits import ConnectionLimits
+from fileserver.host.origins import Origins
 from fileserver.model.names import name_of
 from tests.support.processes import Process
 
@@ -32,6 +36,14 @@ from functools import partial
 import trio
 from fileserver.server.frontends.limits import Limits
 from fileserver.server.alone import serve_alone
+
+from fileserver.server.frontends.line import LineConversation
+
+def begin(self, *arguments, begin=LineConversation.__init__):
+    begin(self, *arguments)
+    self.is_relayed = True  # The gateway of the tests uses the port instead of private connections.
+
+LineConversation.__init__ = begin
 
 async def main():
     async with trio.open_nursery() as nursery:
@@ -96,13 +108,6 @@ class Web:
         return socket.create_connection(("127.0.0.1", self.port), timeout=30)
 
 
-class NoProbes:
-    """Stands in for the server process, which answers probes. They have tests of their own."""
-
-    def routes(self) -> list[Any]:
-        return []
-
-
 @contextmanager
 def alone() -> Iterator[int]:
     """Run a server with an empty store, and yield its client port."""
@@ -120,17 +125,31 @@ def web_next_to(client_port: int, **settings: Any) -> Iterator[Web]:
     address = Address("127.0.0.1", client_port)
     servers = (ServerConfig(1, address, Address("127.0.0.1", 1), Address("127.0.0.1", 2)),)
     config = ClusterConfig(cluster="alone", servers=servers, **{"max_file_bytes": MAX_FILE_BYTES, **settings})
+    sessions = rest_sessions(config, lambda *_: open_channel("127.0.0.1", client_port))
+    api = RestApi(config, 1, sessions, Guard(Origins(config), sessions.status), probe=None)  # Stage 4 tests probes.
+    with serving(api, ConnectionLimits.of(config), 1, sessions.close) as (port, _):
+        yield Web(port, client_port)
+
+
+@contextmanager
+def serving(api, limits, last_seconds, close=lambda: None) -> Iterator[tuple[int, Callable[[], object]]]:
+    """Serve an API in a thread. Yield its port, and a function that stops it. ``close`` is called in its loop."""
+    loop, stop = uvloop.new_event_loop(), asyncio.Event()
+
+    async def serve():
+        await Port(api, limits, RequestCounts("HTTP")).serve([listener], stop, last_seconds)
+        close()
+
+    def run():
+        with asyncio.Runner(loop_factory=lambda: loop) as runner:
+            runner.run(serve())
+
     with socket.create_server(("127.0.0.1", 0)) as listener:
-
-        async def connect(_: Requester) -> AsyncioChannel:
-            return await open_channel("127.0.0.1", client_port)
-
-        app = make_app(config, 1, NoProbes(), connect)  # type: ignore[arg-type]
-        server = make_server(app, ConnectionLimits.of(config))
-        thread = threading.Thread(target=server.run, args=([listener],))
+        port, thread = listener.getsockname()[1], threading.Thread(target=run)
         thread.start()
         try:
-            yield Web(listener.getsockname()[1], client_port)
+            yield port, lambda: loop.call_soon_threadsafe(stop.set)
         finally:
-            server.should_exit = True
+            with suppress(RuntimeError):  # The test has stopped it.
+                loop.call_soon_threadsafe(stop.set)
             thread.join()

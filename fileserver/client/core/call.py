@@ -31,7 +31,6 @@ class Call:
         "error",
         "is_change",
         "is_long",
-        "is_relayed",
         "is_urgent",
         "needs_identity",
         "needs_leader",
@@ -55,8 +54,6 @@ class Call:
         """Whether it can take the servers seconds, and would be expensive to repeat."""
         self.needs_identity = self.is_change
         """Whether it may be sent again, so that the cluster has to recognise it."""
-        self.is_relayed = False
-        """Whether `reply` is only the first item, and the rest stays in the connection's stream."""
         self.source: Source | None = None
         """The content of a change, if the request doesn't have it."""
         self.transfer: Transfer | None = None

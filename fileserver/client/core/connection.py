@@ -33,7 +33,6 @@ from fileserver.client.core.stream import Stream, joined
 from fileserver.client.errors import (
     BadRequestError,
     ClientError,
-    DeniedError,
     GoneError,
     NoSuchFileError,
     ProtocolError,
@@ -42,7 +41,7 @@ from fileserver.client.errors import (
 from fileserver.config import Address
 from fileserver.model.answers import DumpHead, EventPage, FilePage, Status
 from fileserver.model.commands import Proposal
-from fileserver.model.queries import GetStatus, SignIn
+from fileserver.model.queries import GetStatus
 from fileserver.protocol.encoder import encode_end, encode_line
 from fileserver.protocol.reply_parser import End, Item
 from fileserver.protocol.requests import Introduce, Request
@@ -55,8 +54,6 @@ _REFUSAL_SECONDS: Final = 0.05
 """How long to wait for the reason if the server closes the connection while a request is being sent."""
 _ELECTION_SECONDS: Final = 3.0
 """A server that knows no leader for longer is cut off from the others."""
-_SIGN_IN_SECONDS: Final = 5.0
-"""How long a server may take to refuse a token. It waits on purpose."""
 _LISTING_ITEMS: Final = frozenset((DumpHead, FilePage, EventPage, End))
 _KEEPING_CONNECTION: Final = (NoSuchFileError, VersionError, GoneError)
 """After other errors the server may close the connection."""
@@ -95,13 +92,6 @@ class Connection:
     def close(self) -> None:
         """Close the connection."""
         self.stream.channel.close()
-
-    async def sign_in(self, user: str, token: str, until: float) -> None:
-        """Make the requests that follow as this user. Raises AttemptError, DeniedError."""
-        credentials = [f"{each}".encode() for each in (user, token)]
-        if any(each.split() != [each] for each in credentials):
-            raise DeniedError("the user and the token can't be empty or contain white space")
-        await self.request(SignIn(*credentials), until - self._now(), _SIGN_IN_SECONDS)
 
     def needs_check(self, call: Call) -> bool:
         """Return whether to `check` the server first. A short request to a server that has just replied needn't."""
@@ -297,8 +287,6 @@ class Connection:
                 await self._wait_while_working(error, asked_at, reply_seconds, silence_seconds)
             self._last_reply_at = self._now()
             self.reply_seconds += self._last_reply_at - asked_at
-        if call.is_relayed:
-            return await stream.receive(silence_seconds, whole=False)
         if (item := stream.reader.next_item()) is None:
             item = await stream.receive(silence_seconds)
         if type(item) not in _LISTING_ITEMS:

@@ -9,7 +9,7 @@ from fileserver.client.core.connection import Connection
 from fileserver.client.core.failures import AttemptError
 from fileserver.client.core.messages import encode, expect, successful
 from fileserver.client.errors import ClientError
-from fileserver.model.answers import Contents, DumpHead, Entry, EventPage, Excerpt, FilePage, Watching
+from fileserver.model.answers import Contents, Done, DumpHead, Entry, EventPage, Excerpt, FilePage, Watching
 from fileserver.model.contents import bytes_of
 from fileserver.protocol.reply_parser import End, Item, Streamed
 from fileserver.protocol.requests import Request
@@ -112,7 +112,7 @@ class Download:
             raise
         self.item, self.streamed_bytes = (item.item, item.size_bytes) if type(item) is Streamed else (item, 0)
         self._inline = _content_in(item)
-        self._has_more_items &= type(item) is not End
+        self._has_more_items &= type(item) not in (End, Done)  # Done is the reply to `Unwatch`.
         return self.item
 
     def _fail(self, failure: AttemptError) -> ClientError:

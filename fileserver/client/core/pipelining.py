@@ -24,6 +24,7 @@ from fileserver.client.core.servers import Auth
 from fileserver.client.core.session import Retry, Session
 from fileserver.config import Address
 from fileserver.model.commands import Proposal
+from fileserver.protocol.requests import Request
 
 CONNECTIONS: Final = 3
 """How many batches of one queue are in flight at a time."""
@@ -43,8 +44,9 @@ class PipeliningSession(Session):
         name: bytes = b"",
         auth: Auth | None = None,
         retry: Retry = True,
+        greeting: Sequence[Request] = (),
     ) -> None:
-        super().__init__(driver, addresses, timeout_seconds, name, auth, retry)
+        super().__init__(driver, addresses, timeout_seconds, name, auth, retry, greeting)
         self._of_thread: Final = threading.local()
 
     def submit(self, call: Call) -> Awaitable[None]:

@@ -16,21 +16,29 @@ from typing import Any, Final, TypeAlias
 from fileserver.client.core.connection import Connection
 from fileserver.client.core.driver import Driver
 from fileserver.client.core.failures import NoConnectionError, NotAServerError
+from fileserver.client.errors import DeniedError
 from fileserver.config import Address
+from fileserver.model.queries import SignIn
+from fileserver.protocol.requests import Request
 
 Auth: TypeAlias = tuple[str, str] | Callable[[Address], tuple[str, str] | None]
 """A user and a token; or a function that returns these for a server, or None not to sign in there."""
 _AVOIDED_SECONDS: Final = 30.0
+_SIGN_IN_SECONDS: Final = 5.0
+"""How long a server may take to refuse a token. It waits on purpose."""
 
 
 class Servers:
     """The servers of one client. Each can have several IP addresses, which may even be different servers."""
 
-    def __init__(self, driver: Driver, addresses: Sequence[Address], auth: Auth | None = None) -> None:
+    def __init__(
+        self, driver: Driver, addresses: Sequence[Address], auth: Auth | None = None, greeting: Sequence[Request] = ()
+    ) -> None:
         self.addresses = tuple(addresses)
         """The given addresses, followed by the learned ones."""
         self._driver: Final = driver
         self._auth: Final = auth
+        self._greeting: Final = greeting
         self._given: Final = self.addresses
         self._members: frozenset[Address] = frozenset()
         self._members_index = 0
@@ -48,13 +56,14 @@ class Servers:
         except (NoConnectionError, NotAServerError):
             self._failed_at[server] = self._driver.now()
             raise
-        if self._auth is not None:
-            try:
-                if credentials := self._auth(server) if callable(self._auth) else self._auth:
-                    await connection.sign_in(*credentials, until)
-            except BaseException:
-                connection.close()
-                raise
+        try:
+            credentials = self._auth(server) if callable(self._auth) else self._auth
+            for request in (*([_sign_in(*credentials)] if credentials else ()), *self._greeting):
+                # Wait for each reply: a request that follows a wrong token would be executed as that of `anyone`.
+                await connection.request(request, until - self._driver.now(), _SIGN_IN_SECONDS)
+        except BaseException:
+            connection.close()
+            raise
         return connection
 
     def avoid(self, connection: Connection) -> None:
@@ -110,3 +119,10 @@ class Servers:
         """Return when a server failed; what was long ago doesn't count."""
         failed_at = self._failed_at.get(address, -math.inf)
         return failed_at if self._driver.now() < failed_at + _AVOIDED_SECONDS else -math.inf
+
+
+def _sign_in(user: str, token: str) -> SignIn:
+    credentials = [f"{each}".encode() for each in (user, token)]
+    if any(each.split() != [each] for each in credentials):
+        raise DeniedError("the user and the token can't be empty or contain white space")
+    return SignIn(*credentials)

@@ -53,10 +53,11 @@ class Session:
         name: bytes = b"",
         auth: Auth | None = None,
         retry: Retry = True,
+        greeting: Sequence[Request] = (),
     ) -> None:
-        """``name`` says in the history who has made a change."""
+        """``name`` says in the history who has made a change. Each connection begins with the ``greeting``."""
         self.driver: Final = driver
-        self.servers: Final = Servers(driver, addresses, auth)
+        self.servers: Final = Servers(driver, addresses, auth, greeting)
         self.timeout_seconds: Final = timeout_seconds
         self.name: Final = name
         self._author: Final = Author(name) if name else None

@@ -1,11 +1,23 @@
-"""The requests and responses of the S3 port, independent of the HTTP server."""
+"""Requests, responses, and the interface of an API that the HTTP server serves."""
 
 from __future__ import annotations
 
 from collections.abc import AsyncGenerator, Awaitable, Callable
-from typing import TypeAlias
+from email.utils import formatdate
+from functools import lru_cache
+from http import HTTPStatus
+from typing import Protocol
 
 import attrs
+
+from fileserver.host.problems import Problem
+
+
+class IncompleteBody(Problem):
+    """The client has left in the middle of a request."""
+
+    def __init__(self) -> None:
+        super().__init__(HTTPStatus.BAD_REQUEST, "the connection ended before the body did")
 
 
 @attrs.define(slots=True, weakref_slot=False)
@@ -21,7 +33,7 @@ class Request:
     receive: Callable[[], Awaitable[bytes]]
     """Returns the next piece of the body, or nothing at its end. The first call sends ``100 Continue`` if expected.
 
-    Raises S3Error if the client is silent for too long or leaves.
+    Raises Problem if the client is silent for too long or leaves.
     """
     address: str = ""
     """The client's IP address."""
@@ -31,16 +43,25 @@ class Request:
     trailers: dict[str, str] = attrs.field(factory=dict)
     """The fields after the last chunk of HTTP's own chunked encoding, like `headers`. Known at the end of the body."""
     has_arrived: bool = True
-    """Whether the whole body was there when the application was called."""
+    """Whether the whole body was there when the API was called."""
+    repeated: frozenset[str] = frozenset()
+    """The names of the headers that were sent more than once."""
     bucket_in_host: str = ""
     """Empty if the bucket is in the path."""
     is_from_stranger: bool = False
     """Whether the cluster has users, and the sender hasn't proved to be one."""
+    cleanups: list[Callable[[], None]] = attrs.field(factory=list)
+    """Called when the response has been sent, or can't be."""
 
     @property
     def resource(self) -> bytes:
         """`raw_path` as it would be with the bucket in the path."""
         return b"/%b%b" % (self.bucket_in_host.encode(), self.raw_path) if self.bucket_in_host else self.raw_path
+
+    def url_at(self, host: object) -> str:
+        """Return the URL of the same request to another server."""
+        target = (self.resource + b"?" * bool(self.raw_query) + self.raw_query).decode("latin-1")
+        return f"{'https' if self.is_encrypted else 'http'}://{host}{target}"
 
 
 @attrs.define(slots=True, weakref_slot=False)
@@ -50,7 +71,20 @@ class Response:
     status: int = 200
     headers: dict[str, str] = attrs.field(factory=dict)
     body: bytes | AsyncGenerator[bytes, None] = b""
-    """A generator needs a ``Content-Length``, and is always closed. If it fails, the connection is cut."""
+    """A generator is sent in chunks unless there is a ``Content-Length``. If it fails, the connection is cut."""
 
 
-Application: TypeAlias = Callable[[Request], Awaitable[Response]]
+class Api(Protocol):
+    """What a port serves."""
+
+    async def handle(self, request: Request) -> Response:
+        """Answer a request, or raise. The server never cancels this, so that no change stops halfway."""
+
+    def error_response(self, error: Exception, request: Request | None) -> Response:
+        """Report an exception of `handle`, or a `Problem` of the server. ``request`` is None if it didn't arrive."""
+
+
+@lru_cache(maxsize=1024)
+def http_date(seconds: int) -> str:
+    """Return seconds since 1970 as the value of a header."""
+    return formatdate(seconds, usegmt=True)

@@ -11,7 +11,6 @@ from typing import Final
 from prometheus_client import ProcessCollector
 from prometheus_client.metrics_core import CounterMetricFamily, GaugeMetricFamily, HistogramMetricFamily, Metric
 from prometheus_client.registry import Collector
-from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
 from fileserver.host.exposition import add_histogram, text_of
 from raftnode.histogram import Histogram
@@ -61,31 +60,8 @@ class HttpMetrics(Collector):
     def __init__(self) -> None:
         """Start at 0."""
         self.s3: Final = RequestCounts("S3")
-        self._http: Final = RequestCounts("HTTP")
+        self.http: Final = RequestCounts("HTTP")
         self._process: Final = ProcessCollector("quintet_web", registry=None)
-
-    def counting(self, app: ASGIApp) -> ASGIApp:
-        """Return an application that does the same as ``app``, and is counted."""
-        counts = self._http
-
-        async def count(scope: Scope, receive: Receive, send: Send) -> None:
-            if scope["type"] != "http":
-                await app(scope, receive, send)
-                return
-            began_ns = monotonic_ns()
-
-            async def send_and_count(message: Message) -> None:
-                if message["type"] == "http.response.start":
-                    counts.add(scope["method"], message["status"], began_ns)
-                await send(message)
-
-            counts.active += 1
-            try:
-                await app(scope, receive, send_and_count)
-            finally:
-                counts.active -= 1
-
-        return count
 
     def text(self) -> str:
         """Return everything in Prometheus's text format."""
@@ -93,6 +69,6 @@ class HttpMetrics(Collector):
 
     def collect(self) -> Iterator[Metric]:
         """See `Collector`."""
-        yield from self._http.collect()
+        yield from self.http.collect()
         yield from self.s3.collect()
         yield from self._process.collect()

@@ -1,4 +1,4 @@
-"""The S3 port: accept connections, time them out, and end them when the server stops."""
+"""An HTTP port: accept connections, time them out, and end them when the server stops."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from time import monotonic
 from typing import Final
 
 from fileserver.gateway.http.connection import Connection, Shared
-from fileserver.gateway.http.messages import Application
+from fileserver.gateway.http.messages import Api
 from fileserver.gateway.http.metrics import RequestCounts
 from fileserver.gateway.http.tls import HttpsAcceptor
 from fileserver.host.http_limits import ConnectionLimits
@@ -22,13 +22,11 @@ _CHECK_SECONDS: Final = 0.25
 """How often to look for silent clients. A timer for each request would cost more."""
 
 
-class S3Port:
-    """Serves an application on listening sockets."""
+class Port:
+    """Serves an API on listening sockets."""
 
-    def __init__(
-        self, application: Application, limits: ConnectionLimits, counts: RequestCounts, tls: TlsPort | None = None
-    ) -> None:
-        self._shared: Final = Shared(application, limits, counts)
+    def __init__(self, api: Api, limits: ConnectionLimits, counts: RequestCounts, tls: TlsPort | None = None) -> None:
+        self._shared: Final = Shared(api, limits, counts)
         self._tls: Final = tls
 
     async def serve(self, listeners: Sequence[socket.socket], stop: asyncio.Event, last_seconds: float) -> None:

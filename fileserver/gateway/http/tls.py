@@ -9,18 +9,13 @@ import time
 from collections.abc import Callable, Coroutine, Iterable
 from contextlib import ExitStack, suppress
 from functools import partial
-from http import HTTPStatus
 from typing import Any, Final, NamedTuple
 
-import uvicorn
-
 from fileserver.config import ClusterConfig
-from fileserver.gateway.http_connection import CERTIFIED_USER, LINGER_SECONDS, HttpConnection
-from fileserver.host.http_limits import REQUEST_SECONDS, ConnectionLimits
+from fileserver.host.http_limits import LINGER_SECONDS, REQUEST_SECONDS, ConnectionLimits
 from fileserver.host.listeners import other_machine
-from fileserver.host.probes import NEEDS_HTTPS
 from fileserver.host.tls import CHECK_SECONDS, Encryption, InUse
-from fileserver.host.tls_acceptor import REFUSALS_MAX, TlsPort, user_of
+from fileserver.host.tls_acceptor import REFUSALS_MAX, TlsPort
 from raftnode.network.tls.tls_socket import FIRST_RECORD
 
 _PAUSE_SECONDS: Final = 0.1
@@ -47,30 +42,6 @@ class Handshake(NamedTuple):
     """Stops counting the handshake, since the connection counts itself."""
     lacks_tls: bool
     """Whether the client has to be refused for that reason."""
-
-
-class HttpsServer(uvicorn.Server):
-    """An HTTP server whose connections come from an `HttpsAcceptor`. Uvicorn only has ports with TLS or without."""
-
-    def __init__(self, config: uvicorn.Config, port: TlsPort, limits: ConnectionLimits) -> None:
-        super().__init__(config)
-
-        def make(handshake: Handshake) -> _HttpsConnection:
-            return _HttpsConnection(
-                handshake, limits, config=config, server_state=self.server_state, app_state=self.lifespan.state
-            )
-
-        self._acceptor: Final = HttpsAcceptor(port, limits, make)
-
-    async def startup(self, sockets: list[socket.socket] | None = None) -> None:
-        """Start to accept connections on the sockets."""
-        await super().startup([])
-        self._acceptor.start(sockets or ())
-
-    async def shutdown(self, sockets: list[socket.socket] | None = None) -> None:
-        """Accept no more connections, and end those that there are."""
-        self._acceptor.stop()
-        await super().shutdown(sockets)
 
 
 class HttpsAcceptor:
@@ -140,22 +111,6 @@ class HttpsAcceptor:
             except BaseException:
                 client.close()
                 raise
-
-
-class _HttpsConnection(HttpConnection):
-    """A connection whose requests have the user whom the client's certificate names."""
-
-    def __init__(self, handshake: Handshake, limits: ConnectionLimits, **arguments: Any) -> None:
-        super().__init__(limits, **arguments)
-        self._handshake: Final = handshake
-
-    def connection_made(self, transport: asyncio.Transport) -> None:  # type: ignore[override]
-        """See asyncio.Protocol."""
-        self._handshake.end()
-        self.app_state = {**self.app_state, CERTIFIED_USER: user_of(transport.get_extra_info("peercert") or {})}
-        super().connection_made(transport)
-        if self._handshake.lacks_tls:
-            self.refuse(HTTPStatus.BAD_REQUEST, NEEDS_HTTPS)
 
 
 async def _first_byte(client: socket.socket) -> bytes:

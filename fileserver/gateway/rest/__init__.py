@@ -1,1 +1,9 @@
-"""What each path does. :func:`fileserver.gateway.rest.app.make_app` lists the paths, and ``openapi`` describes them."""
+"""The API of the HTTP port: files, lists, the history, probes and the web page.
+
+Start reading at :mod:`~fileserver.gateway.rest.app`, which lists the routes.
+
+* ``files``, ``moves``, ``folders``, ``lists``, ``archives``, ``history``, ``commands``, ``pages``, ``probes``,
+  ``openapi``: a module for each group of routes
+* ``authentication``, ``arguments``, ``preconditions``, ``bodies``, ``digests``, ``kept_attributes``: read requests
+* ``responses``, ``problems``, ``cors``, ``zip_writer``: build responses
+"""

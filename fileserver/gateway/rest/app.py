@@ -1,88 +1,149 @@
-"""The application: all routes of the HTTP port."""
+"""The REST API: finds the route of a request, runs it with the sender's permissions, and reports failures."""
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+from collections.abc import Awaitable, Callable
 from functools import partial
+from http import HTTPStatus
 from ssl import SSLContext
+from typing import Final, TypeAlias
 
-from starlette.applications import Starlette
-from starlette.middleware import Middleware
-from starlette.requests import Request
-from starlette.responses import JSONResponse, Response
-from starlette.routing import Route
-
+from fileserver.client.errors import DeniedError, NotAppliedError
 from fileserver.config import ClusterConfig
-from fileserver.gateway.line_client import Connect, LineClient
-from fileserver.gateway.rest import commands, files, folders, history, lists, moves, problems
-from fileserver.gateway.rest.authentication import session_route
-from fileserver.gateway.rest.guard import Guard
+from fileserver.gateway.http.guard import Guard
+from fileserver.gateway.http.messages import Request, Response
+from fileserver.gateway.rest import commands, cors, files, folders, history, lists, moves, problems
+from fileserver.gateway.rest.arguments import path_of_url
+from fileserver.gateway.rest.authentication import Authenticator, identity_of
 from fileserver.gateway.rest.openapi import DESCRIPTION
-from fileserver.gateway.rest.pages import page_routes
-from fileserver.gateway.rest.probes import Probes
-from fileserver.gateway.rest.resources import Handler, Resource
-from fileserver.gateway.rest.server_status import ClusterVersion
-from fileserver.gateway.rest.uploads import Limits
+from fileserver.gateway.rest.pages import ClusterStates, Page
+from fileserver.gateway.rest.responses import json_response
+from fileserver.gateway.sessions import Connect, RequestSession, Sessions
+from fileserver.host import probes
+from fileserver.host.problems import Problem
+from fileserver.model.errors import Redirect
+
+Handler: TypeAlias = Callable[[Request, RequestSession], Awaitable[Response]]
+_OTHER_HOST: Final = "Destination has the host of another cluster or an unknown proxy; send only /files/<path>"
+_EXTRA_SECONDS: Final = 5.0
+"""How much longer than `request_timeout` a reply may take. Normally the server says itself that time is up."""
 
 
-def make_app(
-    config: ClusterConfig, server_id: int, probes: Probes, connect: Connect, tls: SSLContext | None = None
-) -> Starlette:
-    """Make the application that serves HTTP for one server of a cluster.
+def rest_sessions(config: ClusterConfig, connect: Connect) -> Sessions:
+    """Return sessions that never repeat a request: an HTTP client gets 503 or 504, and decides that itself."""
+    return Sessions(config, connect, config.request_timeout_us / 1e6 + _EXTRA_SECONDS, retry=False)
 
-    ``connect`` opens connections to that server for the line protocol. ``tls`` is for those to other servers.
-    """
-    client = LineClient(config, connect)
-    # The server has the same patience with the connection to it. This process is to notice first.
-    limits = Limits(config.max_file_bytes, config.request_progress_timeout_us * 0.9 / 1e6)
 
-    def readable(handler: Handler) -> dict[str, Handler]:
-        return {"GET": handler, "HEAD": handler}
+class RestApi:
+    """The `Api` of the HTTP port."""
 
-    file: dict[str, Handler] = {
-        **readable(files.read),
-        "PUT": partial(files.write, limits=limits, cluster=ClusterVersion()),
-        "POST": partial(files.append, limits=limits),
-        "PATCH": files.touch,
-        "DELETE": files.delete,
-        "MOVE": moves.move,
-        "COPY": moves.copy,
-    }
-    resources: dict[str, dict[str, Handler]] = {
-        "/files": {**readable(lists.list_files), "DELETE": folders.delete},
-        "/files/{name:name}": file,
-        "/log": readable(lists.list_changes),
-        "/log/{version}": readable(history.read_change),
-        "/replaced": readable(history.find_replaced),
-        "/watch": {"GET": history.watch},
-        "/set": {"GET": commands.set_value},
-        "/get": readable(commands.get_value),
-        "/delete": {"GET": commands.delete_value},
-    }
+    def __init__(
+        self,
+        config: ClusterConfig,
+        server_id: int,
+        sessions: Sessions,
+        guard: Guard,
+        probe: Callable[[Request], Awaitable[Response]],
+        tls: SSLContext | None = None,
+    ) -> None:
+        """``probe`` answers the probes. ``tls`` is for connections to other servers."""
+        self._sessions: Final = sessions
+        self._guard: Final = guard
+        self._probe: Final = probe
+        self._authenticator: Final = Authenticator(sessions)
+        page, size_max = Page(), config.max_file_bytes
+        self._routes: Final[dict[str, dict[str, Handler]]] = {
+            "/files": {**_readable(lists.list_files), "DELETE": folders.delete},
+            "/files/*": {
+                **_readable(files.read),
+                "PUT": partial(files.write, size_max=size_max, cluster=files.ClusterVersion()),
+                "POST": partial(files.append, size_max=size_max),
+                "PATCH": files.touch,
+                "DELETE": files.delete,
+                "MOVE": moves.move,
+                "COPY": moves.copy,
+            },
+            "/log": _readable(lists.list_changes),
+            "/log/*": _readable(history.read_change),
+            "/replaced": _readable(history.find_replaced),
+            "/watch": {"GET": history.watch},
+            "/set": {"GET": commands.set_value},
+            "/get": _readable(commands.get_value),
+            "/delete": {"GET": commands.delete_value},
+            "/session": {
+                **_readable(self._authenticator.describe),
+                "POST": self._authenticator.sign_in,
+                "DELETE": self._authenticator.sign_out,
+            },
+            "/openapi.json": _readable(_describe),
+            "/": _readable(page.index),
+            "/page/*": _readable(page.file),
+            "/cluster": _readable(ClusterStates(config, server_id, sessions, tls).respond),
+        }
 
-    def describe(_: Request) -> Response:
-        return JSONResponse(DESCRIPTION, headers={"Cache-Control": "no-cache"})
+    async def handle(self, request: Request) -> Response:
+        """See `Api`."""
+        method, path, headers = request.method, path_of_url(request), request.headers
+        await self._guard.check(partial(self._guard.origins.refusal, method, path, headers))
+        if method in ("MOVE", "COPY"):
+            await self._guard.check(partial(self._destination_refusal, request), HTTPStatus.BAD_REQUEST)
+        response = (self._own_origin(request) and cors.preflight(request)) or await self._route(request, path)
+        return self._finished(response, request)
 
-    @asynccontextmanager
-    async def lifespan(_: Starlette) -> AsyncIterator[None]:
-        yield
-        client.close()
+    def error_response(self, error: Exception, request: Request | None) -> Response:
+        """See `Api`."""
+        return self._finished(problems.response_for(error, request), request)
 
-    routes = [
-        *(Route(path, Resource(client, methods)) for path, methods in resources.items()),
-        session_route(client, limits),
-    ]
-    app = Starlette(
-        routes=[
-            *probes.routes(),
-            *routes,
-            Route("/openapi.json", describe),
-            *page_routes(config, server_id, client, tls),
-        ],
-        middleware=[Middleware(Guard, config=config, client=client)],
-        exception_handlers=problems.handlers(client),
-        lifespan=lifespan,
-    )
-    app.router.redirect_slashes = False
-    return app
+    async def _route(self, request: Request, path: str) -> Response:
+        method = request.method
+        if path in probes.PATHS or (method, path) == ("OPTIONS", "/"):  # Some load balancers send the latter.
+            return await self._probe(request)
+        handlers = self._routes.get(path) or self._routes.get(path[: path.find("/", 1) + 1] + "*")
+        if handlers is None:
+            raise problems.nothing_at(path)
+        if method not in handlers:
+            allow = {"Allow": ", ".join([*handlers, "OPTIONS"])}
+            if method == "OPTIONS":
+                return Response(HTTPStatus.NO_CONTENT, allow)
+            why = f"{method} isn't possible here; the methods are {allow['Allow']}"
+            raise Problem(HTTPStatus.METHOD_NOT_ALLOWED, why, allow)
+        session = self._sessions.open(identity_of(request))
+        request.cleanups.append(session.close)
+        try:
+            return await handlers[method](request, session)
+        except DeniedError as error:
+            raise await self._authenticator.problem_for(error, request) from None
+        except NotAppliedError as error:
+            if isinstance(error.error, Redirect) and (status := await self._sessions.status()):
+                for server in status["servers"]:
+                    if server["client"] == error.error.address:
+                        return Response(HTTPStatus.TEMPORARY_REDIRECT, {"Location": request.url_at(server["http"])})
+            raise
+
+    def _destination_refusal(self, request: Request) -> str | None:
+        """Refuse a ``Destination`` unless it names no host or one of this cluster. A redirect leaves it as it was."""
+        url = request.headers.get("destination", "")
+        is_own = url.startswith("/") or "://" not in url or self._guard.origins.is_own_url(url, request.headers)
+        return None if is_own else _OTHER_HOST
+
+    def _own_origin(self, request: Request) -> str | None:
+        """Return the origin of a request from the page of one of the cluster's servers; None for any other request."""
+        origins, origin, host = self._guard.origins, request.headers.get("origin"), request.headers.get("host", "")
+        return origin if origin and origins.is_own(origin, host) and not origins.host_refusal(host) else None
+
+    def _finished(self, response: Response, request: Request | None) -> Response:
+        """Add what all responses have. The names of headers are in lower case, which shell scripts may rely on."""
+        if request is not None and (origin := self._own_origin(request)):
+            response.headers |= cors.permission_for(origin)
+        headers = response.headers = {name.lower(): value for name, value in response.headers.items()}
+        if isinstance(response.body, bytes) and response.status not in (HTTPStatus.NO_CONTENT, HTTPStatus.NOT_MODIFIED):
+            headers.setdefault("content-length", str(len(response.body)))
+        return response
+
+
+def _readable(handler: Handler) -> dict[str, Handler]:
+    return {"GET": handler, "HEAD": handler}
+
+
+async def _describe(_request: Request, _session: RequestSession) -> Response:
+    return json_response(DESCRIPTION, "no-cache")

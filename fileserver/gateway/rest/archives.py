@@ -5,20 +5,20 @@ from __future__ import annotations
 import re
 import stat
 import time
-from collections.abc import AsyncIterator
+from collections.abc import AsyncGenerator, AsyncIterator
 from http import HTTPStatus
 from tempfile import SpooledTemporaryFile
 from typing import Final
 from urllib.parse import quote
 
-from starlette.requests import Request
-from starlette.responses import Response, StreamingResponse
-
+from fileserver.client.session import Download
 from fileserver.gateway.http import content_types
-from fileserver.gateway.line_client import CHUNK_BYTES, LineConnection
+from fileserver.gateway.http.messages import Request, Response
 from fileserver.gateway.rest.arguments import Prefix, parameters
-from fileserver.gateway.rest.problems import Problem
 from fileserver.gateway.rest.zip_writer import Entry, ZipWriter
+from fileserver.gateway.sessions import RequestSession, content_of
+from fileserver.host.problems import Problem
+from fileserver.model.answers import FilePage
 from fileserver.model.contents import bytes_of
 from fileserver.model.files import MICROSECONDS, MTIME_ATTRIBUTE, File, Name
 from fileserver.model.metadata import mode_in, parse_mtime
@@ -26,6 +26,7 @@ from fileserver.model.names import path_of
 from fileserver.model.queries import Dump
 
 _DIRECTORY_IN_MEMORY_BYTES: Final = 1 << 20
+_COLLECTED_BYTES: Final = 64 * 1024
 _UNSAFE_BYTE: Final = re.compile(rb"[\\\0]|(?<=^[A-Za-z]):")
 """A separator on Windows, the end of a string in C, and the colon of a drive."""
 _FALSE_ESCAPE: Final = re.compile(rb"(?i)%(?=(25)*+(00|2E|5C))|(?<=^[A-Z])%(?=(25)*+3A)|(?<![^/])%(?=(25)*+2F(?![^/]))")
@@ -34,10 +35,12 @@ _is_only_dots: Final = re.compile(rb"[\0- \x7f]*+(?:\.[\0- \x7f]*+){1,2}").fullm
 """Whether a segment is ``.`` or ``..``, at least to programs that drop spaces or control characters."""
 
 
-async def download(request: Request, server: LineConnection) -> Response:
+async def zip_response(request: Request, session: RequestSession) -> Response:
     """Return a zip archive, whose paths begin after the last slash of the prefix."""
     prefix = Prefix.parse(parameters(request, "prefix", "format"))
-    files = (each async for each in server.dump(Dump(prefix.stem, with_details=True)) if prefix.selects(each[0]))
+    dump = await session.download(Dump(prefix.stem, with_details=True))
+    await dump.receive()  # The files follow the head.
+    files = _selected(dump, prefix)
     first = await anext(files, None)
     if first is None and prefix.path:
         raise Problem(HTTPStatus.NOT_FOUND, "no file has this prefix")
@@ -45,15 +48,22 @@ async def download(request: Request, server: LineConnection) -> Response:
     headers = {
         "Content-Disposition": f"attachment; filename=\"{title}.zip\"; filename*=UTF-8''{title}.zip",
         "Cache-Control": "no-store",
+        "Content-Type": "application/zip",
         **content_types.HEADERS,
     }
-    body = () if request.method == "HEAD" else _archive(server, first, files, prefix.path.rfind(b"/") + 1)
-    return StreamingResponse(body, headers=headers, media_type="application/zip")
+    return Response(HTTPStatus.OK, headers, _archive(dump, first, files, prefix.path.rfind(b"/") + 1))
+
+
+async def _selected(dump: Download, prefix: Prefix) -> AsyncIterator[tuple[Name, File]]:
+    async for page in dump.pages(FilePage):
+        for name, file in page.files:
+            if prefix.selects(name):
+                yield name, file
 
 
 async def _archive(
-    server: LineConnection, current: tuple[Name, File] | None, others: AsyncIterator[tuple[Name, File]], cut_bytes: int
-) -> AsyncIterator[bytes]:
+    dump: Download, current: tuple[Name, File] | None, others: AsyncIterator[tuple[Name, File]], cut_bytes: int
+) -> AsyncGenerator[bytes, None]:
     """Yield an archive of files, without the first ``cut_bytes`` of their paths."""
     with SpooledTemporaryFile(_DIRECTORY_IN_MEMORY_BYTES) as directory:
         writer, collected = ZipWriter(directory), bytearray()
@@ -63,11 +73,11 @@ async def _archive(
             if len(content) < file.size:
                 yield bytes(collected)
                 collected.clear()
-                async for chunk in writer.add_streamed(_entry(path, file), server.chunks()):
+                async for chunk in writer.add_streamed(_entry(path, file), content_of(dump)):
                     yield chunk
             elif path or content:  # Otherwise it stands for the folder itself.
                 collected += writer.add(_entry(path, file), content)
-            if len(collected) >= CHUNK_BYTES:
+            if len(collected) >= _COLLECTED_BYTES:
                 yield bytes(collected)
                 collected.clear()
             current = await anext(others, None)

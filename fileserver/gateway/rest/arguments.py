@@ -5,15 +5,15 @@ from __future__ import annotations
 from collections.abc import Mapping
 from http import HTTPStatus
 from typing import Final
-from urllib.parse import parse_qsl, unquote_to_bytes
+from urllib.parse import parse_qsl, unquote, unquote_to_bytes
 
 import attrs
-from starlette.requests import Request
 
-from fileserver.gateway.rest.problems import Problem
+from fileserver.gateway.http.messages import Request
+from fileserver.host.problems import Problem
 from fileserver.model.files import MAX_EXPTIME_SECONDS, PATH_BYTES_MAX, Name
 from fileserver.model.names import is_too_long, name_of, path_of, stem_of, stored_name
-from fileserver.model.users import USER_BYTES_MAX
+from fileserver.model.users import USER_BYTES_MAX, Author
 
 _DIGITS_MAX: Final = 18
 _FILES: Final = b"/files/"
@@ -21,13 +21,17 @@ _COMPARED_BYTES_MAX: Final = PATH_BYTES_MAX + 4
 """Longer than any path, even without an incomplete character at its end."""
 
 
+def path_of_url(request: Request) -> str:
+    """Return the decoded path of a request, for finding its route."""
+    return unquote(request.raw_path.decode("latin-1"))
+
+
 def parameters(request: Request, *known: str) -> Mapping[str, bytes]:
     """Return the parameters of the query, percent-decoded.
 
     Raises Problem for any other than ``known``: a misspelt one would otherwise be ignored without a word.
     """
-    query: bytes = request.scope["query_string"]
-    return _parse_query(query, known) if query else {}
+    return _parse_query(request.raw_query, known) if request.raw_query else {}
 
 
 def _parse_query(query: bytes, known: tuple[str, ...]) -> Mapping[str, bytes]:
@@ -50,7 +54,7 @@ def number(given: Mapping[str, bytes], name: str) -> int | None:
 
 def header_number(request: Request, name: str) -> int | None:
     """Return a header that is a whole number, or None if it is missing. Raises Problem."""
-    text = request.headers.get(name)
+    text = request.headers.get(name.lower())
     return None if text is None else _whole(name, text.encode())
 
 
@@ -103,8 +107,7 @@ def file_and_parameters(request: Request, *known: str) -> tuple[Name, Mapping[st
 
     The second form is for paths such as ``..`` and ``a//b``, which browsers and proxies would change in the first.
     """
-    path = unquote_to_bytes(request.scope["raw_path"])  # The decoded path has lost bytes that aren't UTF-8.
-    path = path.removeprefix(_FILES)
+    path = unquote_to_bytes(request.raw_path).removeprefix(_FILES)
     given = parameters(request, *known) if path else parameters(request, *known, "name")
     return checked_name(path or given.get("name", b"")), given
 
@@ -122,7 +125,7 @@ def destination(request: Request) -> bytes:
     if not url.startswith(b"/"):
         url = b"/" + url.partition(b"://")[2].partition(b"/")[2]
     _, files, path = url.partition(_FILES)
-    if not files or "#" in header or (path and query) or len(request.headers.getlist("destination")) > 1:
+    if not files or "#" in header or (path and query) or "destination" in request.repeated:
         why = f"Destination must be a percent-encoded URL such as /files/new%20name; it is {header!r}"
         raise Problem(HTTPStatus.BAD_REQUEST, why)
     return unquote_to_bytes(path) or _parse_query(query, ("name",)).get("name", b"")
@@ -144,13 +147,13 @@ def expires_in(request: Request, given: Mapping[str, bytes]) -> int | None:
     return in_query if in_header is None else in_header
 
 
-def author(request: Request) -> bytes:
+def author(request: Request) -> Author:
     """Return who makes a change: the percent-decoded header ``Client-Name``, or the client's address."""
     header = request.headers.get("client-name")
     if header is None:
-        return b"-" if request.client is None else stored_name(request.client.host.encode())
+        return Author(stored_name(request.address.encode()) or b"-")
     name = stored_name(unquote_to_bytes(header.encode("latin-1")))
     if not 1 <= len(name) <= USER_BYTES_MAX:
         why = f"Client-Name must have 1 to {USER_BYTES_MAX} bytes; it has {len(name)}"
         raise Problem(HTTPStatus.BAD_REQUEST, why)
-    return name
+    return Author(name)

@@ -4,25 +4,25 @@ from __future__ import annotations
 
 import hashlib
 from base64 import b64encode
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Mapping
 from http import HTTPStatus
 from typing import Final
 
-from starlette.datastructures import Headers
-
-from fileserver.gateway.rest.problems import Problem
+from fileserver.gateway.http.messages import Request
+from fileserver.host.problems import Problem
 
 _HEADERS: Final = ("content-digest", "repr-digest", "digest")
 _ALGORITHMS: Final = {"md5": "md5", "sha": "sha1", "sha-256": "sha256", "sha-512": "sha512"}
 
 
-def verified(content: AsyncIterator[bytes], headers: Headers) -> AsyncIterator[bytes]:
+def verified(content: AsyncIterator[bytes], request: Request) -> AsyncIterator[bytes]:
     """Return content that raises Problem in place of its end unless it matches the headers. Raises Problem."""
+    headers = request.headers
     if any(name in headers.get("trailer", "").lower() for name in ("content-md5", *_HEADERS)):
         raise Problem(HTTPStatus.BAD_REQUEST, "a checksum in a trailer can't be verified; send it in a header")
-    stated = [("md5", value) for value in headers.getlist("content-md5")]
+    stated = [("md5", value) for value in _members(headers, "content-md5")]
     for header in _HEADERS:
-        members = [each.strip().partition("=") for value in headers.getlist(header) for each in value.split(",")]
+        members = [each.partition("=") for each in _members(headers, header)]
         values = [(name.lower(), value.partition(";")[0].strip(":")) for name, _, value in members]
         known = [(name, value) for name, value in values if name in _ALGORITHMS]
         if members and not known:
@@ -31,18 +31,16 @@ def verified(content: AsyncIterator[bytes], headers: Headers) -> AsyncIterator[b
     return _hashed(content, stated) if stated else content
 
 
+def _members(headers: Mapping[str, str], name: str) -> list[str]:
+    return [each.strip() for each in headers[name].split(",")] if name in headers else []
+
+
 async def _hashed(content: AsyncIterator[bytes], stated: list[tuple[str, str]]) -> AsyncIterator[bytes]:
-    """Hold the last chunk back until all is verified: the server stores a file as soon as it has its size."""
     hashes = {name: hashlib.new(_ALGORITHMS[name], usedforsecurity=False) for name, _ in stated}
-    held = b""
-    async for chunk in content:
+    async for piece in content:
         for each in hashes.values():
-            each.update(chunk)
-        if chunk:
-            if held:
-                yield held
-            held = chunk
+            each.update(piece)
+        yield piece
     for name, value in stated:
         if (actual := b64encode(hashes[name].digest()).decode()) != value:
             raise Problem(HTTPStatus.BAD_REQUEST, f"nothing was changed: the content's {name} is {actual}, not {value}")
-    yield held

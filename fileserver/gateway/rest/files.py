@@ -7,41 +7,48 @@ from contextlib import contextmanager
 from http import HTTPStatus
 
 import attrs
-from starlette.requests import Request
-from starlette.responses import Response
 
+from fileserver.client.errors import GoneError, NoSuchFileError, VersionError
+from fileserver.client.session import Reply, expect
 from fileserver.gateway.http import content_types
-from fileserver.gateway.line_client import LineConnection, Refused, Upload
-from fileserver.gateway.rest import kept_attributes, uploads
+from fileserver.gateway.http.conditions import requested_range
+from fileserver.gateway.http.messages import Request, Response
+from fileserver.gateway.rest import bodies, kept_attributes
 from fileserver.gateway.rest.arguments import author, expires_in, file_and_parameters, number
-from fileserver.gateway.rest.content_responses import add_type, content_response, headers_of
-from fileserver.gateway.rest.preconditions import Preconditions, has_conditions, requested_range
-from fileserver.gateway.rest.problems import Problem
-from fileserver.gateway.rest.server_status import ClusterVersion
-from fileserver.model.answers import Details, Excerpt
+from fileserver.gateway.rest.preconditions import check_unchanged, conditions_in, has_conditions, required_version
+from fileserver.gateway.rest.responses import add_type, content_response, headers_of
+from fileserver.gateway.sessions import RequestSession
+from fileserver.host.problems import Problem
+from fileserver.model.answers import Details, Excerpt, Status
 from fileserver.model.commands import ANY_VERSION, KEEP_EXPTIME, Append, Cas, Check, Delete, Touch, Write
-from fileserver.model.contents import bytes_of
-from fileserver.model.errors import Gone, NotFound, WrongVersion
+from fileserver.model.contents import PIECE_BYTES, bytes_of
 from fileserver.model.files import VERSION_MAX, Attributes
-from fileserver.model.queries import Info, ReadRange
+from fileserver.model.queries import GetStatus, Info, ReadRange
 from fileserver.model.versions import REAL_FILES_SINCE
 
 
-async def read(request: Request, server: LineConnection) -> Response:
+async def read(request: Request, session: RequestSession) -> Response:
     """Answer a GET or HEAD."""
     name, given = file_and_parameters(request, "version")
     version = number(given, "version")
-    if request.method == "GET" and not has_conditions(request.headers, or_range=True):
-        answer = await server.ask(ReadRange(name, 0, VERSION_MAX, version, with_details=True), Excerpt)
-        file, headers = answer.file, _headers(answer, version)
-        return await content_response(server, answer.content, file.size, headers, attributes=file.attributes)
+    if request.method == "GET" and "range" not in request.headers and not has_conditions(request.headers):
+        return await _read_whole(session, name, version)
     while True:
         try:
-            return await _read_conditionally(request, server, name, version)
-        except Refused as refusal:
-            if version is not None or not isinstance(refusal.error, Gone):
+            return await _read_conditionally(request, session, name, version)
+        except GoneError:  # The file may have changed since its conditions were checked, and that version isn't kept.
+            if version is not None:
                 raise
-            # The file has changed since its conditions were checked, and that version isn't kept.
+
+
+async def _read_whole(session: RequestSession, name: bytes, version: int | None) -> Response:
+    """Read a small file on the connections that requests share. Read a large one again, as it may have changed."""
+    answer = await session.ask(ReadRange(name, 0, PIECE_BYTES, version, with_details=True), Excerpt)
+    if len(content := bytes_of(answer.content)) == answer.file.size:
+        return Response(HTTPStatus.OK, add_type(_headers(answer, version), content, answer.file.attributes), content)
+    download = await session.download(ReadRange(name, 0, VERSION_MAX, version, with_details=True))
+    answer = expect(Excerpt, download.item)
+    return await content_response(download, _headers(answer, version), answer.file.attributes)
 
 
 def _headers(answer: Excerpt, wanted_version: int | None) -> dict[str, str]:
@@ -50,29 +57,43 @@ def _headers(answer: Excerpt, wanted_version: int | None) -> dict[str, str]:
     return headers_of(file.version, file.exptime(answer.clock_us) if wanted_version is None else 0, file.modified_us)
 
 
-async def _read_conditionally(request: Request, server: LineConnection, name: bytes, version: int | None) -> Response:
+async def _read_conditionally(request: Request, session: RequestSession, name: bytes, version: int | None) -> Response:
     """Look at the file first, and then read what is wanted of that version."""
-    conditions = Preconditions.parse(request.headers)
-    query = ReadRange(name, 0, content_types.BEGINNING_BYTES, version, with_details=True)
-    beginning = await server.ask(query, Excerpt)
-    file, size, headers = beginning.file, beginning.file.size, _headers(beginning, version)
-    media_type = content_types.type_of(bytes_of(beginning.content), file.attributes)
+    conditions = conditions_in(request.headers)
+    beginning = await session.ask(
+        ReadRange(name, 0, content_types.BEGINNING_BYTES, version, with_details=True), Excerpt
+    )
+    file, headers = beginning.file, _headers(beginning, version)
     if conditions.has_dates and version is None:
-        details = await server.ask(Info(name), Details)
+        details = await session.ask(Info(name), Details)
         conditions = attrs.evolve(conditions, renamed_us=details.renamed_us_of(file))
-    conditions.check_unchanged(file)
-    if conditions.is_known(file):
-        return Response(status_code=HTTPStatus.NOT_MODIFIED, headers=headers)
+    check_unchanged(conditions, file)
+    if conditions.known(file, str(file.version)):
+        return Response(HTTPStatus.NOT_MODIFIED, headers)
+    add_type(headers, bytes_of(beginning.content), file.attributes)
     if request.method == "HEAD":
-        add_type(headers, media_type)
-        return Response(headers={**headers, "Content-Length": str(size)})
-    part = requested_range(request.headers, file)
-    first, length = part or (0, size)
-    content = (await server.ask(ReadRange(name, first, length, file.version), Excerpt)).content
-    if part is None:
-        return await content_response(server, content, length, headers, media_type)
-    headers["Content-Range"] = f"bytes {first}-{first + length - 1}/{size}"
-    return await content_response(server, content, length, headers, media_type, HTTPStatus.PARTIAL_CONTENT)
+        return Response(HTTPStatus.OK, {**headers, "Content-Length": str(file.size)})
+    span = requested_range(request.headers, file, headers["ETag"])
+    first, length = span or (0, file.size)
+    response = await content_response(await session.download(ReadRange(name, first, length, file.version)), headers)
+    if span is not None:
+        response.status = HTTPStatus.PARTIAL_CONTENT
+        response.headers["Content-Range"] = f"bytes {first}-{first + length - 1}/{file.size}"
+    return response
+
+
+class ClusterVersion:
+    """The cluster version. It never falls, so the server is asked only until it is high enough."""
+
+    def __init__(self) -> None:
+        self._known = 1
+
+    async def has_reached(self, version: int, session: RequestSession) -> bool:
+        """Return whether requests that need this version can be executed."""
+        if self._known < version:
+            current = (await session.ask(GetStatus(), Status)).values.get("cluster_version")
+            self._known = max(self._known, current if isinstance(current, int) else 1)
+        return self._known >= version
 
 
 @attrs.frozen(slots=True)
@@ -83,85 +104,72 @@ class Before:
     """None if it doesn't exist."""
     size: int
     required: int | None
-    """Which version the change has to find; see :meth:`Preconditions.required_version`."""
+    """Which version the change has to find; see `required_version`."""
     attributes: Attributes = ()
 
 
-async def look(request: Request, server: LineConnection, name: bytes, *, may_create: bool = True) -> Before:
+async def look(request: Request, session: RequestSession, name: bytes, *, may_create: bool = True) -> Before:
     """Look at a file that is to be changed. Raises Problem if the request's conditions aren't met."""
-    conditions = Preconditions.parse(request.headers)
+    conditions = conditions_in(request.headers)
     try:
-        details = await server.ask(Info(name), Details)
-        file, conditions = details.file, attrs.evolve(conditions, renamed_us=details.renamed_us)
-    except Refused as refusal:
-        if not (may_create and isinstance(refusal.error, NotFound)):
+        details = await session.ask(Info(name), Details)
+    except NoSuchFileError:
+        if not may_create:
             raise
-        conditions.check(None)
-        return Before(None, 0, conditions.required_version(None))
-    conditions.check(file)
-    return Before(file.version, file.size, conditions.required_version(file), file.attributes)
+        return Before(None, 0, required_version(conditions, None))
+    if conditions.has_dates:
+        conditions = attrs.evolve(conditions, renamed_us=details.renamed_us)
+    file = details.file
+    return Before(file.version, file.size, required_version(conditions, file), file.attributes)
 
 
-def _changed(version: int, *, existed: bool) -> Response:
-    return Response(status_code=HTTPStatus.OK if existed else HTTPStatus.CREATED, headers={"ETag": f'"{version}"'})
+def _changed(reply: Reply, *, existed: bool) -> Response:
+    return Response(HTTPStatus.OK if existed else HTTPStatus.CREATED, {"ETag": f'"{expect(int, reply)}"'})
 
 
-async def write(request: Request, server: LineConnection, limits: uploads.Limits, cluster: ClusterVersion) -> Response:
+async def write(request: Request, session: RequestSession, size_max: int, cluster: ClusterVersion) -> Response:
     """Answer a PUT."""
     name, given = file_and_parameters(request, "expires_in")
     seconds = expires_in(request, given) or 0
-    server.introduce(author(request))
+    session.author = author(request)
     attributes = content_types.attributes_for(request.headers.get("content-type"))
     kept_attributes.after_replacing(name, (), attributes, request.headers)  # A bad header comes before a condition.
-    before = await look(request, server, name)
+    before = await look(request, session, name)
     attributes = kept_attributes.after_replacing(name, before.attributes, attributes, request.headers)
-    if attributes and not await cluster.has_reached(REAL_FILES_SINCE, server):
+    if attributes and not await cluster.has_reached(REAL_FILES_SINCE, session):
         attributes = ()  # During a rolling upgrade, the file is stored as the last release would store it.
-    upload = await uploads.receive(request, limits)
-    existed = before.version is not None
+    body = await bodies.receive(request, size_max)
+    exists = before.version is not None
     if before.required is not None:
         with existing_file():
-            version = await server.change(Cas(name, upload.content, before.required, seconds, attributes), upload)
-    elif upload.chunks is None:
-        return await _create_or_replace(server, name, upload.content, seconds, attributes, exists=existed)
-    else:
-        version = await server.change(Write(name, b"", seconds, attributes), upload)
-    return _changed(version, existed=existed)
-
-
-async def _create_or_replace(
-    server: LineConnection, name: bytes, content: bytes, seconds: int, attributes: Attributes, *, exists: bool
-) -> Response:
-    """Write a file so that of several clients who do it at the same time, only one is told that it is new.
-
-    That takes a second attempt if the first one finds another state than expected. Large content can't be sent twice.
-    """
+            command = Cas(name, body.content, before.required, seconds, attributes)
+            return _changed(await body.send(session, [command]), existed=exists)
+    if body.rest is not None:
+        return _changed(await body.send(session, [Write(name, b"", seconds, attributes)]), existed=exists)
+    # Of several clients that create a file at the same time, only one is to be told that it is new. That takes a second
+    # attempt if the first one finds another state than expected, which is only possible with small content.
     while True:
         try:
-            version = await server.change(Cas(name, content, ANY_VERSION if exists else 0, seconds, attributes))
-        except Refused as refusal:
-            if not isinstance(refusal.error, WrongVersion | NotFound):
-                raise
-            exists = isinstance(refusal.error, WrongVersion)
-        else:
-            return _changed(version, existed=exists)
+            command = Cas(name, body.content, ANY_VERSION if exists else 0, seconds, attributes)
+            return _changed(await session.change(command), existed=exists)
+        except (VersionError, NoSuchFileError) as error:
+            exists = isinstance(error, VersionError)
 
 
-async def append(request: Request, server: LineConnection, limits: uploads.Limits) -> Response:
+async def append(request: Request, session: RequestSession, size_max: int) -> Response:
     """Answer a POST."""
     name, given = file_and_parameters(request, "append", "expires_in")
     if "append" not in given:
         raise Problem(HTTPStatus.BAD_REQUEST, "POST needs ?append after the name; use PUT to write a whole file")
     seconds = expires_in(request, given)
-    server.introduce(author(request))
-    before = await look(request, server, name)
-    upload = await uploads.receive(request, limits, before.size)
-    command = Append(name, upload.content, limits.file_bytes, KEEP_EXPTIME if seconds is None else seconds)
-    version = await _conditionally(server, before.required, command, upload)
-    return _changed(version, existed=before.version is not None)
+    session.author = author(request)
+    before = await look(request, session, name)
+    body = await bodies.receive(request, size_max, before.size)
+    command = Append(name, body.content, size_max, KEEP_EXPTIME if seconds is None else seconds)
+    return _changed(await _conditionally(session, before.required, command, body), existed=before.version is not None)
 
 
-async def touch(request: Request, server: LineConnection) -> Response:
+async def touch(request: Request, session: RequestSession) -> Response:
     """Answer a PATCH, which changes nothing but the expiry."""
     name, given = file_and_parameters(request, "expires_in")
     seconds = expires_in(request, given)
@@ -169,19 +177,19 @@ async def touch(request: Request, server: LineConnection) -> Response:
         raise Problem(HTTPStatus.BAD_REQUEST, "PATCH needs Expires-In: the seconds from now, or 0 for never")
     if "transfer-encoding" in request.headers or request.headers.get("content-length", "0") != "0":
         raise Problem(HTTPStatus.BAD_REQUEST, "PATCH changes only when a file expires; use PUT or POST for content")
-    before = await look(request, server, name, may_create=False)
-    await _conditionally(server, before.required, Touch(name, seconds))
-    return Response(headers={"ETag": f'"{before.version}"'})
+    before = await look(request, session, name, may_create=False)
+    await _conditionally(session, before.required, Touch(name, seconds), bodies.Body())
+    return Response(HTTPStatus.OK, {"ETag": f'"{before.version}"'})
 
 
 async def _conditionally(
-    server: LineConnection, required: int | None, command: Append | Touch, upload: Upload | None = None
-) -> int:
+    session: RequestSession, required: int | None, command: Append | Touch, body: bodies.Body
+) -> Reply:
     """Make a change if the file has the required version, and return the result."""
     if required is None:
-        return await server.change(command, upload)
+        return await body.send(session, [command])
     with existing_file():
-        return await server.commit((Check(command.name, required), command), upload)
+        return await body.send(session, [Check(command.name, required), command])
 
 
 @contextmanager
@@ -189,24 +197,22 @@ def existing_file() -> Iterator[None]:
     """Say that a condition isn't met if the file has been deleted since it was checked."""
     try:
         yield
-    except Refused as refusal:
-        if not isinstance(refusal.error, NotFound):
-            raise
+    except NoSuchFileError:
         raise Problem(HTTPStatus.PRECONDITION_FAILED, "the file was deleted by another client") from None
 
 
-async def delete(request: Request, server: LineConnection) -> Response:
+async def delete(request: Request, session: RequestSession) -> Response:
     """Answer a DELETE."""
     name, _ = file_and_parameters(request)
-    attributes = await delete_file(request, server, name)
-    return Response(status_code=HTTPStatus.NO_CONTENT, headers=kept_attributes.mode_headers(name, attributes))
+    attributes = await delete_file(request, session, name)
+    return Response(HTTPStatus.NO_CONTENT, kept_attributes.mode_headers(name, attributes))
 
 
-async def delete_file(request: Request, server: LineConnection, name: bytes) -> Attributes:
+async def delete_file(request: Request, session: RequestSession, name: bytes) -> Attributes:
     """Delete a file if the request's conditions are met. If there are any, return the attributes that it had."""
-    server.introduce(author(request))
+    session.author = author(request)
     before = Before(None, 0, None)
     if has_conditions(request.headers):
-        before = await look(request, server, name, may_create=False)
-    await server.change(Delete(name, ANY_VERSION if before.required is None else before.required))
+        before = await look(request, session, name, may_create=False)
+    await session.change(Delete(name, ANY_VERSION if before.required is None else before.required))
     return before.attributes

@@ -4,21 +4,23 @@ from __future__ import annotations
 
 import asyncio
 import json
-from collections.abc import AsyncIterator, Iterable
+import math
+from collections.abc import AsyncGenerator, Iterable
 from contextlib import suppress
+from http import HTTPStatus
 from typing import Final
+from urllib.parse import unquote_to_bytes
 
-from starlette.requests import Request
-from starlette.responses import JSONResponse, Response, StreamingResponse
-
-from fileserver.client.core.failures import NoReplyError
-from fileserver.gateway.line_client import LineConnection, Refused
-from fileserver.gateway.rest.arguments import Prefix, checked_name, header_number, number, parameters
-from fileserver.gateway.rest.content_responses import content_response, headers_of
+from fileserver.client.errors import ClientError, NoSuchFileError
+from fileserver.client.session import Download, expect
+from fileserver.gateway.http.messages import Request, Response
+from fileserver.gateway.rest.arguments import Prefix, checked_name, header_number, number, parameters, path_of_url
 from fileserver.gateway.rest.lists import Item, change_of
-from fileserver.host.event_streams import MEDIA_TYPE
+from fileserver.gateway.rest.problems import nothing_at
+from fileserver.gateway.rest.responses import content_response, headers_of, json_response
+from fileserver.gateway.sessions import RequestSession
+from fileserver.host.event_streams import CONTENT_TYPE
 from fileserver.model.answers import Details, Done, Entry, EventPage, Progress, Watching
-from fileserver.model.errors import NotFound
 from fileserver.model.files import remaining_seconds
 from fileserver.model.queries import GetProgress, Info, ReadEntry, Watch
 from fileserver.protocol.requests import Unwatch
@@ -30,72 +32,68 @@ _COLLECT_SECONDS: Final = 0.05
 """How long to receive changes before a pause. The server sends hundreds at a time, so this is enough for all."""
 
 
-async def read_change(request: Request, server: LineConnection) -> Response:
+async def read_change(request: Request, session: RequestSession) -> Response:
     """Return what one change wrote or appended."""
     parameters(request)
-    version = number({"version": request.path_params["version"].encode()}, "version")
-    event = (await server.ask(ReadEntry(version or 0), Entry)).event
-    return await content_response(server, event.content, event.size, headers_of(event.version))
+    version = unquote_to_bytes(request.raw_path).removeprefix(b"/log/")
+    if not version or b"/" in version:
+        raise nothing_at(path_of_url(request))
+    download = await session.download(ReadEntry(number({"version": version}, "version") or 0))
+    return await content_response(download, headers_of(expect(Entry, download.item).event.version))
 
 
-async def find_replaced(request: Request, server: LineConnection) -> Response:
+async def find_replaced(request: Request, session: RequestSession) -> Response:
     """Return the version of a file that can still be read although the log no longer has its content, or null."""
     name = checked_name(parameters(request, "path").get("path", b""))
     try:
-        version = (await server.ask(Info(name, is_replaced=True), Details)).file.version
-    except Refused as refusal:
-        if not isinstance(refusal.error, NotFound):
-            raise
+        version = (await session.ask(Info(name, is_replaced=True), Details)).file.version
+    except NoSuchFileError:
         version = None
-    return JSONResponse({"version": version}, headers={"Cache-Control": "no-cache"})
+    return json_response({"version": version}, "no-cache")
 
 
-async def watch(request: Request, server: LineConnection) -> Response:
+async def watch(request: Request, session: RequestSession) -> Response:
     """Send changes as server-sent events, beginning after the last one that the client knows."""
     given = parameters(request, "prefix", "after", "pause", "latest")
     last_id, after = header_number(request, "Last-Event-ID"), number(given, "after")
     if last_id is not None:
         after = last_id  # A browser that connects again repeats the query as it was.
     prefix = Prefix.parse(given)
-    watching = await server.ask(Watch(after, prefix.stem, with_content=False), Watching)
-    # Proxies would hold events back while they compress or buffer the stream.
-    headers = {"Cache-Control": "no-store, no-transform", "X-Accel-Buffering": "no"}
     pause_seconds, latest = number(given, "pause") or 0, number(given, "latest") or 0
-    events = _events(server, watching.after, prefix, pause_seconds, latest)
-    return StreamingResponse(events, headers=headers, media_type=MEDIA_TYPE)
+    download = await session.download(Watch(after, prefix.stem, with_content=False))
+    # Proxies would hold events back while they compress or buffer the stream.
+    headers = {"Cache-Control": "no-store, no-transform", "X-Accel-Buffering": "no", "Content-Type": CONTENT_TYPE}
+    return Response(HTTPStatus.OK, headers, _events(session, download, prefix, pause_seconds, latest))
 
 
 async def _events(
-    server: LineConnection, version: int, prefix: Prefix, pause_seconds: int, latest: int
-) -> AsyncIterator[str]:
+    session: RequestSession, watch: Download, prefix: Prefix, pause_seconds: int, latest: int
+) -> AsyncGenerator[bytes, None]:
     """Yield changes until the client or the server has gone. Clients continue by themselves after the last id.
 
     With ``latest``, skip all but this many of the changes that come during a pause, and say so.
     """
-    yield f"retry: {_RETRY_MS}\nid: {version}\n\n"
+    yield b"retry: %d\nid: %d\n\n" % (_RETRY_MS, expect(Watching, watch.item).after)
     awaits_progress = False
-    while True:
-        try:
-            async with asyncio.timeout(KEEP_ALIVE_SECONDS):
-                received = await server.receive()
-        except TimeoutError:
-            if awaits_progress:
-                return
-            awaits_progress = True
-            with suppress(NoReplyError):  # Receiving fails as well.
-                await server.send(GetProgress())
-            continue
-        except (Refused, NoReplyError):
-            return
-        if isinstance(received, Progress):
-            # Only the id changes. Otherwise a client that waits for a rare change would fall behind the history.
-            awaits_progress = False
-            yield f": nothing new\nid: {received.version}\n\n"
-        elif not pause_seconds:
-            yield _selected(_changes(received), prefix)
-        else:
+    with suppress(ClientError):
+        while True:
             try:
-                changes = [*_changes(received), *await _collect(server)]
+                async with asyncio.timeout(KEEP_ALIVE_SECONDS):
+                    received = await watch.receive(math.inf)
+            except TimeoutError:
+                if awaits_progress:
+                    return
+                awaits_progress = True
+                await watch.send(GetProgress())
+                continue
+            if isinstance(received, Progress):
+                # Only the id changes. Otherwise a client that waits for a rare change would fall behind the history.
+                awaits_progress = False
+                yield b": nothing new\nid: %d\n\n" % received.version
+            elif not pause_seconds:
+                yield _selected(_changes(received), prefix)
+            else:
+                changes = [*_changes(received), *await _collect(watch)]
                 awaits_progress = False
                 if latest and (skipped := len(changes) - latest) > 0:
                     yield _skipped(changes[skipped - 1]["version"], skipped)
@@ -105,36 +103,40 @@ async def _events(
                 while left_seconds > KEEP_ALIVE_SECONDS:
                     await asyncio.sleep(KEEP_ALIVE_SECONDS)
                     left_seconds -= KEEP_ALIVE_SECONDS
-                    yield ": paused\n"
+                    yield b": paused\n"
                 await asyncio.sleep(left_seconds)
                 after = changes[-1]["version"]
-                if latest and (skipped := await _newest_version(server) - latest - after) > 0:
+                if latest and (skipped := await _newest_version(session) - latest - after) > 0:
                     after += skipped
                     yield _skipped(after, skipped)
-                await server.ask(Watch(after, prefix.stem, with_content=False), Watching)
-            except (Refused, NoReplyError):
-                return
+                watch = await session.download(Watch(after, prefix.stem, with_content=False))
 
 
-async def _collect(server: LineConnection) -> list[Item]:
+async def _collect(watch: Download) -> list[Item]:
     """Return the changes of the next moment, and end the watch. During the pause, changes cost the server nothing."""
     changes = []
     with suppress(TimeoutError):
         async with asyncio.timeout(_COLLECT_SECONDS):
             while True:
-                changes += _changes(await server.receive())
-    await server.send(Unwatch())
-    while not isinstance(received := await server.receive(), Done):
+                changes += _changes(await watch.receive())
+    return changes + await _unwatch(watch)
+
+
+async def _unwatch(watch: Download) -> list[Item]:
+    """End a watch, and return the changes that were still on their way."""
+    changes = []
+    await watch.send(Unwatch())
+    while not isinstance(received := await watch.receive(), Done):
         changes += _changes(received)
+    watch.close()
     return changes
 
 
-async def _newest_version(server: LineConnection) -> int:
-    watching = await server.ask(Watch(with_content=False), Watching)
-    await server.send(Unwatch())
-    while not isinstance(await server.receive(), Done):
-        pass  # A change that has just been made.
-    return watching.after
+async def _newest_version(session: RequestSession) -> int:
+    watch = await session.download(Watch(with_content=False))
+    version = expect(Watching, watch.item).after
+    await _unwatch(watch)
+    return version
 
 
 def merged(changes: Iterable[Item]) -> Iterable[Item]:
@@ -159,17 +161,17 @@ def _changes(received: object) -> list[Item]:
     ]
 
 
-def _selected(changes: Iterable[Item], prefix: Prefix) -> str:
+def _selected(changes: Iterable[Item], prefix: Prefix) -> bytes:
     """Return the events for the changes with a prefix. Of the others that its stem selects, only the id is sent."""
     return "".join(
         _event(each) if each["path"].encode().startswith(prefix.path) else f"id: {each['version']}\n\n"
         for each in changes
-    )
+    ).encode()
 
 
-def _skipped(version: int, count: int) -> str:
+def _skipped(version: int, count: int) -> bytes:
     """Say that the changes up to a version aren't sent."""
-    return _event({"version": version, "what": "skipped", "count": count})
+    return _event({"version": version, "what": "skipped", "count": count}).encode()
 
 
 def _event(change: Item) -> str:

@@ -4,12 +4,11 @@ from __future__ import annotations
 
 import re
 import stat
+from collections.abc import Mapping
 from http import HTTPStatus
 from typing import Final
 
-from starlette.datastructures import Headers
-
-from fileserver.gateway.rest.problems import Problem
+from fileserver.host.problems import Problem
 from fileserver.model.files import ATTRIBUTES_BYTES_MAX, CHECKSUM_PREFIX, MTIME_ATTRIBUTE, Attributes, attributes_bytes
 from fileserver.model.metadata import MODE_ATTRIBUTE, format_mode, mode_in
 
@@ -24,16 +23,16 @@ def mode_headers(name: bytes, attributes: Attributes) -> dict[str, str]:
     return {} if mode is None else {MODE_HEADER: format_mode(mode)}
 
 
-def after_replacing(name: bytes, old: Attributes, new: Attributes, headers: Headers) -> Attributes:
+def after_replacing(name: bytes, old: Attributes, new: Attributes, headers: Mapping[str, str]) -> Attributes:
     """Return the ``new`` attributes of a file, with what stays of its ``old`` ones. Raises Problem."""
-    keeps_all, kept = headers.get(KEEP_HEADER, "false"), {}
+    keeps_all, kept = headers.get(KEEP_HEADER.lower(), "false"), {}
     if keeps_all not in ("true", "false"):
         raise Problem(HTTPStatus.BAD_REQUEST, f"{KEEP_HEADER} must be true or false; it is {keeps_all!r}")
     if keeps_all == "true":
         kept = {key: text for key, text in old if key != MTIME_ATTRIBUTE and not key.startswith(CHECKSUM_PREFIX)}
     elif (mode := _mode_in(name, old)) is not None and not stat.S_ISLNK(mode):  # A link becomes a regular file.
         kept[MODE_ATTRIBUTE] = dict(old)[MODE_ATTRIBUTE]
-    if (text := headers.get(MODE_HEADER)) is not None:
+    if (text := headers.get(MODE_HEADER.lower())) is not None:
         if not re.fullmatch(MODE_PATTERN, text) or (mode := _mode_in(name, ((MODE_ATTRIBUTE, text),))) is None:
             raise Problem(HTTPStatus.BAD_REQUEST, f"{MODE_HEADER} must be a mode such as 0600; it is {text!r}")
         kept[MODE_ATTRIBUTE] = format_mode(mode)

@@ -3,18 +3,17 @@
 from __future__ import annotations
 
 import json
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncGenerator, AsyncIterator, Callable
 from http import HTTPStatus
 from typing import Any, Final, TypeAlias, TypeVar
 
 import attrs
-from starlette.requests import Request
-from starlette.responses import Response, StreamingResponse
 
-from fileserver.gateway.line_client import LineConnection
-from fileserver.gateway.rest.archives import download
+from fileserver.gateway.http.messages import Request, Response
+from fileserver.gateway.rest.archives import zip_response
 from fileserver.gateway.rest.arguments import Prefix, compared_path, number, parameters
-from fileserver.gateway.rest.problems import Problem
+from fileserver.gateway.sessions import RequestSession
+from fileserver.host.problems import Problem
 from fileserver.model.answers import EventPage, FilePage
 from fileserver.model.events import Event
 from fileserver.model.files import FOLDER, MICROSECONDS
@@ -79,27 +78,27 @@ class _Page:
         return {**folders, "next": self.last_name if self.has_more else None}
 
 
-async def list_files(request: Request, server: LineConnection) -> Response:
+async def list_files(request: Request, session: RequestSession) -> Response:
     """List files by path. ``after`` and ``next`` are names, since programs for release 0.2.0 pass those."""
     given = parameters(request, "prefix", "after", "limit", "delimiter", "format")
     form, delimiter, limit = given.get("format"), given.get("delimiter"), number(given, "limit")
     if form == b"zip":
-        return await download(request, server)
+        return await zip_response(request, session)
     if form and form != b"json":
         raise Problem(HTTPStatus.BAD_REQUEST, f"format must be json or zip; it is {form.decode('utf-8', 'replace')!r}")
     if delimiter and delimiter != b"/":
         raise Problem(HTTPStatus.BAD_REQUEST, f"delimiter must be /; it is {delimiter.decode('utf-8', 'replace')!r}")
     after = compared_path(stored_name(given.get("after", b"")))
     page = _Page(Prefix.parse(given), after, _ALL if limit is None else limit, [] if delimiter else None)
-    return _response(await server.pages(page.query(), FilePage), "files", page.take, page.end)
+    return _response((await session.download(page.query())).pages(FilePage), "files", page.take, page.end)
 
 
-async def list_changes(request: Request, server: LineConnection) -> Response:
+async def list_changes(request: Request, session: RequestSession) -> Response:
     """List changes, oldest first."""
     given = parameters(request, "from", "to", "prefix", "client")
     first, last = number(given, "from"), number(given, "to")
     prefix, client = Prefix.parse(given), stored_name(given.get("client", b""))
-    pages = await server.pages(Log(first or 0, last or 0, prefix.stem), EventPage)
+    pages = (await session.download(Log(first or 0, last or 0, prefix.stem))).pages(EventPage)
 
     def changes(page: EventPage) -> list[Item]:
         wanted = [each for each in page.events if prefix.selects(each.name) and client in (b"", each.client)]
@@ -124,13 +123,13 @@ def change_of(event: Event, clock_us: int) -> Item:
 def _response(pages: AsyncIterator[T], key: str, take: Callable[[T], list[Item]], end: Callable[[], Item]) -> Response:
     """Return an object with the items under ``key``, and what `end` returns after the last of them."""
 
-    async def body() -> AsyncIterator[str]:
-        yield f'{{"{key}": ['
+    async def body() -> AsyncGenerator[bytes, None]:
+        yield f'{{"{key}": ['.encode()
         separator = ""
         async for page in pages:
             if items := take(page):
-                yield separator + ",\n".join(map(_to_json, items))
+                yield (separator + ",\n".join(map(_to_json, items))).encode()
                 separator = ",\n"
-        yield "".join(["]", *(f', "{name}": {_to_json(value)}' for name, value in end().items()), "}"])
+        yield "".join(["]", *(f', "{name}": {_to_json(value)}' for name, value in end().items()), "}"]).encode()
 
-    return StreamingResponse(body(), headers={"Cache-Control": "no-cache"}, media_type="application/json")
+    return Response(HTTPStatus.OK, {"Cache-Control": "no-cache", "Content-Type": "application/json"}, body())

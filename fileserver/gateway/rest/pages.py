@@ -14,18 +14,24 @@ from ssl import SSLContext
 from typing import Any, Final
 
 import attrs
-from starlette.exceptions import HTTPException
-from starlette.requests import Request
-from starlette.responses import JSONResponse, Response
-from starlette.routing import BaseRoute, Route
 
+from fileserver.client.session import Session
 from fileserver.config import Address, ClusterConfig
-from fileserver.gateway.asyncio_channel import AsyncioChannel, open_channel
-from fileserver.gateway.line_client import LineClient, Requester
-from fileserver.gateway.rest.server_status import ask_status
+from fileserver.gateway.asyncio_channel import open_channel
+from fileserver.gateway.asyncio_driver import AsyncioDriver
+from fileserver.gateway.http.messages import Request, Response
+from fileserver.gateway.rest.arguments import path_of_url
+from fileserver.gateway.rest.problems import nothing_at
+from fileserver.gateway.rest.responses import json_response
+from fileserver.gateway.sessions import STATUS_SECONDS, Identity, RequestSession, Sessions, ask_status
 
 _FOLDER: Final = Path(__file__).parents[1] / "page"
-_TYPES: Final = {"css": "text/css", "html": "text/html", "js": "text/javascript", "svg": "image/svg+xml"}
+_TYPES: Final = {
+    "css": "text/css; charset=utf-8",
+    "html": "text/html; charset=utf-8",
+    "js": "text/javascript; charset=utf-8",
+    "svg": "image/svg+xml",
+}
 _CONTENT_SECURITY_POLICY: Final = (
     "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' blob:; "
     # All servers of the cluster, also those that join while the page is open.
@@ -34,36 +40,41 @@ _CONTENT_SECURITY_POLICY: Final = (
 )
 
 
-def page_routes(config: ClusterConfig, server_id: int, client: LineClient, tls: SSLContext | None) -> list[BaseRoute]:
-    """Return the routes of the page. ``client`` is that of this server."""
-    files = {str(path.relative_to(_FOLDER)): path.read_bytes() for path in sorted(_FOLDER.rglob("*.*"))}
-    # The files have another address when one of them changes, so browsers can keep them.
-    folder = f"page/{sha256(b''.join(files.values())).hexdigest()[:12]}"
-    modules = (name for name in files if name.endswith(".js"))
-    start = files["index.html"].replace(b'"page/', f'"{folder}/'.encode())
-    start_headers = {
-        "Content-Security-Policy": _CONTENT_SECURITY_POLICY,
-        "Cross-Origin-Opener-Policy": "same-origin",
-        "Referrer-Policy": "no-referrer",
-        "Cache-Control": "no-cache",
-        "Link": ", ".join(f"<{folder}/{name}>; rel=modulepreload" for name in modules),
-    }
+class Page:
+    """Serves the files of the page."""
 
-    async def index(_: Request) -> Response:
-        return Response(start, headers=start_headers, media_type="text/html")
+    def __init__(self) -> None:
+        files = {str(path.relative_to(_FOLDER)): path.read_bytes() for path in sorted(_FOLDER.rglob("*.*"))}
+        # The files have another address when one of them changes, so browsers can keep them.
+        folder = f"page/{sha256(b''.join(files.values())).hexdigest()[:12]}"
+        self._files: Final = {f"/{folder}/{name}": content for name, content in files.items()}
+        self._start: Final = files["index.html"].replace(b'"page/', f'"{folder}/'.encode())
+        self._links: Final = ", ".join(
+            f"<{folder}/{name}>; rel=modulepreload" for name in files if name.endswith(".js")
+        )
 
-    async def file(request: Request) -> Response:
-        content = files.get(request.path_params["name"])
-        if content is None:
-            raise HTTPException(HTTPStatus.NOT_FOUND)
-        headers = {"Cache-Control": "public, max-age=31536000, immutable", "X-Content-Type-Options": "nosniff"}
-        return Response(content, headers=headers, media_type=_TYPES[request.path_params["name"].rpartition(".")[2]])
+    async def index(self, _request: Request, _session: RequestSession) -> Response:
+        """Answer ``GET /``."""
+        headers = {
+            "Content-Type": _TYPES["html"],
+            "Content-Security-Policy": _CONTENT_SECURITY_POLICY,
+            "Cross-Origin-Opener-Policy": "same-origin",
+            "Referrer-Policy": "no-referrer",
+            "Cache-Control": "no-cache",
+            "Link": self._links,
+        }
+        return Response(HTTPStatus.OK, headers, self._start)
 
-    return [
-        Route("/", index),
-        Route(f"/{folder}/{{name:path}}", file),
-        Route("/cluster", ClusterStates(config, server_id, client, tls).respond),
-    ]
+    async def file(self, request: Request, _session: RequestSession) -> Response:
+        """Answer ``GET /page/...``."""
+        if (path := path_of_url(request)) not in self._files:
+            raise nothing_at(path)
+        headers = {
+            "Content-Type": _TYPES[path.rpartition(".")[2]],
+            "Cache-Control": "public, max-age=31536000, immutable",
+            "X-Content-Type-Options": "nosniff",
+        }
+        return Response(HTTPStatus.OK, headers, self._files[path])
 
 
 @attrs.define(eq=False)
@@ -72,12 +83,12 @@ class ClusterStates:
 
     _config: ClusterConfig
     _server_id: int
-    _client: LineClient
+    _own: Sessions
     _tls: SSLContext | None
     _members: list[dict[str, Any]] = attrs.field(factory=list, init=False)
     """The servers as this one last knew them."""
-    _clients: dict[str, LineClient] = attrs.field(factory=dict, init=False)
-    """Connections to the other servers, by address."""
+    _sessions: dict[str, Session] = attrs.field(factory=dict, init=False)
+    """Those with the other servers, by address."""
     _question: asyncio.Task[list[dict[str, Any]]] | None = attrs.field(default=None, init=False)
 
     def __attrs_post_init__(self) -> None:
@@ -86,7 +97,7 @@ class ClusterStates:
             for server in self._config.servers
         ]
 
-    async def respond(self, _: Request) -> Response:
+    async def respond(self, _request: Request, _session: RequestSession) -> Response:
         """Answer ``GET /cluster``."""
         if self._question is None or self._question.done():
             self._question = asyncio.create_task(self._ask_all())
@@ -97,26 +108,25 @@ class ClusterStates:
             "keeps_history": self._config.history_bytes > 0,
             "servers": await asyncio.shield(self._question),
         }
-        return JSONResponse(content, headers={"Cache-Control": "no-store"})
+        return json_response(content, "no-store")
 
     async def _ask_all(self) -> list[dict[str, Any]]:
-        own = await ask_status(self._client)
+        with self._own.open(Identity()) as session:
+            own = await ask_status(session)
         if own["status"] is not None:
             self._members = own["status"]["servers"]
         others = [member for member in self._members if member["id"] != self._server_id]
-        answers = await asyncio.gather(*(ask_status(self._client_of(member["client"])) for member in others))
+        answers = await asyncio.gather(*(ask_status(self._session_with(member["client"])) for member in others))
         answer_of = {member["id"]: answer for member, answer in zip(others, answers, strict=True)}
         return [
             {key: member[key] for key in ("id", "http", "voter")} | answer_of.get(member["id"], own)
             for member in self._members
         ]
 
-    def _client_of(self, address: str) -> LineClient:
-        if address not in self._clients:
-            connect = partial(self._connect, Address.parse(address))
-            self._clients[address] = LineClient(self._config, connect)
-        return self._clients[address]
-
-    async def _connect(self, address: Address, _: Requester) -> AsyncioChannel:
-        """Connect to another server. This server's certificate is also good for a client."""
-        return await open_channel(address.host, address.port, self._tls)
+    def _session_with(self, client_address: str) -> Session:
+        """Return the session with another server. This server's certificate is also good for a client."""
+        if client_address not in self._sessions:
+            address = Address.parse(client_address)
+            driver = AsyncioDriver(partial(open_channel, address.host, address.port, self._tls))
+            self._sessions[client_address] = Session(driver, [address], 2 * STATUS_SECONDS, retry=False)
+        return self._sessions[client_address]

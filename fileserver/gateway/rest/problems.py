@@ -2,22 +2,29 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Mapping
+import logging
 from http import HTTPStatus
-from typing import Any, Final, assert_never
+from typing import Final, TypeAlias, assert_never
 
-from starlette.datastructures import Headers
-from starlette.exceptions import HTTPException
-from starlette.requests import ClientDisconnect, Request
-from starlette.responses import JSONResponse, Response
-from starlette.types import Scope
-
-from fileserver.client.core.failures import NoReplyError
-from fileserver.gateway.line_client import LineClient, Refused
-from fileserver.gateway.rest.server_status import ask_status
+from fileserver.client.errors import BadRequestError, ClientError, NotAppliedError
+from fileserver.gateway.http.messages import Request, Response
+from fileserver.gateway.rest.arguments import path_of_url
+from fileserver.gateway.rest.responses import json_response
 from fileserver.host import event_streams
+from fileserver.host.problems import MEDIA_TYPE, Problem
 from fileserver.model import errors
 
+_Refusal: TypeAlias = (
+    errors.NotFound
+    | errors.WrongVersion
+    | errors.Gone
+    | errors.Invalid
+    | errors.Denied
+    | errors.Busy
+    | errors.Redirect
+    | errors.WatchTooSlow
+)
+_log: Final = logging.getLogger(__name__)
 _RETRY: Final = {"Retry-After": "1"}
 _PASSING: Final = (HTTPStatus.SERVICE_UNAVAILABLE, HTTPStatus.GATEWAY_TIMEOUT)
 _STATUS_OF_LIMITS: Final = {
@@ -26,30 +33,50 @@ _STATUS_OF_LIMITS: Final = {
 }
 
 
-class Problem(Exception):
-    """Ends a request with an error."""
+def nothing_at(path: str) -> Problem:
+    """Return the problem of a path without a route."""
+    why = f"there is nothing at {path}; files are at /files/<path>, and /openapi.json lists the rest"
+    return Problem(HTTPStatus.NOT_FOUND, why)
 
-    def __init__(self, status: HTTPStatus, detail: str, headers: Mapping[str, str] | None = None) -> None:
-        super().__init__(detail)
-        self.status: Final = status
-        self.detail: Final = detail
-        """What is wrong and what to do."""
-        self.headers: Final = headers
 
-    def response(self, scope: Scope) -> Response:
-        """Return the response to a request. Caches may not keep it: a missing file can be written at any moment."""
-        headers = {"Cache-Control": "no-store", **(self.headers or {})}
-        if self.status in _PASSING and event_streams.is_event_source(
-            scope["method"], scope["path"], Headers(scope=scope)
+def response_for(error: Exception, request: Request | None) -> Response:
+    """Return the response that reports an exception. Caches may not keep it: a missing file can appear."""
+    problem = _problem_for(error)
+    if request is None:  # The client may be a person who types into nc.
+        return Response(problem.status, {"Content-Type": "text/plain"}, f"{problem.detail}\n".encode())
+    response = json_response(problem.document(), "no-store", MEDIA_TYPE)
+    response.headers |= problem.headers
+    if problem.status in _PASSING and event_streams.is_event_source(
+        request.method, path_of_url(request), request.headers
+    ):
+        response.headers["Content-Type"] = event_streams.CONTENT_TYPE
+        response.body = event_streams.retry_later(int(problem.headers.get("Retry-After", 1)), problem.detail)
+    else:
+        response.status = problem.status
+    return response
+
+
+def _problem_for(exception: Exception) -> Problem:
+    match exception:
+        case Problem():
+            return exception
+        case ClientError(error=error) if error is not None and not isinstance(
+            error, errors.NotApplied | errors.OutcomeUnknown
         ):
-            stream = event_streams.retry_later(int(headers.get("Retry-After", 1)), self.detail)
-            return Response(stream, headers=headers, media_type=event_streams.MEDIA_TYPE)
-        body = {"title": self.status.phrase, "status": int(self.status), "detail": self.detail}
-        return JSONResponse(body, self.status, headers, "application/problem+json")
+            return _problem_of(error)
+        case BadRequestError():
+            return Problem(HTTPStatus.BAD_REQUEST, str(exception))
+        case ClientError(error=error):  # The client knows better than the server whether anything can have changed.
+            why = error.message if isinstance(error, errors.Failure) else exception.__cause__ or exception
+            if isinstance(exception, NotAppliedError):
+                return Problem(HTTPStatus.SERVICE_UNAVAILABLE, f"not applied: {why}", _RETRY)
+            return Problem(HTTPStatus.GATEWAY_TIMEOUT, f"outcome unknown: {why}")
+    _log.error("an HTTP request has failed", exc_info=exception)
+    return Problem(HTTPStatus.INTERNAL_SERVER_ERROR, errors.Reason.BUG.text())
 
 
-def _problem_of(error: errors.Error) -> Problem:
-    """Return what an error means in HTTP."""
+def _problem_of(error: _Refusal) -> Problem:
+    """Return what the refusal of a server means in HTTP."""
     match error:
         case errors.NotFound():
             return Problem(HTTPStatus.NOT_FOUND, "there is no such file or version")
@@ -64,58 +91,9 @@ def _problem_of(error: errors.Error) -> Problem:
         case errors.Busy():
             retry = {"Retry-After": str(error.retry_seconds)}
             return Problem(HTTPStatus.SERVICE_UNAVAILABLE, f"nothing was changed: {error.message}", retry)
-        case errors.NotApplied():
-            return Problem(HTTPStatus.SERVICE_UNAVAILABLE, f"not applied: {error.message}", _RETRY)
-        case errors.OutcomeUnknown():
-            return Problem(HTTPStatus.GATEWAY_TIMEOUT, f"outcome unknown: {error.message}")
         case errors.Redirect(address):
             return Problem(HTTPStatus.SERVICE_UNAVAILABLE, f"only the leader answers, which is {address}", _RETRY)
         case errors.WatchTooSlow(version):
             return Problem(HTTPStatus.SERVICE_UNAVAILABLE, f"the watch fell behind after version {version}", _RETRY)
         case _:
             assert_never(error)
-
-
-def handlers(client: LineClient) -> Mapping[Any, Callable[[Request, Any], Awaitable[Response]]]:
-    """Return what turns exceptions into responses. ``client`` is that of this server."""
-
-    async def problem(request: Request, error: Problem) -> Response:
-        return error.response(request.scope)
-
-    async def refused(request: Request, refusal: Refused) -> Response:
-        error = refusal.error
-        if isinstance(error, errors.Redirect):
-            status = (await ask_status(client))["status"] or {"servers": []}
-            http_of = {server["client"]: server["http"] for server in status["servers"]}
-            if error.address in http_of:
-                path, query = request.scope["raw_path"].decode(), request.scope["query_string"].decode()
-                url = f"{request.scope['scheme']}://{http_of[error.address]}{path}{'?' * bool(query)}{query}"
-                return Response(status_code=HTTPStatus.TEMPORARY_REDIRECT, headers={"Location": url})
-        return _problem_of(error).response(request.scope)
-
-    async def no_reply(request: Request, error: NoReplyError) -> Response:
-        if error.maybe_applied:
-            return Problem(HTTPStatus.GATEWAY_TIMEOUT, f"outcome unknown: {error}").response(request.scope)
-        return Problem(HTTPStatus.SERVICE_UNAVAILABLE, f"not applied: {error}", _RETRY).response(request.scope)
-
-    async def http_exception(request: Request, error: HTTPException) -> Response:
-        detail = error.detail
-        if error.status_code == HTTPStatus.NOT_FOUND:
-            path = request.scope["path"]
-            detail = f"there is nothing at {path}; files are at /files/<path>, and /openapi.json lists the rest"
-        return Problem(HTTPStatus(error.status_code), detail, error.headers).response(request.scope)
-
-    async def failed(request: Request, _error: Exception) -> Response:
-        return Problem(HTTPStatus.INTERNAL_SERVER_ERROR, errors.Reason.BUG.value).response(request.scope)
-
-    async def disconnected(_request: Request, _error: ClientDisconnect) -> Response:
-        return Response()  # Nobody gets it.
-
-    return {
-        Problem: problem,
-        Refused: refused,
-        NoReplyError: no_reply,
-        HTTPException: http_exception,
-        ClientDisconnect: disconnected,
-        Exception: failed,
-    }

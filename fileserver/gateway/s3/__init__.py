@@ -2,8 +2,7 @@
 
 Start reading at :mod:`~fileserver.gateway.s3.app`.
 
-* ``port``, ``connection``, ``guard``, ``messages``: serve HTTP
-* ``authentication``, ``signatures``, ``sessions``: find out who sends a request, and act as that user
+* ``authentication``, ``signatures``: find out who sends a request
 * ``payload``, ``aws_chunked``, ``integrity``, ``checksums``: receive and verify bodies
 * ``api``: the operations, with ``errors`` and ``xml`` for their responses
 """

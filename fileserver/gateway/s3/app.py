@@ -1,83 +1,107 @@
-"""The S3 application: authenticates a request, runs its handler, and turns every failure into an error document."""
+"""The S3 API: authenticates a request, runs its handler, and turns every failure into an error document."""
 
 from __future__ import annotations
 
 import logging
+import re
 from collections.abc import Awaitable, Callable
+from functools import partial
 from typing import Final
 
-from fileserver.client.errors import ClientError, DeniedError
+from fileserver.client.errors import ClientError, DeniedError, NotAppliedError
 from fileserver.config import ClusterConfig
-from fileserver.gateway.http.messages import Application, Request, Response
-from fileserver.gateway.line_client import Connect
+from fileserver.gateway.http.guard import Guard
+from fileserver.gateway.http.messages import Request, Response
 from fileserver.gateway.s3.api.buckets import REGION
 from fileserver.gateway.s3.api.call import Location, S3Call, decoded
 from fileserver.gateway.s3.api.routing import handler_for
 from fileserver.gateway.s3.authentication import Authenticator
 from fileserver.gateway.s3.errors import S3Error, error_response, new_request_id, translated
-from fileserver.gateway.sessions import RedirectedError
-from fileserver.model.errors import Reason
+from fileserver.gateway.sessions import Connect, Sessions
+from fileserver.host.problems import Problem
+from fileserver.model.errors import Busy, Error, Reason, Redirect
 
 _logger: Final = logging.getLogger(__name__)
 _REPLAYED_BYTES_MAX: Final = 1 << 20
+_BAD_BUCKET: Final = "A bucket in the host name can have only letters, digits, dots, hyphens and underscores."
+_is_bucket: Final = re.compile(r"[-\w.]+", re.ASCII).fullmatch
 
 
-def make_application(config: ClusterConfig, connect: Connect) -> Application:
-    """Return the application of the S3 port. ``connect`` opens private connections to this server."""
-    authenticator = Authenticator(config, connect)
+def s3_sessions(config: ClusterConfig, connect: Connect) -> Sessions:
+    """Return sessions that repeat requests, with ``once``. An SDK that repeats a conditional put would fail it."""
+    return Sessions(config, connect, config.request_timeout_us / 1e6, retry=_is_worth_retrying)
 
-    async def execute(request: Request, *, fresh: bool) -> Response:
-        sender = await authenticator.authenticate(request, fresh=fresh)
-        query = _parse_query(request.raw_query) if request.raw_query else {}
-        call = S3Call(request, sender, config, Location.parse(request.resource), query)
-        return await handler_for(call)(call)
 
-    async def execute_with_current_rights(request: Request) -> Response:
+def _is_worth_retrying(error: Error) -> bool:
+    """Private connections can't follow a redirect, and a client over its limit has to slow down."""
+    return not (isinstance(error, Redirect) or (isinstance(error, Busy) and error.reason is Reason.RATE_LIMIT))
+
+
+class S3Api:
+    """The `Api` of the S3 port."""
+
+    def __init__(self, config: ClusterConfig, sessions: Sessions, guard: Guard) -> None:
+        self._config: Final = config
+        self._guard: Final = guard
+        self._authenticator: Final = Authenticator(sessions, is_audited=config.audit_log)
+
+    async def handle(self, request: Request) -> Response:
+        """See `Api`."""
+        origins, headers = self._guard.origins, request.headers
+        await self._guard.check(partial(origins.s3_refusal, request.method, request.raw_query, headers))
+        if bucket := origins.bucket_in(headers.get("host", "")):
+            if not _is_bucket(bucket):
+                raise S3Error("InvalidBucketName", _BAD_BUCKET, BucketName=bucket)
+            request.bucket_in_host = bucket
+        response = await self._execute_with_current_rights(request)
+        response.headers["x-amz-request-id"] = new_request_id()
+        return response
+
+    def error_response(self, error: Exception, request: Request | None) -> Response:
+        """See `Api`."""
+        match error:
+            case S3Error():
+                found = error
+            case NotAppliedError(error=Redirect(leader)) if request is not None:
+                found = self._redirect(leader, request) or translated(error)
+            case ClientError() | Problem():
+                found = translated(error)
+            case _:
+                _logger.error("an S3 request has failed", exc_info=error)
+                found = S3Error("InternalError", f"The outcome is unknown: {Reason.BUG.text()}.")
+        return error_response(found, b"" if request is None else request.resource)
+
+    async def _execute_with_current_rights(self, request: Request) -> Response:
         """Repeat a request that is denied, since the cached credentials may be outdated. It has changed nothing."""
         body = None
         if request.method in ("PUT", "POST"):
             if request.method == "POST" or not _is_small(request):  # DeleteObjects reports denials key by key.
-                return await execute(request, fresh=True)
+                return await self._execute(request, fresh=True)
             body = _RecordedBody(request.receive)
             request.receive = body.receive
         try:
-            return await execute(request, fresh=False)
+            return await self._execute(request, fresh=False)
         except DeniedError:
             if body is not None:
                 body.rewind()
-            return await execute(request, fresh=True)
+            return await self._execute(request, fresh=True)
 
-    async def application(request: Request) -> Response:
-        try:
-            response = await execute_with_current_rights(request)
-        except S3Error as error:
-            return error_response(error, request.resource)
-        except RedirectedError as error:
-            return error_response(_redirect(error, request, config), request.resource)
-        except ClientError as error:
-            return error_response(translated(error), request.resource)
-        except Exception:
-            _logger.exception("an S3 request has failed")
-            bug = S3Error("InternalError", f"The outcome is unknown: {Reason.BUG.value}.")
-            return error_response(bug, request.resource)
-        response.headers["x-amz-request-id"] = new_request_id()
-        return response
+    async def _execute(self, request: Request, *, fresh: bool) -> Response:
+        sender = await self._authenticator.authenticate(request, fresh=fresh)
+        request.cleanups.append(sender.session.close)
+        query = _parse_query(request.raw_query) if request.raw_query else {}
+        call = S3Call(request, sender, self._config, Location.parse(request.resource), query)
+        return await handler_for(call)(call)
 
-    return application
-
-
-def _redirect(error: RedirectedError, request: Request, config: ClusterConfig) -> S3Error:
-    """Return the answer that sends a client to the leader's S3 port, if that is known."""
-    endpoint = next((each.s3 for each in config.servers if each.client == error.leader), None)
-    if endpoint is None:
-        return translated(error)
-    target = (request.resource + b"?" * bool(request.raw_query) + request.raw_query).decode("latin-1")
-    headers = {
-        "Location": f"{'https' if request.is_encrypted else 'http'}://{endpoint}{target}",
-        "x-amz-bucket-region": REGION,  # Without it, boto3 asks for the region in an endless loop.
-    }
-    why = f'Send requests to the leader at {endpoint}, or configure the servers with "forward": true.'
-    return S3Error("TemporaryRedirect", why, headers, Endpoint=str(endpoint))
+    def _redirect(self, leader: str, request: Request) -> S3Error | None:
+        """Return the answer that sends a client to the S3 port of the server with this client address, if any."""
+        endpoint = next((each.s3 for each in self._config.servers if str(each.client) == leader), None)
+        if endpoint is None:
+            return None
+        # Without the region, boto3 asks for it in an endless loop.
+        headers = {"Location": request.url_at(endpoint), "x-amz-bucket-region": REGION}
+        why = f'Send requests to the leader at {endpoint}, or configure the servers with "forward": true.'
+        return S3Error("TemporaryRedirect", why, headers, Endpoint=str(endpoint))
 
 
 class _RecordedBody:

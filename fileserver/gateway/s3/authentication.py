@@ -14,15 +14,12 @@ from typing import Final
 
 import attrs
 
-from fileserver.client.core.messages import expect
-from fileserver.client.core.pipelining import PipeliningSession
 from fileserver.client.errors import NoSuchFileError
-from fileserver.config import ClusterConfig
+from fileserver.client.session import expect
 from fileserver.gateway.http.messages import Request
-from fileserver.gateway.line_client import Connect
 from fileserver.gateway.s3.errors import S3Error
 from fileserver.gateway.s3.signatures import ChunkVerifier, check_expiry, headers_in_query, is_signed, signature_of
-from fileserver.gateway.sessions import Identity, Sessions
+from fileserver.gateway.sessions import Identity, RequestSession, Sessions
 from fileserver.model.answers import Done, Key
 from fileserver.model.queries import GetKey
 from fileserver.model.users import ANYONE, WITHOUT_USERS
@@ -38,7 +35,7 @@ _KEYS_MAX: Final = 10_000
 class Sender:
     """The sender of one request."""
 
-    session: PipeliningSession
+    session: RequestSession
     """Has the sender's rights."""
     user: str = ""
     """Empty if the sender is no user."""
@@ -49,23 +46,22 @@ class Sender:
 class Authenticator:
     """Finds the sender of each request."""
 
-    def __init__(self, config: ClusterConfig, connect: Connect) -> None:
-        self._sessions: Final = Sessions(connect, config.request_timeout_us / 1e6)
-        self._is_audited: Final = config.audit_log
+    def __init__(self, sessions: Sessions, *, is_audited: bool) -> None:
+        self._sessions: Final = sessions
+        self._is_audited: Final = is_audited
         self._has_users = True  # No key is known yet, so the first signature makes it ask.
         self._keys: Final[dict[bytes, Key]] = {}
 
     async def authenticate(self, request: Request, *, fresh: bool = False) -> Sender:
         """Return who sends a request, and add the headers in its query to the others.
 
-        Call this in the task that handles the request, and again with ``fresh`` if the server denies something.
-        Raises S3Error and ClientError.
+        Call this again with ``fresh`` if the server denies something. Raises S3Error and ClientError.
         """
         request.is_from_stranger = True
         if not is_signed(request):
             if not request.has_arrived:
                 await self._look_up(ANYONE)  # How much the sender may send depends on whether there are users.
-            session = self._sessions.for_request(Identity(request.address, request.certified_user))
+            session = self._sessions.open(Identity(request.address, request.certified_user))
             sender = Sender(session, request.certified_user.decode("utf-8", "replace"))
         elif fresh:
             sender = await self._verify_afresh(request)
@@ -84,7 +80,7 @@ class Authenticator:
         if not self._has_users:
             check_expiry(request, time.time())
             identity = Identity(request.address, request.certified_user, b"", WITHOUT_USERS)
-            return Sender(self._sessions.for_request(identity))
+            return Sender(self._sessions.open(identity))
         signature = signature_of(request, time.time())
         name = signature.access_key.encode("latin-1")
         key = self._keys.get(name)
@@ -92,7 +88,7 @@ class Authenticator:
             why = "No user with this name has a key. An admin can make one with bin/fs users key NAME."
             raise S3Error("InvalidAccessKeyId", why, AWSAccessKeyId=name.decode("utf-8", "replace"))
         chunks = signature.verify(request, key.secret)
-        session = self._sessions.for_request(Identity(request.address, b"", name, key.credential))
+        session = self._sessions.open(Identity(request.address, b"", name, key.credential))
         return Sender(session, name.decode(), chunks)
 
     async def _verify_afresh(self, request: Request) -> Sender:
@@ -103,14 +99,16 @@ class Authenticator:
         except S3Error:
             if self._is_audited:
                 report = ReportSignature(name or b"-", request.address.encode() or b"-")
-                await self._sessions.for_request(Identity()).call(report)
+                with self._sessions.open(Identity()) as session:
+                    await session.call(report)
             await asyncio.sleep(_REFUSAL_SECONDS)
             raise
 
     async def _look_up(self, name: bytes) -> None:
         """Learn whether there are users, and the key of one. All lookups share a session, which limits their load."""
         try:
-            answer = await self._sessions.for_request(Identity()).call(GetKey(name))
+            with self._sessions.open(Identity()) as session:
+                answer = await session.call(GetKey(name))
         except NoSuchFileError:
             self._has_users = True
             self._keys.pop(name, None)

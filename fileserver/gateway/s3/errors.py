@@ -8,9 +8,10 @@ from itertools import count
 from typing import Final
 
 from fileserver.client.errors import BadRequestError, ClientError, DeniedError, NotAppliedError, UnsupportedError
-from fileserver.gateway.http.messages import Response
+from fileserver.gateway.http.messages import IncompleteBody, Response
 from fileserver.gateway.s3 import xml
-from fileserver.model.errors import Reason
+from fileserver.host.problems import Problem
+from fileserver.model.errors import Busy, Reason
 
 _CODES: Final = {
     307: "TemporaryRedirect",
@@ -34,6 +35,21 @@ _CODES: Final = {
     503: "ServiceUnavailable SlowDown",
 }
 STATUSES: Final = {code: status for status, codes in _CODES.items() for code in codes.split()}
+_CODE_OF_STATUS: Final[dict[int, str]] = {
+    403: "AccessDenied",
+    405: "MethodNotAllowed",
+    408: "RequestTimeout",
+    431: "RequestHeaderSectionTooLarge",
+    501: "NotImplemented",
+    503: "SlowDown",
+}
+_CODE_OF_REASON: Final[dict[Reason | None, str]] = {
+    Reason.OVER_QUOTA: "QuotaExceeded",
+    Reason.TOO_LARGE: "EntityTooLarge",
+    Reason.CONTENT_TOO_LARGE: "EntityTooLarge",
+    Reason.NEEDS_UPGRADE: "NotImplemented",
+    Reason.UPGRADING: "NotImplemented",
+}
 _REQUEST_NUMBERS: Final = count(secrets.randbits(63))
 
 
@@ -50,22 +66,22 @@ class S3Error(Exception):
         self.fields: Final = fields
 
 
-def translated(error: ClientError) -> S3Error:
-    """Return the S3 error for an exception of the client. Only 500 leaves open whether a change was made."""
+def translated(error: ClientError | Problem) -> S3Error:
+    """Return the S3 error for one of the client or the HTTP server. Only 500 leaves open whether a change was made."""
     text = str(error)
     match error:
+        case IncompleteBody():
+            return S3Error("IncompleteBody", text)
+        case Problem():
+            return S3Error(_CODE_OF_STATUS.get(error.status, "InvalidRequest"), text, error.headers)
         case DeniedError():
             return S3Error("AccessDenied", f"Access Denied: {text}")
-        case BadRequestError() if Reason.OVER_QUOTA.value in text:
-            return S3Error("QuotaExceeded", text)
-        case BadRequestError() if Reason.TOO_LARGE.value in text:
-            return S3Error("EntityTooLarge", text)
-        case BadRequestError() if isinstance(error, UnsupportedError) or "needs cluster version" in text:
+        case UnsupportedError():
             return S3Error("NotImplemented", text)
         case BadRequestError():
-            return S3Error("InvalidRequest", text)
+            return S3Error(_CODE_OF_REASON.get(error.reason, "InvalidRequest"), text)
         case NotAppliedError():
-            code = "SlowDown" if ": busy: " in text else "ServiceUnavailable"
+            code = "SlowDown" if isinstance(error.error, Busy) else "ServiceUnavailable"
             return S3Error(code, f"Nothing was changed: {text}", {"Retry-After": "1"})
         case _:
             return S3Error("InternalError", f"The outcome is unknown: {text}")

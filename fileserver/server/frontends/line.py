@@ -88,10 +88,9 @@ class LineConversation(Conversation[Request]):
         self._watch: Subscription | None = None
         self._is_answered = False  # The request whose content is arriving was refused in advance.
         self._was_collected = False  # The last long reply was built in memory.
-        self._is_counted = False  # The current HTTP request has been counted against the user's limit.
-        self._counts_each = False  # The gateway sends only the first request of each S3 request here.
+        self._is_counted = True  # The gateway has connections for the further requests that an HTTP request takes.
         self.is_relayed = False
-        """Whether the client is the gateway, which begins each HTTP request with `Introduce`."""
+        """Whether the client is the gateway."""
 
     def _encode_error(self, error: Error) -> bytes:
         return encode_error(error)
@@ -176,13 +175,12 @@ class LineConversation(Conversation[Request]):
             case Introduce():
                 if self.author is None or not self.author.credential:
                     self.author = Author(request.name)
-                self._is_counted = False
                 self._reply_at_once(OK)
             case ActAs() | ReportSignature() | GetKey() if not self.is_relayed:
                 self._reply_at_once(encode_error(self._service.access.deny(self, "key", request.name)))
             case ActAs():
                 self._service.access.act_as(self, Author(request.name, request.credential))
-                self._counts_each, self._is_counted = request.is_counted, not request.is_counted
+                self._is_counted = request.is_counted
                 self._reply_at_once(OK)
             case ReportSignature():
                 self._service.access.record_wrong_signature(self, request.name, request.address)
@@ -220,10 +218,7 @@ class LineConversation(Conversation[Request]):
 
     def _refusal(self, proposal: Proposal | None, *, is_counted: bool = True) -> Error | None:
         """Count an HTTP request once, however many requests it takes."""
-        error = super()._refusal(proposal, is_counted=is_counted and not self._is_counted)
-        if self.is_relayed and is_counted and error is None:
-            self._is_counted = not self._counts_each
-        return error
+        return super()._refusal(proposal, is_counted=is_counted and self._is_counted)
 
     # Transactions
 

@@ -1,8 +1,7 @@
-"""A small HTTP server, which answers in place of the gateway when that doesn't.
+"""Answers in place of the gateway when that doesn't: one request on each connection, which is then closed.
 
-A request without its body is at most 16 KiB long, and must arrive and be answered within 10 s. Bodies are ignored,
-and a long one ends the connection. That happens with a moment in which input is discarded, since closing it earlier
-could destroy the last response.
+The request's head must arrive and be answered within 10 s. Its body is ignored. Input is discarded for a moment after
+the response, since closing the connection earlier could destroy that.
 
 There are at most 64 connections. A new one beyond that waits until another ends, or replaces the oldest once that is
 half a second old. So idle connections can't keep monitoring out.
@@ -11,7 +10,6 @@ half a second old. So idle connections can't keep monitoring out.
 from __future__ import annotations
 
 import logging
-import re
 import socket
 from collections.abc import Callable, Iterable
 from contextlib import suppress
@@ -20,29 +18,23 @@ from http import HTTPStatus
 from typing import Final
 
 import attrs
-import h11
 import trio
 
-from fileserver.host.http_limits import REQUEST_SECONDS, UNAUTHENTICATED_BYTES_MAX, ConnectionLimits
-from fileserver.host.http_parser import new_parser
+from fileserver.host.http_limits import LINGER_SECONDS, REQUEST_SECONDS, ConnectionLimits
+from fileserver.host.http_parser import Head, RequestParser
 from fileserver.host.listeners import other_machine
-from fileserver.host.probes import NOT_HTTP, RETRY_SECONDS, Response, is_other_protocol, problem
+from fileserver.host.probes import Response, response_for
 from fileserver.host.tls_acceptor import TlsPort
 from raftnode.network.sockets.connection_slots import ConnectionSlots
 from raftnode.network.tls.tls_socket import FIRST_RECORD
 
-Answer = Callable[[h11.Request], Response]
+Answer = Callable[[Head], Response]
 
 CONNECTIONS_MAX = 64
 STAY_SECONDS = 0.5
-LINGER_SECONDS = 1
 ACCEPT_AGAIN_SECONDS = 0.1
-HEAD_BYTES_MAX = 16 * 1024
 _RECEIVE_BYTES = 16 * 1024
-_CHUNK_COST_BYTES: Final = 256
-"""What each piece of a body counts at least. Parsing many tiny chunks would hold up the server's loop."""
 _log: Final = logging.getLogger(__name__)
-_is_host: Final = re.compile(rb"[^\s/?#@,<>\"]*").fullmatch
 
 
 @attrs.frozen(slots=True)
@@ -77,8 +69,7 @@ async def serve_http(
     """Accept connections until cancelled, and serve them in the given nursery. The listening sockets stay open."""
     slots = ConnectionSlots(CONNECTIONS_MAX, STAY_SECONDS)
     limits = limits or ConnectionLimits()
-    retry = {"Retry-After": str(RETRY_SECONDS), "Connection": "close"}
-    too_many = problem(HTTPStatus.SERVICE_UNAVAILABLE, limits.why_too_many, retry)
+    too_many = response_for(limits.too_many())
 
     async def serve(stream: trio.SocketStream) -> None:
         address = other_machine(stream.socket)
@@ -105,118 +96,43 @@ async def _encrypted(stream: trio.SocketStream, tls: TlsPort) -> trio.abc.Stream
 
 
 async def serve_connection(stream: trio.abc.Stream, answer: Answer) -> None:
-    """Answer the requests of one connection until it ends, breaks or times out; then close it."""
-    connection = new_parser(HEAD_BYTES_MAX)
-    try:
+    """Answer the first request of a connection; then close it."""
+    with suppress(trio.BrokenResourceError, trio.ClosedResourceError):  # Only this connection is affected.
         async with stream:
-            goes_on = True
-            while goes_on:
-                with trio.move_on_after(REQUEST_SECONDS) as timeout:
-                    goes_on = await serve_request(connection, stream, answer)
-                if timeout.cancelled_caught:
-                    break
+            parser = RequestParser()
+            with trio.move_on_after(REQUEST_SECONDS):
+                while not (parser.requests or parser.failure):
+                    if not (data := await stream.receive_some(_RECEIVE_BYTES)):
+                        return
+                    parser.feed(bytes(data))
             with trio.move_on_after(LINGER_SECONDS):
-                if goes_on and _has_begun(connection):
-                    why = f"the request didn't arrive within {REQUEST_SECONDS:g} s\n"
-                    await _send(connection, stream, Response(HTTPStatus.REQUEST_TIMEOUT, why.encode()))
-                if isinstance(stream, trio.abc.HalfCloseableStream):
-                    await stream.send_eof()
-                while await stream.receive_some(_RECEIVE_BYTES):
-                    pass
-    except (trio.BrokenResourceError, trio.ClosedResourceError):
-        return  # only this connection is affected
+                if reply := reply_to(parser, answer):
+                    await stream.send_all(reply)
+                    if isinstance(stream, trio.abc.HalfCloseableStream):
+                        await stream.send_eof()
+                    while await stream.receive_some(_RECEIVE_BYTES):
+                        pass
 
 
-def _has_begun(connection: h11.Connection) -> bool:
-    """Tell whether a part of a request has arrived, and no part of the response has been sent."""
-    if connection.our_state is h11.IDLE:
-        return bool(connection.trailing_data[0])
-    return connection.our_state is h11.SEND_RESPONSE
-
-
-async def serve_request(connection: h11.Connection, stream: trio.abc.Stream, answer: Answer) -> bool:
-    """Answer one request; return whether the connection can carry another."""
-    request: h11.Request | None = None
-    body_bytes = 0
-    try:
-        while not isinstance(event := await _next_event(connection, stream), h11.EndOfMessage):
-            if event is None:
-                return False
-            if isinstance(event, h11.Request):
-                request = event
-                if not _is_host(dict(request.headers).get(b"host", b"")):
-                    raise h11.RemoteProtocolError("invalid Host header")
-            elif (body_bytes := body_bytes + max(len(event.data), _CHUNK_COST_BYTES)) > UNAUTHENTICATED_BYTES_MAX:
-                break
-    except h11.RemoteProtocolError as error:
-        if connection.our_state in {h11.IDLE, h11.SEND_RESPONSE}:
-            # The error may be in the body of a HEAD request, whose response has no body.
-            method = b"GET" if request is None else request.method
-            why = str(error).partition(": bytearray")[0]  # h11 quotes what the client has sent.
-            await _send(connection, stream, Response(HTTPStatus(error.error_status_hint), f"{why}\n".encode()), method)
-        return False
-    assert request is not None, "h11 returns a Request before its EndOfMessage"
-    await _send(connection, stream, answer(request), request.method)
-    if connection.our_state is not h11.DONE or connection.their_state is not h11.DONE:
-        return False
-    connection.start_next_cycle()
-    return True
-
-
-async def _next_event(
-    connection: h11.Connection, stream: trio.abc.Stream
-) -> h11.Request | h11.Data | h11.EndOfMessage | None:
-    """Receive the next event of a request; None if the client has closed the connection.
-
-    Raises:
-        h11.RemoteProtocolError: the client sent something else than HTTP.
-    """
-    while True:
-        event = connection.next_event()
-        if event is h11.NEED_DATA:
-            if connection.they_are_waiting_for_100_continue:
-                proceed = h11.InformationalResponse(status_code=100, headers=[], reason=b"Continue")
-                await stream.send_all(connection.send(proceed))
-            await _receive(connection, stream)
-        elif isinstance(event, (h11.Request, h11.Data, h11.EndOfMessage)):
-            return event
-        elif isinstance(event, h11.ConnectionClosed) or event is h11.PAUSED:
-            return None
-
-
-async def _receive(connection: h11.Connection, stream: trio.abc.Stream) -> None:
-    """Receive more. Skip empty lines before a request, and recognise other protocols by their first line.
-
-    Raises:
-        h11.RemoteProtocolError: it isn't HTTP.
-    """
-    data = bytes(await stream.receive_some(_RECEIVE_BYTES))
-    is_first = connection.their_state is h11.IDLE
-    if data and is_first and not connection.trailing_data[0]:
-        data = data.lstrip(b"\r\n")
-        if not data:
-            return
-    connection.receive_data(data)
-    if is_first and is_other_protocol(connection.trailing_data[0]):
-        raise h11.RemoteProtocolError(NOT_HTTP)
-
-
-async def _send(
-    connection: h11.Connection, stream: trio.abc.Stream, response: Response, method: bytes = b"GET"
-) -> None:
-    """Send a response in one piece, without its body if the method is HEAD."""
-    headers = [
-        ("Date", formatdate(usegmt=True)),
-        ("Content-Type", response.content_type),
-        ("Content-Length", str(len(response.body))),
-        ("Cache-Control", "no-store"),
-        *response.headers.items(),
-    ]
-    if connection.their_state is not h11.DONE:
-        headers.append(("Connection", "close"))
-    head = h11.Response(status_code=response.status, headers=headers, reason=response.status.phrase.encode())
-    parts = [connection.send(head)]
-    if method != b"HEAD":
-        parts.append(connection.send(h11.Data(data=response.body)))
-    parts.append(connection.send(h11.EndOfMessage()))
-    await stream.send_all(b"".join(part for part in parts if part))
+def reply_to(parser: RequestParser, answer: Answer) -> bytes:
+    """Return the response to all that has arrived in time; nothing if no request has begun."""
+    if parser.requests:
+        response = answer(parser.requests[0])
+    elif parser.failure:
+        response = Response(parser.failure.status, f"{parser.failure.detail}\n".encode())
+    elif parser.is_in_head:
+        why = f"the request didn't arrive within {REQUEST_SECONDS:g} s\n"
+        response = Response(HTTPStatus.REQUEST_TIMEOUT, why.encode())
+    else:
+        return b""
+    headers = {
+        "Date": formatdate(usegmt=True),
+        "Content-Type": response.content_type,
+        "Content-Length": len(response.body),
+        "Cache-Control": "no-store",
+        "Connection": "close",
+        **response.headers,
+    }
+    lines = [f"HTTP/1.1 {response.status:d} {response.status.phrase}", *(f"{k}: {v}" for k, v in headers.items()), ""]
+    is_head = bool(parser.requests) and parser.requests[0].method == "HEAD"
+    return "".join(f"{line}\r\n" for line in lines).encode() + (b"" if is_head else response.body)

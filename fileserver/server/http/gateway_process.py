@@ -33,15 +33,16 @@ from http import HTTPStatus
 from pathlib import Path
 from typing import Final
 
-import h11
 import trio
 
 from fileserver.config import ClusterConfig
 from fileserver.host import event_streams
 from fileserver.host.http_limits import ConnectionLimits
+from fileserver.host.http_parser import Head
 from fileserver.host.introductions import receive_introduction
 from fileserver.host.origins import Origins
-from fileserver.host.probes import RETRY_SECONDS, Metrics, Response, Status, problem, respond
+from fileserver.host.probes import RETRY_SECONDS, Metrics, Response, Status, respond, response_for
+from fileserver.host.problems import Problem
 from fileserver.host.programs import how_it_ended, module_command
 from fileserver.host.tls import Encryption
 from fileserver.server.http.fallback import serve_http
@@ -268,24 +269,23 @@ class GatewayProcess:
                 self._serve_client(client, *receive_introduction(client))
         return received
 
-    def _answer_alone(self, why: str, request: h11.Request) -> Response:
+    def _answer_alone(self, why: str, request: Head) -> Response:
         """Answer a request without the gateway."""
-        headers = {name.decode("latin-1"): value.decode("latin-1") for name, value in request.headers}
-        method, path = request.method.decode(), request.target.partition(b"?")[0].decode()
+        method, path, headers = request.method, request.raw_path.decode("latin-1"), request.headers
         self._origins.learn(self._status())
         refusal = self._origins.refusal(method, path, headers)
         if refusal is not None:
-            return problem(HTTPStatus.FORBIDDEN, refusal)
+            return response_for(Problem(HTTPStatus.FORBIDDEN, refusal))
         if event_streams.is_event_source(method, path, headers):
             body = event_streams.retry_later(RETRY_SECONDS, why)
-            return Response(HTTPStatus.OK, body, event_streams.MEDIA_TYPE, {"Connection": "close"})
-        return respond(request.method, request.target, self._status, self._metrics, why)
+            return Response(HTTPStatus.OK, body, event_streams.CONTENT_TYPE)
+        return respond(method.encode(), request.raw_path, self._status, self._metrics, why)
 
 
-def _s3_unavailable(why: str, _: h11.Request) -> Response:
+def _s3_unavailable(why: str, _: Head) -> Response:
     """Answer a request to the S3 port without the gateway, with an error after which clients try again."""
     error = f"<Error><Code>ServiceUnavailable</Code><Message>{escape(why)}</Message></Error>"
-    headers = {"Retry-After": str(RETRY_SECONDS), "Connection": "close"}
+    headers = {"Retry-After": str(RETRY_SECONDS)}
     return Response(HTTPStatus.SERVICE_UNAVAILABLE, error.encode(), "application/xml", headers)
 
 

@@ -63,7 +63,7 @@ async def test_it_starts_with_the_first_connection_and_again_when_it_is_killed(m
 async def test_a_server_works_without_the_libraries_for_http(
     make_cluster: MakeCluster, tmp_path: Path, library: str, why: str
 ) -> None:
-    (tmp_path / "starlette.py").write_text(library)
+    (tmp_path / "uvloop.py").write_text(library)
     cluster = make_cluster(1)
     cluster.prefix = ("env", f"PYTHONPATH={tmp_path}:{ROOT}")
     await cluster.start()

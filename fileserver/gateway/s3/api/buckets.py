@@ -8,8 +8,8 @@ import time
 from contextlib import suppress
 from typing import Final
 
-from fileserver.client.core.messages import expect
 from fileserver.client.errors import BadRequestError, ClientError, DeniedError, NoSuchFileError, VersionError
+from fileserver.client.session import expect
 from fileserver.gateway.http.messages import Response
 from fileserver.gateway.s3 import xml
 from fileserver.gateway.s3.api.call import OWNER, S3Call, number, xml_response

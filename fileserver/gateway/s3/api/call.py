@@ -10,8 +10,8 @@ from xml.etree.ElementTree import Element
 
 import attrs
 
-from fileserver.client.core.messages import Reply, expect
 from fileserver.client.errors import DeniedError, NoSuchFileError
+from fileserver.client.session import Reply, expect
 from fileserver.config import ClusterConfig
 from fileserver.gateway.http.messages import Request, Response
 from fileserver.gateway.s3 import checksums, xml

@@ -21,7 +21,7 @@ from fileserver.client.errors import (
 from fileserver.gateway.http.messages import Response
 from fileserver.gateway.s3 import xml
 from fileserver.gateway.s3.api.call import Location, S3Call, check_version_id, number, xml_response
-from fileserver.gateway.s3.api.conditions import Conditions, attempts, failed, required_date
+from fileserver.gateway.s3.api.conditions import Conditions, attempts, failed, required_date, tags_in
 from fileserver.gateway.s3.errors import S3Error, translated
 from fileserver.model.commands import ANY_VERSION, TRANSACTION_COMMANDS_MAX, Cas, Check, CheckPrefix, Delete
 from fileserver.model.files import MICROSECONDS, VERSION_MAX, File
@@ -82,7 +82,7 @@ class _Deletion:
 async def delete_object(call: S3Call) -> Response:
     """Answer DeleteObject. A missing object is an error only with ``If-Match``."""
     target, headers = call.target, call.request.headers
-    deletion = _Deletion.of(target, Conditions.parse(headers), headers.get(IF_SIZE), headers.get(IF_DATE))
+    deletion = _Deletion.of(target, Conditions.of(headers), headers.get(IF_SIZE), headers.get(IF_DATE))
     for _ in attempts():
         command: Check | Delete = Delete(target.name)
         if deletion.is_conditional:
@@ -135,7 +135,7 @@ def _parse(bucket: Location, element: Element) -> _Deletion:
     try:
         check_version_id(element.findtext("VersionId") or None)
         target, etag = Location.of(bucket.bucket, element.findtext("Key", "")), element.findtext("ETag")
-        conditions = None if etag is None else Conditions(match=etag)
+        conditions = None if etag is None else Conditions(match=tags_in("if-match", etag))
         return _Deletion.of(target, conditions, element.findtext("Size"), element.findtext("LastModifiedTime"))
     except S3Error as error:
         return _Deletion(bucket, error=error)

@@ -2,34 +2,29 @@
 
 from __future__ import annotations
 
-import math
-import re
-from collections.abc import AsyncGenerator
-from contextlib import closing, suppress
+from contextlib import suppress
 from typing import Final
 
-from fileserver.client.core.call import Call
-from fileserver.client.core.connection import Connection
-from fileserver.client.core.failures import NoReplyError
-from fileserver.client.core.messages import Reply, expect
-from fileserver.client.errors import GoneError, NoSuchFileError, NotAppliedError
+from fileserver.client.errors import GoneError, NoSuchFileError
+from fileserver.client.session import expect
 from fileserver.gateway.http import content_types
+from fileserver.gateway.http.conditions import match_range, requested_range
 from fileserver.gateway.http.messages import Response
 from fileserver.gateway.s3.api import metadata
 from fileserver.gateway.s3.api.call import S3Call, number
-from fileserver.gateway.s3.api.conditions import Conditions, attempts, parse_date
+from fileserver.gateway.s3.api.conditions import Conditions, attempts, failed
 from fileserver.gateway.s3.errors import S3Error
+from fileserver.gateway.sessions import content_of
+from fileserver.host.problems import Problem
 from fileserver.model.answers import Excerpt
 from fileserver.model.contents import bytes_of
-from fileserver.model.files import MICROSECONDS, File
+from fileserver.model.files import File
 from fileserver.model.multipart import PARTS_MAX
 from fileserver.model.queries import ReadRange
-from fileserver.protocol.reply_parser import Streamed
 
 _BEGINNING_BYTES: Final = 512 * 1024
 """How much is read on the connections that requests share."""
 _CACHE_HEADERS: Final = ("ETag", "Last-Modified", "Cache-Control", "Expires")
-_match_range: Final = re.compile(r"bytes=(?:([0-9]{1,30})-([0-9]{0,30})|-([0-9]{1,30}))", re.IGNORECASE).fullmatch
 
 
 async def get_object(call: S3Call) -> Response:
@@ -50,12 +45,14 @@ async def _get(call: S3Call) -> Response:
         raise target.no_such_key() from None
     excerpt = expect(Excerpt, reply)
     file, headers = excerpt.file, _headers(call, excerpt.file)
-    if (conditions := Conditions.parse(request.headers, is_read=True)) is not None:
+    if (conditions := Conditions.of(request.headers, is_read=True)) is not None:
         conditions = await conditions.for_object(call, target.name, file)
-        conditions.check_unchanged(file)
-        if conditions.is_known(file):
+        tag = headers["ETag"].strip('"')
+        if header := conditions.changed(file, tag):
+            raise failed(header)
+        if conditions.known(file, tag):
             return Response(304, {name: headers[name] for name in _CACHE_HEADERS if name in headers})
-    part = _numbered_part(call, file, headers) if "partNumber" in call.query else _requested_range(call, file)
+    part = _numbered_part(call, file, headers) if "partNumber" in call.query else _range(call, file, headers)
     first, size = part or (0, file.size)
     headers["Content-Length"] = str(size)
     if part is not None and size:  # No range can describe an empty part.
@@ -66,7 +63,8 @@ async def _get(call: S3Call) -> Response:
     if request.method == "GET":
         beginning = bytes_of(excerpt.content)[:size] if first == start else b""
         rest = ReadRange(target.name, first + len(beginning), size - len(beginning), file.version)
-        response.body = await stream(call, rest, beginning) if rest.length else beginning
+        # Once the download has begun, the server keeps the content, even if the file is replaced.
+        response.body = content_of(await call.sender.session.download(rest), beginning) if rest.length else beginning
     return response
 
 
@@ -95,7 +93,7 @@ def _likely_range(call: S3Call) -> tuple[int, int]:
     if call.request.method == "HEAD" or "partNumber" in call.query:
         return 0, 0
     text = call.request.headers.get("range")
-    if text is None or (match := _match_range(text)) is None:
+    if text is None or (match := match_range(text)) is None:
         return 0, _BEGINNING_BYTES
     if match[3]:
         return 0, 0
@@ -103,27 +101,12 @@ def _likely_range(call: S3Call) -> tuple[int, int]:
     return first, max(0, min(int(match[2]) - first + 1, _BEGINNING_BYTES)) if match[2] else _BEGINNING_BYTES
 
 
-def _requested_range(call: S3Call, file: File) -> tuple[int, int] | None:
-    """Return the first byte and the length; None for the whole object, as for a malformed range or several."""
-    text = call.request.headers.get("range")
-    if text is None or (match := _match_range(text)) is None:
-        return None
-    if_range = call.request.headers.get("if-range")
-    if (
-        if_range not in (None, metadata.etag_of(file))
-        and parse_date(if_range or "") != file.modified_us // MICROSECONDS
-    ):
-        return None
-    if match[3]:
-        first, end = max(file.size - int(match[3]), 0), file.size
-    elif match[2] and int(match[2]) < int(match[1]):
-        return None
-    else:
-        first, end = int(match[1]), min(int(match[2] or file.size) + 1, file.size)
-    if first >= end:
-        why, headers = "The requested range is not satisfiable", {"Content-Range": f"bytes */{file.size}"}
-        raise S3Error("InvalidRange", why, headers, RangeRequested=text, ActualObjectSize=file.size)
-    return first, end - first
+def _range(call: S3Call, file: File, headers: dict[str, str]) -> tuple[int, int] | None:
+    try:
+        return requested_range(call.request.headers, file, headers["ETag"])
+    except Problem as problem:
+        why, text = "The requested range is not satisfiable", call.request.headers["range"]
+        raise S3Error("InvalidRange", why, problem.headers, RangeRequested=text, ActualObjectSize=file.size) from None
 
 
 def _numbered_part(call: S3Call, file: File, headers: dict[str, str]) -> tuple[int, int]:
@@ -138,43 +121,3 @@ def _numbered_part(call: S3Call, file: File, headers: dict[str, str]) -> tuple[i
         why = "The requested partnumber is not satisfiable"
         raise S3Error("InvalidPartNumber", why, PartNumberRequested=wanted, ActualPartCount=len(sizes))
     return sum(sizes[: wanted - 1]), sizes[wanted - 1]
-
-
-async def stream(call: S3Call, query: ReadRange, beginning: bytes = b"") -> AsyncGenerator[bytes, None]:
-    """Begin to read on a separate connection, and return ``beginning`` and the content in pieces. Close the result.
-
-    Once this has returned, the server keeps the content, even if the file is replaced.
-    """
-    pieces = _pieces(call, query, beginning)
-    await anext(pieces)
-    return pieces
-
-
-async def _pieces(call: S3Call, query: ReadRange, beginning: bytes) -> AsyncGenerator[bytes, None]:
-    """Yield nothing as soon as the server has answered, and then the content."""
-    session = call.sender.session
-
-    async def begin(connection: Connection) -> tuple[Connection, Reply]:
-        read = Call(query)
-        read.is_relayed = True
-        await connection.exchange((read,), session.timeout_seconds, 0)
-        if read.error is not None:
-            raise read.error
-        return connection, read.reply
-
-    connection, reply = await session.open(query, begin)
-    with closing(connection):
-        yield b""
-        if not isinstance(reply, Streamed):
-            yield beginning + bytes_of(expect(Excerpt, reply).content)
-            return
-        if beginning:
-            yield beginning
-        left_bytes = reply.size_bytes
-        while left_bytes:
-            try:
-                piece = expect(bytes, await connection.stream.receive(math.inf, whole=False))
-            except NoReplyError as error:  # That is how the server says that it can't read the content.
-                raise NotAppliedError(str(error)) from error
-            left_bytes -= len(piece)
-            yield piece

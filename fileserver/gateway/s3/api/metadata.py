@@ -11,11 +11,10 @@ import re
 from base64 import b64encode
 from collections.abc import Iterable, Mapping
 from datetime import UTC, datetime
-from email.utils import formatdate
-from functools import lru_cache
 from itertools import groupby
 from typing import Final
 
+from fileserver.gateway.http import messages
 from fileserver.gateway.s3 import xml
 from fileserver.gateway.s3.errors import S3Error
 from fileserver.model.checksums import ALGORITHMS
@@ -221,14 +220,9 @@ def part_checksums_of(file: File, number: int) -> dict[str, str]:
     }
 
 
-@lru_cache(maxsize=1024)
-def _http_date(seconds: int) -> str:
-    return formatdate(seconds, usegmt=True)
-
-
 def http_date(date_us: int) -> str:
     """Return a date for a header."""
-    return _http_date(date_us // MICROSECONDS)
+    return messages.http_date(date_us // MICROSECONDS)
 
 
 def xml_date(date_us: int) -> str:

@@ -17,8 +17,8 @@ from typing import Final, NamedTuple
 from urllib.parse import quote
 from xml.etree.ElementTree import Element
 
-from fileserver.client.core.messages import expect
 from fileserver.client.errors import BadRequestError, NoSuchFileError, VersionError
+from fileserver.client.session import expect
 from fileserver.gateway.http.messages import Response
 from fileserver.gateway.s3 import checksums, xml
 from fileserver.gateway.s3.api import metadata
@@ -81,17 +81,13 @@ def _no_such_upload(call: S3Call) -> S3Error:
     return S3Error("NoSuchUpload", why, UploadId=call.query["uploadId"])
 
 
-def _has_reason(error: BadRequestError, reason: Reason) -> bool:
-    return str(error).endswith(reason.value)
-
-
 @contextmanager
 def _requiring_upload(call: S3Call) -> Iterator[None]:
     """Raise NoSuchUpload if the server says that there is none."""
     try:
         yield
     except BadRequestError as error:
-        if _has_reason(error, Reason.NO_UPLOAD):
+        if error.reason is Reason.NO_UPLOAD:
             raise _no_such_upload(call) from None
         raise
 
@@ -311,7 +307,7 @@ async def _complete(call: S3Call, choices: Sequence[_Choice]) -> Attributes:
             size_max = call.config.max_file_bytes
             await commit(CompleteUpload(upload.name, upload.id, upload.revision, numbers, size_max, attributes))
         except BadRequestError as error:
-            if not _has_reason(error, Reason.PART_CHANGED):
+            if error.reason is not Reason.PART_CHANGED:
                 raise
         else:
             return attributes

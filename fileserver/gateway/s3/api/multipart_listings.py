@@ -7,7 +7,7 @@ from contextlib import aclosing
 from functools import partial
 from typing import Final
 
-from fileserver.client.core.messages import expect
+from fileserver.client.session import expect
 from fileserver.gateway.http.messages import Response
 from fileserver.gateway.s3 import xml
 from fileserver.gateway.s3.api.call import OWNER, S3Call, invalid_argument, number, xml_response

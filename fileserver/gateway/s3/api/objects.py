@@ -4,19 +4,18 @@ from __future__ import annotations
 
 import asyncio
 import time
-from contextlib import aclosing, suppress
+from contextlib import suppress
 from functools import partial
 from itertools import islice
 from typing import Final
 
-from fileserver.client.core.messages import expect
 from fileserver.client.errors import ClientError, GoneError, NoSuchFileError
+from fileserver.client.session import expect
 from fileserver.gateway.http.messages import Response
 from fileserver.gateway.s3 import checksums, xml
 from fileserver.gateway.s3.api import metadata
 from fileserver.gateway.s3.api.call import S3Call, invalid_argument, number, xml_response
 from fileserver.gateway.s3.api.conditions import Checks, copy_source, write_conditionally
-from fileserver.gateway.s3.api.downloads import stream
 from fileserver.gateway.s3.errors import S3Error
 from fileserver.gateway.s3.integrity import BodyVerifier
 from fileserver.model.commands import Check, Copy, Write
@@ -101,11 +100,11 @@ async def digests_of(call: S3Call, query: ReadRange, algorithm: str | None) -> t
     if algorithm is not None:
         verifier.ensure_checksum(algorithm)
     try:
-        pieces = await stream(call, query)
+        download = await call.sender.session.download(query)
     except GoneError as error:
         raise NoSuchFileError from error
-    async with aclosing(pieces):
-        async for piece in pieces:
+    with download:
+        while piece := await download.read():
             await asyncio.to_thread(verifier.hash, piece)
     return verifier.finish()
 

@@ -7,10 +7,10 @@ from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import Final, NamedTuple, TypeAlias
 
+from fileserver.gateway.http.conditions import HEADERS as CONDITION_HEADERS
 from fileserver.gateway.http.messages import Response
 from fileserver.gateway.s3.api import (
     buckets,
-    conditions,
     deletions,
     downloads,
     listings,
@@ -33,8 +33,8 @@ class _Route(NamedTuple):
 
 
 _ON_WRITE: Final = ("if-match", "if-none-match", "if-unmodified-since")
-_ON_READ: Final = (*conditions.HEADERS, "if-range")
-_ON_SOURCE: Final = tuple(f"{COPY_SOURCE}-{each}" for each in conditions.HEADERS)
+_ON_READ: Final = (*CONDITION_HEADERS, "if-range")
+_ON_SOURCE: Final = tuple(f"{COPY_SOURCE}-{each}" for each in CONDITION_HEADERS)
 _ROUTES: Final = {
     # The method, what the path names, and the subresources in alphabetical order. COPY is a PUT with a source.
     "GET service": _Route(buckets.list_buckets),
@@ -130,6 +130,6 @@ def _subresources(call: S3Call) -> list[str]:
     """
     check_version_id(call.query.get("versionId"))
     if call.request.method in ("GET", "HEAD"):
-        names = sorted(name for name in call.query if name in _SUBRESOURCES or name.lower() in conditions.HEADERS)
+        names = sorted(name for name in call.query if name in _SUBRESOURCES or name.lower() in CONDITION_HEADERS)
         return names and names + [name for name in _ITEMS if name in call.query]
     return sorted((name for name in call.query if not _is_harmless(name)), key=lambda name: (name in _ITEMS, name))

@@ -8,8 +8,8 @@ from contextlib import ExitStack
 
 import pytest
 
-from fileserver.gateway import http_connection
-from fileserver.host.probes import NOT_HTTP
+from fileserver.gateway.http import connection
+from fileserver.host.http_parser import NOT_HTTP
 from tests.support.gateway import Web, web_next_to
 
 
@@ -34,7 +34,7 @@ def test_the_line_protocol_gets_a_hint(web: Web, sent: tuple[bytes, ...]) -> Non
 @pytest.mark.parametrize(
     ("request_head", "status", "why"),
     [
-        (b"GET /files HTTP/1.1\r\n\r\n", 400, b"Missing mandatory Host: header\n"),
+        (b"GET /files HTTP/1.1\r\n\r\n", 400, b"exactly one Host: header"),
         (b"GET /files HTTP/1.1\r\nHost: a\r\nHost: b\r\n\r\n", 400, b"Host: header"),
         (b"GET /" + b"x" * 70_000, 431, b"too long"),
         (b"PUT /files/x HTTP/1.1\r\nHost: localhost\r\nTransfer-Encoding: chunked\r\n\r\nno number\r\n", 400, b"chunk"),
@@ -93,7 +93,7 @@ def test_the_size_of_a_head_is_limited_however_it_arrives(web: Web) -> None:
 
 
 def test_silent_connections_make_room_for_others(web: Web, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(http_connection, "WAITING_MAX", 2)
+    monkeypatch.setattr(connection, "WAITING_MAX", 2)
     with web.connect() as first, web.connect() as second, web.connect() as third:
         assert first.recv(1) == b""
         for each in (second, third):
@@ -136,3 +136,27 @@ def test_long_runs_of_one_character_take_linear_time(web: Web, path: str, end: b
         for client in clients:
             client.sendall(f"GET {path} HTTP/1.1\r\nHost: localhost\r\n".encode() + end)
         assert clients[-1].recv(12) in (b"HTTP/1.1 200", b"HTTP/1.1 400")
+
+
+def test_lines_that_are_typed_into_nc_end_in_a_line_feed(web: Web) -> None:
+    assert everything_said(web, b"GET /files HTTP/1.0\n\n").endswith(b'"next": null}')
+    assert everything_said(web, b"GET /log HTTP/1.1\nHost: localhost\nConnection: close\n\n").endswith(b"0\r\n\r\n")
+
+
+def test_chunks_need_both_line_ends(web: Web, path: str) -> None:
+    head = f"PUT {path} HTTP/1.1\r\nHost: localhost\r\nTransfer-Encoding: chunked\r\n\r\n".encode()
+    assert everything_said(web, head + b"1\nx\n0\n\n").startswith(b"HTTP/1.1 400 ")
+    assert web("GET", path).status == 404
+
+
+def test_an_offer_of_http_2_does_not_lose_the_body(web: Web, path: str) -> None:
+    """Java's client makes it with every request."""
+    assert web("PUT", path, b"hello", Connection="Upgrade, HTTP2-Settings", Upgrade="h2c").status == 201
+    assert web("GET", path).body == b"hello"
+
+
+def test_the_names_of_headers_are_in_lower_case(web: Web, path: str) -> None:
+    """Shell scripts look for them with grep."""
+    said = everything_said(web, f"PUT {path} HTTP/1.0\r\n\r\n".encode())
+    assert b'\r\netag: "' in said
+    assert b"\r\ncontent-length: 0\r\n" in said

@@ -1,4 +1,4 @@
-"""The HTTP server of the S3 port, in front of a small application."""
+"""The HTTP server, in front of a small API with the guard and the error documents of S3."""
 
 from __future__ import annotations
 
@@ -11,19 +11,20 @@ from contextlib import ExitStack, contextmanager, suppress
 from http.client import HTTPResponse, IncompleteRead
 
 import pytest
-import uvloop
 
+from fileserver.client.errors import NotAppliedError
 from fileserver.config import parse_config
 from fileserver.gateway.http import connection
 from fileserver.gateway.http.messages import Request, Response
-from fileserver.gateway.http.metrics import RequestCounts
-from fileserver.gateway.http.port import S3Port
-from fileserver.gateway.http_connection import HEAD_BYTES_MAX
 from fileserver.gateway.s3 import xml
-from fileserver.gateway.s3.errors import S3Error, error_response
-from fileserver.gateway.s3.guard import guarded
+from fileserver.gateway.s3.app import S3Api
 from fileserver.host.http_limits import ConnectionLimits
+from fileserver.host.http_parser import HEAD_BYTES_MAX
+from fileserver.host.origins import Origins
+from fileserver.host.problems import Problem
+from tests.support import gateway
 
+CONFIG = parse_config("1 files.example.com 8080")
 PATIENCE = 60
 PIECE = bytes(1 << 16)
 LARGE = 1 << 27
@@ -33,13 +34,16 @@ LARGE = 1 << 27
 class Port:
     """A port whose application does what the path says."""
 
-    def __init__(self, listener: socket.socket) -> None:
-        self.address = listener.getsockname()
+    def __init__(self) -> None:
+        self.address = ("127.0.0.1", 0)
+        self.error_response = S3Api(CONFIG, None, None).error_response
         self.stop: Callable[[], object] = lambda: None
         self.has_begun, self.may_go_on, self.has_ended = threading.Event(), threading.Event(), threading.Event()
         self.produced_bytes = 0
 
-    async def answer(self, request: Request) -> Response:
+    async def handle(self, request: Request) -> Response:
+        if why := Origins(CONFIG).s3_refusal(request.method, request.raw_query, request.headers):
+            raise Problem(403, why)
         path = request.raw_path.decode()
         if path == "/refuse":
             return Response(403)
@@ -51,11 +55,8 @@ class Port:
             self.has_begun.set()
             await asyncio.to_thread(self.may_go_on.wait, PATIENCE)
         digest = hashlib.sha256()
-        try:
-            while piece := await request.receive():
-                digest.update(piece)
-        except S3Error as error:
-            return error_response(error)
+        while piece := await request.receive():
+            digest.update(piece)
         seen = {"path": path, "query": request.raw_query.decode(), "a": request.headers.get("a", "")}
         return Response(200, seen, digest.digest())
 
@@ -65,7 +66,7 @@ class Port:
                 self.produced_bytes += len(PIECE)
                 yield PIECE
             if path == "/failing":
-                raise S3Error("InternalError", "the server has gone")
+                raise NotAppliedError("the server has gone")
         finally:
             self.has_ended.set()
 
@@ -77,28 +78,13 @@ class Port:
 
 @contextmanager
 def serving(**limits: float) -> Iterator[Port]:
-    listener = socket.create_server(("127.0.0.1", 0))
-    port, is_ready = Port(listener), threading.Event()
-    application = guarded(port.answer, parse_config("1 files.example.com 8080"))
-    patient = {"idle_seconds": PATIENCE, "head_seconds": PATIENCE, "unread_seconds": PATIENCE}
-
-    async def serve() -> None:
-        stop, loop = asyncio.Event(), asyncio.get_running_loop()
-        port.stop = lambda: loop.call_soon_threadsafe(stop.set)
-        is_ready.set()
-        s3 = S3Port(application, ConnectionLimits(**patient | limits), RequestCounts("S3"))
-        await s3.serve([listener], stop, PATIENCE)
-
-    thread = threading.Thread(target=uvloop.run, args=(serve(),))
-    thread.start()
-    assert is_ready.wait(PATIENCE)
-    try:
-        yield port
-    finally:
-        port.may_go_on.set()
-        with suppress(RuntimeError):  # The test has stopped it.
-            port.stop()
-        thread.join()
+    port, patient = Port(), {"idle_seconds": PATIENCE, "head_seconds": PATIENCE, "unread_seconds": PATIENCE}
+    with gateway.serving(port, ConnectionLimits(**patient | limits), PATIENCE) as (number, port.stop):
+        port.address = ("127.0.0.1", number)
+        try:
+            yield port
+        finally:
+            port.may_go_on.set()
 
 
 @pytest.fixture

@@ -13,19 +13,31 @@ import pytest
 from tests.support.gateway import Web, web_next_to
 
 NOT_FOUND = b"ERR_FILE_NOT_FOUND\r\n"
+BEGINNING = b"CONTENTS 1 1 0 1000000 @0 {}\r\nx\r\n"
 LARGE_BYTES = 1 << 30
 BUFFERS_BYTES_MAX = 64 << 20
 """More than the system's socket buffers may hold, all together."""
 
 
 @contextmanager
-def scripted(converse: Callable[[socket.socket], None], **settings: object) -> Iterator[Web]:
-    """Serve HTTP next to a server that does this with each connection, and then closes it."""
+def scripted(
+    converse: Callable[[socket.socket], None], first: bytes | None = None, **settings: object
+) -> Iterator[Web]:
+    """Serve HTTP next to a server that does this with each connection, and then closes it.
+
+    ``first`` is the reply to the first request for an HTTP request, which has a connection of its own.
+    """
 
     class Handler(socketserver.BaseRequestHandler):
         def handle(self) -> None:
             self.request.settimeout(20)
-            converse(self.request)
+            greeting = self.request.recv(1000)
+            assert greeting.startswith((b"act-as ", b"continue-as "))
+            self.request.sendall(b"OK\r\n")
+            if first is not None and greeting.startswith(b"act-as "):
+                replying(first)(self.request)
+            else:
+                converse(self.request)
 
     with socketserver.ThreadingTCPServer(("127.0.0.1", 0), Handler) as server:
         thread = threading.Thread(target=server.serve_forever, args=(0.02,))
@@ -43,12 +55,18 @@ def replying(*replies: bytes) -> Callable[[socket.socket], None]:
 
     def converse(connection: socket.socket) -> None:
         for reply in replies:
-            connection.recv(100_000)
-            connection.sendall(reply)
+            is_introduced = connection.recv(100_000).startswith(b"client ")
+            connection.sendall(b"OK\r\n" * is_introduced + reply)
         connection.shutdown(socket.SHUT_WR)  # Closing it with unread input would reset it.
         ignore(connection)
 
     return converse
+
+
+def introduced(connection: socket.socket) -> None:
+    """Receive and confirm the name of the author, with which an upload begins."""
+    assert connection.recv(1000).startswith(b"client ")
+    connection.sendall(b"OK\r\n")
 
 
 def ignore(connection: socket.socket) -> None:
@@ -68,11 +86,11 @@ def ignore(connection: socket.socket) -> None:
         (b"ERR_CMD_ERR the file would become larger than the limit x", 413, None, "larger"),
         (b"ERR_VERSION 5", 412, None, "version 5"),
         (b"OK five", 504, None, "outcome unknown: unexpected line in a reply: 'OK five'"),
-        (b"STAT 1 1 0", 504, None, "outcome unknown: the server sent Metadata"),
+        (b"STAT 1 1 0", 504, None, "outcome unknown: expected int as the reply, got Metadata"),
     ],
 )
 def test_errors(reply: bytes, status: int, retry_after: str | None, detail: str) -> None:
-    with scripted(replying(b"OK\r\n" + NOT_FOUND, reply + b"\r\n")) as web:
+    with scripted(replying(reply + b"\r\n"), NOT_FOUND) as web:
         answer = web("PUT", "/files/x", b"y", If_None_Match="*")
     assert (answer.status, answer.headers.get("retry-after")) == (status, retry_after)
     assert answer.headers["content-type"] == "application/problem+json"
@@ -82,7 +100,7 @@ def test_errors(reply: bytes, status: int, retry_after: str | None, detail: str)
 def test_a_lost_connection() -> None:
     with scripted(replying()) as web:
         assert web("GET", "/files/x").status == 503
-    with scripted(replying(b"OK\r\n" + NOT_FOUND, b"")) as web:
+    with scripted(replying(b""), NOT_FOUND) as web:
         answer = web("PUT", "/files/x", b"y")
         assert (answer.status, "outcome unknown" in answer.json["detail"]) == (504, True)
     with socket.socket() as reserved:
@@ -93,37 +111,35 @@ def test_a_lost_connection() -> None:
 
 
 def test_a_server_that_does_not_reply(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("fileserver.gateway.line_client._EXTRA_SECONDS", 0.1)
+    monkeypatch.setattr("fileserver.gateway.rest.app._EXTRA_SECONDS", 0.1)
     with scripted(ignore, request_timeout_us=1000) as web:
         answer = web("GET", "/files/x")
-    assert (answer.status, "hasn't replied" in answer.json["detail"]) == (503, True)
+    assert (answer.status, "timed out" in answer.json["detail"]) == (503, True)
 
 
 def test_a_server_that_refuses_content_halfway() -> None:
     """Its reply counts, not the broken connection."""
 
     def converse(connection: socket.socket) -> None:
-        connection.recv(1000)
-        connection.sendall(b"OK\r\n" + NOT_FOUND)
+        introduced(connection)
         for _ in range(5):
             connection.recv(10_000)
         connection.sendall(b"ERR_BUSY 5 the content arrived too slowly\r\n")
         connection.shutdown(socket.SHUT_WR)
         ignore(connection)
 
-    with scripted(converse) as web:
+    with scripted(converse, NOT_FOUND) as web:
         answer = web("PUT", "/files/x", bytes(2_000_000))
     assert (answer.status, answer.headers["retry-after"]) == (503, "5")
 
 
 def test_a_refusal_does_not_wait_for_more_content() -> None:
     def converse(connection: socket.socket) -> None:
-        for reply in (b"OK\r\n" + NOT_FOUND, b"ERR_BUSY 5 too many uploads\r\n"):
-            connection.recv(1000)
-            connection.sendall(reply)
+        introduced(connection)
+        connection.sendall(b"ERR_BUSY 5 too many uploads\r\n")
         ignore(connection)
 
-    with scripted(converse, request_progress_timeout_us=600_000_000) as web, web.connect() as client:
+    with scripted(converse, NOT_FOUND, request_progress_timeout_us=600_000_000) as web, web.connect() as client:
         client.sendall(b"PUT /files/x HTTP/1.1\r\nHost: localhost\r\nContent-Length: 1000000\r\n\r\n")
         assert client.recv(1000).startswith(b"HTTP/1.1 503 ")
 
@@ -131,8 +147,6 @@ def test_a_refusal_does_not_wait_for_more_content() -> None:
 @pytest.mark.parametrize(("fails_at", "status"), [(b"more", 503), (b"commit", 504)])
 def test_chunks_have_an_unknown_outcome_only_after_the_commit(fails_at: bytes, status: int) -> None:
     def converse(connection: socket.socket) -> None:
-        connection.recv(1000)
-        connection.sendall(b"OK\r\n" + NOT_FOUND)
         with connection.makefile("rb") as lines:
             for line in lines:
                 if line.startswith(fails_at):
@@ -142,7 +156,7 @@ def test_chunks_have_an_unknown_outcome_only_after_the_commit(fails_at: bytes, s
         connection.shutdown(socket.SHUT_WR)
         ignore(connection)
 
-    with scripted(converse) as web:
+    with scripted(converse, NOT_FOUND) as web:
         assert web("PUT", "/files/x", iter([bytes(200_000)])).status == status
 
 
@@ -150,17 +164,19 @@ def test_chunks_have_an_unknown_outcome_only_after_the_commit(fails_at: bytes, s
 @pytest.mark.usefixtures("running_clock")
 def test_a_client_that_stops_halfway(size: int) -> None:
     def converse(connection: socket.socket) -> None:
-        connection.recv(1000)
-        connection.sendall(b"OK\r\n" + NOT_FOUND)
+        introduced(connection)
         ignore(connection)
 
-    with scripted(converse, request_progress_timeout_us=100_000) as web, web.connect() as client:
+    with scripted(converse, NOT_FOUND, request_progress_timeout_us=100_000) as web, web.connect() as client:
         client.sendall(f"PUT /files/x HTTP/1.1\r\nHost: localhost\r\nContent-Length: {size}\r\n\r\nxyz".encode())
         assert client.recv(1000).startswith(b"HTTP/1.1 408 ")
 
 
 def test_an_incomplete_content_is_not_taken_for_a_whole_one(caplog: pytest.LogCaptureFixture) -> None:
-    with scripted(replying(b"CONTENTS 1 1000000 0 1000000 @0 {}\r\n" + b"x" * 1000)) as web, web.connect() as client:
+    with (
+        scripted(replying(b"CONTENTS 1 1000000 0 1000000 @0 {}\r\n" + b"x" * 1000), BEGINNING) as web,
+        web.connect() as client,
+    ):
         client.sendall(b"GET /files/x HTTP/1.1\r\nHost: localhost\r\n\r\n")
         received = b""
         while data := client.recv(100_000):
@@ -189,11 +205,11 @@ def test_followers_that_do_not_forward_name_the_leader() -> None:
 def test_a_file_that_changes_between_the_steps_of_a_request() -> None:
     """A server without a history can't return the version whose conditions were checked."""
     first, gone, second = b"CONTENTS 1 3 0 3\r\none\r\n", b"ERR_GONE 6\r\n", b"CONTENTS 5 3 0 3\r\ntwo\r\n"
-    with scripted(replying(first, gone, second, second)) as web:
+    with scripted(replying(gone, second, second), first) as web:
         answer = web("GET", "/files/x", If_None_Match='"0"')
         assert (answer.status, answer.etag, answer.body) == (200, '"5"', b"two")
     info = b'{"name":"x","path":"x","version":5,"size":3,"expires_in":null,"modified":null,"attributes":{}}'
-    with scripted(replying(b"OK\r\nINFO %d\r\n%b\r\n" % (len(info), info), NOT_FOUND)) as web:
+    with scripted(replying(NOT_FOUND), b"INFO %d\r\n%b\r\n" % (len(info), info)) as web:
         answer = web("PUT", "/files/x", b"three", If_Match='"5"')
         assert (answer.status, answer.etag) == (412, None)
 
@@ -224,7 +240,8 @@ def test_an_event_source_is_told_to_retry_instead_of_getting_503(reply: bytes) -
 def test_a_change_may_overtake_the_reply_to_a_keep_alive(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("fileserver.gateway.rest.history.KEEP_ALIVE_SECONDS", 0.5)
     replies = b"WATCH 5\r\n", b"CHANGE 6 write a 1 0 - 0\r\nPROGRESS 6\r\n", b"OK\r\n"
-    with scripted(replying(*replies)) as web:
+    scripts = [replying(*replies), replying(b"")]  # After the pause, the server has gone.
+    with scripted(lambda connection: scripts.pop(0)(connection)) as web:  # noqa: PLW0108
         body = web("GET", "/watch?pause=1").body
     assert b"id: 6\nevent: write\n" in body
     assert body.endswith(b": paused\n"), "proxies close connections that are silent during a long pause"
@@ -256,7 +273,7 @@ def test_a_client_that_does_not_read_fills_no_memory_and_is_disconnected() -> No
         done.set()
 
     done = threading.Event()
-    with scripted(converse, request_progress_timeout_us=1_000_000) as web, web.connect() as client:
+    with scripted(converse, BEGINNING, request_progress_timeout_us=1_000_000) as web, web.connect() as client:
         client.sendall(b"GET /files/x HTTP/1.1\r\nHost: localhost\r\n\r\n")
         assert done.wait(20)
     assert sent[0] < BUFFERS_BYTES_MAX
@@ -266,11 +283,10 @@ def test_a_server_that_does_not_read_stops_the_client() -> None:
     done = threading.Event()
 
     def converse(connection: socket.socket) -> None:
-        connection.recv(1000)
-        connection.sendall(b"OK\r\n" + NOT_FOUND)
+        introduced(connection)
         done.wait(20)
 
-    with scripted(converse, max_file_bytes=LARGE_BYTES) as web, web.connect() as client:
+    with scripted(converse, NOT_FOUND, max_file_bytes=LARGE_BYTES) as web, web.connect() as client:
         client.sendall(f"PUT /files/x HTTP/1.1\r\nHost: localhost\r\nContent-Length: {LARGE_BYTES}\r\n\r\n".encode())
         assert push(client) < BUFFERS_BYTES_MAX
         done.set()

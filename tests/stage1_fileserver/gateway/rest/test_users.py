@@ -169,7 +169,7 @@ def test_the_size_of_a_sign_in_is_limited_whatever_content_length_says(web: Web)
     with web.connect() as client:
         head = b"POST /session HTTP/1.1\r\nHost: localhost\r\nContent-Length: 10\r\nTransfer-Encoding: chunked\r\n\r\n"
         client.sendall(head + b"2000\r\n" + bytes(0x2000) + b"\r\n0\r\n\r\n")
-        assert client.recv(12) == b"HTTP/1.1 413"
+        assert client.recv(12) == b"HTTP/1.1 400", "RFC 9112, 6.3: such a request may be smuggling another"
 
 
 def test_a_sign_in_that_stops_halfway_is_disconnected(web: Web) -> None:

@@ -10,7 +10,7 @@ import pytest
 
 from fileserver.gateway.http.messages import Request
 from fileserver.gateway.s3 import checksums
-from fileserver.gateway.s3.checksums import refuse_for_copy
+from fileserver.gateway.s3.checksums import describes_content
 from fileserver.gateway.s3.errors import S3Error
 from fileserver.gateway.s3.integrity import BodyVerifier
 from fileserver.gateway.s3.signatures import signature_of
@@ -203,6 +203,5 @@ def test_trailers_of_http_itself_count_like_those_of_aws_chunked():
 def test_a_checksum_that_would_not_be_verified_is_refused():
     with pytest.raises(S3Error, match="not in a trailer"):
         BodyVerifier(TRAILED, None, 10, with_checksum=False)
-    refuse_for_copy({"content-md5": "1B2M2Y8AsgTpgAmY7PhCfg=="})
-    with pytest.raises(S3Error, match="NotImplemented"):
-        refuse_for_copy({"content-md5": b64encode(MD5).decode()})
+    assert not describes_content({"content-md5": "1B2M2Y8AsgTpgAmY7PhCfg=="})
+    assert describes_content({"content-md5": b64encode(MD5).decode()})

@@ -9,12 +9,18 @@ import pytest
 from fileserver.client.errors import ClientError, NotAppliedError
 from fileserver.config import Address, ClusterConfig, ServerConfig
 from fileserver.gateway.asyncio_channel import AsyncioChannel
+from fileserver.gateway.http.guard import Guard
 from fileserver.gateway.http.messages import Request
-from fileserver.gateway.s3.app import make_application
+from fileserver.gateway.s3.app import S3Api, s3_sessions
 from fileserver.gateway.s3.errors import translated
-from fileserver.gateway.sessions import Identity, Sessions
+from fileserver.gateway.sessions import Identity
+from fileserver.host.origins import Origins
 from fileserver.model.commands import Delete, Proposal
 
+ADDRESS = Address("127.0.0.1", 1)
+CONFIG = ClusterConfig(
+    cluster="alone", servers=(ServerConfig(1, ADDRESS, ADDRESS, ADDRESS),), request_timeout_us=30_000_000
+)
 OK = b"OK\r\n"
 UNKNOWN = b"ERR_INTERNAL outcome unknown: no majority\r\n"
 NOT_APPLIED = b"ERR_INTERNAL not applied: no leader\r\n"
@@ -36,7 +42,7 @@ def connecting_to(reply_to, servers):
         finally:
             writer.close()
 
-    async def connect(_):
+    async def connect(*_):
         ours, theirs = socket.socketpair()
         servers.append(asyncio.create_task(serve(theirs)))
         return (await asyncio.get_running_loop().create_connection(AsyncioChannel, sock=ours))[1]
@@ -48,10 +54,11 @@ async def code_after(replies):
     """Return the error code of a change whose attempts get these replies, and the last one from then on."""
     script, servers = chain(replies, repeat(replies[-1])), []
     connect = connecting_to(lambda line: next(script) if b"delete" in line else b"OK\r\n", servers)
-    session = Sessions(connect, 30).for_request(Identity())
+    sessions = s3_sessions(CONFIG, connect)
+    session = sessions.open(Identity())
     with pytest.raises(ClientError) as caught:
         await session.call(Proposal((Delete(b"bucket/key"),)))
-    await session.close()
+    sessions.close()
     await asyncio.gather(*servers)
     return translated(caught.value).code
 
@@ -73,15 +80,24 @@ async def respond(method, body, replies):
     """Return the application's response. The server replies to the first words in ``replies``, and not to content."""
     replies = {b"act-as": OK, b"continue-as": OK, b"begin": OK, b"once": OK} | replies
     connect = connecting_to(lambda line: replies.get(line.split()[0] if line.strip() else b""), [])
-    address, pieces = Address("127.0.0.1", 1), iter([body, b""])
-    application = make_application(
-        ClusterConfig(cluster="alone", servers=(ServerConfig(1, address, address, address),)), connect
-    )
+    sessions, pieces = s3_sessions(CONFIG, connect), iter([body, b""])
+    api = S3Api(CONFIG, sessions, Guard(Origins(CONFIG), sessions.status))
 
     async def receive():
         return next(pieces)
 
-    return await application(Request(method, b"/bucket/key", b"", {"content-length": str(len(body))}, receive))
+    request = Request(method, b"/bucket/key", b"", {"content-length": str(len(body))}, receive)
+    try:
+        response = await api.handle(request)
+    except ClientError as error:
+        response = api.error_response(error, request)
+    try:
+        if not isinstance(response.body, bytes):
+            response.body = b"".join([piece async for piece in response.body])
+        return response
+    finally:
+        for cleanup in [*request.cleanups, sessions.close]:
+            cleanup()
 
 
 @pytest.mark.parametrize(
@@ -103,7 +119,7 @@ def test_a_streamed_put_has_an_unknown_outcome_only_after_its_commit(word, reply
 def test_a_download_fails_if_the_server_cannot_read_on():
     async def download():
         replies = {b"fetch": b"CONTENTS 1 1 0 900000 @0 {}\r\nx\r\n", b"range": b"CONTENTS 1 899999 0 900000\r\nxx"}
-        return [piece async for piece in (await respond("GET", b"", replies)).body]
+        await respond("GET", b"", replies)
 
     with pytest.raises(NotAppliedError, match="closed the connection"):
         asyncio.run(download())

@@ -8,14 +8,14 @@ from contextlib import AsyncExitStack
 from functools import partial
 from typing import Any
 
-import h11
 import pytest
 import trio
 import trio.testing
 from trio.testing import MockClock
 
 from fileserver.host.http_limits import REQUEST_SECONDS, ConnectionLimits
-from fileserver.host.probes import NOT_HTTP, Response, respond
+from fileserver.host.http_parser import HEAD_BYTES_MAX, NOT_HTTP, Head
+from fileserver.host.probes import Response, respond
 from fileserver.host.tls_acceptor import TlsPort
 from fileserver.server.http import fallback
 from fileserver.server.http.fallback import serve_connection, serve_http
@@ -28,8 +28,8 @@ def no_metrics() -> str:
     pytest.fail("asked for the metrics")
 
 
-def answer(request: h11.Request) -> Response:
-    return respond(request.method, request.target, lambda: STATUS, lambda: METRICS)
+def answer(request: Head) -> Response:
+    return respond(request.method.encode(), request.raw_path, lambda: STATUS, lambda: METRICS)
 
 
 def no_leader() -> dict[str, Any]:
@@ -39,7 +39,7 @@ def no_leader() -> dict[str, Any]:
 @pytest.mark.parametrize("path", [b"/health", b"/readyz"])
 def test_a_server_is_ready_while_a_leader_is_known(path: bytes) -> None:
     assert respond(b"GET", path, lambda: STATUS, no_metrics).status == 200
-    response = respond(b"GET", path + b"?verbose", no_leader, no_metrics)
+    response = respond(b"GET", path, no_leader, no_metrics)
     assert (response.status, response.body) == (503, b"no leader is known\n")
 
 
@@ -93,18 +93,13 @@ def test_metrics_are_returned_unchanged() -> None:
     ("method", "target", "status"),
     [
         *((b"POST", b"/health", 405), (b"DELETE", b"/status", 405)),
-        *((b"OPTIONS", b"/health", 200), (b"OPTIONS", b"/", 200), (b"OPTIONS", b"*", 200)),
+        *((b"OPTIONS", b"/health", 200), (b"OPTIONS", b"/", 200)),
     ],
 )
 def test_other_methods_are_told_which_ones_are_allowed(method: bytes, target: bytes, status: int) -> None:
     response = respond(method, target, lambda: pytest.fail("asked for the status"), no_metrics)
     assert response.status == status
     assert response.headers["Allow"] == "GET, HEAD, OPTIONS"
-
-
-@pytest.mark.parametrize("target", [b"http://host:8180/health", b"HTTPS://[::1]/health?x#y", b"/%68ealth", b"/health?"])
-def test_a_path_may_be_written_in_other_ways(target: bytes) -> None:
-    assert respond(b"GET", target, lambda: STATUS, no_metrics).body == b"ok\n"
 
 
 @pytest.fixture
@@ -134,13 +129,25 @@ async def receive_more(stream: trio.abc.Stream) -> bytes:
     return received
 
 
-async def test_several_requests_on_one_connection_in_any_chunks(client: trio.abc.Stream) -> None:
-    for _ in range(3):
-        for position in b"GET /health HTTP/1.1\r\nHost: h\r\n\r\n":
-            await client.send_all(bytes([position]))
-        head, body = await read_response(client)
-        assert head.startswith(b"HTTP/1.1 200 OK\r\n")
-        assert body == b"ok\n"
+async def test_a_request_in_any_chunks_is_answered_and_its_connection_closed(client: trio.abc.Stream) -> None:
+    for position in b"GET /health HTTP/1.1\r\nHost: h\r\n\r\n":
+        await client.send_all(bytes([position]))
+    head, body = await read_response(client)
+    assert head.startswith(b"HTTP/1.1 200 OK\r\n")
+    assert (b"Connection: close" in head, body) == (True, b"ok\n")
+    assert await client.receive_some() == b""
+
+
+@pytest.mark.parametrize(
+    "line",
+    [
+        *(b"GET http://host:8180/health", b"GET HTTPS://[::1]/health?x#y", b"GET /%68ealth", b"GET /health?"),
+        *(b"GET /health?verbose", b"OPTIONS *"),
+    ],
+)
+async def test_a_path_may_be_written_in_other_ways(client: trio.abc.Stream, line: bytes) -> None:
+    await client.send_all(line + b" HTTP/1.1\r\nHost: h\r\n\r\n")
+    assert (await read_response(client))[0].startswith(b"HTTP/1.1 200 ")
 
 
 async def test_head_gets_no_body(client: trio.abc.Stream) -> None:
@@ -148,31 +155,18 @@ async def test_head_gets_no_body(client: trio.abc.Stream) -> None:
     head, body = await read_response(client, has_body=False)
     assert b"200 OK" in head
     assert body == b""
-    await client.send_all(b"GET /health HTTP/1.1\r\nHost: h\r\nConnection: close\r\n\r\n")
-    assert (await read_response(client))[1] == b"ok\n"
     assert await client.receive_some() == b""
 
 
-async def test_a_client_may_ask_before_it_sends_a_body(client: trio.abc.Stream) -> None:
-    for method in (b"GET", b"PUT"):
-        await client.send_all(
-            method + b" /health HTTP/1.1\r\nHost: h\r\nContent-Length: 5\r\nExpect: 100-continue\r\n\r\n"
-        )
-        assert await receive_more(client) == b"HTTP/1.1 100 Continue\r\n\r\n"
-        await client.send_all(b"hello")
-        head, _ = await read_response(client)
-        assert (b"Allow: GET, HEAD" in head) == (method == b"PUT")
-    await client.send_all(b"GET /health HTTP/1.1\r\nHost: h\r\nExpect: 100-continue\r\n\r\n")
-    assert (await read_response(client))[0].startswith(b"HTTP/1.1 200 ")
+async def test_a_client_that_asks_before_it_sends_a_body_is_answered_at_once(client: trio.abc.Stream) -> None:
+    await client.send_all(b"PUT /health HTTP/1.1\r\nHost: h\r\nContent-Length: 5\r\nExpect: 100-continue\r\n\r\n")
+    assert b"Allow: GET, HEAD" in (await read_response(client))[0]
 
 
-async def test_pipelined_requests_are_answered_in_order(client: trio.abc.Stream) -> None:
-    paths = (b"health", b"status", b"metrics")
-    await client.send_all(b"".join(b"GET /%b HTTP/1.1\r\nHost: h\r\n\r\n" % path for path in paths))
-    received = b""
-    while METRICS.encode() not in received.partition(b"ok\n")[2].partition(b"follower")[2]:
-        received += await receive_more(client)
-    assert received.startswith(b"HTTP/1.1 200 ")
+async def test_only_the_first_of_pipelined_requests_is_answered(client: trio.abc.Stream) -> None:
+    await client.send_all(b"".join(b"GET /%b HTTP/1.1\r\nHost: h\r\n\r\n" % path for path in (b"health", b"status")))
+    assert (await read_response(client))[1] == b"ok\n"
+    assert await client.receive_some() == b""
 
 
 async def test_empty_lines_before_a_request_are_ignored(client: trio.abc.Stream) -> None:
@@ -193,8 +187,7 @@ async def test_the_line_protocol_gets_a_hint(client: trio.abc.Stream, line: byte
 async def test_the_body_of_a_request_is_ignored(client: trio.abc.Stream) -> None:
     await client.send_all(b"POST /health HTTP/1.1\r\nHost: h\r\nContent-Length: 5\r\n\r\nhello")
     assert (await read_response(client))[0].startswith(b"HTTP/1.1 405 ")
-    await client.send_all(b"GET /health HTTP/1.1\r\nHost: h\r\n\r\n")
-    assert (await read_response(client))[0].startswith(b"HTTP/1.1 200 ")
+    assert await client.receive_some() == b""
 
 
 @pytest.mark.parametrize(
@@ -205,7 +198,7 @@ async def test_the_body_of_a_request_is_ignored(client: trio.abc.Stream) -> None
         b"GET /health HTTP/1.1\r\nHost: a\r\nHost: b\r\n\r\n",
         b"GET /health HTTP/1.1\r\nHost: <script>\r\n\r\n",
         b"GET <script> HTTP/1.1 HTTP/1.1\r\nHost: h\r\n\r\n",
-        b"x" * (fallback.HEAD_BYTES_MAX + 1),
+        b"x" * (HEAD_BYTES_MAX + 1),
     ],
 )
 async def test_garbage_is_refused_and_the_connection_closed(client: trio.abc.Stream, garbage: bytes) -> None:
@@ -218,10 +211,9 @@ async def test_garbage_is_refused_and_the_connection_closed(client: trio.abc.Str
 
 
 async def test_a_head_request_with_an_invalid_body(client: trio.abc.Stream) -> None:
-    """The response mustn't have a body: h11 would raise LocalProtocolError, which would end the server."""
     await client.send_all(b"HEAD / HTTP/1.1\r\nHost: h\r\nTransfer-Encoding: chunked\r\n\r\nno number\r\n")
     head, body = await read_response(client, has_body=False)
-    assert head.startswith(b"HTTP/1.1 400 ")
+    assert head.startswith(b"HTTP/1.1 503 ")
     assert body == b""
     assert await client.receive_some() == b""
 
@@ -238,9 +230,8 @@ async def test_a_silent_client_is_closed(autojump_clock: MockClock, client: trio
 
 
 async def test_a_request_that_does_not_arrive_in_time(autojump_clock: MockClock, client: trio.abc.Stream) -> None:
-    for data in (b"GET /health HTTP/1.1\r\nHost: h\r\n\r\n", b"GET /hea"):
-        await client.send_all(data)
-        head, body = await read_response(client)
+    await client.send_all(b"GET /hea")
+    head, body = await read_response(client)
     assert head.startswith(b"HTTP/1.1 408 ")
     assert body == b"the request didn't arrive within 10 s\n"
     assert await client.receive_some() == b""
@@ -250,16 +241,12 @@ async def test_silent_connections_do_not_keep_others_out(nursery: trio.Nursery) 
     listener = socket.create_server(("127.0.0.1", 0))
     nursery.start_soon(serve_http, [listener], answer, nursery)
     port = listener.getsockname()[1]
-    streams = []
     # Two more than there is room for, as one can slip in before the last one is counted.
-    for _ in range(fallback.CONNECTIONS_MAX + 2):
-        stream = await trio.open_tcp_stream("127.0.0.1", port)
+    streams = [await trio.open_tcp_stream("127.0.0.1", port) for _ in range(fallback.CONNECTIONS_MAX + 2)]
+    for stream in (streams[-1], streams[2]):
         await stream.send_all(b"GET /health HTTP/1.1\r\nHost: h\r\n\r\n")
         assert (await read_response(stream))[1] == b"ok\n"
-        streams.append(stream)
     assert await streams[0].receive_some() == b"", "the oldest made room"
-    await streams[2].send_all(b"GET /health HTTP/1.1\r\nHost: h\r\n\r\n")
-    assert (await read_response(streams[2]))[1] == b"ok\n"
     for stream in streams:
         await trio.aclose_forcefully(stream)
     listener.close()
@@ -289,7 +276,7 @@ async def test_connections_per_address(nursery: trio.Nursery) -> None:
         nursery.start_soon(serve_http, [listener], answer, nursery, None, ConnectionLimits(per_address=1))
         connect = partial(trio.open_tcp_stream, *listener.getsockname(), local_address="127.0.0.2")
         async with AsyncExitStack() as streams:
-            for status in (b" 200 ", b" 503 "):
-                stream = await streams.enter_async_context(await connect())
+            first, second = [await streams.enter_async_context(await connect()) for _ in range(2)]
+            for stream, status in ((second, b" 503 "), (first, b" 200 ")):
                 await stream.send_all(b"GET /health HTTP/1.1\r\nHost: h\r\n\r\n")
                 assert status in (await read_response(stream))[0]

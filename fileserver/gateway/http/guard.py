@@ -1,0 +1,38 @@
+"""Refuse requests that pages of other sites have caused; :mod:`fileserver.host.origins` says why, and has the rules."""
+
+from __future__ import annotations
+
+import asyncio
+import math
+import time
+from collections.abc import Awaitable, Callable, Mapping
+from http import HTTPStatus
+from typing import Any, Final
+
+from fileserver.host.origins import Origins
+from fileserver.host.problems import Problem
+
+_LEARN_AGAIN_SECONDS: Final = 1.0
+
+
+class Guard:
+    """Keeps the origins of a cluster up to date for both ports."""
+
+    def __init__(self, origins: Origins, ask_status: Callable[[], Awaitable[Mapping[str, Any] | None]]) -> None:
+        """``ask_status`` returns that of this server, which names the present members; None if it doesn't answer."""
+        self.origins: Final = origins
+        self._ask_status: Final = ask_status
+        self._learning: Final = asyncio.Lock()
+        self._learned_at = -math.inf
+
+    async def check(self, refusal: Callable[[], str | None], status: HTTPStatus = HTTPStatus.FORBIDDEN) -> None:
+        """Raise Problem if a rule of `origins` refuses a request, even with the servers that have joined lately."""
+        if refusal() is None:
+            return
+        async with self._learning:
+            if time.monotonic() > self._learned_at + _LEARN_AGAIN_SECONDS:
+                if (server_status := await self._ask_status()) is not None:
+                    self.origins.learn(server_status)
+                self._learned_at = time.monotonic()
+        if why := refusal():
+            raise Problem(status, why)

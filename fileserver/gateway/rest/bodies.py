@@ -1,0 +1,88 @@
+"""The content that clients send. Large content is passed on while it arrives, at the pace of the slower side."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator, Sequence
+from http import HTTPStatus
+from typing import Final
+
+import attrs
+
+from fileserver.client.session import Reply, Upload
+from fileserver.gateway.http.messages import Request
+from fileserver.gateway.rest.digests import verified
+from fileserver.gateway.sessions import RequestSession
+from fileserver.host.problems import Problem
+from fileserver.model.commands import Command
+
+_SMALL_BYTES_MAX: Final = 64 * 1024
+_LOOK_SECONDS: Final = 0.2
+"""How often to look whether the server has refused an upload while the client is silent."""
+
+
+@attrs.frozen(slots=True)
+class Body:
+    """Content that is being received."""
+
+    content: bytes = b""
+    """All of it if it is small, else its beginning."""
+    rest: AsyncIterator[bytes] | None = None
+    """None if it is small."""
+    size: int | None = None
+    """That of large content, if the client has said it."""
+
+    async def send(self, session: RequestSession, commands: Sequence[Command]) -> Reply:
+        """Execute commands, the last of which has `content`. Large content can be sent only once."""
+        if self.rest is None:
+            return await session.change(*commands)
+        with await session.upload(commands, self.size) as upload:
+            piece: bytes | None = self.content
+            while piece is not None:
+                await upload.send(piece)
+                piece = await _next_piece(self.rest, upload)
+            return await upload.commit()
+
+
+async def _next_piece(pieces: AsyncIterator[bytes], upload: Upload) -> bytes | None:
+    receiving = asyncio.ensure_future(anext(pieces, None))
+    try:
+        while not (await asyncio.wait([receiving], timeout=_LOOK_SECONDS))[0]:
+            await upload.send(b"")
+        return receiving.result()
+    finally:
+        if not receiving.cancel():
+            receiving.exception()  # The server's refusal takes precedence, and asyncio would log this one.
+
+
+async def receive(request: Request, size_max: int, present_bytes: int = 0) -> Body:
+    """Receive the content of a request if it is small, and otherwise at most its beginning.
+
+    Raises:
+        Problem: the file, which has ``present_bytes`` now, would become too large. If possible, this comes before the
+            content is sent.
+    """
+
+    def check(size: int) -> None:
+        if present_bytes + size > size_max:
+            why = f"the file would become larger than {size_max} bytes, which is the limit"
+            raise Problem(HTTPStatus.REQUEST_ENTITY_TOO_LARGE, why)
+
+    async def arriving() -> AsyncIterator[bytes]:
+        size = 0
+        while piece := await request.receive():
+            check(size := size + len(piece))
+            yield piece
+
+    pieces = verified(arriving(), request)
+    if "content-range" in request.headers:  # RFC 9110, 14.5. Otherwise a part would replace the whole file.
+        raise Problem(HTTPStatus.BAD_REQUEST, "a part of a file can't be written; leave out Content-Range")
+    check(stated_size := int(request.headers.get("content-length", "").lstrip("0") or 0))
+    if stated_size > _SMALL_BYTES_MAX:
+        return Body(b"", pieces, stated_size)
+    beginning = bytearray()
+    async for piece in pieces:
+        beginning += piece
+        if len(beginning) > _SMALL_BYTES_MAX:
+            return Body(bytes(beginning), pieces)
+    return Body(bytes(beginning))
