@@ -85,7 +85,7 @@ def test_uncaught_exceptions_are_logged(tmp_path: Path) -> None:
     script = """
 import sys, threading
 from pathlib import Path
-from fileserver.server import server_log
+from fileserver.host import server_log
 
 class Broken:
     def __del__(self):
