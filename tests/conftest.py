@@ -43,6 +43,7 @@ def pytest_collection() -> Iterator[None]:
             return (yield)
     finally:
         gc.freeze()
+        gc.set_threshold(10_000)  # Simulations make many objects that live for a short time.
         gc.enable()
 
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
+import pytest
 import trio
 from playwright.sync_api import Browser, expect
 
@@ -12,6 +13,7 @@ from raftnode.network.tls.certificates import client_context
 from tests.support.clusters import Cluster
 
 
+@pytest.mark.slow
 def test_the_page_shows_whom_the_certificate_names(browser: Browser, certificates: Path, tmp_path: Path) -> None:
     paths = {"cert": "server-{id}.pem", "key": "server-{id}.key", "ca": "ca.pem"}
     tls = {key: f"{certificates}/{name}" for key, name in paths.items()}

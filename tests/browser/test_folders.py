@@ -64,6 +64,7 @@ def test_folders_come_first_and_numbers_count(cluster: Cluster, visit: Visit) ->
     expect(names(page)).to_have_text(ordered[2::-1] + ordered[:2:-1])
 
 
+@pytest.mark.slow
 def test_opening_a_folder_lists_nothing_below_it(cluster: Cluster, visit: Visit) -> None:
     put(cluster, "lazy/top", "lazy/inner/a", "lazy/inner/deep/b")
     page = visit("#/overview")
@@ -113,6 +114,7 @@ def test_every_path_is_reached_by_clicking(cluster: Cluster, visit: Visit) -> No
     assert tree(cluster, "odd/../") == {"./a%20b c": "odd/../up"}
 
 
+@pytest.mark.slow
 def test_dates_are_those_of_the_files(cluster: Cluster, visit: Visit) -> None:
     put(cluster, "dates/a")
     modified = datetime.fromisoformat(listed(cluster, "dates/")[0]["modified"]).astimezone(UTC)
@@ -128,6 +130,7 @@ def test_dates_are_those_of_the_files(cluster: Cluster, visit: Visit) -> None:
     expect(page.get_by_role("article")).to_contain_text(f"Today, {modified:%H:%M}")
 
 
+@pytest.mark.slow
 def test_an_empty_folder_stays_and_can_be_renamed(cluster: Cluster, visit: Visit) -> None:
     page = visit("#/files/empty/")
     button(page, "New folder").click()
@@ -158,6 +161,7 @@ def test_renaming_asks_before_it_replaces_a_file(cluster: Cluster, visit: Visit)
     assert tree(cluster, "rename/") == {"b.txt": "rename/a.txt"}
 
 
+@pytest.mark.slow
 def test_a_selection_is_moved_and_moved_back(cluster: Cluster, visit: Visit) -> None:
     put(cluster, "move/a/1", "move/a/empty/", "move/a2/1", "move/to/here/", "move/x", "move/y")
     before = tree(cluster, "move/")
@@ -180,6 +184,7 @@ def test_a_selection_is_moved_and_moved_back(cluster: Cluster, visit: Visit) -> 
     assert tree(cluster, "move/") == before
 
 
+@pytest.mark.slow
 def test_a_range_is_selected_and_deleted_with_the_keyboard(cluster: Cluster, visit: Visit) -> None:
     put(cluster, "keys/d/1", "keys/d/2", "keys/a", "keys/b", "keys/c")
     page = visit("#/files/keys/")
@@ -231,6 +236,7 @@ def choose_folder(page: Page, directory: Path) -> dict[str, str]:
     return files
 
 
+@pytest.mark.slow
 def test_uploads_a_folder_and_tries_failed_files_again(cluster: Cluster, visit: Visit, tmp_path: Path) -> None:
     page = visit("#/files/up/", expected=("507",))
     page.route("**/*%2F7%2520.txt", lambda route: route.fulfill(status=507), times=1)
@@ -243,6 +249,7 @@ def test_uploads_a_folder_and_tries_failed_files_again(cluster: Cluster, visit: 
     assert tree(cluster, "up/") == files
 
 
+@pytest.mark.slow
 def test_many_uploads_cover_nothing_and_are_cancelled_at_once(cluster: Cluster, visit: Visit, tmp_path: Path) -> None:
     page = visit("#/files/cancel/", viewport={"width": 400, "height": 780})
     held: list[Route] = []
@@ -267,6 +274,7 @@ def forgetful() -> Iterator[testing.Cluster]:
         yield cluster
 
 
+@pytest.mark.slow
 def test_restores_content_that_is_older_than_the_history(browser: Browser, forgetful: testing.Cluster) -> None:
     with Client(forgetful.servers) as client, browser.new_page() as page:
         client.write("old/replaced", b"ancient\n")
@@ -290,6 +298,7 @@ def test_restores_content_that_is_older_than_the_history(browser: Browser, forge
         assert client.read("old/deleted").content == b"also ancient\n"
 
 
+@pytest.mark.slow
 def test_a_private_file_stays_private(cluster: Cluster, visit: Visit) -> None:
     private, name = {"mode": "0100600"}, "private/secret"
     with Client([f"127.0.0.1:{cluster.port(1)}"]) as client, client.watch(name) as changes:

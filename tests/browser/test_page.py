@@ -96,6 +96,7 @@ def test_a_new_file_exists_once_it_is_saved(cluster: Cluster, visit: Visit) -> N
     expect(page.get_by_text("Saved new/first")).to_be_hidden()
 
 
+@pytest.mark.slow
 def test_text_is_kept_when_the_page_is_reloaded(cluster: Cluster, visit: Visit) -> None:
     write(cluster, "draft", "old\n")
     page = visit("#/file/draft?edit")
@@ -106,6 +107,7 @@ def test_text_is_kept_when_the_page_is_reloaded(cluster: Cluster, visit: Visit) 
     expect(page.get_by_text("aren't saved yet")).to_be_visible()
 
 
+@pytest.mark.slow
 def test_line_ends_stay_as_they_are(cluster: Cluster, visit: Visit) -> None:
     write(cluster, "dos", "one\r\ntwo\r\n")
     page = visit("#/file/dos?edit")
@@ -115,6 +117,7 @@ def test_line_ends_stay_as_they_are(cluster: Cluster, visit: Visit) -> None:
     assert http(cluster, "GET", "/files/dos") == b"one\r\ntwo\r\nthree\r\n"
 
 
+@pytest.mark.slow
 def test_saving_keeps_the_expiry_and_it_can_be_changed_in_place(cluster: Cluster, visit: Visit) -> None:
     http(cluster, "PUT", "/files/short", b"lived", Expires_In="5000")
     page = visit("#/file/short?edit")
@@ -153,6 +156,7 @@ def test_uploads_20_megabytes(cluster: Cluster, visit: Visit, tmp_path: Path) ->
     assert hashlib.sha256(stored).digest() == hashlib.sha256(content).digest()
 
 
+@pytest.mark.slow
 def test_dropped_files_ask_before_they_replace_others(cluster: Cluster, visit: Visit) -> None:
     write(cluster, "dropped/a.txt", "old")
     page = visit("#/files/dropped/")
@@ -181,6 +185,7 @@ def test_changes_appear_as_they_are_made(cluster: Cluster, visit: Visit) -> None
     expect(page.get_by_role("row")).to_have_count(1)
 
 
+@pytest.mark.slow
 def test_a_flood_of_changes_is_shown_in_part_and_no_file_is_missed(cluster: Cluster, visit: Visit) -> None:
     count = 4000
 
@@ -220,6 +225,7 @@ def test_restores_an_earlier_version_and_a_deleted_file(cluster: Cluster, visit:
     assert http(cluster, "GET", "/files/old-times") == b"first\n"
 
 
+@pytest.mark.slow
 def test_the_many_versions_of_a_busy_file_are_shown_in_parts(cluster: Cluster, visit: Visit) -> None:
     async def write_often() -> None:
         async with connected(cluster.port(1)) as client:
@@ -237,6 +243,7 @@ def test_the_many_versions_of_a_busy_file_are_shown_in_parts(cluster: Cluster, v
     expect(versions.first).to_contain_text("carla wrote")
 
 
+@pytest.mark.slow
 def test_deleting_a_folder_leaves_similar_names_alone(cluster: Cluster, visit: Visit) -> None:
     for name in ("test/a", "test/b/c", "test2/a", "test"):
         write(cluster, name, "x")
@@ -248,6 +255,7 @@ def test_deleting_a_folder_leaves_similar_names_alone(cluster: Cluster, visit: V
     assert re.findall(r'"name": "([^"]*)"', left) == ["test", "test2/a"]
 
 
+@pytest.mark.slow
 def test_a_deleted_folder_is_restored_at_once_without_overwriting_newer_files(cluster: Cluster, visit: Visit) -> None:
     for name in ("trip/plan", "trip/photos/a", "trip/photos/b", "trip/old"):
         write(cluster, name, f"{name} before")
@@ -274,6 +282,7 @@ def test_a_deleted_folder_is_restored_at_once_without_overwriting_newer_files(cl
     assert {name: http(cluster, "GET", f"/files/trip/{name}") for name in contents} == contents
 
 
+@pytest.mark.slow
 def test_everything_works_with_the_keyboard(cluster: Cluster, visit: Visit) -> None:
     page = visit(expected=("404",))
     keyboard = page.keyboard

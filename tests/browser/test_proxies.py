@@ -138,6 +138,7 @@ def test_the_page_with_users(browser: Browser, cluster: Cluster, start_proxy: St
         assert [(cookie["path"], cookie["secure"]) for cookie in context.cookies()] == [("/quintet", True)]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("setting", "name"), first(1, [("", ".."), ("proxy_set_header Host $host;", "a//\uffff")]))
 def test_odd_names_over_plain_http_through_a_proxy_that_hides_its_port(
     browser: Browser, cluster: Cluster, start_proxy: StartProxy, setting: str, name: str

@@ -47,6 +47,7 @@ def test_signing_in_and_out(cluster: Cluster, visit: Visit, token: str) -> None:
     expect(dialog).to_contain_text("This cluster shows its files only to its users.")
 
 
+@pytest.mark.slow
 def test_the_user_stays_signed_in_with_a_server_on_another_host(cluster: Cluster, visit: Visit, token: str) -> None:
     page = visit("livez", expected=("Failed to load resource", "ERR_", "Cross-Origin-Opener-Policy"))
     page.goto(f"http://files.test:{cluster.port(1) + 100}/#/file/conf/app")  # The others are at 127.0.0.1.

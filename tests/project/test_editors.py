@@ -17,6 +17,7 @@ def script(pytestconfig, tmp_path, monkeypatch):
     return lambda line: jedi.Script(start + line, project=project, environment=environment)
 
 
+@pytest.mark.slow
 def test_every_method_has_a_signature_and_results_can_be_completed(script):
     for expression, kind in (
         ("client", Client),

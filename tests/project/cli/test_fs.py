@@ -12,6 +12,7 @@ from pathlib import Path
 import pytest
 
 from fileserver.config import Address
+from tests.support.effort import first
 from tests.support.processes import Process
 from tests.support.programs import Run, invoke, on_terminal, one_line, redirected, typed
 
@@ -92,7 +93,7 @@ def test_fs_accepts_only_plain_times(number: str) -> None:
 
 
 @pytest.mark.parametrize(
-    "command", [["read", "fs/full"], ["stat", "fs/full"], ["list"], ["status"], ["status", "--json"]]
+    "command", first(2, [["read", "fs/full"], ["stat", "fs/full"], ["list"], ["status"], ["status", "--json"]])
 )
 def test_fs_has_an_exit_status_for_output_that_cannot_be_written(fs: Run, alone: Address, command: list[str]) -> None:
     """It differs from the statuses for requests that weren't carried out."""

@@ -24,7 +24,7 @@ from hypothesis import strategies as st
 from fileserver.client import Client
 from fileserver.testing import Cluster
 from tests.project.cli.syncing import client, exfat, running, s3  # noqa: F401 - fixtures
-from tests.support.effort import examples
+from tests.support.effort import examples, first
 from tests.support.programs import invoke
 
 # ruff: noqa: F811
@@ -347,7 +347,7 @@ class World:
 
 
 @pytest.mark.timeout(0 if EXAMPLES else None)
-@pytest.mark.parametrize("quirk", ["POSIX", "ignores case", "rounds times", "refuses chmod", "exFAT"])
+@pytest.mark.parametrize("quirk", first(2, ["POSIX", "ignores case", "rounds times", "refuses chmod", "exFAT"]))
 def test_put_and_get_follow_the_model(
     running: Cluster, client: Client, tmp_path: Path, request: pytest.FixtureRequest, quirk: str
 ) -> None:

@@ -8,6 +8,7 @@ from trio.testing import MockClock
 
 from raftnode.node.trio_runtime import monotonic_us
 from tests.stage3_raftnode.node.clusters import Cluster, Server, open_cluster
+from tests.support.effort import first
 
 DELAY_SECONDS = 5
 SUBMIT = b"in 5000000 due"
@@ -136,7 +137,7 @@ async def test_disconnected_servers_do_not_advance_the_time_of_a_restarted_major
         await cluster.settle()
 
 
-@pytest.mark.parametrize("how", ["kill", "cut_power", "stop"])
+@pytest.mark.parametrize("how", first(1, ["kill", "cut_power", "stop"]))
 async def test_time_continues_after_all_servers_were_down(autojump_clock: MockClock, how: str) -> None:
     """Scheduled items are late by the length of the outage, and by about a second at most."""
     async with open_cluster() as cluster:

@@ -14,6 +14,7 @@ from raftnode.storage.simulated_disk import Call
 from statemachine.interface.options import Options
 from tests.stage3_raftnode.node.clusters import Cluster, Server, numbered, open_cluster
 from tests.stage3_raftnode.storage.storage_tools import log_names, small_segments
+from tests.support.effort import first
 
 LOG_BYTES = 200_000
 MEMORY_BYTES_MAX = 1.2 * LOG_BYTES / MEMORY_FRACTION
@@ -30,8 +31,8 @@ async def behind(cluster: Cluster) -> tuple[Server, Server]:
     cluster.cut_off(follower)
     cluster.break_links(follower)
     leader = await cluster.wait_leader(cluster.others(follower))
-    for first in range(1, COUNT, 20):
-        await leader.append(*numbered(20, PAYLOAD, first))
+    for number in range(1, COUNT, 20):
+        await leader.append(*numbered(20, PAYLOAD, number))
     logs = [server.node.raft.log for server in cluster.others(follower)]
     await cluster.until(lambda: all(log.memory_bytes <= MEMORY_BYTES_MAX for log in logs))
     assert {log.first_index for log in logs} == {1}, "no snapshot was made"
@@ -46,7 +47,7 @@ def many_places(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(log_index, "INTERVAL_BYTES", 2000)
 
 
-@pytest.mark.parametrize("raft", [Options(), Options(append_bytes_max=300, inflight_messages_max=3)])
+@pytest.mark.parametrize("raft", first(1, [Options(), Options(append_bytes_max=300, inflight_messages_max=3)]))
 async def test_a_follower_far_behind_is_served_from_disk(autojump_clock: MockClock, raft: Options) -> None:
     async with open_cluster(snapshot_log_bytes=LOG_BYTES, raft=raft) as cluster:
         _, follower = await behind(cluster)

@@ -16,7 +16,7 @@ from raftnode.storage.errors import DiskFailed
 from raftnode.storage.simulated_disk import Call, SimulatedDisk
 from tests.stage3_raftnode.node.clusters import Cluster, Server, T, numbered, open_cluster
 from tests.stage3_raftnode.storage.storage_tools import small_segments
-from tests.support.effort import effort
+from tests.support.effort import first
 
 
 class SlowDisk(SimulatedDisk):
@@ -278,9 +278,9 @@ async def test_a_disk_that_fails_ends_the_server(autojump_clock: MockClock, call
         await victim.append(b"and again")
 
 
-@pytest.mark.parametrize("call", [Call.FLUSH, Call.WRITE, Call.RENAME, Call.FLUSH_DIRECTORY])
+@pytest.mark.parametrize("call", first(1, [Call.FLUSH, Call.WRITE, Call.RENAME, Call.FLUSH_DIRECTORY]))
 async def test_a_disk_that_fails_under_a_snapshot_ends_the_server(autojump_clock: MockClock, call: Call) -> None:
-    async with open_cluster(effort(3, thorough=5), snapshot_log_bytes=4000) as cluster:
+    async with open_cluster(snapshot_log_bytes=4000) as cluster:
         victim = cluster.running[0]
         victim.disk.fail(call, errno.EIO, "" if call is Call.FLUSH_DIRECTORY else "snapshot-")
         number = 0

@@ -18,6 +18,7 @@ from statemachine.interface.options import Options
 from tests.stage3_raftnode.node.clusters import Cluster, Server, T, numbered, open_cluster
 from tests.stage3_raftnode.node.machines import ListMachine
 from tests.stage3_raftnode.storage.storage_tools import small_segments
+from tests.support.effort import first
 
 LOG_BYTES = 2700
 SMALL_CHUNKS = Options(snapshot_chunk_bytes=500)
@@ -138,7 +139,7 @@ async def test_a_cluster_restarts_from_one_snapshot_after_another(autojump_clock
         assert len(cluster.running[0].items) == 600
 
 
-@pytest.mark.parametrize("raft", [Options(), SMALL_CHUNKS])
+@pytest.mark.parametrize("raft", first(1, [Options(), SMALL_CHUNKS]))
 async def test_a_follower_far_behind_gets_a_snapshot(autojump_clock: MockClock, raft: Options) -> None:
     async with open_cluster(snapshot_log_bytes=LOG_BYTES, raft=raft) as cluster:
         follower = await behind(cluster)
@@ -415,6 +416,7 @@ async def test_old_entries_in_a_segment_are_no_reason_to_send_another_snapshot(a
         await cluster.settle()
 
 
+@pytest.mark.slow
 async def test_a_full_disk_keeps_nothing_for_slow_followers(
     autojump_clock: MockClock, monkeypatch: pytest.MonkeyPatch
 ) -> None:

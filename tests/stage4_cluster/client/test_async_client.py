@@ -74,6 +74,7 @@ def test_both_clients_have_the_same_methods(blocking, asynchronous):
     assert inspect.signature(blocking) == inspect.signature(asynchronous)
 
 
+@pytest.mark.slow
 def test_many_tasks_share_a_few_connections_and_each_gets_its_own_reply(run, folder):
     async def main(client):
         before, most = open_sockets(), 0

@@ -200,6 +200,7 @@ async def test_reading_from_disk_does_not_wait_for_timers(make_cluster: MakeClus
     assert median(seconds) < 0.1
 
 
+@pytest.mark.slow
 async def test_an_erased_server_keeps_what_it_has_fetched(make_cluster: MakeCluster) -> None:
     files = {f"file-{number}": noise(number, 200_000) for number in range(40)}
     cluster = make_cluster(3, **ON_DISK)

@@ -288,6 +288,7 @@ async def test_long_lists_while_files_change(make_cluster: MakeCluster) -> None:
     await cluster.same_everywhere()
 
 
+@pytest.mark.slow
 async def test_many_files_expire_at_the_same_time(make_cluster: MakeCluster, figure: Figure) -> None:
     """Other clients are served in the meantime, and each expiry uses one version."""
     cluster = make_cluster(3, **RARE_ELECTIONS)
@@ -316,6 +317,7 @@ async def test_many_files_expire_at_the_same_time(make_cluster: MakeCluster, fig
     figure(f"while {count} files expired, the longest of {writes} writes took {longest * 1000:.0f} ms")
 
 
+@pytest.mark.slow
 async def test_too_many_connections_are_refused_and_the_rest_served(make_cluster: MakeCluster) -> None:
     """The server keeps enough of its file descriptors for the log and for other servers, whatever port is flooded."""
     cluster = make_cluster(3, snapshot_log_bytes=100_000, **QUICK_ELECTIONS)

@@ -8,11 +8,11 @@ import pytest
 
 from tests.fuzzing.server.rounds import Round
 from tests.fuzzing.server.subject import Subject
-from tests.support.effort import effort
 
-CONVERSATIONS = effort(200, thorough=1000)
+CONVERSATIONS = 1000
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("has_users", [False, True], ids=["without users", "with users"])
 async def test_no_request_hurts_a_server(tmp_path: Path, *, has_users: bool) -> None:
     fuzzing = Round(Subject(tmp_path / "cluster", has_users=has_users))

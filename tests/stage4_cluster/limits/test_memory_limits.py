@@ -56,6 +56,7 @@ async def test_a_server_with_little_memory_is_not_filled_through_others(
         await eventually("changes are accepted without the limited server", is_accepted)
 
 
+@pytest.mark.slow
 async def test_the_cache_shrinks_and_grows_with_the_free_memory(make_cluster: MakeCluster) -> None:
     cluster = make_cluster(1, snapshot_log_bytes=4 * MIB, **QUICK_ELECTIONS)
     await cluster.start()

@@ -67,6 +67,7 @@ def test_django(make_cluster: MakeCluster, tmp_path: Path) -> None:
         check_sessions(cluster, visit)
 
 
+@pytest.mark.slow
 def test_php(make_cluster: MakeCluster) -> None:
     if shutil.which("php") is None or b"memcached" not in subprocess.check_output(["php", "-m"]).split():
         pytest.skip("PHP and its extension memcached aren't installed")

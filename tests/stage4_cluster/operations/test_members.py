@@ -8,6 +8,7 @@ from collections.abc import Awaitable, Callable
 from urllib.request import urlopen
 
 import attrs
+import pytest
 import trio
 
 from fileserver.client import Client
@@ -36,6 +37,7 @@ def voters_are(cluster: Cluster, server: int, *voters: int) -> Callable[[], Awai
     return look
 
 
+@pytest.mark.slow
 async def test_a_cluster_moves_to_other_servers_without_a_client_noticing(make_cluster: MakeCluster) -> None:
     """It grows from three servers to five, then shrinks to a different three. The leader is killed halfway through."""
     cluster = make_cluster(3)

@@ -77,6 +77,7 @@ def test_the_manual_has_every_alert() -> None:
     )
 
 
+@pytest.mark.slow
 @needs("prometheus")
 async def test_every_panel_shows_something(five: Cluster, tmp_path: Path, nursery: trio.Nursery) -> None:
     servers = [f"127.0.0.1:{five.port(server_id) + 100}" for server_id in five.ids]

@@ -12,6 +12,7 @@ from tests.stage4_cluster.replication import cut_off_leader
 from tests.support.clusters import READY_SECONDS
 
 
+@pytest.mark.slow
 async def test_others_take_over_from_a_leader_that_is_cut_off(tmp_path: Path) -> None:
     """The old leader must not answer reads from its outdated state."""
     command = [sys.executable, "-m", cut_off_leader.__name__, str(tmp_path / "cluster")]

@@ -106,6 +106,7 @@ def test_aws_cli(reader):
     assert PAGE.decode() in output
 
 
+@pytest.mark.slow
 @pytest.mark.quintet
 def test_boto3_with_a_user(quintet_cluster, tmp_path):
     reader = Reader(quintet_cluster, tmp_path)

@@ -20,6 +20,7 @@ import trio
 
 from fileserver.client import Client, TlsFiles
 from tests.support.clusters import Cluster, MakeCluster, eventually
+from tests.support.effort import first
 from tests.support.pki import AUTHORITY, BOTH_ROLES, LOOPBACK, SERVER, Pki
 
 VERSIONS = (ssl.TLSVersion.TLSv1_2, ssl.TLSVersion.TLSv1_3)
@@ -108,7 +109,7 @@ def common_name_only(pki: Pki) -> None:
 
 
 @pytest.mark.parametrize(
-    "prepare", [intermediate_as_authority, chain_saved_on_windows, self_signed_ed25519, common_name_only]
+    "prepare", first(1, [intermediate_as_authority, chain_saved_on_windows, self_signed_ed25519, common_name_only])
 )
 async def test_usual_certificates_work(make_cluster: MakeCluster, pki: Pki, prepare: Callable[[Pki], None]) -> None:
     prepare(pki)

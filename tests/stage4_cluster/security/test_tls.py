@@ -77,6 +77,7 @@ async def test_all_ports_are_encrypted(make_cluster: MakeCluster, certificates: 
         client.read("a")
 
 
+@pytest.mark.slow
 async def test_a_running_cluster_switches_to_tls(
     make_cluster: MakeCluster, certificates: Path, trusting: ssl.SSLContext
 ) -> None:

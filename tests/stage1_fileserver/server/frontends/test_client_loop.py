@@ -756,6 +756,7 @@ def swap_until_each_has_succeeded(port: int, clients: int, successes: int) -> in
         return attempts
 
 
+@pytest.mark.slow
 async def test_100_clients_swap_10_times_each(alone: Server) -> None:
     client = await alone.connect()
     assert await client.ask(b"cas x 0 1\r\n0\r\n") == b"OK 1\r\n"
