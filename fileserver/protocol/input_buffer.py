@@ -49,6 +49,11 @@ class InputBuffer:
             return None
         return PIECE_BYTES * len(self._pieces) + self.unparsed_bytes
 
+    @property
+    def discards_large_content(self) -> bool:
+        """Whether large content is arriving for a request that has been refused."""
+        return self._is_discarding and self._content_bytes > PIECE_BYTES
+
     def feed(self, data: bytes) -> None:
         """Take more bytes."""
         if self._sink is not None and self._missing_bytes:

@@ -151,7 +151,8 @@ class Conversation(Generic[RequestT]):
             why = f"the last request is incomplete: {parser.why_incomplete}"
             self._last_reply = self._encode_error(invalid(why)) if parser.in_request else b""
         elif (received_bytes := parser.large_content_bytes) is None:
-            return
+            if parser.discards_large_content and self._service.access.must_sign_in(self):
+                self.end_with(SIGN_IN_FIRST)
         elif self._service.access.must_sign_in(self):
             self.end_with(SIGN_IN_FIRST)
         elif (announced := parser.announced()) and (sink := self._sink_for(*announced)):

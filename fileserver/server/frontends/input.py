@@ -37,6 +37,10 @@ class Parser(Protocol):
         """What is wrong with that request if nothing follows."""
 
     @property
+    def discards_large_content(self) -> bool:
+        """Whether large content is arriving for a request that has been refused."""
+
+    @property
     def large_content_bytes(self) -> int | None:
         """How much it holds of large content; None if none is arriving, or if it is diverted."""
 

@@ -127,3 +127,10 @@ def test_values_do_not_reach_the_audit_log(site: Site) -> None:
     assert sorted(event["user"] for event in events if event["event"] == "sign-in failed") == [""] * 5 + ["root"]
     assert site.token.decode() not in site.audit_log + site.cluster.log(1)
     assert "4111" not in site.audit_log
+
+
+def test_a_refused_value_is_not_received_before_signing_in(site: Site) -> None:
+    site.admin.users.remove("anyone")
+    with text_client(site.port) as client, client.socket.makefile("rb") as replies:
+        client.socket.sendall(b"set a 0 0 2000000000\r\n")
+        assert b"sign in" in replies.read()
