@@ -32,8 +32,6 @@ REAL_FILES_SINCE: Final = 2
 """Files have dates, attributes and long names, and the history keeps replaced content."""
 BLOBS_SINCE: Final = 2
 """Large content is in blobs, which snapshots only refer to."""
-SALVAGE_SINCE: Final = 3
-"""Servers that support this version can leave lost files out of a dump, whichever version is in use."""
 RECENT_IMPORTS_SINCE: Final = 2
 """An import accepts files with any version below the store's, as a backup of a recently restored cluster has them."""
 SEPARATE_LARGE_SINCE: Final = 3

@@ -12,19 +12,16 @@ from __future__ import annotations
 
 import threading
 from collections import OrderedDict
-from collections.abc import Awaitable, Sequence
-from functools import partial
+from collections.abc import Awaitable
+from functools import cached_property, partial
 from operator import attrgetter
 from typing import Final, NamedTuple
 
 from fileserver.client.core.call import Call
-from fileserver.client.core.driver import Driver, Event, Task
+from fileserver.client.core.driver import Event, Task
 from fileserver.client.core.failures import AttemptError, NoReplyError, QueuedTooLongError
-from fileserver.client.core.servers import Auth
-from fileserver.client.core.session import Retry, Session
-from fileserver.config import Address
+from fileserver.client.core.session import Session
 from fileserver.model.commands import Proposal
-from fileserver.protocol.requests import Request
 
 CONNECTIONS: Final = 3
 """How many batches of one queue are in flight at a time."""
@@ -36,18 +33,9 @@ _QUEUED_TOO_LONG: Final = "earlier requests have waited for the servers all this
 class PipeliningSession(Session):
     """A session for tasks. Each event loop has its own queues; only idle connections pass from one to another."""
 
-    def __init__(
-        self,
-        driver: Driver,
-        addresses: Sequence[Address],
-        timeout_seconds: float,
-        name: bytes = b"",
-        auth: Auth | None = None,
-        retry: Retry = True,
-        greeting: Sequence[Request] = (),
-    ) -> None:
-        super().__init__(driver, addresses, timeout_seconds, name, auth, retry, greeting)
-        self._of_thread: Final = threading.local()
+    @cached_property
+    def _of_thread(self) -> threading.local:
+        return threading.local()
 
     def submit(self, call: Call) -> Awaitable[None]:
         """Make the next attempt at a request, together with others if possible."""

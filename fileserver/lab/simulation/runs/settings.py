@@ -14,7 +14,7 @@ from __future__ import annotations
 
 import difflib
 import enum
-from collections.abc import Iterable, Mapping
+from collections.abc import Mapping
 from random import Random
 from typing import Any, Final, Protocol, TypeAlias
 
@@ -340,8 +340,3 @@ def differences(scenario: Scenario, other: Scenario) -> dict[str, Value]:
     """Return the settings of ``other`` that differ from those of ``scenario``."""
     mine = values_of(scenario)
     return {name: value for name, value in values_of(other).items() if mine[name] != value}
-
-
-def names_of_faults(kinds: Iterable[FaultKind]) -> str:
-    """Return the text for ``faults=``."""
-    return SETTINGS["faults"].form.show(tuple(kinds))
