@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Iterator
 from io import BytesIO
 from typing import Final
@@ -57,17 +58,13 @@ class _Files:
         self._piece = BytesIO(bytes_of(named[1].content))
         return described(*named)
 
-    async def _read(self, size: int) -> bytes:
-        download = self._opened()
-        if size < 0:
-            pieces = [self._piece.read()]
-            while piece := await download.read():
-                pieces.append(piece)
-            return b"".join(pieces)
-        if not (piece := self._piece.read(size)) and size:
-            self._piece = BytesIO(await download.read())
-            return self._piece.read(size)
-        return piece
+    async def _read(self, size: int | None) -> bytes:
+        download, left_bytes = self._opened(), sys.maxsize if size is None or size < 0 else size
+        pieces = [self._piece.read(left_bytes)]
+        while (left_bytes := left_bytes - len(pieces[-1])) and (piece := await download.read()):
+            self._piece = BytesIO(piece)
+            pieces.append(self._piece.read(left_bytes))
+        return b"".join(pieces)
 
 
 class Dump(_Files, Iterator[FileInfo]):
@@ -85,8 +82,8 @@ class Dump(_Files, Iterator[FileInfo]):
             raise StopIteration
         return file
 
-    def read(self, size: int = -1, /) -> bytes:
-        """Return up to ``size`` bytes of the current file, by default all that is left; none at its end."""
+    def read(self, size: int | None = -1, /) -> bytes:
+        """Return ``size`` bytes of the current file, by default all that is left; fewer only at its end."""
         return run(self._read(size))
 
 
@@ -108,6 +105,6 @@ class AsyncDump(_Files):
             raise StopAsyncIteration
         return file
 
-    async def read(self, size: int = -1, /) -> bytes:
+    async def read(self, size: int | None = -1, /) -> bytes:
         """Return bytes of the current file, as `Dump.read` does."""
         return await self._read(size)

@@ -16,6 +16,7 @@ from fileserver.host.problems import Problem
 HEAD_BYTES_MAX: Final = 64 * 1024
 """The size of a request without its body. Proxies with their own sign-in add large cookies and headers."""
 NOT_HTTP = "this port speaks HTTP; the line protocol is on the client port, 8080 unless configured otherwise"
+_METHODS: Final = "GET, HEAD, PUT, POST, PATCH, DELETE, MOVE, COPY, OPTIONS"
 _SLICE_BYTES: Final = 16 * 1024
 """How much to parse at once, unless it is known to be content. This bounds the pipelined requests in memory."""
 _match_bare_line: Final = re.compile(rb"[\r\n]*+[^\r\n]++(?=\n)").match
@@ -91,7 +92,7 @@ class RequestParser:
             except httptools.HttpParserInvalidMethodError:
                 if b" HTTP/" not in data:
                     self._refuse(HTTPStatus.BAD_REQUEST, NOT_HTTP)
-                self._refuse(HTTPStatus.METHOD_NOT_ALLOWED, "the method is unknown")
+                self.stop(Problem(HTTPStatus.METHOD_NOT_ALLOWED, "the method is unknown", {"Allow": _METHODS}))
             except httptools.HttpParserError as error:
                 self._refuse(HTTPStatus.BAD_REQUEST, f"malformed HTTP: {error}")
             if self._framing_bytes >= HEAD_BYTES_MAX:

@@ -12,6 +12,7 @@ from fileserver.client.core.driver import Channel, Driver
 from fileserver.client.core.failures import (
     AttemptError,
     BatchCutShortError,
+    DamagedContentError,
     LateReplyError,
     NoConnectionError,
     NoReplyError,
@@ -55,6 +56,7 @@ _REFUSAL_SECONDS: Final = 0.05
 _ELECTION_SECONDS: Final = 3.0
 """A server that knows no leader for longer is cut off from the others."""
 _LISTING_ITEMS: Final = frozenset((DumpHead, FilePage, EventPage, End))
+_CLOSING: Final = (BadRequestError, DamagedContentError)
 _KEEPING_CONNECTION: Final = (NoSuchFileError, VersionError, GoneError)
 """After other errors the server may close the connection."""
 
@@ -344,7 +346,7 @@ def _sliced(pieces: Iterable[bytes]) -> Iterator[bytes]:
 
 
 def _blame(error: Exception, answered: Sequence[tuple[Call, int]]) -> Exception:
-    """Return the error for the rest of a batch. A server closes the connection after some bad requests."""
-    if type(error) is NoReplyError and any(isinstance(call.error, BadRequestError) for call, _ in answered[-2:]):
+    """Return the error for the rest of a batch. A server closes the connection after some refusals."""
+    if type(error) is NoReplyError and any(isinstance(call.error, _CLOSING) for call, _ in answered[-2:]):
         return BatchCutShortError(f"{error}, after refusing another request")
     return error

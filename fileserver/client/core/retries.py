@@ -188,8 +188,9 @@ class OnlyAttempt(Retries):
         return False
 
     def pause_after(self, failure: AttemptError, is_final: bool = False) -> float:
-        """Raise, unless another server has yet to be dialled."""
-        return super().pause_after(failure, is_final or not isinstance(failure, NoConnectionError))
+        """Raise, unless the request hasn't had its attempt: no server was reached, or another request was at fault."""
+        had_no_attempt = isinstance(failure, NoConnectionError | BatchCutShortError) and not failure.maybe_applied
+        return super().pause_after(failure, is_final or not had_no_attempt)
 
     def _is_hopeless(self, next_start: float) -> bool:
         return self._rounds > 0

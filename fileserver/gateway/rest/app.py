@@ -67,7 +67,7 @@ class RestApi:
             "/log/*": _readable(history.read_change),
             "/replaced": _readable(history.find_replaced),
             "/watch": {"GET": history.watch},
-            "/set": {"GET": commands.set_value},
+            "/set": {"GET": partial(commands.set_value, size_max=size_max)},
             "/get": _readable(commands.get_value),
             "/delete": {"GET": commands.delete_value},
             "/session": {

@@ -15,6 +15,7 @@ from fileserver.gateway.rest.responses import content_response
 from fileserver.gateway.sessions import RequestSession
 from fileserver.host.problems import Problem
 from fileserver.model.commands import Cas, Write
+from fileserver.model.errors import Reason
 from fileserver.model.queries import Read
 
 _HEADERS: Final = {"Cache-Control": "no-store", "Content-Type": content_types.TEXT, **content_types.HEADERS}
@@ -26,12 +27,14 @@ def _key(given: Mapping[str, bytes]) -> bytes:
     return checked_name(given["key"])
 
 
-async def set_value(request: Request, session: RequestSession) -> Response:
+async def set_value(request: Request, session: RequestSession, size_max: int) -> Response:
     """Write a file."""
     given = parameters(request, "key", "val")
     name = _key(given)
     if "val" not in given:
         raise Problem(HTTPStatus.BAD_REQUEST, "the parameter val is missing")
+    if len(given["val"]) > size_max:  # The server would close the connection, which other requests share.
+        raise Problem(HTTPStatus.BAD_REQUEST, Reason.CONTENT_TOO_LARGE.text(size_max))
     session.author = author(request)
     before = await look(request, session, name)
     attributes = kept_attributes.after_replacing(name, before.attributes, (), request.headers)

@@ -43,7 +43,9 @@ def response_for(error: Exception, request: Request | None) -> Response:
     """Return the response that reports an exception. Caches may not keep it: a missing file can appear."""
     problem = _problem_for(error)
     if request is None:  # The client may be a person who types into nc.
-        return Response(problem.status, {"Content-Type": "text/plain"}, f"{problem.detail}\n".encode())
+        return Response(
+            problem.status, {"Content-Type": "text/plain", **problem.headers}, f"{problem.detail}\n".encode()
+        )
     response = json_response(problem.document(), "no-store", MEDIA_TYPE)
     response.headers |= problem.headers
     if problem.status in _PASSING and event_streams.is_event_source(

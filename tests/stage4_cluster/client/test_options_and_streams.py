@@ -119,7 +119,8 @@ def test_a_dump_has_one_instant_and_lets_content_be_skipped(client, top):
             assert (file.path, file.size_bytes, file.attributes) == (top + name, len(content), {"letter": name})
             assert dump.read(0) + dump.read(3) == content[:3]
             if name in "abc":
-                assert dump.read() == content[3:]
+                assert dump.read(max(len(content) - 4, 0)) == content[3:-1]
+                assert dump.read(None) == content[3:][-1:]
             elif name in "fg":
                 shutil.copyfileobj(dump, rest := io.BytesIO(), 5000)
                 assert rest.getvalue() == content[3:]

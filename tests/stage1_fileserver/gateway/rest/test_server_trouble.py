@@ -6,10 +6,11 @@ import socket
 import socketserver
 import threading
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
 
 import pytest
 
+from fileserver.model.errors import Reason
 from tests.support.gateway import Web, web_next_to
 
 NOT_FOUND = b"ERR_FILE_NOT_FOUND\r\n"
@@ -290,3 +291,30 @@ def test_a_server_that_does_not_read_stops_the_client() -> None:
         client.sendall(f"PUT /files/x HTTP/1.1\r\nHost: localhost\r\nContent-Length: {LARGE_BYTES}\r\n\r\n".encode())
         assert push(client) < BUFFERS_BYTES_MAX
         done.set()
+
+
+def test_damaged_content_does_not_fail_the_requests_that_share_its_connection() -> None:
+    """The server closes the connection after that error."""
+
+    def converse(connection: socket.socket) -> None:
+        with connection.makefile("rb") as lines:
+            for line in lines:
+                if b" damaged " in line:
+                    connection.sendall(b"ERR_INTERNAL not applied: %b\r\n" % Reason.CONTENT_DAMAGED.text().encode())
+                    break
+                connection.sendall(b"CONTENTS 1 1 0 1 @0 {}\r\nx\r\n")
+        replying()(connection)
+
+    names = [b"damaged", b"good", b"good"] * 10
+    with scripted(converse) as web, ExitStack() as stack:
+        clients = [stack.enter_context(web.connect()) for _ in names]
+        for client, name in zip(clients, names, strict=True):
+            client.sendall(b"GET /files/%b HTTP/1.0\r\n\r\n" % name)
+        assert [client.recv(12)[-3:] for client in clients] == [b"503", b"200", b"200"] * 10
+
+
+def test_a_value_over_the_limit_does_not_reach_the_server() -> None:
+    """The server would close a connection that the changes of other clients share."""
+    with scripted(replying(), max_file_bytes=10) as web:
+        answer = web("GET", "/set?key=a&val=01234567890")
+    assert (answer.status, answer.json["detail"]) == (400, "content is larger than 10 bytes")
