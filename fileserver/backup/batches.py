@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import contextmanager
-from typing import Final, TypeAlias
+from typing import Any, Final, TypeAlias
 
 from fileserver.backup.dumps import Interrupted
 from fileserver.backup.progress import Progress
@@ -94,7 +94,8 @@ def cluster_version_of(client: Client) -> int:
     """Return the cluster version. That of a new cluster rises shortly after its start, so wait a little."""
     deadline = time.monotonic() + _UPGRADE_SECONDS
     while True:
-        status = expect(Status, run(client.session.call(GetStatus()))).values  # Unlike `status`, this awaits a leader.
+        # Unlike `Client.status`, this waits for a leader.
+        status: Mapping[str, Any] = expect(Status, run(client.session.call(GetStatus()))).values
         version = int(status.get("cluster_version", 1))
         if version == status.get("supported_version", 1) or time.monotonic() > deadline:
             return version

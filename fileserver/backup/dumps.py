@@ -91,7 +91,7 @@ def _received(download: Download) -> Iterator[Item]:
     except NotAppliedError as error:
         why = str(error)
         if download.streamed_bytes:  # In the middle of content, closing the connection is all that a server can do.
-            path = path_of(expect(FilePage, item).files[0][0]).decode(errors="replace")
+            path = path_of(expect(FilePage, download.item).files[0][0]).decode(errors="replace")
             why += f" while sending {path}; bin/fs verify shows whether that is damaged"
         raise Interrupted(why) from error
 

@@ -12,6 +12,7 @@ import struct
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
+from tempfile import TemporaryFile
 from typing import Final
 
 import attrs
@@ -41,7 +42,17 @@ class VolatileDisk:
 
     def mount(self) -> None:
         """Mount it, which replays the journal after a power cut."""
-        run_tool("mount", self._device, str(self.path))
+
+        def succeeds() -> bool:
+            run_tool("mount", self._device, str(self.path))
+            try:
+                TemporaryFile(dir=self.path).close()
+            except OSError:  # While another mount namespace has a copy of the old mount, we get that dead file system.
+                self.unmount()
+                return False
+            return True
+
+        wait_until(f"{self.path} is mounted", succeeds, _UNMOUNT_SECONDS)
 
     def unmount(self) -> None:
         """Unmount it, once the processes that use it have ended."""
