@@ -21,6 +21,7 @@ from fileserver.config import (
     server_at,
     with_s3,
 )
+from fileserver.config.addresses import parse_hosts
 from raftnode.network.tls.files import TlsFiles
 
 Document = dict[str, Any]
@@ -376,3 +377,9 @@ def test_load_config_names_the_file(tmp_path: Path) -> None:
         load_config(path)
     path.write_text(json.dumps(document()))
     assert load_config(path) == parse_config(json.dumps(document()))
+
+
+def test_a_list_of_hosts_needs_no_ports() -> None:
+    assert [*map(str, parse_hosts("a, b:1 [::1]"))] == ["a:8080", "b:1", "[::1]:8080"]
+    with pytest.raises(ValueError, match="8080"):
+        parse_hosts("8080")

@@ -31,7 +31,7 @@ from fileserver.model.files import (
 from fileserver.model.queries import Dump, ListFiles, Log, StreamQuery
 from fileserver.model.quotas import Quota
 from fileserver.model.users import LEVELS, User
-from fileserver.protocol.error_parser import AbortedAt
+from fileserver.protocol.error_parser import AbortedAt, parse_failure
 from fileserver.protocol.replies import (
     HELP_REPLY,
     QUEUED,
@@ -334,3 +334,7 @@ def test_any_bytes_raise_no_other_exception(data: bytes, cuts: Iterable[int]) ->
     with suppress(MalformedReplyError):
         whole = parse([data], is_complete=False)
         assert rows(parse(split(data, cuts), is_complete=False)) == rows(whole)
+
+
+def test_the_failure_in_a_status_has_a_reason() -> None:
+    assert parse_failure(Reason.CATCHING_UP_FOR.text(5)) == errors.NotApplied(Reason.CATCHING_UP_FOR, (5,))

@@ -185,3 +185,9 @@ def test_a_request_has_one_signature_and_says_what_its_content_is():
     request.raw_query = signed("v4 url").raw_query
     assert refusal(request).code == "InvalidArgument"
     assert not is_signed(Request("GET", b"/b", b"prefix=Signature=", {}, None))
+
+
+@pytest.mark.parametrize(("checksum", "count"), [(b"AAAAAA%3D%3D", 0), (b"AAAAAQ%3D%3D", 2)])
+def test_only_the_checksum_of_empty_content_is_dropped_from_a_url(checksum, count):
+    query = b"x-amz-checksum-crc32=%b&x-amz-sdk-checksum-algorithm=CRC32" % checksum
+    assert len(headers_in_query(Request("PUT", b"/b/k", query, {}, None))) == count

@@ -106,3 +106,12 @@ def test_a_lost_connection_loads_no_more() -> None:
     client.conversation.lose()
     client.loads()
     assert (client.backend.loads, client.takes(), client.conversation.output.unsent_bytes) == ([], b"", 0)
+
+
+def test_a_reply_that_the_socket_takes_in_part_goes_on_where_it_stopped() -> None:
+    client = Client()
+    output = client.conversation.output
+    client.conversation.receive(b"help\r\n")
+    reply = b"".join(output.buffers)
+    output.sent(3)
+    assert b"".join(output.buffers) == reply[3:] != b""
