@@ -180,6 +180,7 @@ def test_a_run_without_end_is_a_failure(monkeypatch: pytest.MonkeyPatch) -> None
     failure = run_bounded(attrs.evolve(TRIAL, duration_us=10_000 * SECOND_US)).failure
     assert failure is not None
     assert failure.kind.startswith("TooLong in raise_too_long (run.py:")
+    monkeypatch.undo()  # Even the shortest run can take 50 ms, for example if the garbage collector runs.
     assert run_bounded(attrs.evolve(TRIAL, duration_us=1_000)).failure is None
 
 
