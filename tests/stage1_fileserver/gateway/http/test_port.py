@@ -169,6 +169,13 @@ def test_the_body_is_asked_for_only_if_the_application_wants_it(port: Port) -> N
     assert b"Connection: close" in said
 
 
+def test_the_refusal_of_an_empty_body_follows_100_continue(port: Port) -> None:
+    """Otherwise botocore reports that refusal again for the next request on the connection."""
+    fields = ("Expect: 100-continue", "Content-Length: 0", "Connection: close")
+    with port.connect(head("PUT /refuse", *fields)) as client:
+        assert rest_of(client).startswith(b"HTTP/1.1 100 Continue\r\n\r\nHTTP/1.1 403 ")
+
+
 def test_an_unread_body_is_never_taken_for_a_request(port: Port) -> None:
     inner = head("GET /inner")
     with port.connect(head("PUT /refuse", f"Content-Length: {len(inner)}") + inner) as client:
