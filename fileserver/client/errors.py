@@ -19,7 +19,7 @@ class ClientError(Exception):
     error: Error | None = None
     """The server's reply, as a type of :mod:`fileserver.model.errors`; None if no server has refused the request."""
     name: str = ""
-    """The file that the request is about, or at which a transaction was refused; empty if there is none."""
+    """The file that the request is about, or at which a transaction was refused; otherwise empty."""
 
     @property
     def reason(self) -> Reason | None:

@@ -58,13 +58,13 @@ class RequestParser:
 
     def __init__(self) -> None:
         self.requests: Final[deque[Head]] = deque()
-        """Those that haven't been answered. Call `feed` again after removing one."""
+        """The unanswered requests. Call `feed` again after removing one."""
         self.failure: Problem | None = None
         """Why nothing more is parsed. This is the answer that follows those to the complete requests."""
         self.unparsed = b""
         self.is_in_head = False
         self.body = Body(is_complete=True)
-        """That of the newest request."""
+        """The body of the newest request."""
         self._parser = self._new_parser()
         self._is_first = True
         self._framing_bytes = 0  # Parsed since the last head or piece of content.

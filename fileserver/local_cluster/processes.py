@@ -1,7 +1,7 @@
 """Start the processes of servers, signal them, and wait for their end.
 
 Invariant: signals go only to processes that were started here and haven't been waited for, since the system may give
-the id of any other process to a stranger.
+the id of any other process to an unrelated one.
 """
 
 from __future__ import annotations

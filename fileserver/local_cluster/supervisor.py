@@ -125,7 +125,7 @@ class _Supervisor:
                 place = cluster.directory_of(server.server_id)
                 place.mkdir(mode=0o700, exist_ok=True)
                 members_file.write(place, members)
-                if server.server_id in cluster.ended():  # It has just left the cluster, and now joins again.
+                if server.server_id in cluster.ended():  # The server has just left, and now joins again.
                     cluster.forget(server.server_id)
                 self._launch(server.server_id, nursery)
         self._use(wanted.servers)

@@ -228,7 +228,7 @@ def _import_programs() -> None:
     for name in ("fileserver", "fs", "start_cluster"):
         import_module(f"fileserver.cli.{name}")
     with suppress(ModuleNotFoundError):  # Earlier releases lack these.
-        import_module("fileserver.build").build_id()  # It reads all source files, once for each process.
+        import_module("fileserver.build").build_id()  # This call reads all source files, once for each process.
         for module in pkgutil.walk_packages(import_module("fileserver.gateway").__path__, "fileserver.gateway."):
             if not module.name.endswith(".__main__"):
                 import_module(module.name)
@@ -238,7 +238,7 @@ def _import_programs() -> None:
 
 def _serve(caller: socket.socket) -> tuple[_Request, list[int]]:
     """Fork for each request until the caller ends. Return the request and its files in the fork."""
-    signal.pthread_sigmask(signal.SIG_BLOCK, signal.valid_signals())  # Those for the caller's process group.
+    signal.pthread_sigmask(signal.SIG_BLOCK, signal.valid_signals())  # Signals for the caller's process group.
     _prctl(_PR_SET_NAME, TEMPLATE_NAME.encode(), 0, 0, 0)
     os.chdir("/")
     nowhere = os.open(os.devnull, os.O_RDWR)

@@ -121,7 +121,7 @@ class Retries:
         return error.reason is Reason.UPGRADING or (self._unsettled is not None and error.reason in _LOCAL_REASONS)
 
     def pause_after(self, failure: AttemptError, is_final: bool = False) -> float:
-        """Return how many seconds to wait before the next attempt. With ``is_final``, there is none.
+        """Return how many seconds to wait before the next attempt. With ``is_final``, give up instead.
 
         Raises:
             NotAppliedError: there won't be another one.

@@ -55,7 +55,7 @@ class Session:
         retry: Retry = True,
         greeting: Sequence[Request] = (),
     ) -> None:
-        """``name`` says in the history who has made a change. Each connection begins with the ``greeting``."""
+        """``name`` is the author of changes in the history. Each connection begins with the ``greeting``."""
         self.driver: Final = driver
         self.servers: Final = Servers(driver, addresses, auth, greeting)
         self.timeout_seconds: Final = timeout_seconds
@@ -250,7 +250,7 @@ class Session:
                 failure = call.error
                 call.retries.extend(0 if connection is None else connection.stream.flow_seconds)
         if isinstance(failure, _BROKEN):
-            self.close_idle()  # They may be broken as well.
+            self.close_idle()  # The idle connections may be broken as well.
         if connection is None:
             return
         if failure is None and connection.is_reusable:

@@ -59,7 +59,7 @@ class _Lookout:
         self.is_possible = True
         """False once a server has turned out to keep no history. The contender has to poll then."""
         self.name = b""
-        """The file whose changes can't be missed; empty if there is none."""
+        """The file whose changes can't be missed; empty while no file is watched."""
         self._session: Final = session
         self._watcher: Watcher | None = None
 
@@ -78,7 +78,7 @@ class _Lookout:
         if self._watcher is None:
             return True
         try:
-            change = await self._watcher.wait(seconds)  # It also reports files with longer names.
+            change = await self._watcher.wait(seconds)  # The watch also reports files with longer names.
         except BadRequestError:  # The watch has moved to a server without a history.
             self.is_possible = False
             self.close()

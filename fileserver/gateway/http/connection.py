@@ -86,7 +86,7 @@ class Connection(asyncio.Protocol):
         self._state = _State.WAITING
         self._deadline = math.inf
         self._waiters: list[asyncio.Future[None]] = []  # Two at most, as the API may receive in a task of its own.
-        self._is_admitted = False  # It is counted, since its address doesn't have too many connections.
+        self._is_admitted = False  # The connection counts towards the limit of its address.
         self._has_eof = False
         self._is_last = False  # Close after the current response.
         self._is_reading = self._is_writable = True
@@ -360,7 +360,7 @@ class Connection(asyncio.Protocol):
                 while not self._is_writable:
                     self._deadline = math.inf
                     await self._change()
-        except ClientError as error:  # It is too late for an error document.
+        except ClientError as error:  # The head has been sent, so no error document can follow.
             _log.warning("an HTTP response was cut short", extra={"why": str(error)})
         self._is_last = True
         return self._transport.abort()

@@ -96,7 +96,7 @@ def _unauthorized(request: Request, detail: str) -> Problem:
     request.is_from_stranger = True
     headers = {"WWW-Authenticate": _challenge(request)}
     if _cookie_credentials(request):
-        headers["Set-Cookie"] = _NO_COOKIE  # It would hide what the user types into the browser's prompt.
+        headers["Set-Cookie"] = _NO_COOKIE  # The cookie would hide what the user types into the browser's prompt.
     return Problem(HTTPStatus.UNAUTHORIZED, detail, headers)
 
 

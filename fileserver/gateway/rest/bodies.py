@@ -30,7 +30,7 @@ class Body:
     rest: AsyncIterator[bytes] | None = None
     """None if it is small."""
     size: int | None = None
-    """That of large content, if the client has said it."""
+    """The size of large content, if the client has announced one."""
 
     async def send(self, session: RequestSession, commands: Sequence[Command]) -> Reply:
         """Execute commands, the last of which has `content`. Large content can be sent only once."""

@@ -88,7 +88,7 @@ class ClusterStates:
     _members: list[dict[str, Any]] = attrs.field(factory=list, init=False)
     """The servers as this one last knew them."""
     _sessions: dict[str, Session] = attrs.field(factory=dict, init=False)
-    """Those with the other servers, by address."""
+    """The sessions with the other servers, by address."""
     _question: asyncio.Task[list[dict[str, Any]]] | None = attrs.field(default=None, init=False)
 
     def __attrs_post_init__(self) -> None:

@@ -174,7 +174,7 @@ class ClientLoop:
                 continue
             connection.received_at = now
             conversation.receive(data)
-            if conversation.input.is_unparsed or not data:  # It may not want more.
+            if conversation.input.is_unparsed or not data:  # The conversation may not want more.
                 self._updated.append(connection)
         self.service.end_pass()
         self._flush()

@@ -91,11 +91,11 @@ class _Phase(Enum):
     """Where the proposal of a staging is. A staging that is kept goes through the phases once for each proposal."""
 
     RECEIVING = auto()
-    """There is none yet."""
+    """The proposal hasn't arrived yet."""
     DRAINING = auto()
-    """It waits until all pieces have been applied."""
+    """The proposal waits until all pieces have been applied."""
     SUBMITTED = auto()
-    """It is on its way through the log. No piece is in flight, so the next outcome is that of the proposal."""
+    """The proposal is in flight and no piece is, so the next outcome is the proposal's."""
 
 
 @attrs.define(eq=False)

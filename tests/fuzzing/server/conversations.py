@@ -16,7 +16,7 @@ _USERS: Final = (b"root",) * 10 + (b"anna",) * 4 + (b"",) * 4 + (b"slow", b"nobo
 """Who signs in. Most requests need an admin to get far, and ``nobody`` has a wrong token."""
 _MUTATED_BYTES_MAX: Final = 4096
 GATEWAY_PORTS: Final = ("http", "s3")
-"""Those of the gateway, which speak HTTP."""
+"""The gateway's ports, which speak HTTP."""
 
 
 @attrs.frozen

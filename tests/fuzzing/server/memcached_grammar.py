@@ -41,7 +41,7 @@ _TEXTS: Final = (
     "cas {key} 0 0 {size} {version}{noreply}\r\n{content}\r\n",
     "set auth 0 0 {size}\r\n{sign_in_content}\r\n",
     *(f"{word} {{{keys}}}\r\n" for word in ("get", "gets", "gat {exptime}", "gats 0") for keys in ("key", "keys")),
-    # Other conversations delete so much that most keys are missing.
+    # Most keys are missing, because other conversations delete them.
     *(f"set a/1 0 0 {{size}}\r\n{{content}}\r\n{word} a/1 {{keys}}\r\n" for word in ("get", "gets", "gat {exptime}")),
     "delete {key}{noreply}\r\n",
     "touch {key} {exptime}{noreply}\r\n",

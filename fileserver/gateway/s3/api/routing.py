@@ -71,11 +71,11 @@ _SUBRESOURCES: Final = {
 }
 """The parameters that select a read. Others are ignored there, as Amazon does."""
 _ITEMS: Final = ("id", "annotationName")
-"""These select one item of a setting, and come last in a route. By themselves they mean nothing."""
+"""Parameters that select one item of a setting, and come last in a route. By themselves they mean nothing."""
 _is_harmless: Final = re.compile("(?i)x-|content-|(AWSAccessKeyId|Signature|Expires|versionId|cache-control)$").match
 _METHODS: Final = ("GET", "HEAD", "PUT", "POST", "DELETE")
 _STORED_HEADERS: Final = re.compile("x-amz-(acl|grant-|object-lock-|object-ownership|storage-class|tagging|website-)")
-"""These describe what is being created. Some clients send them with every request."""
+"""Headers that describe what is being created. Some clients send them with every request."""
 _GUARDED_HEADERS: Final = re.compile(
     "if-|content-range|(content-|repr-)?digest|x-amz-(bucket-|copy-source-(if-|range)|if-|mfa|rename-|write-offset-bytes"
     "|(copy-source-)?server-side-encryption|(source-)?expected-bucket-owner)"
