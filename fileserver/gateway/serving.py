@@ -21,7 +21,7 @@ from fileserver.gateway.http.port import Port
 from fileserver.gateway.http.tls import follow_certificates
 from fileserver.gateway.private_connections import connect_privately
 from fileserver.gateway.rest.app import RestApi, rest_sessions
-from fileserver.gateway.rest.probes import Probes
+from fileserver.gateway.rest.routes.probes import Probes
 from fileserver.gateway.s3.app import S3Api, s3_sessions
 from fileserver.host.http_limits import ConnectionLimits
 from fileserver.host.origins import Origins

@@ -2,8 +2,7 @@
 
 Start reading at :mod:`~fileserver.gateway.rest.app`, which lists the routes.
 
-* ``files``, ``moves``, ``folders``, ``lists``, ``archives``, ``history``, ``commands``, ``pages``, ``probes``,
-  ``openapi``: a module for each group of routes
+* ``routes``: the handlers
 * ``authentication``, ``arguments``, ``preconditions``, ``bodies``, ``digests``, ``kept_attributes``: read requests
 * ``responses``, ``problems``, ``cors``, ``zip_writer``: build responses
 """

@@ -12,12 +12,13 @@ from fileserver.client.errors import DeniedError, NotAppliedError
 from fileserver.config import ClusterConfig
 from fileserver.gateway.http.guard import Guard
 from fileserver.gateway.http.messages import Request, Response
-from fileserver.gateway.rest import commands, cors, files, folders, history, lists, moves, problems
+from fileserver.gateway.rest import cors, problems
 from fileserver.gateway.rest.arguments import path_of_url
 from fileserver.gateway.rest.authentication import Authenticator, identity_of
-from fileserver.gateway.rest.openapi import DESCRIPTION
-from fileserver.gateway.rest.pages import ClusterStates, Page
 from fileserver.gateway.rest.responses import json_response
+from fileserver.gateway.rest.routes import commands, files, folders, history, lists, moves
+from fileserver.gateway.rest.routes.openapi import DESCRIPTION
+from fileserver.gateway.rest.routes.pages import ClusterStates, Page
 from fileserver.gateway.sessions import Connect, RequestSession, Sessions
 from fileserver.host import probes
 from fileserver.host.problems import Problem

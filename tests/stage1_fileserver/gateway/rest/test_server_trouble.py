@@ -219,7 +219,7 @@ def test_a_file_that_changes_between_the_steps_of_a_request() -> None:
 @pytest.mark.usefixtures("running_clock")
 def test_a_watch_ends_if_its_server_cannot_go_on(monkeypatch: pytest.MonkeyPatch, reply: bytes) -> None:
     """Browsers then continue after the last id, if necessary with another server."""
-    monkeypatch.setattr("fileserver.gateway.rest.history.KEEP_ALIVE_SECONDS", 0.05)
+    monkeypatch.setattr("fileserver.gateway.rest.routes.history.KEEP_ALIVE_SECONDS", 0.05)
 
     def converse(connection: socket.socket) -> None:
         replying(b"WATCH 5\r\n" + reply)(connection)
@@ -239,7 +239,7 @@ def test_an_event_source_is_told_to_retry_instead_of_getting_503(reply: bytes) -
 
 @pytest.mark.usefixtures("running_clock")
 def test_a_change_may_overtake_the_reply_to_a_keep_alive(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("fileserver.gateway.rest.history.KEEP_ALIVE_SECONDS", 0.5)
+    monkeypatch.setattr("fileserver.gateway.rest.routes.history.KEEP_ALIVE_SECONDS", 0.5)
     replies = b"WATCH 5\r\n", b"CHANGE 6 write a 1 0 - 0\r\nPROGRESS 6\r\n", b"OK\r\n"
     scripts = [replying(*replies), replying(b"")]  # After the pause, the server has gone.
     with scripted(lambda connection: scripts.pop(0)(connection)) as web:  # noqa: PLW0108

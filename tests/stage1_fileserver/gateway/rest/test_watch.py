@@ -14,7 +14,7 @@ from typing import Any
 
 import pytest
 
-from fileserver.gateway.rest import history
+from fileserver.gateway.rest.routes import history
 from tests.support.gateway import Web
 
 Event = dict[str, str]

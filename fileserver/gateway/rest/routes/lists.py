@@ -10,8 +10,8 @@ from typing import Any, Final, TypeAlias, TypeVar
 import attrs
 
 from fileserver.gateway.http.messages import Request, Response
-from fileserver.gateway.rest.archives import zip_response
 from fileserver.gateway.rest.arguments import Prefix, compared_path, number, parameters
+from fileserver.gateway.rest.routes.archives import zip_response
 from fileserver.gateway.sessions import RequestSession
 from fileserver.host.problems import Problem
 from fileserver.model.answers import EventPage, FilePage

@@ -10,8 +10,8 @@ from fileserver.gateway.http import content_types
 from fileserver.gateway.http.messages import Request, Response
 from fileserver.gateway.rest import kept_attributes
 from fileserver.gateway.rest.arguments import author, checked_name, parameters
-from fileserver.gateway.rest.files import delete_file, existing_file, look
 from fileserver.gateway.rest.responses import content_response
+from fileserver.gateway.rest.routes.files import delete_file, existing_file, look
 from fileserver.gateway.sessions import RequestSession
 from fileserver.host.problems import Problem
 from fileserver.model.commands import Cas, Write

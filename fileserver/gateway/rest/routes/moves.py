@@ -6,9 +6,9 @@ from http import HTTPStatus
 
 from fileserver.client.errors import NoSuchFileError, VersionError
 from fileserver.gateway.http.messages import Request, Response
-from fileserver.gateway.rest import folders
 from fileserver.gateway.rest.arguments import author, checked_name, destination, file_and_parameters, may_overwrite
-from fileserver.gateway.rest.files import look
+from fileserver.gateway.rest.routes import folders
+from fileserver.gateway.rest.routes.files import look
 from fileserver.gateway.sessions import RequestSession
 from fileserver.host.problems import Problem
 from fileserver.model.answers import Metadata

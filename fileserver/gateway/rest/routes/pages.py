@@ -25,7 +25,7 @@ from fileserver.gateway.rest.problems import nothing_at
 from fileserver.gateway.rest.responses import json_response
 from fileserver.gateway.sessions import STATUS_SECONDS, Identity, RequestSession, Sessions, ask_status
 
-_FOLDER: Final = Path(__file__).parents[1] / "page"
+_FOLDER: Final = Path(__file__).parents[2] / "page"
 _TYPES: Final = {
     "css": "text/css; charset=utf-8",
     "html": "text/html; charset=utf-8",

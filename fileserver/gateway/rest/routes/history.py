@@ -15,9 +15,9 @@ from fileserver.client.errors import ClientError, NoSuchFileError
 from fileserver.client.session import Download, expect
 from fileserver.gateway.http.messages import Request, Response
 from fileserver.gateway.rest.arguments import Prefix, checked_name, header_number, number, parameters, path_of_url
-from fileserver.gateway.rest.lists import Item, change_of
 from fileserver.gateway.rest.problems import nothing_at
 from fileserver.gateway.rest.responses import content_response, headers_of, json_response
+from fileserver.gateway.rest.routes.lists import Item, change_of
 from fileserver.gateway.sessions import RequestSession
 from fileserver.host.event_streams import CONTENT_TYPE
 from fileserver.model.answers import Details, Done, Entry, EventPage, Progress, Watching

@@ -1,0 +1,1 @@
+"""The handlers of the REST API, with a module for each group of routes."""
