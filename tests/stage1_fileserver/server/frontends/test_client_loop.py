@@ -67,6 +67,21 @@ async def alone(nursery: trio.Nursery) -> Server:
     return await start_alone(nursery)
 
 
+@pytest.fixture
+def clock() -> trio.testing.MockClock:
+    """A clock that runs, and can jump past the usual timeouts. Short ones would also pass on a busy machine."""
+    return trio.testing.MockClock(rate=1)
+
+
+async def let_a_client_stall(server: Server, clock: trio.testing.MockClock) -> None:
+    """Let so much time pass that a new client is told that it has stalled. All others have been silent for longer."""
+    stalled = await server.connect()
+    assert await stalled.ask(b"help\r\nrea")
+    await server.receive_all()
+    clock.jump(LIMITS.request_progress_timeout_seconds + 1)
+    assert (await stalled.reply()).startswith(b"ERR_CMD_ERR the request is incomplete, and nothing came")
+
+
 async def start(
     nursery: trio.Nursery, manual: ManualBackend | None, limits: Limits = LIMITS, buffer_bytes: int | None = None
 ) -> Server:
@@ -310,18 +325,18 @@ async def test_a_client_that_never_reads_is_closed(nursery: trio.Nursery) -> Non
     await server.until(lambda: server.loop.connections == 0)
 
 
-async def test_the_gateway_may_read_as_slowly_as_its_clients_do(nursery: trio.Nursery) -> None:
-    server = await start_alone(nursery, QUICK)
+async def test_the_gateway_may_read_as_slowly_as_its_clients_do(
+    nursery: trio.Nursery, clock: trio.testing.MockClock
+) -> None:
+    server = await start_alone(nursery)
     ours, theirs = trio.socket.socketpair()
     server.loop.serve(socket.socket(fileno=theirs.detach()), "10.0.0.7", b"")
     async with trio.SocketStream(ours) as stream:
         gateway, content = ProtocolClient(stream), b"y" * 2_000_000
         assert await gateway.ask(b"write x 2000000\r\n" + content + b"\r\n") == b"OK 1\r\n"
         await gateway.send(b"read x\r\n")
-        for _ in range(2):  # Their timeouts show that the gateway's would have passed.
-            stalled = await server.connect()
-            await stalled.send(b"rea")
-            assert (await stalled.reply()).startswith(b"ERR_CMD_ERR the request is incomplete")
+        for _ in range(2):  # The first check takes the newly filled buffers for progress.
+            await let_a_client_stall(server, clock)
         assert await gateway.reply() == b"CONTENTS 1 2000000 0\r\n" + content + b"\r\n"
 
 
@@ -339,25 +354,26 @@ async def test_half_a_request_is_given_up_when_it_makes_no_progress(nursery: tri
     assert await idle.ask(b"read x\r\n") == b"ERR_FILE_NOT_FOUND\r\n"
 
 
-async def test_waiting_for_the_backend_counts_as_progress(nursery: trio.Nursery) -> None:
+async def test_waiting_for_the_backend_counts_as_progress(nursery: trio.Nursery, clock: trio.testing.MockClock) -> None:
     backend = ManualBackend()
-    server = await start(nursery, backend, QUICK)
+    server = await start(nursery, backend)
     client = await server.connect()
     await client.send(b"write x 1\r\n1\r\nread x\r\nwrite y")
     await server.until(lambda: bool(backend.batches))
-    watched = await server.connect()
-    await watched.send(b"half")
-    assert await watched.reply()  # by now the first one would be given up, too
+    await let_a_client_stall(server, clock)
     backend.complete_changes()
     await server.until(lambda: bool(backend.reads))
     backend.complete_reads()
     assert await client.replies(2) == [b"OK 1\r\n", b"CONTENTS 1 1 0\r\n1\r\n"]
 
 
-async def test_idle_connections_are_closed_after_the_idle_timeout(nursery: trio.Nursery) -> None:
-    server = await start_alone(nursery, Limits(idle_timeout_seconds=0.2, max_connections=100))
+async def test_idle_connections_are_closed_after_the_idle_timeout(
+    nursery: trio.Nursery, clock: trio.testing.MockClock
+) -> None:
+    server = await start_alone(nursery, Limits(idle_timeout_seconds=50, max_connections=100))
     client = await server.connect()
     assert await client.ask(b"write x 1\r\n1\r\n") == b"OK 1\r\n"
+    clock.jump(51)
     with trio.fail_after(30):
         assert await client.ends()
 
@@ -391,19 +407,18 @@ async def test_input_stops_while_the_backend_is_slow(nursery: trio.Nursery, manu
 
 
 async def test_a_client_that_waits_for_the_cluster_is_held_back_but_has_not_stalled(
-    nursery: trio.Nursery, manual: ManualBackend
+    nursery: trio.Nursery, manual: ManualBackend, clock: trio.testing.MockClock
 ) -> None:
-    server = Server(QUICK, manual)
+    server = Server(LIMITS, manual)
     server.limit_buffers(65_536, socket.SO_RCVBUF)
-    client, idle = await (await server.start(nursery)).connect(), await server.connect()
+    client = await (await server.start(nursery)).connect()
     client.stream.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 65_536)
     content = Random(0).randbytes(2**23)
     nursery.start_soon(client.send, b"write x %d\r\n%b\r\n" % (len(content), content))
     await server.until(lambda: len(manual.bulk) == PIECES_IN_FLIGHT_MAX)
-    for _ in range(2):  # Whoever has been told of a stall began it later than the client.
-        await idle.send(b"read")
-        assert b"nothing came" in await idle.reply()
-        idle = await server.connect()
+    (staging,) = server.loop.service.stagings.unfinished
+    await server.until(lambda: staging.is_full)
+    await let_a_client_stall(server, clock)
     assert server.loop.service.stagings.memory.used_bytes < len(content) // 2
 
     def is_written() -> bool:
