@@ -95,3 +95,19 @@ def running_clock() -> Iterator[None]:
         patch.setattr(time, "monotonic", clock.monotonic)
         patch.setattr(time, "sleep", clock.sleep)
         yield
+
+
+@pytest.fixture
+def skipped_pauses(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Let ``time.monotonic`` advance only by ``time.sleep``, which returns at once.
+
+    The timeout of a blocking client then ends between two attempts, however slow the server is.
+    """
+    now = time.monotonic()
+
+    def sleep(seconds: float) -> None:
+        nonlocal now
+        now += seconds
+
+    monkeypatch.setattr(time, "monotonic", lambda: now)
+    monkeypatch.setattr(time, "sleep", sleep)

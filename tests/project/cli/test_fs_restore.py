@@ -102,6 +102,7 @@ def versions(fs: Run) -> list[list[bytes]]:
     return [line.split()[:2] for line in fs("list").stdout.splitlines()]
 
 
+@pytest.mark.usefixtures("skipped_pauses")
 def test_an_interrupted_restore_can_be_repeated(backup: Path, empty: Address, new: Run) -> None:
     """Until then the cluster says why it does nothing else."""
     checksum = backup.read_bytes()[-32:].hex()
