@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Final
+from typing import Any, Final
 
 from fileserver.model.contents import PIECE_BYTES, Content, content_of
 
@@ -11,7 +11,7 @@ _CRLF: Final = b"\r\n"
 
 
 class InputBuffer:
-    """Holds no more memory than has arrived, whatever size a request announces."""
+    """The base of the parsers. It holds no more memory than has arrived, whatever size a request announces."""
 
     __slots__ = (
         "_content_bytes",
@@ -36,6 +36,28 @@ class InputBuffer:
         self._sink: Callable[[bytes], None] | None = None  # Gets the content instead.
         self._last_byte = b""  # Of the content so far.
         self._stopped = False
+
+    # What each parser defines
+
+    @property
+    def in_request(self) -> bool:
+        """Whether a request has begun to arrive and is not complete."""
+        raise NotImplementedError
+
+    @property
+    def why_incomplete(self) -> str:
+        """What is wrong with that request if nothing follows."""
+        raise NotImplementedError
+
+    def announced(self) -> tuple[Any, int] | None:
+        """Return the request whose large content is arriving, and the content's size; None if it can't be diverted."""
+        raise NotImplementedError
+
+    def next_requests(self, count_max: int) -> list[Any]:
+        """Return the next complete requests."""
+        raise NotImplementedError
+
+    # What they share
 
     @property
     def unparsed_bytes(self) -> int:

@@ -24,7 +24,8 @@ from typing import Final, Generic, TypeAlias
 from fileserver.model.commands import Proposal, Result
 from fileserver.model.errors import Denied, Error, Failure, NotApplied, OutcomeUnknown, Reason, invalid
 from fileserver.model.users import Author
-from fileserver.server.frontends.input import Input, Parser, RequestT, Sink
+from fileserver.protocol.input_buffer import InputBuffer
+from fileserver.server.frontends.input import Input, RequestT, Sink
 from fileserver.server.frontends.output import OUTPUT_BYTES_MAX, Output, Reply
 from fileserver.server.service.scheduler import LIGHT_COST_MAX, QUERY_COST, Account
 from fileserver.server.service.service import Service
@@ -48,7 +49,7 @@ def discard(_data: bytes) -> None:
 class Conversation(Generic[RequestT]):
     """One client's conversation. It is a `Caller` of the service; each protocol has a subclass."""
 
-    def __init__(self, service: Service, parser: Parser, notify: Callable[[], None], address: str) -> None:
+    def __init__(self, service: Service, parser: InputBuffer, notify: Callable[[], None], address: str) -> None:
         """``notify`` tells the owner that there is output, or that the conversation waits for something else now."""
         self._service: Final = service
         self._notify: Final = notify

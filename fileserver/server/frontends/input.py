@@ -8,8 +8,9 @@ as it arrives. If it can't, the parser collects it, and it counts against the me
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any, Final, Generic, Protocol, TypeAlias, TypeVar
+from typing import Final, Generic, TypeAlias, TypeVar
 
+from fileserver.protocol.input_buffer import InputBuffer
 from fileserver.server.service.staging import Staging
 from fileserver.server.service.staging_memory import StagingMemory
 
@@ -21,49 +22,10 @@ Sink: TypeAlias = Callable[[bytes], None]
 RequestT = TypeVar("RequestT")
 
 
-class Parser(Protocol):
-    """What a conversation needs from its parser; see :class:`~fileserver.protocol.parser.RequestParser`."""
-
-    @property
-    def unparsed_bytes(self) -> int:
-        """The size of what has been fed and not yet parsed."""
-
-    @property
-    def in_request(self) -> bool:
-        """Whether a request has begun to arrive and is not complete."""
-
-    @property
-    def why_incomplete(self) -> str:
-        """What is wrong with that request if nothing follows."""
-
-    @property
-    def discards_large_content(self) -> bool:
-        """Whether large content is arriving for a request that has been refused."""
-
-    @property
-    def large_content_bytes(self) -> int | None:
-        """How much it holds of large content; None if none is arriving, or if it is diverted."""
-
-    def announced(self) -> tuple[Any, int] | None:
-        """Return the request that this content belongs to, and the content's size; None if it can't be diverted."""
-
-    def divert(self, sink: Sink) -> None:
-        """Pass that content on instead of collecting it."""
-
-    def feed(self, data: bytes) -> None:
-        """Take more bytes."""
-
-    def next_requests(self, count_max: int) -> list[Any]:
-        """Return the next complete requests."""
-
-    def close(self) -> None:
-        """Ignore what follows."""
-
-
 class Input(Generic[RequestT]):
     """The conversation feeds the `parser`, and takes the `requests`."""
 
-    def __init__(self, parser: Parser, memory: StagingMemory) -> None:
+    def __init__(self, parser: InputBuffer, memory: StagingMemory) -> None:
         self.parser: Final = parser
         self._memory: Final = memory
         self._collected_bytes = 0
