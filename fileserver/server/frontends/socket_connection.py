@@ -21,19 +21,6 @@ ClientSocket: TypeAlias = socket.socket | TlsSocket
 class SocketConnection:
     """A client's connection. Times are in seconds of Trio's clock."""
 
-    __slots__ = (
-        "conversation",
-        "counted_address",
-        "fd",
-        "is_relayed",
-        "linger_until",
-        "mask",
-        "queued_bytes",
-        "received_at",
-        "sent_at",
-        "socket",
-    )
-
     def __init__(
         self,
         client: ClientSocket,

@@ -43,20 +43,6 @@ _TOO_MANY_ATTRIBUTES: Final = "the transaction has too many attributes; split it
 class Transaction:
     """The changes and checks that one client has queued."""
 
-    __slots__ = (
-        "_announced",
-        "_attributes",
-        "_commands",
-        "_content_bytes",
-        "_error",
-        "_held_bytes",
-        "_max_bytes",
-        "_memory",
-        "_metadata_bytes",
-        "_open_staging",
-        "_staging",
-    )
-
     def __init__(self, memory: StagingMemory, max_bytes: int, open_staging: Callable[[Proposal], Staging]) -> None:
         """Count what it holds as staging memory until `close`. The content may have ``max_bytes`` in total."""
         self._memory: Final = memory
