@@ -10,16 +10,9 @@ from typing import Any
 
 import attrs
 
-from fileserver.config.addresses import LAST_PORT, is_host
+from fileserver.config.addresses import LAST_PORT, Address, is_host
 from fileserver.config.checks import ConfigError
-from fileserver.config.servers import (
-    PEER_PORT_OFFSET,
-    ServerConfig,
-    check_servers,
-    server_with_ports,
-    with_memcached,
-    with_s3,
-)
+from fileserver.config.servers import PEER_PORT_OFFSET, ServerConfig, check_servers, server_at, with_s3
 from fileserver.config.tls import TlsConfig, key_of, tls_of
 from raftnode.network.tls.files import TlsFiles
 
@@ -151,10 +144,7 @@ def local_cluster(*, nodes: int, host: str, port: int, name: str = DEFAULT_CLUST
     if port > greatest:
         why = f"{port} is more than {greatest}: the last of {nodes} peer ports is {port + LAST_PORT - greatest}"
         raise ConfigError("port", why)
-    servers = tuple(
-        server_with_ports(server_id, host, port + server_id - 1, "port") for server_id in range(1, nodes + 1)
-    )
-    servers = tuple(with_memcached(server) for server in servers)
+    servers = tuple(server_at(i + 1, Address(host, port + i), has_memcached=True) for i in range(nodes))
     check_servers(servers)
     return ClusterConfig(cluster=name, servers=servers, allow_stop=True)
 

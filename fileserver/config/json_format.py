@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Callable
+from functools import partial
 from typing import Any
 
 from fileserver.config.addresses import is_host
@@ -32,11 +33,8 @@ def parse_json(text: str) -> ClusterConfig:
         raise ConfigError("", f"is not JSON ({error})") from error
     if not isinstance(document, dict):
         raise ConfigError("", "is not a JSON object")
-    check_keys("", document, required=("cluster", "servers"), optional=tuple(_SETTINGS))
-    values: dict[str, Any] = {}
-    for key, (read, targets) in _SETTINGS.items():
-        if key in document:
-            values.update(zip(targets, read(key, document[key]), strict=True))
+    check_keys("", document, required=("cluster", "servers"), optional=tuple(key for key, *_ in _SETTINGS))
+    values = {field: read(key, document[key]) for key, field, read in _SETTINGS if key in document}
     return ClusterConfig(
         cluster=_cluster_name("cluster", document["cluster"]),
         servers=parse_servers("servers", document["servers"]),
@@ -83,82 +81,58 @@ def _microseconds(key: str, value: Any, *, unit_us: int, least: float, most: flo
     return round(value * unit_us)
 
 
-def _seconds(key: str, value: Any) -> tuple[int]:
-    return (_microseconds(key, value, unit_us=1_000_000, least=0.001, most=_DAY_SECONDS),)
+_seconds = partial(_microseconds, unit_us=1_000_000, least=0.001, most=_DAY_SECONDS)
+_milliseconds = partial(_microseconds, unit_us=1000, least=1, most=_DAY_SECONDS * 1000)
 
 
-def _seconds_or_never(key: str, value: Any) -> tuple[int]:
+def _seconds_or_never(key: str, value: Any) -> int:
     if value == 0 and not isinstance(value, bool):
-        return (0,)
+        return 0
     try:
         return _seconds(key, value)
     except ConfigError as error:
         raise ConfigError(key, f"{error.why}, or 0 for never") from error
 
 
-def _milliseconds(key: str, value: Any) -> tuple[int]:
-    return (_microseconds(key, value, unit_us=1000, least=1, most=_DAY_SECONDS * 1000),)
-
-
-def _milliseconds_range(key: str, value: Any) -> tuple[int, int]:
+def _end_of_range(key: str, value: Any, *, position: int) -> int:
     if not isinstance(value, list) or len(value) != 2:
         raise ConfigError(key, "must be a list of two numbers")
-    (least_us,), (most_us,) = _milliseconds(key, value[0]), _milliseconds(key, value[1])
-    return least_us, most_us
+    return _milliseconds(key, value[position])
 
 
-def _max_file_bytes(key: str, value: Any) -> tuple[int]:
-    return (integer(key, value, least=1, most=LARGEST_CONTENT_BYTES),)
-
-
-def _snapshot_log_bytes(key: str, value: Any) -> tuple[int]:
-    return (integer(key, value, least=1, most=1 << 40),)
-
-
-def _content_memory_bytes(key: str, value: Any) -> tuple[int]:
-    return (integer(key, value, least=0, most=1 << 50),)
-
-
-def _history_bytes(key: str, value: Any) -> tuple[int]:
-    return (integer(key, value, least=0, most=1 << 40),)
-
-
-def _connections(key: str, value: Any) -> tuple[int]:
-    return (integer(key, value, least=0, most=1_000_000),)
-
-
-def _flag(key: str, value: Any) -> tuple[bool]:
+def _flag(key: str, value: Any) -> bool:
     if not isinstance(value, bool):
         raise ConfigError(key, "must be true or false")
-    return (value,)
+    return value
 
 
-def _http_hosts(key: str, value: Any) -> tuple[tuple[str, ...]]:
+def _http_hosts(key: str, value: Any) -> tuple[str, ...]:
     if not isinstance(value, list):
         raise ConfigError(key, 'must be a list of host names, such as ["files.example.com"]')
     for host in value:
         if not isinstance(host, str) or not (host == "*" or ("*" not in host and is_host(host))):
             raise ConfigError(key, f'{host!r} must be a host name without a port, or "*" alone for every name')
-    return (tuple(value),)
+    return tuple(value)
 
 
-# For each key of the file: how to parse it, and the fields of ClusterConfig that it sets.
-_SETTINGS: dict[str, tuple[Callable[[str, Any], tuple[Any, ...]], tuple[str, ...]]] = {
-    "election_timeout_ms": (_milliseconds_range, ("election_timeout_min_us", "election_timeout_max_us")),
-    "heartbeat_ms": (_milliseconds, ("heartbeat_us",)),
-    "max_file_bytes": (_max_file_bytes, ("max_file_bytes",)),
-    "content_memory_bytes": (_content_memory_bytes, ("content_memory_bytes",)),
-    "request_timeout": (_seconds, ("request_timeout_us",)),
-    "snapshot_log_bytes": (_snapshot_log_bytes, ("snapshot_log_bytes",)),
-    "history_bytes": (_history_bytes, ("history_bytes",)),
-    "forward": (_flag, ("forward",)),
-    "new_cluster": (_flag, ("new_cluster",)),
-    "allow_stop": (_flag, ("allow_stop",)),
-    "allow_flush": (_flag, ("allow_flush",)),
-    "audit_log": (_flag, ("audit_log",)),
-    "connections_per_address": (_connections, ("connections_per_address",)),
-    "http_hosts": (_http_hosts, ("http_hosts",)),
-    "idle_timeout": (_seconds_or_never, ("idle_timeout_us",)),
-    "request_progress_timeout": (_seconds, ("request_progress_timeout_us",)),
-    "tls": (check_tls, ("tls",)),
-}
+# The key in the file, the field of ClusterConfig that it sets, and how to parse its value.
+_SETTINGS: tuple[tuple[str, str, Callable[[str, Any], Any]], ...] = (
+    ("election_timeout_ms", "election_timeout_min_us", partial(_end_of_range, position=0)),
+    ("election_timeout_ms", "election_timeout_max_us", partial(_end_of_range, position=1)),
+    ("heartbeat_ms", "heartbeat_us", _milliseconds),
+    ("max_file_bytes", "max_file_bytes", partial(integer, least=1, most=LARGEST_CONTENT_BYTES)),
+    ("content_memory_bytes", "content_memory_bytes", partial(integer, least=0, most=1 << 50)),
+    ("request_timeout", "request_timeout_us", _seconds),
+    ("snapshot_log_bytes", "snapshot_log_bytes", partial(integer, least=1, most=1 << 40)),
+    ("history_bytes", "history_bytes", partial(integer, least=0, most=1 << 40)),
+    ("forward", "forward", _flag),
+    ("new_cluster", "new_cluster", _flag),
+    ("allow_stop", "allow_stop", _flag),
+    ("allow_flush", "allow_flush", _flag),
+    ("audit_log", "audit_log", _flag),
+    ("connections_per_address", "connections_per_address", partial(integer, least=0, most=1_000_000)),
+    ("http_hosts", "http_hosts", _http_hosts),
+    ("idle_timeout", "idle_timeout_us", _seconds_or_never),
+    ("request_progress_timeout", "request_progress_timeout_us", _seconds),
+    ("tls", "tls", check_tls),
+)

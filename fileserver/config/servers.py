@@ -6,7 +6,7 @@ from typing import Any
 
 import attrs
 
-from fileserver.config.addresses import LAST_PORT, Address
+from fileserver.config.addresses import LAST_PORT, PORTS, Address
 from fileserver.config.checks import ConfigError, check_keys, integer, parse_address
 
 HTTP_PORT_OFFSET = 100
@@ -49,12 +49,8 @@ def server_at(server_id: int, client: Address, *, has_memcached: bool) -> Server
         ConfigError: a port would be too high.
     """
     server = server_with_ports(server_id, client.host, client.port, "port")
-    return with_memcached(server) if has_memcached else server
-
-
-def with_memcached(server: ServerConfig) -> ServerConfig:
-    """Add the port for memcached's protocol, which follows from the client port."""
-    return attrs.evolve(server, memcached=Address(server.client.host, server.client.port + MEMCACHED_PORT_OFFSET))
+    memcached = Address(client.host, client.port + MEMCACHED_PORT_OFFSET)
+    return attrs.evolve(server, memcached=memcached) if has_memcached else server
 
 
 def with_s3(server: ServerConfig) -> ServerConfig:
@@ -101,16 +97,9 @@ def parse_servers(key: str, value: Any) -> tuple[ServerConfig, ...]:
         if not isinstance(each, dict):
             raise ConfigError(where, "must be an object")
         check_keys(where, each, required=("id", "client", "http", "peer"), optional=("memcached", "s3"))
-        servers.append(
-            ServerConfig(
-                parse_server_id(f"{where}.id", each["id"]),
-                parse_address(f"{where}.client", each["client"]),
-                parse_address(f"{where}.http", each["http"]),
-                parse_address(f"{where}.peer", each["peer"]),
-                parse_address(f"{where}.memcached", each["memcached"]) if "memcached" in each else None,
-                parse_address(f"{where}.s3", each["s3"]) if "s3" in each else None,
-            )
-        )
+        server_id = parse_server_id(f"{where}.id", each["id"])
+        addresses = {port: parse_address(f"{where}.{port}", each[port]) for port in PORTS if port in each}
+        servers.append(ServerConfig(server_id, **addresses))
     check_servers(tuple(servers))
     return tuple(sorted(servers, key=lambda server: server.server_id))
 

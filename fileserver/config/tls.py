@@ -27,7 +27,7 @@ class TlsConfig:
     """Whether the port also accepts connections without TLS."""
 
 
-def check_tls(key: str, value: Any) -> tuple[dict[str, Any]]:
+def check_tls(key: str, value: Any) -> dict[str, Any]:
     """Check the object in the file. It is kept as it is, so that :func:`tls_of` can name the key of a setting."""
     if not isinstance(value, dict):
         raise ConfigError(key, 'must be an object, such as {"cert": "server-{id}.pem", "key": "server-{id}.key"}')
@@ -40,7 +40,7 @@ def check_tls(key: str, value: Any) -> tuple[dict[str, Any]]:
                 raise ConfigError(f"{key}.{port}", "must be an object, or false for no encryption")
             check_keys(f"{key}.{port}", own, required=(), optional=settings)
         tls_of(value, port)
-    return (value,)
+    return value
 
 
 def _section(tls: Mapping[str, Any], port: str) -> str:
