@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from ipaddress import IPv4Address, IPv6Address
+import socket
+from ipaddress import IPv4Address, IPv6Address, ip_address
 
 import attrs
 
@@ -30,6 +31,29 @@ def is_host(text: str) -> bool:
     except ValueError:  # UnicodeError, which the encoding raises, is a ValueError.
         return False
     return True
+
+
+def ip_of(host: str) -> IPv4Address | IPv6Address | None:
+    """Return the IP address that a host spells out; None if the host is a name."""
+    try:
+        return ip_address(host)
+    except ValueError:
+        return None
+
+
+def is_loopback(host: str) -> bool:
+    """Return whether only this machine can reach a host, as far as that is known without a lookup."""
+    ip = ip_of(host)
+    return host == "localhost" if ip is None else ip.is_loopback
+
+
+def resolve(host: str) -> list[str]:
+    """Return the IP addresses of a host; an empty list if the resolver fails."""
+    try:
+        found = socket.getaddrinfo(host, None, type=socket.SOCK_STREAM)
+    except OSError:
+        return []
+    return [str(socket_address[0]).partition("%")[0] for *_, socket_address in found]
 
 
 @attrs.frozen(slots=True, order=True)

@@ -23,12 +23,11 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping
 from functools import lru_cache
-from ipaddress import ip_address
 from typing import Any, Final
 from urllib.parse import urlsplit
 
 from fileserver.config import Address, ClusterConfig
-from fileserver.config.addresses import ALL_INTERFACES
+from fileserver.config.addresses import ALL_INTERFACES, ip_of
 
 _LOOPBACK: Final = frozenset({"localhost", "127.0.0.1", "::1"})
 _CHANGING_GETS: Final = frozenset({"/set", "/delete"})
@@ -40,6 +39,7 @@ _FOREIGN: Final = (
 )
 _FOREIGN_TO_S3: Final = "web pages can't use the S3 port, except to link to a presigned URL"
 _PATH_STYLE: Final = "If the name begins with a bucket, add only the rest, or make the client use path-style addresses"
+_ip_of: Final = lru_cache(maxsize=64)(ip_of)
 _find_signature: Final = re.compile(rb"(?:^|&)(?:X-Amz-)?Signature=").search
 
 
@@ -74,7 +74,7 @@ class Origins:
         Buckets can have dots, so the longest of these names counts. ``*`` is none: it can't say where a bucket ends.
         """
         name = _host_name(host)
-        if name in self._hosts or _is_ip_address(name):
+        if name in self._hosts or _ip_of(name) is not None:
             return ""
         endings = [f".{each}" for each in (*self._aliases, "localhost") if each != "*" and name.endswith(f".{each}")]
         return name.removesuffix(max(endings, key=len)) if endings else ""
@@ -162,7 +162,7 @@ class Origins:
         return any(port == http.port and name in self._names(http, host) for http in self._http)
 
     def _knows(self, name: str) -> bool:
-        return name in self._hosts or "*" in self._aliases or _is_ip_address(name)
+        return name in self._hosts or "*" in self._aliases or _ip_of(name) is not None
 
     def _names(self, http: Address, host: str) -> frozenset[str]:
         """Return the names by which browsers can reach an HTTP port."""
@@ -182,12 +182,3 @@ def _host_name(host: str) -> str:
     """Return the name in a ``Host`` header; the whole header if it is malformed."""
     match = _match_host(host)
     return (match[1] or match[2] or "").lower().removesuffix(".") if match else host
-
-
-@lru_cache(maxsize=64)
-def _is_ip_address(name: str) -> bool:
-    try:
-        ip_address(name)
-    except ValueError:
-        return False
-    return True

@@ -5,12 +5,12 @@ from __future__ import annotations
 import socket
 from collections.abc import Iterable
 from contextlib import ExitStack
-from ipaddress import ip_address
 from typing import Any, Final
 
 import attrs
 
 from fileserver.config import Address, ServerConfig
+from fileserver.config.addresses import is_loopback, resolve
 from raftnode.network.sockets.listening import EVERYWHERE, SocketAddress, open_sockets, overlap
 from raftnode.network.sockets.tcp import enable_keepalive
 
@@ -65,22 +65,13 @@ def unreachable_from(server: ServerConfig, servers: Iterable[ServerConfig]) -> s
     Debian's installer maps a machine's own name to 127.0.1.1 in /etc/hosts. A server that listens on that name is only
     reachable from its own machine, although all other machines know the right address.
     """
-    own = [] if server.peer.host == EVERYWHERE else _resolve(server.peer)
-    if not own or not all(ip_address(host).is_loopback for host in own):
+    own = [] if server.peer.host == EVERYWHERE else resolve(server.peer.host)
+    if not own or not all(is_loopback(host) for host in own):
         return None
     for other in servers:
-        if any(not ip_address(host).is_loopback and not _is_local(host) for host in _resolve(other.peer)):
+        if any(not is_loopback(host) and not _is_local(host) for host in resolve(other.peer.host)):
             return f"{server.peer} is {own[0]} on this machine, where server {other.server_id} can't reach it"
     return None
-
-
-def _resolve(address: Address) -> list[str]:
-    """Return the IP addresses of the address's host; an empty list if the resolver fails."""
-    try:
-        found = socket.getaddrinfo(address.host, address.port, type=socket.SOCK_STREAM)
-    except OSError:
-        return []
-    return [str(socket_address[0]).partition("%")[0] for *_, socket_address in found]
 
 
 def _is_local(host: str) -> bool:

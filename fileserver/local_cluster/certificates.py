@@ -9,11 +9,11 @@ import subprocess
 import tempfile
 import time
 from collections.abc import Iterable
-from ipaddress import ip_address
 from pathlib import Path
 from typing import Final
 
 from fileserver.config import ClusterConfig, ServerConfig
+from fileserver.config.addresses import ip_of, is_loopback
 from fileserver.model.names import is_forbidden
 from fileserver.model.users import USER_BYTES_MAX
 from raftnode.network.tls.files import TlsFiles
@@ -103,22 +103,11 @@ def _servers(config: ClusterConfig | None) -> Iterable[ServerConfig]:
 def _extensions(server: ServerConfig, config: ClusterConfig | None) -> str:
     """Return what a server's certificate says: its hosts, and that it also connects to the others."""
     hosts = {address.host for address in server.addresses.values()}
-    if all(_is_loopback(host) for host in hosts):
+    if all(is_loopback(host) for host in hosts):
         hosts |= {"localhost", "127.0.0.1", "::1"}
     hosts |= {*config.http_hosts} - {"*"} if config else set()
-    names = ",".join(f"{'DNS' if _ip(host) is None else 'IP'}:{host}" for host in sorted({*map(certified_name, hosts)}))
+    names = ",".join(f"{'IP' if ip_of(host) else 'DNS'}:{host}" for host in sorted({*map(certified_name, hosts)}))
     return f"extendedKeyUsage=serverAuth,clientAuth\nsubjectAltName={names}"
-
-
-def _ip(host: str) -> object:
-    try:
-        return ip_address(host)
-    except ValueError:
-        return None
-
-
-def _is_loopback(host: str) -> bool:
-    return host == "localhost" or getattr(_ip(host), "is_loopback", False)
 
 
 class _Workshop:

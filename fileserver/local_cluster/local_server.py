@@ -7,15 +7,14 @@ server can write to: under systemd and in containers there is no home directory.
 from __future__ import annotations
 
 import json
-import socket
 from contextlib import suppress
-from ipaddress import ip_address
 from pathlib import Path
 from typing import Final
 
 import attrs
 
 from fileserver.config import Address, ConfigError
+from fileserver.config.addresses import is_loopback, resolve
 from fileserver.server.directory.durable_file import write_durably
 from raftnode.network.tls.files import TlsFiles
 
@@ -74,19 +73,8 @@ class LocalServer:
             return False
         if address in (self.configured, self.listening, self.address):
             return True
-        named, own = _resolve(address.host), _resolve(self.listening.host) | _resolve(self.configured.host)
+        named, own = {*resolve(address.host)}, {*resolve(self.listening.host), *resolve(self.configured.host)}
         if self.listening.host in _LOOPBACK_OF:
-            own |= set(filter(_is_loopback, named))
+            own |= set(filter(is_loopback, named))
         # `localhost` often stands for both 127.0.0.1 and ::1, and the server listens on one of them.
-        return not named.isdisjoint(own) and all(each in own or _is_loopback(each) for each in named)
-
-
-def _resolve(host: str) -> set[str]:
-    try:
-        return {str(place[0]) for *_, place in socket.getaddrinfo(host, None, type=socket.SOCK_STREAM)}
-    except OSError:
-        return set()
-
-
-def _is_loopback(host: str) -> bool:
-    return ip_address(host).is_loopback
+        return not named.isdisjoint(own) and all(each in own or is_loopback(each) for each in named)

@@ -2,9 +2,8 @@
 
 from __future__ import annotations
 
-from ipaddress import ip_address
-
 from fileserver.config import ClusterConfig
+from fileserver.config.addresses import is_loopback
 from fileserver.host.programs import as_typed
 
 SILENCE = "QUINTET_OPEN"
@@ -19,7 +18,7 @@ def why_exposed(config: ClusterConfig, *, has_users: bool) -> str | None:
     exposed = [
         port
         for port in ("client", "s3")
-        if any(not _is_loopback(address.host) for server in config.servers if (address := server.addresses.get(port)))
+        if any(not is_loopback(address.host) for server in config.servers if (address := server.addresses.get(port)))
     ]
     if not exposed:
         return None
@@ -32,10 +31,3 @@ def why_exposed(config: ClusterConfig, *, has_users: bool) -> str | None:
         return None
     what = "read and change all files" if not has_users else "read what is sent"
     return f"anybody on the network can {what}: {'; '.join(fixes)}; or say that it is meant to be so with --open"
-
-
-def _is_loopback(host: str) -> bool:
-    try:
-        return ip_address(host.strip("[]")).is_loopback
-    except ValueError:
-        return host == "localhost"
