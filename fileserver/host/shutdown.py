@@ -10,8 +10,8 @@ from __future__ import annotations
 
 import os
 import signal
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
-from contextlib import contextmanager
+from collections.abc import AsyncIterator, Callable, Iterator
+from contextlib import asynccontextmanager, contextmanager
 from types import FrameType
 from typing import Final
 
@@ -71,13 +71,14 @@ def handled_signals(status: int | None = None) -> Iterator[Callable[[], None]]:
                 signal.signal(number, signal.SIG_IGN)
 
 
-async def stop_in_order(serve: Callable[[trio.Event], Awaitable[None]]) -> None:
-    """Run ``serve`` so that cancelling it only sets its event. It then has to stop by itself, in its own order."""
+@asynccontextmanager
+async def stop_in_order() -> AsyncIterator[trio.Event]:
+    """Shield a block, and turn its cancellation into an event. The block has to stop by itself, in its own order."""
     stop_requested = trio.Event()
     async with trio.open_nursery() as nursery:
         nursery.start_soon(_set_when_cancelled, stop_requested)
         with trio.CancelScope(shield=True):
-            await serve(stop_requested)
+            yield stop_requested
         nursery.cancel_scope.cancel()
 
 

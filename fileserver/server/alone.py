@@ -3,11 +3,10 @@
 from __future__ import annotations
 
 import logging
-import socket
 import time
 from collections import deque
-from collections.abc import Callable, Mapping, Sequence
-from functools import partial
+from collections.abc import Callable, Mapping
+from contextlib import closing
 from io import BytesIO
 from typing import Final
 
@@ -175,23 +174,14 @@ async def serve_alone(
     """
     raise_open_files_limit()
     listeners = await trio.to_thread.run_sync(listen, host, port)
-    await stop_in_order(partial(_serve_alone, listeners, limits, task_status))
-
-
-async def _serve_alone(
-    listeners: Sequence[socket.socket],
-    limits: Limits | None,
-    task_status: trio.TaskStatus[int],
-    stop_requested: trio.Event,
-) -> None:
     limits = limits or Limits()
     loop = EventLoop(monotonic_us)
     backend = AloneBackend(loop.now_us, loop.wake, max_file_bytes=limits.max_file_bytes)
     service = Service(backend, loop.now_us, loop.wake, staging_memory_bytes=limits.staging_memory_bytes)
     clients = ClientLoop(service, listeners, loop, limits)
     host, port = listeners[0].getsockname()[:2]
-    try:
-        async with trio.open_nursery() as nursery:
+    with closing(loop):
+        async with stop_in_order() as stop_requested, trio.open_nursery() as nursery:
             nursery.start_soon(backend.memory.watch, backend.store)
             await nursery.start(clients.run)
             nursery.start_soon(clients.run_loop, backend.turn, backend.deadline_us)
@@ -200,5 +190,3 @@ async def _serve_alone(
             await stop_requested.wait()
             await clients.stop(ANSWER_SECONDS)
             nursery.cancel_scope.cancel()
-    finally:
-        loop.close()

@@ -8,7 +8,7 @@ import random
 import socket
 import time
 from collections.abc import Callable, Sequence
-from contextlib import closing, nullcontext
+from contextlib import AsyncExitStack, closing
 from functools import partial
 from pathlib import Path
 from typing import Final
@@ -17,7 +17,7 @@ import attrs
 import trio
 
 from fileserver.build import build_id
-from fileserver.config import Address, ClusterConfig, ServerConfig
+from fileserver.config import PORTS, Address, ClusterConfig, ServerConfig
 from fileserver.host.ports import listen
 from fileserver.host.server_log import LOG_NAME
 from fileserver.host.shutdown import ANSWER_SECONDS, stop_in_order
@@ -98,19 +98,6 @@ async def serve(
         StorageError: the directory can't be used, its data is damaged, or the disk failed.
         OSError: an address can't be listened on.
     """
-    await stop_in_order(partial(_serve, config, server_id, directory, listening, opened, task_status))
-
-
-async def _serve(
-    config: ClusterConfig,
-    server_id: int,
-    directory: Path,
-    listening: ServerConfig,
-    opened: Callable[[], None],
-    task_status: trio.TaskStatus[Callable[[], bool]],
-    stop_requested: trio.Event,
-) -> None:
-    """Construct the parts, start their tasks, wait for the request to stop, and stop in order."""
     raise_open_files_limit()
     build_id()  # Before anybody can update the checkout.
     started_at = trio.current_time()
@@ -118,7 +105,8 @@ async def _serve(
     members = first_members(members_file.read(directory, config), config)
     encryption = Encryption(config, server_id)
     runtime = TrioRuntime()
-    with closing(EventLoop(runtime.now_us)) as loop:
+    async with stop_in_order() as stop_requested, AsyncExitStack() as stack:
+        loop = stack.enter_context(closing(EventLoop(runtime.now_us)))
         inbox = Inbox(loop.wake, _log_event)
         transport = _transport(
             config, server, listening.peer, members, inbox, loop, identity.read_cluster_id(directory), encryption.peers
@@ -134,77 +122,74 @@ async def _serve(
             log=_log_event,
         )
         store, storage, node = await recover(config, server_id, directory, make_node)
-        with closing(storage), audit_log(directory) if config.audit_log else nullcontext() as record:
-            await trio.to_thread.run_sync(opened)
-            access = AccessControl(store, await trio.to_thread.run_sync(write_operator_token, directory), record)
-            blob_directory = BlobDirectory(storage.filesystem, directory, storage.health)
-            blobs = BlobStore(blob_directory, store, node, _blob_options(config), runtime, _log_event)
-            backend = ClusterBackend(config, node, store, blobs, runtime, lambda: time.time_ns() // 1000)
-            service = Service(backend, runtime.now_us, loop.wake, access, may_stop=config.allow_stop)
-            listeners = await _listen(listening.client)
-            gateway_listeners = {"http": await _listen(listening.http), "s3": await _listen(listening.s3)}
+        stack.callback(storage.close)
+        record = stack.enter_context(audit_log(directory)) if config.audit_log else None
+        await trio.to_thread.run_sync(opened)
+        access = AccessControl(store, await trio.to_thread.run_sync(write_operator_token, directory), record)
+        blob_directory = BlobDirectory(storage.filesystem, directory, storage.health)
+        blobs = BlobStore(blob_directory, store, node, _blob_options(config), runtime, _log_event)
+        backend = ClusterBackend(config, node, store, blobs, runtime, lambda: time.time_ns() // 1000)
+        service = Service(backend, runtime.now_us, loop.wake, access, may_stop=config.allow_stop)
+        listeners = {port: await _listen(listening.addresses.get(port)) for port in PORTS if port != "peer"}
 
-            stopped_by_client = trio.Event()
-            memcached_listeners = await _listen(listening.memcached)
-            listeners_of = {"client": listeners, "memcached": memcached_listeners}
-            clients = ClientLoop(
-                service,
-                listeners,
-                loop,
-                _limits(config),
-                partial(_stop_for_client, stopped_by_client, stop_requested),
-                {partial(MemcachedConversation, allow_flush=config.allow_flush): memcached_listeners},
-                {
-                    listener.fileno(): tls
-                    for port, tls in encryption.ports.items()
-                    for listener in listeners_of.get(port, ())
-                },
-            )
+        stopped_by_client = trio.Event()
+        clients = ClientLoop(
+            service,
+            listeners["client"],
+            loop,
+            _limits(config),
+            partial(_stop_for_client, stopped_by_client, stop_requested),
+            {partial(MemcachedConversation, allow_flush=config.allow_flush): listeners["memcached"]},
+            {
+                listener.fileno(): tls
+                for port, tls in encryption.ports.items()
+                if port in ("client", "memcached")
+                for listener in listeners[port]
+            },
+        )
 
-            gateway = GatewayProcess(
-                config,
-                server_id,
-                gateway_listeners,
-                directory / LOG_NAME,
-                backend.status,
-                Metrics(backend, node, storage, transport, clients, encryption).text,
-                clients.serve,
-                encryption,
-            )
+        gateway = GatewayProcess(
+            config,
+            server_id,
+            {port: listeners[port] for port in ("http", "s3")},
+            directory / LOG_NAME,
+            backend.status,
+            Metrics(backend, node, storage, transport, clients, encryption).text,
+            clients.serve,
+            encryption,
+        )
 
-            async with trio.open_nursery() as nursery:
-                await nursery.start(run_node, node, transport)
-                nursery.start_soon(clients.run_loop, backend.turn, node.deadline_us)
-                nursery.start_soon(watch_members, directory, config, node, transport, stop_requested)
-                nursery.start_soon(stop_if_different, directory, backend.comparison)
-                nursery.start_soon(stop_if_superseded, directory, transport, node, store)
-                nursery.start_soon(backend.memory.watch, store, blobs)
-                nursery.start_soon(backend.disk.watch, directory)
-                for task in (
-                    *blobs.tasks(),
-                    backend.watch,
-                    *Reclaimer(store, node, runtime, _log_event, blobs.has_migrated).tasks(),
-                    gateway.run,
-                    encryption.follow_files,
-                ):
-                    nursery.start_soon(task)
-                await nursery.start(clients.run)  # Last: a server that replies accepts connections on all ports.
-                _log.info(
-                    "recovered", extra={"seconds": round(trio.current_time() - started_at, 3), "files": store.files}
-                )
-                task_status.started(stopped_by_client.is_set)
-                if not os.environ.get(SILENCE):
-                    nursery.start_soon(_warn_if_exposed, config, listening, node, store)
+        async with trio.open_nursery() as nursery:
+            await nursery.start(run_node, node, transport)
+            nursery.start_soon(clients.run_loop, backend.turn, node.deadline_us)
+            nursery.start_soon(watch_members, directory, config, node, transport, stop_requested)
+            nursery.start_soon(stop_if_different, directory, backend.comparison)
+            nursery.start_soon(stop_if_superseded, directory, transport, node, store)
+            nursery.start_soon(backend.memory.watch, store, blobs)
+            nursery.start_soon(backend.disk.watch, directory)
+            for task in (
+                *blobs.tasks(),
+                backend.watch,
+                *Reclaimer(store, node, runtime, _log_event, blobs.has_migrated).tasks(),
+                gateway.run,
+                encryption.follow_files,
+            ):
+                nursery.start_soon(task)
+            await nursery.start(clients.run)  # Last: a server that replies accepts connections on all ports.
+            _log.info("recovered", extra={"seconds": round(trio.current_time() - started_at, 3), "files": store.files})
+            task_status.started(stopped_by_client.is_set)
+            if not os.environ.get(SILENCE):
+                nursery.start_soon(_warn_if_exposed, config, listening, node, store)
 
-                await stop_requested.wait()
-                gateway.stop()
-                await node.hand_over(HAND_OVER_SECONDS)
-                await _catch_up(node)
-                await clients.stop(ANSWER_SECONDS, _last_error(node.raft))
-                with trio.move_on_after(LAST_RESPONSES_SECONDS):
-                    await gateway.wait_ended()
-                nursery.cancel_scope.cancel()
-                identity.record_cluster_id(directory, node.replica)
+            await stop_requested.wait()
+            gateway.stop()
+            await node.hand_over(HAND_OVER_SECONDS)
+            await _catch_up(node)
+            await clients.stop(ANSWER_SECONDS, _last_error(node.raft))
+            with trio.move_on_after(LAST_RESPONSES_SECONDS):
+                await gateway.wait_ended()
+            nursery.cancel_scope.cancel()
+            identity.record_cluster_id(directory, node.replica)
 
 
 def _stop_for_client(stopped_by_client: trio.Event, stop_requested: trio.Event) -> None:
