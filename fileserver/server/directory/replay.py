@@ -28,20 +28,7 @@ def replay(
     Raises:
         StorageError: the snapshot is damaged, or something has contents that this version doesn't know.
     """
-    try:
-        return _replay(snapshots, snapshot, runs, on_sealed)
-    except ReleaseTooOld as error:
-        raise WrongDirectory(str(error)) from error
-    except ValueError as error:
-        raise StorageError(f"the data can't be read: {error}") from error
 
-
-def _replay(
-    snapshots: SnapshotStore,
-    snapshot: SnapshotMeta | None,
-    runs: Iterable[EntriesRun],
-    on_sealed: Callable[[Blob], None],
-) -> tuple[Store, Replica]:
     def evict(blob: Blob) -> None:
         on_sealed(blob)
         blob.blocks = {}
@@ -49,10 +36,15 @@ def _replay(
     store = Store()
     store.sealer.table.on_sealed = evict
     replica = Replica(StoreMachine(store), SUPPORTED.number)
-    if snapshot is not None:
-        load_at_start(replica, snapshots, snapshot)
-    for run in runs:
-        for index, entry in enumerate(run.entries, run.first_index):
-            while replica.applied_index < index:  # An entry at which many files expire takes several calls.
-                replica.apply(index, entry)
+    try:
+        if snapshot is not None:
+            load_at_start(replica, snapshots, snapshot)
+        for run in runs:
+            for index, entry in enumerate(run.entries, run.first_index):
+                while replica.applied_index < index:  # An entry at which many files expire takes several calls.
+                    replica.apply(index, entry)
+    except ReleaseTooOld as error:
+        raise WrongDirectory(str(error)) from error
+    except ValueError as error:
+        raise StorageError(f"the data can't be read: {error}") from error
     return store, replica
