@@ -7,8 +7,8 @@ that the cluster doesn't run already, and all ports.
 from __future__ import annotations
 
 import os
-from collections.abc import Callable
-from contextlib import suppress
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
 from functools import partial
 from pathlib import Path
 from typing import BinaryIO, Final
@@ -75,30 +75,21 @@ def prepare(directory: Path, request: Request, new_config: Callable[[Request], C
     if not os.access(directory, os.W_OK | os.X_OK):
         raise Unusable(f"{directory}: is not writable")
     stored = load_config(path) if is_stored else None
-    try:
+    with _as_unusable(directory):
         present = with_members(directory, stored or new_config(request))
         config = new_config(request) if stored is None else _moved(present, request, new_config)
         _check_not_running(directory, config)
         _check_same_cluster(directory, config)
-    except OSError as error:
-        raise Unusable(f"{error.filename}: {error.strerror or error}") from error
-    if request.s3:
-        config = attrs.evolve(config, servers=tuple(map(with_s3, config.servers)))
-    config = attrs.evolve(config, directory=directory, tls=config.tls or (LOCAL_TLS if request.tls else {}))
-    try:
+        if request.s3:
+            config = attrs.evolve(config, servers=tuple(map(with_s3, config.servers)))
+        config = attrs.evolve(config, directory=directory, tls=config.tls or (LOCAL_TLS if request.tls else {}))
         ports.check_free(pair for server in config.servers for pair in ports.addresses_of(server))
-    except ports.AddressUnusable as error:
-        raise Unusable(str(error)) from error
-    try:
         has_moved = stored is not None and [*map(as_member, stored.servers)] != [*map(as_member, config.servers)]
         refresh_certificates(config, has_moved=has_moved)
-    except CertificatesError as error:
-        raise Unusable(str(error)) from error
-    for server in config.servers:
-        Encryption(config, server.server_id)
-    places = [server_directory(directory, server.server_id) for server in config.servers]
-    is_new = not is_stored and not any(place.exists() for place in places)
-    try:
+        for server in config.servers:
+            Encryption(config, server.server_id)
+        places = [server_directory(directory, server.server_id) for server in config.servers]
+        is_new = not is_stored and not any(place.exists() for place in places)
         if config != stored:
             write_durably(path, config.to_json())
         for place in places:
@@ -106,9 +97,18 @@ def prepare(directory: Path, request: Request, new_config: Callable[[Request], C
             if is_new:
                 identity.mark_founder(place)
             open_log(place).close()
+    return config
+
+
+@contextmanager
+def _as_unusable(directory: Path) -> Iterator[None]:
+    """Turn errors of files, ports and certificates into Unusable."""
+    try:
+        yield
     except OSError as error:
         raise Unusable(f"{error.filename or directory}: {error.strerror or error}") from error
-    return config
+    except (ports.AddressUnusable, CertificatesError) as error:
+        raise Unusable(str(error)) from error
 
 
 def with_members(directory: Path, config: ClusterConfig) -> ClusterConfig:
@@ -194,11 +194,9 @@ def prepare_resizing(directory: Path, config: ClusterConfig, nodes: int) -> Clus
     wanted = resized(config, nodes)
     _check_same_cluster(directory, wanted)
     added = [server for server in wanted.servers if server not in config.servers]
-    try:
+    with _as_unusable(directory):
         ports.check_free(pair for server in added for pair in ports.addresses_of(server))
         refresh_certificates(wanted, has_moved=False)
-    except (ports.AddressUnusable, CertificatesError) as error:
-        raise Unusable(str(error)) from error
     return wanted
 
 
