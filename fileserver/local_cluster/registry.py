@@ -103,14 +103,6 @@ def tls_of(servers: Iterable[Address]) -> TlsFiles | None:
 
 def operator_token_of(address: Address) -> str | None:
     """Return the operator's token if the server runs on this machine, and the caller may read its files."""
-    with suppress(OSError, RuntimeError):
-        for path in _folder().iterdir():
-            servers = _servers_if_running(path)
-            if address in servers:
-                with suppress(OSError, ValueError, KeyError, TypeError, IndexError):
-                    # The first pid files can be those of programs that watch the servers.
-                    pid_file = json.loads(path.read_bytes())["pid_files"][servers.index(address) - len(servers)]
-                    return read_operator_token(Path(pid_file).parent)
     for server in (*_linked_servers(), *_services()):
         if server.is_at(address):
             return read_operator_token(server.directory)
