@@ -17,7 +17,6 @@ from email.utils import formatdate
 from http import HTTPStatus
 from typing import Final
 
-import attrs
 import trio
 
 from fileserver.host.http_limits import LINGER_SECONDS, REQUEST_SECONDS, ConnectionLimits
@@ -35,28 +34,6 @@ STAY_SECONDS = 0.5
 ACCEPT_AGAIN_SECONDS = 0.1
 _RECEIVE_BYTES = 16 * 1024
 _log: Final = logging.getLogger(__name__)
-
-
-@attrs.frozen(slots=True)
-class _LimitedListener(trio.abc.Listener[trio.SocketStream]):
-    """A listener that accepts a connection only when there is a free slot. Its socket belongs to somebody else."""
-
-    listener: trio.SocketListener
-    slots: ConnectionSlots
-
-    async def accept(self) -> trio.SocketStream:
-        """See :class:`trio.abc.Listener`."""
-        while True:
-            await self.slots.wait_for_slot()
-            try:
-                return await self.listener.accept()
-            except OSError as error:  # Too many open files, usually.
-                _log.warning("can't accept HTTP connections", extra={"why": error.strerror})
-                await trio.sleep(ACCEPT_AGAIN_SECONDS)
-
-    async def aclose(self) -> None:
-        """Leave the socket open."""
-        await trio.lowlevel.checkpoint()
 
 
 async def serve_http(
@@ -82,8 +59,18 @@ async def serve_http(
             limits.remove(address)
             stream.socket.close()
 
-    limited = [_LimitedListener(trio.SocketListener(trio.socket.from_stdlib_socket(each)), slots) for each in listeners]
-    await trio.serve_listeners(serve, limited, handler_nursery=connections)
+    async def accept(listener: trio.SocketListener) -> None:
+        while True:
+            await slots.wait_for_slot()
+            try:
+                connections.start_soon(serve, await listener.accept())
+            except OSError as error:  # Too many open files, usually.
+                _log.warning("can't accept HTTP connections", extra={"why": error.strerror})
+                await trio.sleep(ACCEPT_AGAIN_SECONDS)
+
+    async with trio.open_nursery() as nursery:
+        for each in listeners:
+            nursery.start_soon(accept, trio.SocketListener(trio.socket.from_stdlib_socket(each)))
 
 
 async def _encrypted(stream: trio.SocketStream, tls: TlsPort) -> trio.abc.Stream:
