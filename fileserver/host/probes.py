@@ -22,9 +22,8 @@ from http import HTTPStatus
 from typing import Any, Final
 from urllib.parse import unquote_to_bytes
 
-import attrs
-
 from fileserver.host.problems import MEDIA_TYPE, Problem
+from fileserver.host.responses import Response
 
 Status = Callable[[], Mapping[str, Any]]
 Metrics = Callable[[], str]
@@ -40,25 +39,15 @@ _METHODS: Final = "GET, HEAD, OPTIONS"
 _PATHS: Final = frozenset(path.encode() for path in PATHS)
 
 
-@attrs.frozen(slots=True)
-class Response:
-    """A status, a body and the body's type."""
-
-    status: HTTPStatus
-    body: bytes
-    content_type: str = _TEXT
-    headers: Mapping[str, str] = attrs.field(factory=dict)
-    """Headers in addition to the standard ones."""
-
-    def to_line(self) -> bytes:
-        """Return it as the line of JSON that the gateway gets."""
-        headers = {"Content-Type": self.content_type, **self.headers}
-        return json.dumps({"status": self.status, "headers": headers, "body": self.body.decode()}).encode() + b"\n"
+def text_response(status: int, text: str, headers: Mapping[str, str] | None = None) -> Response:
+    """Return a response with a text, which is plain unless the headers have another ``Content-Type``."""
+    return Response(status, {"Content-Type": _TEXT, **(headers or {})}, text.encode())
 
 
 def response_for(problem: Problem) -> Response:
     """Return the response that reports a problem."""
-    return Response(problem.status, f"{json.dumps(problem.document())}\n".encode(), MEDIA_TYPE, problem.headers)
+    headers = {"Content-Type": MEDIA_TYPE, **problem.headers}
+    return text_response(problem.status, f"{json.dumps(problem.document())}\n", headers)
 
 
 def respond(method: bytes, raw_path: bytes, status: Status, metrics: Metrics, gateway_trouble: str = "") -> Response:
@@ -73,25 +62,24 @@ def respond(method: bytes, raw_path: bytes, status: Status, metrics: Metrics, ga
     """
     path = unquote_to_bytes(raw_path)
     if method == b"OPTIONS" and path in {b"/", *_PATHS}:  # Load balancers use it as a probe.
-        return Response(HTTPStatus.OK, b"", headers={"Allow": _METHODS})
+        return text_response(HTTPStatus.OK, "", {"Allow": _METHODS})
     if path not in _PATHS:
         why = f"only the probes work here at the moment: {gateway_trouble or 'the gateway is missing'}"
         return response_for(Problem(HTTPStatus.SERVICE_UNAVAILABLE, why, {"Retry-After": str(RETRY_SECONDS)}))
     if method not in {b"GET", b"HEAD"}:
-        allowed = {"Allow": _METHODS}
-        return Response(HTTPStatus.METHOD_NOT_ALLOWED, b"only GET and HEAD are allowed\n", headers=allowed)
+        return text_response(HTTPStatus.METHOD_NOT_ALLOWED, "only GET and HEAD are allowed\n", {"Allow": _METHODS})
     if path == b"/livez":
-        return Response(HTTPStatus.OK, b"ok\n")
+        return text_response(HTTPStatus.OK, "ok\n")
     if path == b"/metrics":
-        return Response(HTTPStatus.OK, metrics().encode(), METRICS_TYPE)
+        return text_response(HTTPStatus.OK, metrics(), {"Content-Type": METRICS_TYPE})
     now = status()
     if path != b"/status":
         trouble = why_unhealthy(now)
         code = HTTPStatus.OK if trouble is None else HTTPStatus.SERVICE_UNAVAILABLE
         limits = READ_ONLY if now.get("read_only") else MEMORY_FULL if now.get("memory_full") else ""
         no_files = f"ok, but without files over HTTP: {gateway_trouble}" if gateway_trouble else ""
-        return Response(code, f"{trouble or limits or no_files or 'ok'}\n".encode())
-    return Response(HTTPStatus.OK, f"{json.dumps(now, indent=1)}\n".encode(), "application/json")
+        return text_response(code, f"{trouble or limits or no_files or 'ok'}\n")
+    return text_response(HTTPStatus.OK, f"{json.dumps(now, indent=1)}\n", {"Content-Type": "application/json"})
 
 
 def why_unhealthy(status: Mapping[str, Any]) -> str | None:

@@ -9,7 +9,8 @@ from fileserver.config import Address, ConfigError, addresses, json_format, list
 from fileserver.host import http_parser, probes
 from fileserver.host.http_parser import Head
 from fileserver.host.http_parser import RequestParser as HttpParser
-from fileserver.host.probes import Response, respond
+from fileserver.host.probes import respond
+from fileserver.host.responses import Response
 from fileserver.model.commands import Proposal
 from fileserver.model.values import replace
 from fileserver.protocol import grammar, input_buffer, parser

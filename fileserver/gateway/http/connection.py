@@ -12,13 +12,13 @@ from contextlib import suppress
 from enum import Enum, auto
 from functools import partial
 from http import HTTPStatus
-from time import monotonic, monotonic_ns, time
+from time import monotonic, monotonic_ns
 from typing import Final, NamedTuple, cast
 
 import attrs
 
 from fileserver.client.errors import ClientError
-from fileserver.gateway.http.messages import Api, IncompleteBody, Request, Response, http_date
+from fileserver.gateway.http.messages import Api, IncompleteBody, Request, Response
 from fileserver.gateway.http.metrics import RequestCounts
 from fileserver.gateway.http.tls import Handshake
 from fileserver.host.http_limits import LINGER_SECONDS, REQUEST_SECONDS, UNAUTHENTICATED_BYTES_MAX, ConnectionLimits
@@ -26,6 +26,7 @@ from fileserver.host.http_parser import Body, Head, RequestParser
 from fileserver.host.listeners import other_machine
 from fileserver.host.probes import NEEDS_HTTPS
 from fileserver.host.problems import Problem
+from fileserver.host.responses import WITHOUT_BODY, head_of, length_of
 from fileserver.host.tls_acceptor import user_of
 
 WAITING_MAX: Final = 500
@@ -33,8 +34,6 @@ WAITING_MAX: Final = 500
 _BUFFER_BYTES: Final = 512 * 1024
 """Stop reading while the API hasn't taken this much of a body."""
 _TCP_TIMEOUT_MS_MAX: Final = 2**31 - 1
-_STATUS_LINES: Final = {each.value: f"HTTP/1.1 {each.value} {each.phrase}" for each in HTTPStatus}
-_WITHOUT_BODY: Final = (HTTPStatus.NO_CONTENT, HTTPStatus.NOT_MODIFIED)
 _CONTINUE: Final = b"HTTP/1.1 100 Continue\r\n\r\n"
 
 _log: Final = logging.getLogger(__name__)
@@ -259,7 +258,7 @@ class Connection(asyncio.Protocol):
                     self._is_last = True
                     response = shared.api.error_response(parser.failure, None)
                     shared.counts.add("other", response.status, monotonic_ns())
-                    self._write(_head(response, ["Connection: close"]) + cast("bytes", response.body))
+                    self._write(head_of(response, ["Connection: close"]) + cast("bytes", response.body))
                     await self._linger(LINGER_SECONDS)
                 elif self._has_eof:
                     break
@@ -326,19 +325,19 @@ class Connection(asyncio.Protocol):
                 await self._skip(body)
         elif body.awaits_continue:  # Without it, botocore takes this response for that to its next request as well.
             self._write(_CONTINUE)
-        has_body = head.method != "HEAD" and response.status not in _WITHOUT_BODY
-        is_unsized = has_body and not isinstance(content, bytes) and not _length_of(response)
+        has_body = head.method != "HEAD" and response.status not in WITHOUT_BODY
+        is_unsized = has_body and not isinstance(content, bytes) and not length_of(response)
         if not (head.keeps_alive and body.is_complete) or (is_unsized and not head.is_current):
             self._is_last = True
         lines = ["Connection: close"] if self._is_last else [] if head.is_current else ["Connection: keep-alive"]
         if isinstance(content, bytes):
-            self._write(_head(response, lines) + content if has_body else _head(response, lines))
+            self._write(head_of(response, lines) + content if has_body else head_of(response, lines))
             return
         try:
             is_chunked = is_unsized and head.is_current
-            self._write(_head(response, [*lines, "Transfer-Encoding: chunked"] if is_chunked else lines))
+            self._write(head_of(response, [*lines, "Transfer-Encoding: chunked"] if is_chunked else lines))
             if has_body:
-                await self._stream(content, None if is_unsized else int(_length_of(response) or 0), is_chunked)
+                await self._stream(content, None if is_unsized else int(length_of(response) or 0), is_chunked)
         finally:
             self._state, self._deadline = _State.ANSWERING, math.inf
             await content.aclose()
@@ -370,20 +369,3 @@ class Connection(asyncio.Protocol):
             self._is_last = True
         else:
             self._transport.write(data)
-
-
-def _length_of(response: Response) -> str | None:
-    return response.headers.get("Content-Length") or response.headers.get("content-length")
-
-
-def _head(response: Response, more: list[str]) -> bytes:
-    """Return the status line and the headers. Raises ValueError if one of these would break out of its line."""
-    lines = [_STATUS_LINES[response.status], f"Date: {http_date(int(time()))}"]
-    lines += map(": ".join, response.headers.items())
-    lines += more
-    if isinstance(response.body, bytes) and response.status not in _WITHOUT_BODY and not _length_of(response):
-        lines.append(f"Content-Length: {len(response.body)}")
-    head = ("\r\n".join(lines) + "\r\n\r\n").encode("latin-1")
-    if not head.count(b"\n") == head.count(b"\r") == len(lines) + 1:
-        raise ValueError("a header contains a line break")
-    return head

@@ -2,15 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncGenerator, Awaitable, Callable
-from email.utils import formatdate
-from functools import lru_cache
+from collections.abc import Awaitable, Callable
 from http import HTTPStatus
 from typing import Protocol
 
 import attrs
 
 from fileserver.host.problems import Problem
+from fileserver.host.responses import Response as Response  # noqa: PLC0414 - APIs import it with Request
 
 
 class IncompleteBody(Problem):
@@ -64,16 +63,6 @@ class Request:
         return f"{'https' if self.is_encrypted else 'http'}://{host}{target}"
 
 
-@attrs.define(slots=True, weakref_slot=False)
-class Response:
-    """A response. The server adds ``Date``, and ``Content-Length`` unless it is given; to HEAD it sends no body."""
-
-    status: int = 200
-    headers: dict[str, str] = attrs.field(factory=dict)
-    body: bytes | AsyncGenerator[bytes, None] = b""
-    """A generator is sent in chunks unless there is a ``Content-Length``. If it fails, the connection is cut."""
-
-
 class Api(Protocol):
     """What a port serves."""
 
@@ -82,9 +71,3 @@ class Api(Protocol):
 
     def error_response(self, error: Exception, request: Request | None) -> Response:
         """Report an exception of `handle`, or a `Problem` of the server. ``request`` is None if it didn't arrive."""
-
-
-@lru_cache(maxsize=1024)
-def http_date(seconds: int) -> str:
-    """Return seconds since 1970 as the value of a header."""
-    return formatdate(seconds, usegmt=True)

@@ -8,8 +8,9 @@ from typing import Final
 
 from fileserver.client.session import Download
 from fileserver.gateway.http import content_types
-from fileserver.gateway.http.messages import Response, http_date
+from fileserver.gateway.http.messages import Response
 from fileserver.gateway.sessions import content_of
+from fileserver.host.responses import http_date
 from fileserver.model.files import MICROSECONDS, Attributes
 
 _to_json: Final = json.JSONEncoder(ensure_ascii=False, separators=(",", ":")).encode

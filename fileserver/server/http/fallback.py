@@ -13,7 +13,6 @@ import logging
 import socket
 from collections.abc import Callable, Iterable
 from contextlib import suppress
-from email.utils import formatdate
 from http import HTTPStatus
 from typing import Final
 
@@ -22,7 +21,8 @@ import trio
 from fileserver.host.http_limits import LINGER_SECONDS, REQUEST_SECONDS, ConnectionLimits
 from fileserver.host.http_parser import Head, RequestParser
 from fileserver.host.listeners import other_machine
-from fileserver.host.probes import Response, response_for
+from fileserver.host.probes import response_for, text_response
+from fileserver.host.responses import Response, head_of
 from fileserver.host.tls_acceptor import TlsPort
 from raftnode.network.sockets.connection_slots import ConnectionSlots
 from raftnode.network.tls.tls_socket import FIRST_RECORD
@@ -106,20 +106,12 @@ def reply_to(parser: RequestParser, answer: Answer) -> bytes:
     if parser.requests:
         response = answer(parser.requests[0])
     elif parser.failure:
-        response = Response(parser.failure.status, f"{parser.failure.detail}\n".encode())
+        response = text_response(parser.failure.status, f"{parser.failure.detail}\n")
     elif parser.is_in_head:
         why = f"the request didn't arrive within {REQUEST_SECONDS:g} s\n"
-        response = Response(HTTPStatus.REQUEST_TIMEOUT, why.encode())
+        response = text_response(HTTPStatus.REQUEST_TIMEOUT, why)
     else:
         return b""
-    headers = {
-        "Date": formatdate(usegmt=True),
-        "Content-Type": response.content_type,
-        "Content-Length": len(response.body),
-        "Cache-Control": "no-store",
-        "Connection": "close",
-        **response.headers,
-    }
-    lines = [f"HTTP/1.1 {response.status:d} {response.status.phrase}", *(f"{k}: {v}" for k, v in headers.items()), ""]
+    assert isinstance(response.body, bytes), "only the gateway streams"
     is_head = bool(parser.requests) and parser.requests[0].method == "HEAD"
-    return "".join(f"{line}\r\n" for line in lines).encode() + (b"" if is_head else response.body)
+    return head_of(response, ["Cache-Control: no-store", "Connection: close"]) + (b"" if is_head else response.body)

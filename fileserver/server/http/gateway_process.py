@@ -33,6 +33,7 @@ from http import HTTPStatus
 from pathlib import Path
 from typing import Final
 
+import attrs
 import trio
 
 from fileserver.config import ClusterConfig
@@ -41,9 +42,10 @@ from fileserver.host.http_limits import ConnectionLimits
 from fileserver.host.http_parser import Head
 from fileserver.host.introductions import receive_introduction
 from fileserver.host.origins import Origins
-from fileserver.host.probes import RETRY_SECONDS, Metrics, Response, Status, respond, response_for
+from fileserver.host.probes import RETRY_SECONDS, Metrics, Status, respond, response_for
 from fileserver.host.problems import Problem
 from fileserver.host.programs import how_it_ended, module_command
+from fileserver.host.responses import Response
 from fileserver.host.tls import Encryption
 from fileserver.server.http.fallback import serve_http
 
@@ -258,7 +260,9 @@ class GatewayProcess:
                 *lines, unread = (unread + received).split(b"\n")
                 for line in filter(None, lines):
                     method, _, target = line.partition(b" ")
-                    await channel.send_all(respond(method, target, self._status, self._metrics).to_line())
+                    response = respond(method, target, self._status, self._metrics)
+                    answer = json.dumps(attrs.asdict(response), default=bytes.decode)
+                    await channel.send_all(answer.encode() + b"\n")
 
     async def _receive(self, channel: trio.SocketStream) -> bytes:
         """Receive what the gateway sends. A socket among it is a connection for the line protocol."""
@@ -278,15 +282,15 @@ class GatewayProcess:
             return response_for(Problem(HTTPStatus.FORBIDDEN, refusal))
         if event_streams.is_event_source(method, path, headers):
             body = event_streams.retry_later(RETRY_SECONDS, why)
-            return Response(HTTPStatus.OK, body, event_streams.CONTENT_TYPE)
+            return Response(HTTPStatus.OK, {"Content-Type": event_streams.CONTENT_TYPE}, body)
         return respond(method.encode(), request.raw_path, self._status, self._metrics, why)
 
 
 def _s3_unavailable(why: str, _: Head) -> Response:
     """Answer a request to the S3 port without the gateway, with an error after which clients try again."""
     error = f"<Error><Code>ServiceUnavailable</Code><Message>{escape(why)}</Message></Error>"
-    headers = {"Retry-After": str(RETRY_SECONDS)}
-    return Response(HTTPStatus.SERVICE_UNAVAILABLE, error.encode(), "application/xml", headers)
+    headers = {"Content-Type": "application/xml", "Retry-After": str(RETRY_SECONDS)}
+    return Response(HTTPStatus.SERVICE_UNAVAILABLE, headers, error.encode())
 
 
 def _wait_for(process: subprocess.Popen[bytes]) -> int:

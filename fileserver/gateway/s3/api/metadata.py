@@ -14,9 +14,9 @@ from datetime import UTC, datetime
 from itertools import groupby
 from typing import Final
 
-from fileserver.gateway.http import messages
 from fileserver.gateway.s3 import xml
 from fileserver.gateway.s3.errors import S3Error
+from fileserver.host import responses
 from fileserver.model.checksums import ALGORITHMS
 from fileserver.model.files import (
     ATTRIBUTES_BYTES_MAX,
@@ -222,7 +222,7 @@ def part_checksums_of(file: File, number: int) -> dict[str, str]:
 
 def http_date(date_us: int) -> str:
     """Return a date for a header."""
-    return messages.http_date(date_us // MICROSECONDS)
+    return responses.http_date(date_us // MICROSECONDS)
 
 
 def xml_date(date_us: int) -> str:

@@ -15,7 +15,8 @@ from trio.testing import MockClock
 
 from fileserver.host.http_limits import REQUEST_SECONDS, ConnectionLimits
 from fileserver.host.http_parser import HEAD_BYTES_MAX, NOT_HTTP, Head
-from fileserver.host.probes import Response, respond
+from fileserver.host.probes import respond
+from fileserver.host.responses import Response
 from fileserver.host.tls_acceptor import TlsPort
 from fileserver.server.http import fallback
 from fileserver.server.http.fallback import serve_connection, serve_http
@@ -56,7 +57,7 @@ def test_health_says_why_there_are_no_files_over_http() -> None:
 @pytest.mark.parametrize(("method", "target"), [(b"GET", b"/"), (b"PUT", b"/files/x"), (b"OPTIONS", b"/files/x")])
 def test_anything_but_probes_has_to_wait_for_the_gateway(method: bytes, target: bytes) -> None:
     response = respond(method, target, lambda: pytest.fail("asked for the status"), no_metrics, "it has crashed")
-    assert (response.status, response.content_type) == (503, "application/problem+json")
+    assert (response.status, response.headers["Content-Type"]) == (503, "application/problem+json")
     assert json.loads(response.body)["detail"] == "only the probes work here at the moment: it has crashed"
     assert int(response.headers["Retry-After"]) > 0
 
@@ -80,13 +81,13 @@ def test_health_mentions_full_memory_but_stays_ok() -> None:
 def test_status_is_the_status() -> None:
     response = respond(b"GET", b"/status", lambda: STATUS, no_metrics)
     assert json.loads(response.body) == STATUS
-    assert response.content_type == "application/json"
+    assert response.headers["Content-Type"] == "application/json"
 
 
 def test_metrics_are_returned_unchanged() -> None:
     response = respond(b"GET", b"/metrics", lambda: pytest.fail("asked for the status"), lambda: METRICS)
     assert response.body == METRICS.encode()
-    assert response.content_type.startswith("text/plain; version=0.0.4")
+    assert response.headers["Content-Type"].startswith("text/plain; version=0.0.4")
 
 
 @pytest.mark.parametrize(
