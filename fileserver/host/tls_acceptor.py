@@ -11,7 +11,6 @@ import math
 import socket
 import ssl
 import threading
-from collections import Counter
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from functools import partial
@@ -70,11 +69,8 @@ class TlsAcceptor:
     def __init__(self, ports: Mapping[int, TlsPort], let_in: LetIn) -> None:
         """``ports`` are those with TLS, by the descriptors of their listening sockets."""
         self.ports: Final = ports
-        self.count = 0
-        """How many clients are waiting to be let in."""
-        self.from_address: Final[Counter[str]] = Counter()
-        """How many of them come from each address."""
-        self._addresses: Final[dict[int, str]] = {}  # By file descriptor.
+        self.waiting: Final[dict[int, str]] = {}
+        """The clients that are waiting to be let in: the address of each, by its file descriptor."""
         self._refusals: Final = threading.Semaphore(REFUSALS_MAX)
         self._let_in: Final = let_in
         self._waiting_room: _WaitingRoom | None = None  # Set while clients can come.
@@ -86,9 +82,7 @@ class TlsAcceptor:
         if self._waiting_room is None:
             client.close()
             return
-        self.count += 1
-        self.from_address[address] += 1
-        self._addresses[client.fileno()] = address
+        self.waiting[client.fileno()] = address
         self._waiting_room.call(self._waiting_room.enter, client, listener_fd)
 
     def refuse(self, client: socket.socket, listener_fd: int, reply: bytes) -> bool:
@@ -135,16 +129,12 @@ class TlsAcceptor:
         """Wait for the clients whose handshake is in progress, and no longer for those that have sent nothing."""
         if self._waiting_room is not None:
             self._waiting_room.call(self._waiting_room.end_silence)
-        while self.count:
+        while self.waiting:
             await self._left.park()
 
     def _leave(self, client: socket.socket | TlsSocket, listener_fd: int, error: Error | None, why_not: str) -> None:
         """Let a client in that has left the waiting room, unless there is a reason not to."""
-        self.count -= 1
-        address = self._addresses.pop(client.fileno())
-        self.from_address[address] -= 1
-        if not self.from_address[address]:
-            del self.from_address[address]
+        del self.waiting[client.fileno()]
         self._left.unpark_all()
         if why_not:
             self._report(client, why_not)

@@ -19,7 +19,7 @@ import socket
 from collections import Counter, deque
 from collections.abc import Callable, Mapping, Sequence
 from itertools import chain
-from operator import attrgetter
+from operator import attrgetter, countOf
 from typing import Any, Final, TypeAlias
 
 import trio
@@ -259,8 +259,8 @@ class ClientLoop:
         if self._refuses(client, listener_fd):
             return
         address = other_machine(client) if self._limits.connections_per_address else ""
-        count = self._from_address[address] + self._acceptor.from_address[address]
-        if address and count >= self._limits.connections_per_address:
+        in_handshake = countOf(self._acceptor.waiting.values(), address) if address else 0
+        if address and self._from_address[address] + in_handshake >= self._limits.connections_per_address:
             self._refuse(client, listener_fd, Reason.TOO_MANY_FROM_ADDRESS)
             return
         try:
@@ -287,7 +287,7 @@ class ClientLoop:
         """Refuse a new client if there are too many connections."""
         client.setblocking(False)
         self._now = self._loop.now_us() / 1e6
-        count = len(self._connections) + self._acceptor.count
+        count = len(self._connections) + len(self._acceptor.waiting)
         was_full, self._is_full = self._is_full, count >= self._limits.max_connections
         if self._is_full:
             if not was_full:
