@@ -35,7 +35,7 @@ from fileserver.local_cluster.certificates import client_files
 from fileserver.local_cluster.local_server import LocalServer
 from fileserver.local_cluster.registry import remember_server
 from fileserver.server.alone import serve_alone
-from fileserver.server.directory import pidfile
+from fileserver.server.directory import pidfile, stop_reason
 from fileserver.server.exposure import SILENCE
 from fileserver.server.server import serve
 from raftnode.eventloop.clock import WakingClock
@@ -185,6 +185,7 @@ def run_member(
             ),
             shutdown.handled_signals() as stopped,
         ):
+            stop_reason.clear(directory)
             server = config.server(server_id)
             if listen is not None:
                 server = ports.with_host(server, listen)
@@ -233,7 +234,7 @@ async def until_stopped(stopped: Callable[[], None], serve_it: Serve, *arguments
                 is_by_client = await nursery.start(serve_it, *arguments)
                 log.info("serving", extra={"pid": os.getpid()})
             if not nursery.cancel_scope.cancel_called:
-                end = server_log.STOPPED_BY_CLIENT if is_by_client() else "stopped after leaving the cluster"
+                end = "stopped by a client" if is_by_client() else "stopped after leaving the cluster"
             stopped()
             watching.cancel_scope.cancel()
     except* StorageError as group:

@@ -28,10 +28,6 @@ from fileserver.host.line_writer import LineWriter
 LOG_NAME = "server.log"
 """The name of the log among a server's files."""
 LINES_PER_MINUTE = 100
-LEFT_CLUSTER = "this server isn't a member of the cluster any more"
-"""Why a server that was removed stops. The supervisor looks for this, too."""
-STOPPED_BY_CLIENT = "stopped by a client"
-"""The last event of a server that a client has stopped. The supervisor of a local cluster looks for it."""
 _STANDARD_ERROR = 2
 _OF_EVERY_RECORD: Final = {*vars(logging.makeLogRecord({})), "message", "asctime"}
 """What `logging` itself notes of an event. The rest comes from ``extra``."""

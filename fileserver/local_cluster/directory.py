@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
 from typing import BinaryIO, Final
@@ -18,7 +18,7 @@ import attrs
 from fileserver.config import ClusterConfig, load_config, with_s3
 from fileserver.host import ports
 from fileserver.host.programs import as_typed
-from fileserver.host.server_log import LEFT_CLUSTER, LOG_NAME
+from fileserver.host.server_log import LOG_NAME
 from fileserver.host.tls import Encryption
 from fileserver.local_cluster.certificates import LOCAL_TLS, CertificatesError, refresh_certificates
 from fileserver.local_cluster.resizing import resized
@@ -29,10 +29,6 @@ from fileserver.server.directory.members_file import first_members
 
 CONFIG_NAME: Final = "cluster.json"
 PID_NAME: Final = "pid"
-
-
-_STOPPING_LINES: Final = 20
-"""At most about this many lines are written while a server stops."""
 
 
 class Unusable(Exception):
@@ -207,20 +203,9 @@ def last_line(log_file: Path) -> str:
     """
     try:
         os.close(os.open(log_file, os.O_WRONLY | os.O_APPEND | os.O_CLOEXEC))
-        lines = _last_lines(log_file)
+        with log_file.open("rb") as file:
+            file.seek(max(0, file.seek(0, os.SEEK_END) - 4096))
+            lines = file.read().decode("utf-8", "replace").splitlines()
     except OSError as error:
         return f"{log_file}: {error.strerror or error}"
     return lines[-1] if lines else "its log is empty"
-
-
-def has_left_cluster(log_file: Path) -> bool:
-    """Return whether a server has ended because it isn't a member of the cluster any more."""
-    with suppress(OSError):
-        return any(LEFT_CLUSTER in line for line in _last_lines(log_file)[-_STOPPING_LINES:])
-    return False
-
-
-def _last_lines(log_file: Path) -> list[str]:
-    with log_file.open("rb") as file:
-        file.seek(max(0, file.seek(0, os.SEEK_END) - 4096))
-        return file.read().decode("utf-8", "replace").splitlines()

@@ -23,16 +23,16 @@ from fileserver.client import ClientError
 from fileserver.config import ClusterConfig, ServerConfig
 from fileserver.host import shutdown
 from fileserver.host.programs import how_it_ended, program
-from fileserver.host.server_log import STOPPED_BY_CLIENT
 from fileserver.local_cluster import registry
 from fileserver.local_cluster.certificates import client_files
-from fileserver.local_cluster.directory import CONFIG_NAME, PID_NAME, already_running, has_left_cluster, last_line
+from fileserver.local_cluster.directory import CONFIG_NAME, PID_NAME, already_running, last_line
 from fileserver.local_cluster.launcher import LocalCluster
 from fileserver.local_cluster.processes import Process, wait_for_end
 from fileserver.local_cluster.readiness import POLL_SECONDS, wait_until_ready
 from fileserver.local_cluster.resizing import change_members
 from fileserver.local_cluster.restarted_server import RestartedServer
-from fileserver.server.directory import members_file, pidfile
+from fileserver.server.directory import members_file, pidfile, stop_reason
+from fileserver.server.directory.stop_reason import StopReason
 
 STOP_SECONDS: Final = 20.0
 """A server that takes longer to stop is killed."""
@@ -167,19 +167,23 @@ class _Supervisor:
         self._unreported.discard(server_id)
         pid_file, log_file = self._pid_file(server_id), self._cluster.log_file(server_id)
         last_seen = pidfile.version(pid_file)
-        self._report_end(server_id, how_it_ended(status) + (f": {last_line(log_file)}" if status > 0 else ""), scope)
-        while not has_left_cluster(log_file):
+        # A server that fails at once may not have removed the reason for its previous stop.
+        reason = stop_reason.read(pid_file.parent) if status == 0 else None
+        how = how_it_ended(status) + (f": {last_line(log_file)}" if status > 0 else "")
+        self._report_end(server_id, how, reason, scope)
+        while reason is not StopReason.LEFT_CLUSTER:
             version = pidfile.version(pid_file)
             if version not in (None, last_seen):
                 last_seen = version
                 await wait_for_end(RestartedServer(pid_file))
-                self._report_end(server_id, "was started again, and has ended", scope)
+                reason = stop_reason.read(pid_file.parent)
+                self._report_end(server_id, "was started again, and has ended", reason, scope)
             await trio.sleep(POLL_SECONDS)
 
-    def _report_end(self, server_id: int, how: str, scope: trio.CancelScope) -> None:
+    def _report_end(self, server_id: int, how: str, reason: StopReason | None, scope: trio.CancelScope) -> None:
         """Report that a server has ended, and how to start it again. Give up if no server is left at startup."""
         cluster = self._cluster
-        if has_left_cluster(cluster.log_file(server_id)):
+        if reason is StopReason.LEFT_CLUSTER:
             self._report(f"server {server_id} has left the cluster")
             if server_id in cluster.ids and len(cluster.ids) > 1:
                 # It was removed shortly before the last stop, so its files still called it a member.
@@ -188,7 +192,7 @@ class _Supervisor:
             return
         config_file = str(cluster.directory.resolve() / CONFIG_NAME)
         command = [program("fileserver"), "--config", config_file, "--id", str(server_id)]
-        was_stopped = STOPPED_BY_CLIENT in last_line(cluster.log_file(server_id))
+        was_stopped = reason is StopReason.CLIENT
         if was_stopped:
             self._report(f"server {server_id} was stopped by a client")
         else:

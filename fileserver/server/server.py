@@ -31,12 +31,13 @@ from fileserver.server.backend.unavailability import redirect_to_successor
 from fileserver.server.blobs.blob_store import BlobStore
 from fileserver.server.blobs.directory import BlobDirectory
 from fileserver.server.blobs.options import BlobOptions
-from fileserver.server.directory import identity, members_file
+from fileserver.server.directory import identity, members_file, stop_reason
 from fileserver.server.directory.member_watch import watch_members
 from fileserver.server.directory.members_file import Members, first_members
 from fileserver.server.directory.operator_token import write_operator_token
 from fileserver.server.directory.quarantine import stop_if_different, stop_if_superseded
 from fileserver.server.directory.recovery import recover
+from fileserver.server.directory.stop_reason import StopReason
 from fileserver.server.exposure import SILENCE, why_exposed
 from fileserver.server.frontends.client_loop import STOPPING, ClientLoop
 from fileserver.server.frontends.limits import Limits, raise_open_files_limit
@@ -101,16 +102,13 @@ async def serve(
     raise_open_files_limit()
     build_id()  # Before anybody can update the checkout.
     started_at = trio.current_time()
-    server = config.server(server_id)
     members = first_members(members_file.read(directory, config), config)
     encryption = Encryption(config, server_id)
     runtime = TrioRuntime()
     async with stop_in_order() as stop_requested, AsyncExitStack() as stack:
         loop = stack.enter_context(closing(EventLoop(runtime.now_us)))
         inbox = Inbox(loop.wake, _log_event)
-        transport = _transport(
-            config, server, listening.peer, members, inbox, loop, identity.read_cluster_id(directory), encryption.peers
-        )
+        transport = _transport(config, server_id, listening.peer, members, inbox, loop, directory, encryption.peers)
         make_node = partial(
             Node,
             _node_options(config, server_id, members.configuration),
@@ -138,7 +136,7 @@ async def serve(
             listeners["client"],
             loop,
             _limits(config),
-            partial(_stop_for_client, stopped_by_client, stop_requested),
+            partial(_stop_for_client, directory, stopped_by_client, stop_requested),
             {partial(MemcachedConversation, allow_flush=config.allow_flush): listeners["memcached"]},
             {
                 listener.fileno(): tls
@@ -192,8 +190,9 @@ async def serve(
             identity.record_cluster_id(directory, node.replica)
 
 
-def _stop_for_client(stopped_by_client: trio.Event, stop_requested: trio.Event) -> None:
+def _stop_for_client(directory: Path, stopped_by_client: trio.Event, stop_requested: trio.Event) -> None:
     _log.info("stopping, because a client has asked for it")
+    stop_reason.record(directory, StopReason.CLIENT)
     stopped_by_client.set()
     stop_requested.set()
 
@@ -258,12 +257,12 @@ def _blob_options(config: ClusterConfig) -> BlobOptions:
 
 def _transport(
     config: ClusterConfig,
-    server: ServerConfig,
+    server_id: int,
     listen_on: Address,
     members: Members,
     inbox: Inbox,
     loop: EventLoop,
-    cluster_id: int,
+    directory: Path,
     tls: PeerTls | None,
 ) -> Transport:
     def hosts() -> set[str]:  # They change with the members.
@@ -272,18 +271,16 @@ def _transport(
     transport = Transport(
         identity=Hello(
             cluster=config.cluster,
-            server_id=server.server_id,
-            cluster_id=cluster_id,
+            server_id=server_id,
+            cluster_id=identity.read_cluster_id(directory),
             members_index=members.index,
             members_hash=hash_members(members.configuration.electors),
-            addresses=addresses_of(server),
+            addresses=addresses_of(config.server(server_id)),
             supported_version=SUPPORTED.number,
         ),
         listen=_link_address(listen_on),
         peers={
-            each.server_id: _link_address(each.peer)
-            for each in members.servers.values()
-            if each.server_id != server.server_id
+            each.server_id: _link_address(each.peer) for each in members.servers.values() if each.server_id != server_id
         },
         deliver=inbox.deliver,
         on_connect=inbox.connected,

@@ -10,10 +10,10 @@ import attrs
 import trio
 
 from fileserver.config import ClusterConfig
-from fileserver.host.server_log import LEFT_CLUSTER
 from fileserver.server.backend.members import as_member, members_of
-from fileserver.server.directory import identity, members_file
+from fileserver.server.directory import identity, members_file, stop_reason
 from fileserver.server.directory.members_file import Members
+from fileserver.server.directory.stop_reason import StopReason
 from raftnode.network.transport import Transport
 from raftnode.node.node import Node
 from statemachine.interface.configuration import Configuration
@@ -35,7 +35,8 @@ async def watch_members(
         nursery.start_soon(identity.announce_cluster_id, directory, node.replica, transport)
         nursery.start_soon(_follow_members, directory, config, node, transport)
         await node.removed.wait()
-        _log.warning("stopping", extra={"why": LEFT_CLUSTER})
+        _log.warning("stopping", extra={"why": "this server isn't a member of the cluster any more"})
+        stop_reason.record(directory, StopReason.LEFT_CLUSTER)
         stop_requested.set()
 
 

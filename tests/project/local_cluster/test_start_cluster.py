@@ -189,6 +189,15 @@ def test_clients_can_stop_the_whole_cluster(cluster: Cluster) -> None:
         assert log.splitlines()[-1].endswith('event="stopped by a client"')
 
 
+@with_one_server
+def test_the_text_of_the_log_does_not_decide_why_a_server_has_ended(cluster: Cluster) -> None:
+    """A server that was removed and has joined again still has such a line."""
+    with (cluster.directory / "server-1" / "server.log").open("a") as log:
+        log.write('event=stopping why="this server isn\'t a member of the cluster any more"\n')
+    os.kill(cluster.pid(1), signal.SIGKILL)
+    assert cluster.line_beginning("server 1 ").startswith("server 1 was killed by SIGKILL; to start it again")
+
+
 def test_a_suspended_server_is_stopped_as_well(cluster: Cluster) -> None:
     os.kill(cluster.pid(2), signal.SIGSTOP)
     assert cluster.stop(signal.SIGTERM) == 0
