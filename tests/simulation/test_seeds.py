@@ -5,7 +5,7 @@ from collections.abc import Sequence
 
 import pytest
 
-from fileserver.lab.simulation.checks.model import proposals_in
+from fileserver.lab.simulation.checks.model import batch_in
 from fileserver.lab.simulation.cluster.server import WatchedMachine
 from fileserver.lab.simulation.runs import settings
 from fileserver.lab.simulation.runs.run import Trial, run
@@ -32,7 +32,7 @@ def test_random_runs_throttle_clients_and_take_the_fast_path(monkeypatch: pytest
     def counting(machine: WatchedMachine, clock_us: int, session: int, payload: Payload) -> Sequence[Result]:
         batch = payload.getvalue()[payload.tell() :]
         results = apply(machine, clock_us, session, payload)
-        for proposal in proposals_in(batch) if isinstance(results, range) else ():  # Only the fast path returns one.
+        for proposal in batch_in(batch)[0] if isinstance(results, range) else ():  # Only the fast path returns one.
             if proposal.author is not None:
                 seen["signed in" if proposal.author.credential else "named"] += 1
             seen["numbered"] += proposal.once is not None

@@ -9,8 +9,9 @@ from typing import Any
 import pytest
 
 from fileserver.lab.linearizability.history import Operation, Read, Refused, Write, Written
-from fileserver.lab.linearizability.history_json import BadHistory, dump_history, dump_operation, load_history
+from fileserver.lab.linearizability.history_json import dump_history, dump_operation
 from tests.stage5_evidence.file_histories import Shape, valid_history
+from tests.support.history_files import BadHistory, load_history
 
 
 def test_histories_are_read_as_they_were_written() -> None:

@@ -36,10 +36,11 @@ from fileserver.lab.replies import BadReply, Reply, ReplyBuffer
 from fileserver.lab.torture.injection.plan import GAP_MAX_US, GAP_MIN_US, PAUSE_MAX_US, FaultKind, Plan, make_plan
 from fileserver.lab.torture.network.impairments import CUT, NONE, Impairment, Impairments
 from fileserver.lab.torture.network.proxy_network import ProxyNetwork
-from fileserver.lab.torture.network.shapes import Shape, all_links, can_agree, cut_links, stages
+from fileserver.lab.torture.network.shapes import Shape, all_links, cut_links, stages
 from fileserver.lab.torture.network.tun_network import link_of
 from fileserver.lab.torture.wire import encode, outcome_of
 from fileserver.lab.torture.workload import FILES_IN_USE, OPERATIONS_MAX, UNKNOWN_MAX, Workload
+from tests.support.partitions import can_agree
 
 MINUTE_US = 60_000_000
 SERVERS = range(1, 6)

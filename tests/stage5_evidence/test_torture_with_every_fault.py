@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 
 from fileserver.lab.linearizability.checker import check
-from fileserver.lab.linearizability.history_json import load_history
 from tests.stage5_evidence.torturing import ALL_KINDS, kinds_in, left_out, torture
+from tests.support.history_files import load_history
 
 pytestmark = pytest.mark.slow
 SEED_OF_EVERY_KIND = 347

@@ -49,8 +49,6 @@ class Record:
     """The number of operations by kind of request and outcome."""
     bad_replies: list[str] = attrs.Factory(list)
     """Replies that don't fit the request."""
-    unreached: int = 0
-    """How often a server couldn't be connected to."""
     by_server: Counter[int] = attrs.Factory(Counter)
     """The number of operations with a reply, by the position of the server."""
     numbers: itertools.count[int] = attrs.Factory(lambda: itertools.count(1))
@@ -187,7 +185,6 @@ class Client:
             address = self._servers[self._position]
             stream = await connect(address)
             if stream is None:
-                self._record.unreached += 1
                 await trio.sleep(BACK_OFF_SECONDS)
             else:
                 try:

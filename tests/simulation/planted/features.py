@@ -9,7 +9,7 @@ from unittest.mock import patch
 
 import cbor2
 
-from fileserver.lab.simulation.checks.model import proposals_in
+from fileserver.lab.simulation.checks.model import batch_in
 from fileserver.lab.simulation.cluster.server import AnyConnection
 from fileserver.model.commands import Checkpoint, Result
 from fileserver.model.contents import PIECE_BYTES, pieces_of, slice_of
@@ -106,7 +106,7 @@ class UnknownBatchSkipped(ApplicationBug):
         def apply(self, clock_us: int, session: int, payload: Payload) -> Sequence[Result]:
             """Skip the batch."""
             start = payload.tell()
-            kinds = {type(command) for proposal in proposals_in(payload.read()) for command in proposal.commands}
+            kinds = {type(command) for proposal in batch_in(payload.read())[0] for command in proposal.commands}
             if self._server.server_id == 1 and Checkpoint in kinds:
                 self.advance(clock_us)
                 return []

@@ -7,7 +7,7 @@ from contextlib import AbstractContextManager
 from typing import Any
 from unittest.mock import patch
 
-from fileserver.lab.simulation.checks.model import proposals_in
+from fileserver.lab.simulation.checks.model import batch_in
 from fileserver.model.commands import Proposal, Rename, RenameAll, Result
 from fileserver.model.files import File
 from fileserver.model.users import ALL_RIGHTS
@@ -103,7 +103,7 @@ class DateFromOwnClock(ApplicationBug):
 
         def apply(self, clock_us: int, session: int, payload: Payload) -> Sequence[Result]:
             """Replace the date."""
-            return self.execute(clock_us, session, proposals_in(payload.read()), self._server.clock.now_us())
+            return self.execute(clock_us, session, batch_in(payload.read())[0], self._server.clock.now_us())
 
 
 class ReplacedContentLost(BuggyServer):

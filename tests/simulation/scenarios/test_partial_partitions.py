@@ -13,10 +13,11 @@ from random import Random
 
 import pytest
 
-from fileserver.lab.torture.network.shapes import Link, Links, Shape, can_agree, stages
+from fileserver.lab.torture.network.shapes import Link, Links, Shape, stages
 from tests.simulation.scenarios.cluster import MILLISECOND_US, SECOND_US, Cluster, Settings
 from tests.simulation.scenarios.requests import write
 from tests.simulation.scenarios.seeds import run_seeds
+from tests.support.partitions import can_agree
 
 SERVED_WITHIN_US = 6 * SECOND_US
 """A leader that can't lead any more steps down after 0.8 s, and an election or two take as long each."""

@@ -523,11 +523,6 @@ def batch_in(payload: bytes) -> tuple[list[Proposal], int]:
     return proposals, batch.date_us
 
 
-def proposals_in(payload: bytes) -> list[Proposal]:
-    """Return the proposals of a batch."""
-    return batch_in(payload)[0]
-
-
 def _written_by(command: Command) -> tuple[bytes, ...]:
     """Return the names and prefixes that a command needs permission to write."""
     if isinstance(command, (c.Rename, c.RenameAll)):

@@ -112,12 +112,3 @@ def stages(shape: Shape, count: int, random: Random) -> tuple[Links, ...]:
         gone.remove(place)
         found.append(_between(gone, range(count)))
     return tuple(found)
-
-
-def can_agree(links: Links, count: int) -> bool:
-    """Return whether some server hears a majority and is heard by it, so that it could lead."""
-    return any(
-        1 + sum((place, other) not in links and (other, place) not in links for other in range(count) if other != place)
-        > count // 2
-        for place in range(count)
-    )
