@@ -1,16 +1,18 @@
-"""The interface of networks between servers that can fail."""
+"""What the networks between servers have in common: impairments, and counts of their effects."""
 
 from __future__ import annotations
 
+from abc import ABC, abstractmethod
+from collections import defaultdict
 from collections.abc import Mapping
-from contextlib import AbstractContextManager
-from typing import Protocol
+from contextlib import AbstractContextManager, ExitStack
+from random import Random
 
 import attrs
 import trio
 
 from fileserver.config import Address, ServerConfig
-from fileserver.lab.torture.network.impairments import Impairment
+from fileserver.lab.torture.network.impairments import Impairment, Impairments
 from fileserver.lab.torture.network.shapes import Link
 
 
@@ -23,44 +25,63 @@ class Traffic:
     delayed: int = 0
 
 
-class FaultyNetwork(Protocol):
+class FaultyNetwork(ABC):
     """A network whose links can be cut and slowed down, each direction by itself."""
 
     kind: str
     """A description for people."""
 
-    def addresses(self, server: int) -> ServerConfig:
-        """Return a server's addresses."""
-        ...
-
-    def peer_address(self, link: Link) -> Address:
-        """Return the address at which the first server of a link reaches the second."""
-        ...
-
-    def network_of(self, server: int) -> AbstractContextManager[None]:
-        """Enter the network of a server in a ``with`` block that starts its process, and must not wait."""
-        ...
-
-    async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
-        """Carry the traffic until cancelled."""
-        ...
+    def __init__(self, random: Random) -> None:
+        self._random = random
+        self._impairments = Impairments()
+        self._traffic: defaultdict[Link, Traffic] = defaultdict(Traffic)
+        self._open = ExitStack()
 
     def impose(self, fault: int, links: Mapping[Link, Impairment]) -> None:
         """Set the impairments that a fault causes, instead of its earlier ones."""
-        ...
+        self._impairments.impose(fault, links)
+        self._adapt()
 
     def lift(self, fault: int) -> None:
         """Remove the impairments that a fault causes."""
-        ...
+        self._impairments.lift(fault)
+        self._adapt()
 
     def traffic(self, link: Link) -> Traffic:
         """Return the counts of a link."""
-        ...
-
-    async def probe(self, link: Link, seconds: float) -> float | None:
-        """Send a probe along a link; return the seconds it took, or None if it didn't arrive in time."""
-        ...
+        return self._traffic[link]
 
     def close(self) -> None:
         """Release the network's resources."""
-        ...
+        self._open.close()
+
+    def _due_at(self, link: Link) -> float:
+        """Return when data that enters a link now arrives, and count it if it is delayed."""
+        impairment = self._impairments.of(link)
+        delay_us = impairment.delay_us + (self._random.randrange(impairment.jitter_us) if impairment.jitter_us else 0)
+        self._traffic[link].delayed += delay_us > 0
+        return trio.current_time() + delay_us / 1e6
+
+    @abstractmethod
+    def addresses(self, server: int) -> ServerConfig:
+        """Return a server's addresses."""
+
+    @abstractmethod
+    def peer_address(self, link: Link) -> Address:
+        """Return the address at which the first server of a link reaches the second."""
+
+    @abstractmethod
+    def network_of(self, server: int) -> AbstractContextManager[None]:
+        """Enter the network of a server in a ``with`` block that starts its process, and must not wait."""
+
+    @abstractmethod
+    async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
+        """Carry the traffic until cancelled."""
+
+    @abstractmethod
+    async def probe(self, link: Link, seconds: float) -> float | None:
+        """Send a probe along a link; return the seconds it took, or None if it didn't arrive in time."""
+
+    @abstractmethod
+    def _adapt(self) -> None:
+        """Act on a change of the impairments."""

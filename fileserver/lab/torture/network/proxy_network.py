@@ -10,35 +10,30 @@ from __future__ import annotations
 
 import math
 import socket
-from collections import defaultdict
-from collections.abc import Iterable, Mapping
-from contextlib import AbstractContextManager, ExitStack, nullcontext
+from collections.abc import Iterable
+from contextlib import AbstractContextManager, nullcontext
 from functools import partial
 from random import Random
 
 import trio
 
 from fileserver.config import Address, ServerConfig
-from fileserver.lab.torture.network.impairments import Impairment, Impairments
-from fileserver.lab.torture.network.networks import Traffic
+from fileserver.lab.torture.network.networks import FaultyNetwork
 from fileserver.lab.torture.network.shapes import Link
 from fileserver.local_cluster.launcher import reserve_server
 
 _BACKLOG = 64
 
 
-class ProxyNetwork:
-    """See the module's docstring and :class:`fileserver.lab.torture.network.networks.FaultyNetwork`."""
+class ProxyNetwork(FaultyNetwork):
+    """See the module's docstring."""
 
     kind = "proxies on the peer links"
 
     def __init__(self, servers: Iterable[int], random: Random) -> None:
         ids = tuple(servers)
-        self._random = random
-        self._impairments = Impairments()
-        self._traffic: defaultdict[Link, Traffic] = defaultdict(Traffic)
+        super().__init__(random)
         self._changed = trio.Event()
-        self._open = ExitStack()
         self._addresses = {server: reserve_server(self._open, server) for server in ids}
         self._listeners: dict[Link, socket.socket] = {}
         for link in ((source, to) for source in ids for to in ids if source != to):
@@ -60,23 +55,9 @@ class ProxyNetwork:
         """See FaultyNetwork."""
         return nullcontext()
 
-    def impose(self, fault: int, links: Mapping[Link, Impairment]) -> None:
-        """See FaultyNetwork."""
-        self._impairments.impose(fault, links)
-        self._tell()
-
-    def lift(self, fault: int) -> None:
-        """See FaultyNetwork."""
-        self._impairments.lift(fault)
-        self._tell()
-
-    def _tell(self) -> None:
+    def _adapt(self) -> None:
         self._changed.set()
         self._changed = trio.Event()
-
-    def traffic(self, link: Link) -> Traffic:
-        """See FaultyNetwork."""
-        return self._traffic[link]
 
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
         """See FaultyNetwork."""
@@ -127,12 +108,6 @@ class ProxyNetwork:
         except* (OSError, trio.BrokenResourceError, trio.ClosedResourceError):
             scope.cancel()
 
-    def _due_at(self, link: Link) -> float:
-        impairment = self._impairments.of(link)
-        delay_us = impairment.delay_us + (self._random.randrange(impairment.jitter_us) if impairment.jitter_us else 0)
-        self._traffic[link].delayed += delay_us > 0
-        return trio.current_time() + delay_us / 1e6
-
     async def probe(self, link: Link, seconds: float) -> float | None:
         """Open a connection without a valid handshake, which the other server closes. See FaultyNetwork."""
         sent_at = trio.current_time()
@@ -146,7 +121,3 @@ class ProxyNetwork:
                 pass  # The end of the connection is an answer, too.
             return trio.current_time() - sent_at
         return None
-
-    def close(self) -> None:
-        """See FaultyNetwork."""
-        self._open.close()

@@ -20,9 +20,8 @@ import fcntl
 import os
 import socket
 import struct
-from collections import defaultdict
-from collections.abc import Iterable, Mapping
-from contextlib import AbstractContextManager, ExitStack
+from collections.abc import Iterable
+from contextlib import AbstractContextManager
 from heapq import heappop, heappush
 from pathlib import Path
 from random import Random
@@ -32,8 +31,7 @@ import trio
 from fileserver.config import Address, ServerConfig
 from fileserver.lab.system_tools import run_tool
 from fileserver.lab.torture.network import namespaces
-from fileserver.lab.torture.network.impairments import Impairment, Impairments
-from fileserver.lab.torture.network.networks import Traffic
+from fileserver.lab.torture.network.networks import FaultyNetwork
 from fileserver.lab.torture.network.shapes import Link
 
 DEVICE = Path("/dev/net/tun")
@@ -68,22 +66,19 @@ def can_be_used() -> bool:
     return namespaces.is_isolated()
 
 
-class TunNetwork:
-    """See the module's docstring and :class:`fileserver.lab.torture.network.networks.FaultyNetwork`."""
+class TunNetwork(FaultyNetwork):
+    """See the module's docstring."""
 
     kind = "network namespaces"
 
     def __init__(self, servers: Iterable[int], random: Random) -> None:
         """Create the networks. Raises OSError if that isn't allowed."""
-        self._random = random
-        self._impairments = Impairments()
+        super().__init__(random)
         self._diverted: frozenset[Link] = frozenset()
-        self._traffic: defaultdict[Link, Traffic] = defaultdict(Traffic)
         self._held: list[tuple[float, int, bytes]] = []
         """Delayed packets: when to return each, a number that preserves the order, and the packet."""
         self._held_count = 0
         self._news = trio.Event()
-        self._open = ExitStack()
         self._probes: dict[int, socket.socket] = {}
         self._awaited: dict[bytes, trio.Event] = {}
         """The probes that are in flight."""
@@ -151,17 +146,7 @@ class TunNetwork:
         """See FaultyNetwork."""
         return namespaces.inside(self._namespaces[server])
 
-    def impose(self, fault: int, links: Mapping[Link, Impairment]) -> None:
-        """See FaultyNetwork."""
-        self._impairments.impose(fault, links)
-        self._divert()
-
-    def lift(self, fault: int) -> None:
-        """See FaultyNetwork."""
-        self._impairments.lift(fault)
-        self._divert()
-
-    def _divert(self) -> None:
+    def _adapt(self) -> None:
         """Route exactly the packets of impaired links to this process, with one call of ``ip``."""
         wanted = frozenset(self._impairments.now)
         lines = [
@@ -172,10 +157,6 @@ class TunNetwork:
         self._diverted = wanted
         if lines:
             run_tool("ip", "-batch", "-", text="\n".join(lines) + "\n")
-
-    def traffic(self, link: Link) -> Traffic:
-        """See FaultyNetwork."""
-        return self._traffic[link]
 
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
         """See FaultyNetwork."""
@@ -200,14 +181,11 @@ class TunNetwork:
         if link is None:
             return
         impairment = self._impairments.of(link)
-        traffic = self._traffic[link]
         if impairment.cut or (impairment.loss and self._random.random() < impairment.loss):
-            traffic.dropped += 1
+            self._traffic[link].dropped += 1
             return
-        delay_us = impairment.delay_us + (self._random.randrange(impairment.jitter_us) if impairment.jitter_us else 0)
-        traffic.delayed += delay_us > 0
         self._held_count += 1
-        heappush(self._held, (trio.current_time() + delay_us / 1e6, self._held_count, packet))
+        heappush(self._held, (self._due_at(link), self._held_count, packet))
         self._news.set()
 
     async def _hand_back(self) -> None:
@@ -249,7 +227,3 @@ class TunNetwork:
             arrival = self._awaited.get(receiver.recv(_TOKEN_BYTES))
             if arrival is not None:  # Otherwise it is too late.
                 arrival.set()
-
-    def close(self) -> None:
-        """See FaultyNetwork."""
-        self._open.close()
