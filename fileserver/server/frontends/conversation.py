@@ -214,16 +214,9 @@ class Conversation(Generic[RequestT]):
         self._in_flight = 0
         self._answer_queries()
         if self.account.cost > LIGHT_COST_MAX:
-            self._service.scheduler.end_turn(
-                self.account
-            )  # Otherwise its next request would pay, however late it comes.
-        if (
-            self.input.is_unparsed
-            or self.input.requests
-            or self._queries
-            or self._long_reply
-            or self._last_reply is not None
-        ):
+            # Otherwise the client's next request would pay, however late it comes.
+            self._service.scheduler.end_turn(self.account)
+        if self._is_busy or self._last_reply is not None:
             self.resume()
 
     def _answer_queries(self) -> None:

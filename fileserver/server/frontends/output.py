@@ -18,7 +18,8 @@ from typing import Final, Protocol, TypeAlias, TypeVar
 from fileserver.model.blobs import BLOCK_BYTES, Extent
 from fileserver.model.contents import Piece
 from fileserver.server.service.backend import Load
-from fileserver.server.service.scheduler import SENT_BYTES_PER_COST, Account
+from fileserver.server.service.caller import Caller
+from fileserver.server.service.scheduler import SENT_BYTES_PER_COST
 
 OUTPUT_BYTES_MAX: Final = 1024 * 1024
 """No request is executed while the client has more than this to read."""
@@ -33,15 +34,8 @@ Reply: TypeAlias = bytes | Sequence[Piece]
 _SizedT = TypeVar("_SizedT", bound=Sized)
 
 
-class Writer(Protocol):
-    """The conversation that writes the output."""
-
-    @property
-    def account(self) -> Account:
-        """Is charged for the replies."""
-
-    def resume(self) -> None:
-        """Continue, since the client has read enough."""
+class Writer(Caller, Protocol):
+    """The conversation that writes the output. It is resumed when the client has read enough."""
 
     def end_unreadable(self, *, is_between_replies: bool) -> None:
         """Close the output, since content can't be loaded. The backlog has been dropped."""
