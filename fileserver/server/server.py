@@ -152,7 +152,7 @@ async def serve(
             {port: listeners[port] for port in ("http", "s3")},
             directory / LOG_NAME,
             backend.status,
-            Metrics(backend, node, storage, transport, clients, encryption).text,
+            Metrics(backend, node, storage, transport, clients, encryption, node.raft.current_term).text,
             clients.serve,
             encryption,
         )
@@ -185,7 +185,7 @@ async def serve(
             await _catch_up(node)
             await clients.stop(ANSWER_SECONDS, _last_error(node.raft))
             with trio.move_on_after(LAST_RESPONSES_SECONDS):
-                await gateway.wait_ended()
+                await gateway.ended.wait()
             nursery.cancel_scope.cancel()
             identity.record_cluster_id(directory, node.replica)
 

@@ -97,7 +97,8 @@ class GatewayProcess:
         self._running = trio.CancelScope()
         self._process: subprocess.Popen[bytes] | None = None
         self._is_stopping = False
-        self._ended: Final = trio.Event()
+        self.ended: Final = trio.Event()
+        """Set when the gateway has ended after `stop`."""
         self._heard = trio.Event()
         """Set, and replaced, when the gateway sends something."""
 
@@ -113,7 +114,7 @@ class GatewayProcess:
                 with self._running:
                     await self._first_connection()
                     await self._supervise(connections)
-                self._ended.set()
+                self.ended.set()
                 await trio.sleep_forever()
         finally:
             for each in self._listeners:
@@ -126,10 +127,6 @@ class GatewayProcess:
             self._running.cancel()
         else:
             self._process.terminate()
-
-    async def wait_ended(self) -> None:
-        """Wait for its end after `stop`."""
-        await self._ended.wait()
 
     async def _first_connection(self) -> None:
         async with trio.open_nursery() as nursery:

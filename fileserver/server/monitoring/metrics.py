@@ -74,30 +74,23 @@ CONTENT_HELP: Final = {
     "damaged_files": "Files of large content that are damaged or missing, and haven't been repaired yet.",
 }
 """Help texts of the numbers in the status's ``content``."""
+_gauge: Final = GaugeMetricFamily
 FAILURES_HELP: Final = "Requests that got no result, by what is known about them."
 
 
+@attrs.frozen(slots=False)
 class Metrics(Collector):
     """Collects the numbers of a running server."""
 
-    def __init__(
-        self,
-        backend: ClusterBackend,
-        node: Node,
-        storage: Storage,
-        transport: Transport,
-        clients: ClientLoop,
-        encryption: Encryption,
-    ) -> None:
-        """Note the present term: elections are counted from here."""
-        self._backend: Final = backend
-        self._node: Final = node
-        self._storage: Final = storage
-        self._transport: Final = transport
-        self._clients: Final = clients
-        self._encryption: Final = encryption
-        self._first_term: Final = node.raft.current_term
-        self._process: Final = ProcessCollector(registry=None)
+    _backend: ClusterBackend
+    _node: Node
+    _storage: Storage
+    _transport: Transport
+    _clients: ClientLoop
+    _encryption: Encryption
+    _first_term: int
+    """The term at the start, from which elections are counted."""
+    _process: ProcessCollector = attrs.field(factory=lambda: ProcessCollector(registry=None), init=False)
 
     def text(self) -> str:
         """Return everything in Prometheus's text format."""
@@ -227,10 +220,6 @@ def request_times(times: AnswerTimes) -> Metric:
     for field in attrs.fields(AnswerTimes):
         add_histogram(metric, (field.name,), getattr(times, field.name))
     return metric
-
-
-def _gauge(name: str, what: str, value: float) -> Metric:
-    return GaugeMetricFamily(name, what, value)
 
 
 def _per_server(name: str, what: str) -> GaugeMetricFamily:
