@@ -69,8 +69,9 @@ def make_certificates(
         directory.mkdir(mode=0o700, parents=True, exist_ok=True)
         with tempfile.TemporaryDirectory(dir=directory, prefix=".new-") as temporary:
             workshop = _Workshop(directory, Path(temporary), days)
+            servers = () if config is None else config.servers
             made = [] if (directory / "ca.pem").exists() else [workshop.make_authority(config)]
-            made += [workshop.make(f"server-{each.server_id}", _extensions(each, config)) for each in _servers(config)]
+            made += [workshop.make(f"server-{each.server_id}", _extensions(each, config)) for each in servers]
             return [*made, *(workshop.make(name, "extendedKeyUsage=clientAuth") for name in clients)]
     except OSError as error:
         raise CertificatesError(f"{error.filename or directory}: {error.strerror or error}") from error
@@ -94,10 +95,6 @@ def client_files(config: ClusterConfig, server_id: int | None = None) -> TlsFile
     if tls is None or files is None:
         return None
     return files if tls.client_cert == "required" else TlsFiles(ca=files.ca)
-
-
-def _servers(config: ClusterConfig | None) -> Iterable[ServerConfig]:
-    return () if config is None else config.servers
 
 
 def _extensions(server: ServerConfig, config: ClusterConfig | None) -> str:

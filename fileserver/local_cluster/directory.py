@@ -137,16 +137,10 @@ def _moved(stored: ClusterConfig, request: Request, new_config: Callable[[Reques
 
 def _check_not_running(directory: Path, config: ClusterConfig) -> None:
     """Raise Unusable, with the command that stops them, if the cluster or some of its servers are running."""
-    try:
-        pidfile.check_not_held(directory / PID_NAME)
-    except pidfile.AlreadyRunning as error:
-        raise already_running(error) from error
-    running: dict[int, pidfile.AlreadyRunning] = {}
-    for server in config.servers:
-        try:
-            pidfile.check_not_held(server_directory(directory, server.server_id) / PID_NAME)
-        except pidfile.AlreadyRunning as error:
-            running[server.server_id] = error
+    if supervisor := pidfile.held_by(directory / PID_NAME):
+        raise already_running(supervisor)
+    pid_files = {each.server_id: server_directory(directory, each.server_id) / PID_NAME for each in config.servers}
+    running = {server_id: held for server_id, path in pid_files.items() if (held := pidfile.held_by(path))}
     if running:
         ids = ", ".join(map(str, running))
         processes = " ".join(str(error.holder) for error in running.values() if error.holder is not None)

@@ -14,12 +14,14 @@ from typing import Any, Final
 
 import attrs
 
+from fileserver.client.session import BlockingDriver, run
 from fileserver.config import PORTS, Address, ClusterConfig, ServerConfig
 from fileserver.host.programs import how_it_ended, module_command
 from fileserver.host.server_log import LOG_NAME
+from fileserver.local_cluster.certificates import client_files
 from fileserver.local_cluster.directory import CONFIG_NAME, last_line, open_log, server_directory
 from fileserver.local_cluster.processes import POLL_SECONDS, Process, Processes, spawn
-from fileserver.local_cluster.readiness import Statuses, status_of, why_no_running_leader, why_not_ready
+from fileserver.local_cluster.readiness import Statuses, ask_status, why_no_running_leader, why_not_ready
 from fileserver.server.directory.durable_file import write_durably
 
 READY_SECONDS: Final = 60.0
@@ -100,7 +102,7 @@ class LocalCluster(Processes):
 
     def status(self, server_id: int) -> dict[str, Any]:
         """Return a server's status; empty if it doesn't answer."""
-        return status_of(self.config, server_id)
+        return run(ask_status(BlockingDriver(client_files(self.config)), self.config.server(server_id).client))
 
     def await_statuses(self, find_obstacle: Callable[[Statuses], str | None]) -> Statuses:
         """Poll the running servers until a function finds no obstacle in their statuses; return these.

@@ -19,7 +19,7 @@ import attrs
 import trio
 
 from fileserver.client.errors import ClientError
-from fileserver.client.session import BlockingDriver, Driver, Session, async_driver, expect, run
+from fileserver.client.session import Driver, Session, async_driver, expect
 from fileserver.config import Address, ClusterConfig
 from fileserver.local_cluster.certificates import client_files
 from fileserver.model.answers import Status
@@ -137,11 +137,6 @@ class CatchUp:
         if len(self.behind) == 1:
             return f"server {self.behind[0]} is still catching up"
         return f"servers {', '.join(map(str, self.behind))} are still catching up"
-
-
-def status_of(config: ClusterConfig, server_id: int) -> dict[str, Any]:
-    """Ask a server for its status without an event loop."""
-    return run(ask_status(BlockingDriver(client_files(config)), config.server(server_id).client))
 
 
 async def ask_statuses(config: ClusterConfig, server_ids: Iterable[int]) -> Statuses:

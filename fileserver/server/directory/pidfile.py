@@ -56,31 +56,20 @@ def held(path: Path) -> Iterator[None]:
         os.close(descriptor)
 
 
-def check_not_held(path: Path) -> None:
-    """Check that no process holds the file, without creating it.
-
-    Raises:
-        AlreadyRunning: a process holds it.
-        OSError: it can't be opened.
-    """
+def held_by(path: Path) -> AlreadyRunning | None:
+    """Return which process holds the file, without creating it; None if none does. Raises OSError."""
     try:
-        descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
-    except FileNotFoundError:
-        return
-    try:
-        _lock(descriptor, path, fcntl.LOCK_SH)
-    finally:
-        os.close(descriptor)
+        with suppress(FileNotFoundError), path.open("rb") as file:
+            _lock(file.fileno(), path, fcntl.LOCK_SH)
+    except AlreadyRunning as running:
+        return running
+    return None
 
 
 def is_held(path: Path) -> bool:
     """Whether a process holds the file; False if the file can't be opened."""
-    try:
-        check_not_held(path)
-    except AlreadyRunning:
-        return True
-    except OSError:
-        return False
+    with suppress(OSError):
+        return held_by(path) is not None
     return False
 
 

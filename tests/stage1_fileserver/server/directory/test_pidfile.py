@@ -51,12 +51,12 @@ def test_a_second_holder_is_refused(tmp_path: Path) -> None:
 
 def test_checking_whether_it_is_held_leaves_no_file(tmp_path: Path) -> None:
     path = tmp_path / "pid"
-    pidfile.check_not_held(path)
+    assert pidfile.held_by(path) is None
     assert not path.exists()
-    with pidfile.held(path), pytest.raises(pidfile.AlreadyRunning, match=f"process {os.getpid()} holds {path}"):
-        pidfile.check_not_held(path)
+    with pidfile.held(path):
+        assert str(pidfile.held_by(path)) == f"process {os.getpid()} holds {path}"
     path.write_text("123456789012345\n")
-    pidfile.check_not_held(path)
+    assert pidfile.held_by(path) is None
     with pidfile.held(path):
         assert path.read_text() == f"{os.getpid()}\n"
 
