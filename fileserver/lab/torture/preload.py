@@ -10,9 +10,10 @@ from __future__ import annotations
 import mmap
 import shutil
 import struct
-import subprocess
 from importlib import resources
 from pathlib import Path
+
+from fileserver.lab.system_tools import run_tool
 
 _PAGE = struct.Struct("=QqQ")
 _DELAY_AT, _CLOCK_AT, _SLOWED_AT = 0, 8, 16
@@ -30,10 +31,7 @@ def build_library(directory: Path) -> Path | None:
     source = directory / "preload.c"
     source.write_bytes(resources.files("fileserver.lab.torture").joinpath("preload.c").read_bytes())
     library = directory / "preload.so"
-    command = [compiler, "-O2", "-shared", "-fPIC", "-o", str(library), str(source), "-ldl"]
-    done = subprocess.run(command, capture_output=True, text=True, check=False)
-    if done.returncode != 0:
-        raise OSError(f"{compiler}: {done.stderr.strip()}")
+    run_tool(compiler, "-O2", "-shared", "-fPIC", "-o", str(library), str(source), "-ldl")
     return library
 
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import errno
-import resource
 import socket
 from collections import deque
 from collections.abc import Iterator, Sequence
@@ -13,6 +12,7 @@ from typing import Final
 
 from fileserver.config import Address
 from fileserver.lab.bench.load.load import Kind
+from fileserver.server.frontends.limits import raise_open_files_limit
 from raftnode.network.sockets.tcp import is_self_connection
 
 CONNECT_SECONDS: Final = 5.0
@@ -54,7 +54,7 @@ def connect_all(servers: Sequence[Address], count: int) -> list[Client]:
     Raises:
         OSError: a server can't be reached; the text names it. No connection stays open.
     """
-    _allow_open_files(count + OTHER_FILES)
+    raise_open_files_limit(count + OTHER_FILES)
     clients: list[Client] = []
     try:
         clients.extend(_connect(servers, number % len(servers), CONNECT_SECONDS) for number in range(count))
@@ -77,14 +77,6 @@ def _connect(servers: Sequence[Address], server: int, timeout_seconds: float) ->
     connected.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
     connected.setblocking(False)
     return Client(connected, server)
-
-
-def _allow_open_files(count: int) -> None:
-    """Raise the limit of open files to ``count``, or as far as the system allows."""
-    soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
-    if soft != resource.RLIM_INFINITY and soft < count:
-        wanted = count if hard == resource.RLIM_INFINITY else min(count, hard)
-        resource.setrlimit(resource.RLIMIT_NOFILE, (wanted, hard))
 
 
 class Reconnector:

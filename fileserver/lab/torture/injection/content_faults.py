@@ -9,8 +9,6 @@ from random import Random
 
 import trio
 
-from fileserver.lab.replies import Reply, ReplyBuffer
-from fileserver.lab.torture.clients import connect
 from fileserver.lab.torture.injection.faults import BACK_SECONDS, FaultFailed, Run
 from fileserver.lab.torture.injection.plan import Fault
 from fileserver.server.blobs.directory import DIRECTORY_NAME
@@ -18,7 +16,6 @@ from fileserver.server.blobs.directory import DIRECTORY_NAME
 _CONTENT_BYTES = 512 * 1024
 """More than a server keeps in memory, so that reading it needs the disk."""
 _BYSTANDERS = 3
-_ASK_SECONDS = 3.0
 _PAUSE_SECONDS = 0.1
 
 
@@ -33,7 +30,7 @@ async def content_rot(run: Run, fault: Fault, servers: tuple[int, ...]) -> str:
     step, removes = "store a large file", fault.number % 2 == 0
     with trio.move_on_after(BACK_SECONDS):
         for through in cycle(run.servers.ids):
-            if (await _ask(run, through, b"write %b %d\r\n%b" % (name, len(content), content))).word == b"OK":
+            if (await run.ask(through, b"write %b %d\r\n%b" % (name, len(content), content))).word == b"OK":
                 break
             await trio.sleep(_PAUSE_SECONDS)
         # A write that was repeated leaves several files.
@@ -44,7 +41,7 @@ async def content_rot(run: Run, fault: Fault, servers: tuple[int, ...]) -> str:
             _damage(path, random, removes=removes)
         step = f"repair {paths[-1].name}"
         while True:
-            reply = await _ask(run, server, b"read " + name)
+            reply = await run.ask(server, b"read " + name)
             if reply.word == b"CONTENTS" and reply.content != content:
                 raise FaultFailed(f"server {server} has sent other content than was written to {name.decode()}")
             if reply.word == b"CONTENTS" and _files_with(directory, content):
@@ -72,17 +69,3 @@ def _damage(path: Path, random: Random, *, removes: bool) -> None:
             (byte,) = file.read(1)
             file.seek(offset)
             file.write(bytes([byte ^ random.randrange(1, 256)]))
-
-
-async def _ask(run: Run, server: int, request: bytes) -> Reply:
-    """Send a request, and return its reply, or an error if none comes soon."""
-    stream, replies = await connect(run.servers.config.server(server).client), ReplyBuffer()
-    if stream is not None:
-        async with stream:
-            with trio.move_on_after(_ASK_SECONDS), suppress(trio.BrokenResourceError):
-                await stream.send_all(request + b"\r\n")
-                async for data in stream:
-                    replies.feed(bytes(data))
-                    if (reply := replies.next()) is not None:
-                        return reply
-    return Reply(b"ERR_INTERNAL no reply")

@@ -13,7 +13,6 @@ from random import Random
 
 import trio
 
-from fileserver.lab.torture.clients import connect
 from fileserver.lab.torture.injection.faults import EVIDENCE_SECONDS, FaultFailed, Run
 from fileserver.lab.torture.injection.plan import Fault, Target
 
@@ -63,27 +62,11 @@ async def press(run: Run, is_enough: Callable[[], bool]) -> bool:
             number += 1
             server = run.servers.ids[number % len(run.servers.ids)]
             name = b"pressure/%d" % (number % _PRESSURE_NAMES)
-            await _write(run, server, b"write %b %d\r\n%b\r\n" % (name, len(content), content))
+            reply = await run.ask(server, b"write %b %d\r\n%b" % (name, len(content), content), seconds=1.0)
+            if reply.word != b"OK":
+                await trio.sleep(0.1)
         return True
     return False
-
-
-async def _write(run: Run, server: int, request: bytes) -> None:
-    """Send one request and briefly wait for any reply."""
-    stream = await connect(run.servers.config.server(server).client)
-    if stream is None:
-        await trio.sleep(0.05)
-        return
-    try:
-        with trio.move_on_after(1.0):
-            await stream.send_all(request)
-            reply = await stream.receive_some(4096)
-            if not reply.startswith(b"OK"):
-                await trio.sleep(0.1)
-    except trio.BrokenResourceError:
-        pass
-    finally:
-        await trio.aclose_forcefully(stream)
 
 
 async def corruption(run: Run, fault: Fault, servers: tuple[int, ...]) -> str:

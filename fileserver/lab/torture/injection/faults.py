@@ -10,11 +10,13 @@ Invariant: when `FaultInjector.run` returns, everything is healed and every serv
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Collection, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 
 import attrs
 import trio
 
+from fileserver.lab.replies import Reply, ReplyBuffer
+from fileserver.lab.torture.clients import connect
 from fileserver.lab.torture.disks import SmallDisks
 from fileserver.lab.torture.injection.plan import Fault, FaultKind, Plan
 from fileserver.lab.torture.network.networks import FaultyNetwork
@@ -91,6 +93,19 @@ class Run:
         """Return the time since the beginning of the run."""
         return round((trio.current_time() - self.started_at) * 1e6)
 
+    async def ask(self, server: int, request: bytes, seconds: float = 3.0) -> Reply:
+        """Send a request, and return its reply, or an error if none comes in time."""
+        stream, replies = await connect(self.servers.config.server(server).client), ReplyBuffer()
+        if stream is not None:
+            async with stream:
+                with trio.move_on_after(seconds), suppress(trio.BrokenResourceError):
+                    await stream.send_all(request + b"\r\n")
+                    async for data in stream:
+                        replies.feed(bytes(data))
+                        if (reply := replies.next()) is not None:
+                            return reply
+        return Reply(b"ERR_INTERNAL no reply")
+
     async def until_back(self, server: int) -> None:
         """Wait until a server that was started answers.
 
@@ -146,7 +161,7 @@ class FaultInjector:
         try:
             servers = await self._servers_for(fault)
             began_us = run.now_us()
-            with self._noted(fault), self._occupied(fault, servers):
+            with self._under_way(fault, servers):
                 evidence = await self._injections[fault.kind](run, fault, servers)
             succeeded = True
         except (FaultFailed, NotRunning) as why:
@@ -165,18 +180,13 @@ class FaultInjector:
         return await self._reservations[group].take(order, fault.count)
 
     @contextmanager
-    def _noted(self, fault: Fault) -> Iterator[None]:
+    def _under_way(self, fault: Fault, servers: tuple[int, ...]) -> Iterator[None]:
+        """Show the fault during a ``with`` block, and release its servers afterwards."""
         self._world.under_way[fault.number] = fault
         try:
             yield
         finally:
             del self._world.under_way[fault.number]
-
-    @contextmanager
-    def _occupied(self, fault: Fault, servers: tuple[int, ...]) -> Iterator[None]:
-        try:
-            yield
-        finally:
             group = _GROUPS.get(fault.kind)
             if group is not None:
                 self._reservations[group].give_back(servers)

@@ -71,7 +71,7 @@ def _possible_flags() -> int | None:
     """Return the namespaces that this user may make, as short-lived processes find out; None if they aren't enough."""
     if not sys.platform.startswith("linux") or shutil.which("ip") is None:
         return None
-    python = [sys.executable, *(["-P"] if sys.flags.safe_path else [])]  # See `processes.module_command`.
+    python = [sys.executable, *(["-P"] if sys.flags.safe_path else [])]  # See `programs.module_command`.
     enough = _NEW_MOUNTS | _NEW_NETWORK | _NEW_PROCESSES
     for flags in (enough, enough | _NEW_USERS):
         trial = f"import sys; from {__name__} import try_out; sys.exit(not try_out({flags}))"
