@@ -38,8 +38,8 @@ def read_text(path: Path) -> str:
     """Read a file as editors save it: in UTF-8, or in UTF-16 as Windows does, with any line endings.
 
     Raises:
-        OSError: it can't be read.
-        UnicodeDecodeError: it has another encoding.
+        OSError: the file can't be read.
+        UnicodeDecodeError: the file has another encoding.
     """
     data = path.read_bytes()
     is_utf16 = data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
@@ -50,7 +50,7 @@ def parse_config(text: str) -> ClusterConfig:
     """Parse and check a configuration in either format.
 
     Raises:
-        ConfigError: it is invalid; the text names the key.
+        ConfigError: the configuration is invalid; the text names the key.
     """
     text = text.removeprefix("\ufeff")  # the byte order mark that some editors put before UTF-8
     config = parse_json(text) if _COMMENTS.sub("", text, count=1)[:1] in {"{", "["} else parse_list(text)

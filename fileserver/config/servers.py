@@ -33,7 +33,7 @@ class ServerConfig:
 
     @property
     def addresses(self) -> dict[str, Address]:
-        """All of them, by their keys in the file."""
+        """All addresses, by their keys in the file."""
         addresses = {"client": self.client, "http": self.http, "peer": self.peer}
         return addresses | {key: each for key, each in (("memcached", self.memcached), ("s3", self.s3)) if each}
 
@@ -87,7 +87,7 @@ def parse_servers(key: str, value: Any) -> tuple[ServerConfig, ...]:
     """Parse the list of servers, as JSON has it, and sort it by id.
 
     Raises:
-        ConfigError: it is something else, or an id or an address is there twice.
+        ConfigError: the value is something else, or an id or an address is there twice.
     """
     if not isinstance(value, list) or not value:
         raise ConfigError(key, "must be a list of at least one server")

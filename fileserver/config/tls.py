@@ -18,7 +18,7 @@ class TlsConfig:
     cert: str
     """The certificate, a file in PEM format. In all paths, ``{id}`` stands for the server's id."""
     key: str | None = None
-    """Its private key; None if it is in the same file."""
+    """The private key; None if it is in the same file."""
     ca: str | None = None
     """The authorities that certificates of clients and other servers must come from."""
     client_cert: str = "none"

@@ -1,5 +1,5 @@
 """What the server process and the gateway both need from the machine and from each other.
 
 Ports and TLS, logs, signals and programs; the rules that both apply to HTTP requests (``origins``, ``http_limits``,
-``probes``); and the first line of the gateway's connections to its server (``introductions``).
+``probes``, ``responses``); and the first line of the gateway's connections to its server (``introductions``).
 """

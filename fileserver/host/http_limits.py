@@ -1,4 +1,4 @@
-"""The limits of connections to the HTTP and S3 ports, whether the gateway or the fallback serves it."""
+"""The limits of connections to the HTTP and S3 ports, whether the gateway or the fallback serves them."""
 
 from __future__ import annotations
 
@@ -55,7 +55,7 @@ class ConnectionLimits:
         return Problem(HTTPStatus.SERVICE_UNAVAILABLE, why, {"Retry-After": "1"})
 
     def is_full(self, address: str) -> bool:
-        """Return whether an address has as many connections as it may. The empty one, this machine, never has."""
+        """Return whether an address has as many connections as it may. This machine (empty) has no limit."""
         return bool(address) and 0 < self.per_address <= self._connections[address]
 
     def add(self, address: str) -> None:

@@ -104,7 +104,7 @@ class RefusedClients:
         try:
             client.send(reply)
             client.shutdown(socket.SHUT_WR)
-        except OSError:  # It has disconnected already.
+        except OSError:  # The client has disconnected already.
             pass
 
     def close(self, until: float) -> None:
@@ -117,6 +117,6 @@ def other_machine(client: socket.socket | trio.socket.SocketType | TlsSocket) ->
     """Return the IP address of a client on another machine; empty for others, such as the server's own gateway."""
     try:
         peer, own = client.getpeername(), client.getsockname()
-    except OSError:  # It has disconnected already.
+    except OSError:  # The client has disconnected already.
         return ""
     return str(peer[0]) if isinstance(peer, tuple) and peer[0] != own[0] else ""

@@ -71,7 +71,7 @@ class Origins:
     def bucket_in(self, host: str) -> str:
         """Return what precedes ``localhost`` or one of ``http_hosts`` in a ``Host`` header; empty if there is nothing.
 
-        Buckets can have dots, so the longest of these names counts. ``*`` is none: it can't say where a bucket ends.
+        Buckets can have dots, so the longest of these names counts. ``*`` doesn't, since it shows no bucket's end.
         """
         name = _host_name(host)
         if name in self._hosts or _ip_of(name) is not None:
@@ -121,7 +121,7 @@ class Origins:
         referer = headers.get("referer")
         if referer is not None:
             return not self.is_own_url(referer, headers)
-        # Who types an address wants to see a page. Images, styles and scripts are parts of one.
+        # A user who types an address wants to see a page. Images, styles and scripts are parts of a page.
         accept = headers.get("accept", "text/html")
         return "text/html" not in accept and (
             "image/" in accept or headers.get("user-agent", "").startswith("Mozilla/")

@@ -170,7 +170,7 @@ class _Certificates:
         Rejected files are tried again by each call, since they may only be early, or unreadable for the moment.
 
         Raises:
-            CertificateError: they can't be used; once for each change and reason.
+            CertificateError: the files can't be used; once for each change and reason.
         """
         files = self.trial.contents.files
         before, self._stamp = self._stamp, files.stamp()

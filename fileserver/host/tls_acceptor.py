@@ -32,9 +32,9 @@ NEEDS_TLS: Final = invalid("this port requires TLS: use bin/fs --ca FILE, or ope
 REFUSALS_MAX: Final = 16
 """How many clients over a limit get a handshake at a time, so that they can read why they are refused."""
 _GREETING_SECONDS: Final = 0.2
-"""How long those may take to begin it."""
+"""How long such a client may take to begin its handshake."""
 _FAREWELL_SECONDS: Final = 1.0
-"""How long they may take for all of it, and to read the reason."""
+"""How long such a client may take for the whole handshake, and to read the reason."""
 
 _log: Final = logging.getLogger(__name__)
 

@@ -112,7 +112,7 @@ def with_members(directory: Path, config: ClusterConfig) -> ClusterConfig:
 
     Raises:
         ConfigError: a record of the members is damaged, or dates from an early version and has others.
-        OSError: one can't be read.
+        OSError: a record can't be read.
     """
     found = [members_file.read(path.parent, config) for path in directory.glob(f"server-*/{members_file.MEMBERS_NAME}")]
     latest = max(filter(None, found), key=lambda members: members.index, default=None)
@@ -193,7 +193,7 @@ def prepare_resizing(directory: Path, config: ClusterConfig, nodes: int) -> Clus
 def last_line(log_file: Path) -> str:
     """Return the last line of a log, or why the log can't be written to.
 
-    The latter is how one learns of a disk that has become read-only: the server ends, and can't log why.
+    The latter reveals a disk that has become read-only: the server ends, and can't log why.
     """
     try:
         os.close(os.open(log_file, os.O_WRONLY | os.O_APPEND | os.O_CLOEXEC))

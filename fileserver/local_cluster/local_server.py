@@ -29,7 +29,7 @@ class LocalServer:
 
     directory: Path
     configured: Address
-    """Its client address in the configuration."""
+    """The client address in the configuration."""
     listening: Address
     """The address that it listens on, which differs only with ``--listen``."""
     tls: TlsFiles | None

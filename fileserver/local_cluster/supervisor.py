@@ -49,7 +49,7 @@ async def supervise(
 ) -> int:
     """Run all servers until SIGINT, SIGTERM or SIGHUP, or until clients have stopped them.
 
-    It also ends if all servers have ended before the cluster was ready.
+    Also return if all servers have ended before the cluster was ready.
 
     Args:
         config: as :func:`fileserver.local_cluster.directory.prepare` returned it.
@@ -186,7 +186,7 @@ class _Supervisor:
         if reason is StopReason.LEFT_CLUSTER:
             self._report(f"server {server_id} has left the cluster")
             if server_id in cluster.ids and len(cluster.ids) > 1:
-                # It was removed shortly before the last stop, so its files still called it a member.
+                # The server was removed shortly before the last stop, so its files still called it a member.
                 self._use(tuple(each for each in cluster.config.servers if each.server_id != server_id))
                 self._wait.cancel()
             return

@@ -265,7 +265,7 @@ def _transport(
     directory: Path,
     tls: PeerTls | None,
 ) -> Transport:
-    def hosts() -> set[str]:  # They change with the members.
+    def hosts() -> set[str]:  # The hosts change with the members.
         return {address.host for address in transport.peers.values()}
 
     transport = Transport(

@@ -159,7 +159,7 @@ def cluster(nodes: int = 1, *, tls: bool | Mapping[str, Any] = False, **settings
     if "servers" in settings:
         raise ValueError("a temporary cluster chooses its own addresses: use nodes instead of servers")
     if nodes == 1 and "heartbeat_ms" not in settings:
-        settings.setdefault("election_timeout_ms", [100, 100])  # It starts sooner, and has no rivals to wait for.
+        settings.setdefault("election_timeout_ms", [100, 100])  # A single server has no rivals to wait for.
     if tls:
         settings["tls"] = {**LOCAL_TLS, **(tls if isinstance(tls, Mapping) else {})}
     with ExitStack() as stack:

@@ -56,7 +56,7 @@ class Entry:
     action: Action
     outcome: Outcome | None
     index: int
-    """Its position among the operations with known outcomes, or among those with unknown ones, in order of call."""
+    """The position among the operations with known outcomes, or among those with unknown ones, in order of call."""
     called_us: int
     returned_us: int
     """`NEVER_US` if the outcome is unknown."""

@@ -30,7 +30,7 @@ async def watch_members(
     transport: Transport,
     stop_requested: trio.Event,
 ) -> None:
-    """Do all of that until cancelled, and ask the server to stop when it isn't a member any more. Raises DiskFailed."""
+    """Record the cluster and its members until cancelled, and stop the server once it is removed. Raises DiskFailed."""
     async with trio.open_nursery() as nursery:
         nursery.start_soon(identity.announce_cluster_id, directory, node.replica, transport)
         nursery.start_soon(_follow_members, directory, config, node, transport)

@@ -32,7 +32,7 @@ class Members:
 
     @property
     def servers(self) -> dict[int, ServerConfig]:
-        """Their addresses, by id."""
+        """The members' addresses, by id."""
         return members_of(self.configuration)
 
 

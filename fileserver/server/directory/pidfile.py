@@ -22,7 +22,7 @@ class AlreadyRunning(Exception):
     def __init__(self, holder: int | None, path: Path) -> None:
         super().__init__(f"process {holder or '(starting)'} holds {path}")
         self.holder = holder
-        """Its process id; None if it hasn't written that yet, or couldn't on a full disk."""
+        """The process id; None if the holder hasn't written it yet, or couldn't on a full disk."""
 
 
 @contextmanager
@@ -34,7 +34,7 @@ def held(path: Path) -> Iterator[None]:
 
     Raises:
         AlreadyRunning: another process holds it.
-        OSError: it can't be created or written.
+        OSError: the file can't be created or written.
     """
     try:
         descriptor = _open_and_lock(path)

@@ -152,7 +152,7 @@ class ClientLoop:
         for fd, mask in ready:
             connection = connections.get(fd)
             if connection is None:
-                continue  # It has just been closed.
+                continue  # The connection has just been closed.
             if mask & WRITABLE:
                 self._updated.append(connection)
                 if mask == WRITABLE:
@@ -373,7 +373,7 @@ class ClientLoop:
                 must_sign_in = needs_sign_in and not service.access.user_of(conversation)
                 if connection.is_overdue(limits, now, must_sign_in=must_sign_in):
                     if conversation.end_slow_watch():
-                        connection.sent_at = now  # It may still want to know where to continue.
+                        connection.sent_at = now  # The watcher may still want to know where to continue.
                     else:
                         self._drop(connection)
                 elif connection.has_stalled(limits, now):

@@ -273,7 +273,7 @@ class Conversation(Generic[RequestT]):
             self.resume()
 
     def end_stalled(self, seconds: float) -> None:
-        """End the conversation because the client has sent nothing for so long in the middle of a request."""
+        """End the conversation because the client has sent nothing for ``seconds`` in the middle of a request."""
         why = self.input.parser.why_incomplete
         self.end_with(invalid(f"the request is incomplete, and nothing came for {seconds:g} s: {why}"))
 

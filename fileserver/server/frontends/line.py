@@ -203,7 +203,7 @@ class LineConversation(Conversation[Request]):
                 self._begin_query(request)
 
     def _begin_query(self, query: Query | AdminRequest) -> None:
-        if isinstance(query, GetStatus):  # It tells what is wrong, and the gateway asks for it on its own behalf.
+        if isinstance(query, GetStatus):  # The status explains failures, and the gateway needs it for itself.
             error = None if self.is_relayed else self._service.count_request(self)
         elif isinstance(query, AdminRequest):
             error = None

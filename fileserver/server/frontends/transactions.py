@@ -44,7 +44,7 @@ class Transaction:
     """The changes and checks that one client has queued."""
 
     def __init__(self, memory: StagingMemory, max_bytes: int, open_staging: Callable[[Proposal], Staging]) -> None:
-        """Count what it holds as staging memory until `close`. The content may have ``max_bytes`` in total."""
+        """Count the queued content as staging memory until `close`. The content may have ``max_bytes`` in total."""
         self._memory: Final = memory
         self._max_bytes: Final = max_bytes
         self._open_staging: Final = open_staging
@@ -191,6 +191,6 @@ class Transaction:
         return self._error or Proposal(tuple(self._commands), once, is_transaction=True)
 
     def close(self) -> None:
-        """Stop counting what it holds. The owner of the staging has to close that."""
+        """Stop counting the queued content. The conversation closes the staging."""
         self._memory.release(self._held_bytes)
         self._held_bytes = 0

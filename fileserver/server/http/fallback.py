@@ -1,7 +1,7 @@
-"""Answers in place of the gateway when that doesn't: one request on each connection, which is then closed.
+"""Answers while the gateway doesn't: one request on each connection, which is then closed.
 
 The request's head must arrive and be answered within 10 s. Its body is ignored. Input is discarded for a moment after
-the response, since closing the connection earlier could destroy that.
+the response, since closing the connection earlier could destroy the response.
 
 There are at most 64 connections. A new one beyond that waits until another ends, or replaces the oldest once that is
 half a second old. So idle connections can't keep monitoring out.

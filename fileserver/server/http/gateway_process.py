@@ -58,7 +58,7 @@ HANG_SECONDS: Final = 30.0
 STEADY_SECONDS: Final = 60.0
 """After this long, an end of the gateway counts as the first one."""
 PAUSE_SECONDS_MAX: Final = 60.0
-"""The longest pause before it is started again."""
+"""The longest pause before the gateway is started again."""
 _END_SECONDS: Final = 2.0
 _RECEIVE_BYTES: Final = 16 * 1024
 _ANCILLARY_BYTES: Final = socket.CMSG_SPACE(64 * array("i").itemsize)
@@ -80,7 +80,7 @@ class GatewayProcess:
         serve_client: Callable[[socket.socket, str, bytes], None],
         encryption: Encryption,
     ) -> None:
-        """Prepare it. ``listeners`` are the sockets of the ports ``http`` and ``s3``, which `run` closes.
+        """Start nothing yet. ``listeners`` are the sockets of the ports ``http`` and ``s3``, which `run` closes.
 
         ``serve_client`` gets the connections for the line protocol, with the client's address and user.
         """
@@ -102,7 +102,7 @@ class GatewayProcess:
         self._heard = trio.Event()
         """Set, and replaced, when the gateway sends something."""
 
-    # Its life
+    # The gateway's life
 
     async def run(self) -> None:
         """Start the gateway when it is needed, and again whenever it ends.
@@ -216,7 +216,7 @@ class GatewayProcess:
             patience_seconds = SILENCE_SECONDS
 
     async def _is_silent(self, seconds: float) -> bool:
-        """Wait for a heartbeat; return whether there is none for this long.
+        """Wait for a heartbeat; return whether none has come within ``seconds``.
 
         There are two waits, because the first one is over at once if this process has been suspended itself.
         """
@@ -237,7 +237,7 @@ class GatewayProcess:
             yield
             nursery.cancel_scope.cancel()
 
-    # What it asks
+    # The gateway's requests
 
     async def _converse(self, channel: trio.SocketStream) -> None:
         """Send the gateway what it needs, and answer its probes until it ends."""

@@ -159,7 +159,7 @@ class _Generator:
             for fd, mask in self._ready(is_open):
                 client = self._clients.get(fd)
                 if client is None:
-                    continue  # It was lost a moment ago.
+                    continue  # The connection was lost a moment ago.
                 if mask & WRITABLE:
                     self._flush(client)
                 if mask != WRITABLE:

@@ -55,7 +55,7 @@ class ServerProfile:
     role: str
     server_id: int
     on_processor: float
-    """Its CPU time divided by the time that passed."""
+    """The server's CPU time divided by the time that passed."""
     stacks: Counter[stacks.Stack]
 
     def to_json(self) -> dict[str, Any]:

@@ -4,7 +4,7 @@ A fault begins every one to five seconds and heals after its own time, so severa
 dealt like cards: each comes once, or a few times, before any comes again. So do the variants of each kind, such as
 shapes and numbers of servers. A minute therefore has every kind, and a few minutes have every variant.
 
-A plan lists the servers in the order in which a fault takes them, and may put the leader first. Who leads is known
+A plan lists the servers in the order in which a fault takes them, and may put the leader first. The leader is known
 only when the fault begins. So a seed always gives the same plan, but two runs of it can differ.
 """
 

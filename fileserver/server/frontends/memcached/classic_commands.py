@@ -40,7 +40,7 @@ from fileserver.server.frontends.memcached.replies import (
 )
 
 VERSION: Final = b"1.6.18"
-"""That of the memcached whose protocol this is. Clients derive from it what they can use."""
+"""The release of memcached whose protocol this is. Clients choose features by it."""
 KEYS_AT_ONCE: Final = 1000
 """How many files to look up at one instant, which takes a millisecond or two."""
 KEYS_MAX: Final = 50_000

@@ -67,7 +67,7 @@ def _create(
         if isinstance(outcome, int):
             return done(outcome)
         if isinstance(outcome, NotFound):
-            return done(0)  # It has expired already, so nothing was stored.
+            return done(0)  # The value has expired already, so nothing was stored.
         return again() if isinstance(outcome, WrongVersion) else encode_error(outcome)
 
     return change(storing.store_command(storing.ADD, line.name, exptime, flags, content, 0), reply, has_steps=True)

@@ -30,7 +30,7 @@ class Verdict(Enum):
     SIGN_IN = auto()
     """Treat it as an attempt to sign in, which may fail."""
     REFUSE = auto()
-    """It isn't a valid sign-in, but storing it would reveal a token."""
+    """The value isn't a valid sign-in, but storing it would reveal a token."""
 
 
 def credentials_in(service: Service, value: bytes) -> SignIn:
