@@ -17,8 +17,9 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from functools import partial
 from pathlib import Path
-from tempfile import TemporaryFile
+from tempfile import NamedTemporaryFile, TemporaryFile
 from typing import IO, NamedTuple
+from xml.etree import ElementTree
 
 from fileserver import __version__
 from tests.support import effort
@@ -227,12 +228,14 @@ def parse(arguments: list[str]) -> tuple[argparse.Namespace, list[str]]:
 def run_all(steps: list[Step], seconds_max: float) -> int:
     """Run the steps, each for a limited time, print a summary, and return 0 if all of them passed, else 1."""
 
-    def run(step: Step, output: IO[str] | None = None) -> tuple[str, int | None, float]:
+    def run(step: Step, output: IO[str] | None = None) -> tuple[str, int | None, float, list[str]]:
         environment = os.environ | ({effort.VARIABLE: "1"} if step.is_thorough else {})
         started_at = time.monotonic()
-        command = [sys.executable, "-m", *step.command]
-        status = run_with_limit(command, seconds_max, env=environment, stdout=output, stderr=output)
-        return step.title, status, time.monotonic() - started_at
+        with NamedTemporaryFile() as report:
+            reporting = [f"--junit-xml={report.name}"] if step.command[0] == "pytest" else []
+            command = [sys.executable, "-m", *step.command, *reporting]
+            status = run_with_limit(command, seconds_max, env=environment, stdout=output, stderr=output)
+            return step.title, status, time.monotonic() - started_at, failures_in(report.read())
 
     outcomes, background = [], []
     with ExitStack() as files, ThreadPoolExecutor() as threads:
@@ -249,10 +252,20 @@ def run_all(steps: list[Step], seconds_max: float) -> int:
             output.seek(0)
             print(output.read(), end="")
     print("\n=== summary")
-    for title, status, seconds in outcomes:
+    for title, status, seconds, failures in outcomes:
         why = f"killed after {seconds:.0f} s" if status is None else f"{seconds:.0f} s"
-        print(f"{'passed' if status == 0 else 'FAILED'}  {title} ({why})")
-    return 1 if any(status != 0 for _, status, _ in outcomes) else 0
+        print(f"{'passed' if status == 0 else 'FAILED'}  {title} ({why})", *failures, sep="\n          ")
+    return 1 if any(status != 0 for _, status, _, _ in outcomes) else 0
+
+
+def failures_in(report: bytes) -> list[str]:
+    """Return a line for each failed test in a JUnit report, since the end of a long output may be all that is seen."""
+    return [
+        f"{case.get('classname')}::{case.get('name')}: {' '.join(problem.get('message', '').split()):.300}"
+        for case in (ElementTree.fromstring(report).iter("testcase") if report else ())
+        for problem in case
+        if problem.tag in ("failure", "error")
+    ]
 
 
 if __name__ == "__main__":

@@ -51,9 +51,12 @@ def test_a_step_in_the_background_is_shown_and_counts(capfd: pytest.CaptureFixtu
     assert [line.partition(" (")[0] for line in output.splitlines()[-2:]] == ["passed  in front", "FAILED  behind"]
 
 
-def test_a_test_that_fails_only_the_first_time_fails_the_run(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_test_that_fails_only_the_first_time_fails_the_run(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capfd: pytest.CaptureFixture[str]
+) -> None:
     """A race looks exactly like that."""
     (tmp_path / "test_flaky.py").write_text(FAILS_ONCE)
     monkeypatch.chdir(tmp_path)
     assert run_all([Step("flaky", pytest_command(2))], seconds_max=100) == 1
     assert (tmp_path / "ran").exists()
+    assert "test_flaky::test_flaky: assert False" in capfd.readouterr().out.partition("=== summary")[2]
