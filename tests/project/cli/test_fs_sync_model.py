@@ -167,6 +167,7 @@ def file_system(quirk: str, killed_after: int | None) -> Iterator[None]:
 
     names = ("open", "lstat", "readlink", "mkdir", "symlink", "rename", "unlink", "rmdir", "fchmod", "utime")
     with pytest.MonkeyPatch.context() as patch:
+        patch.setattr("fileserver.client.sync.target._in_progress", set())  # A killed process takes its memory along.
         for name in names:
             patch.setattr(os, name, wrapped(getattr(os, name), name))
         yield
@@ -344,6 +345,22 @@ class World:
         if sync.deletes:
             needed = {each for path in after if sync.is_excluded(path) for each in lineage(path)}
             assert after.keys() <= source.keys() | needed
+
+
+def test_the_next_get_removes_what_a_killed_one_has_left(
+    running: Cluster, client: Client, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setitem(globals(), "note", print)  # This test has no random examples.
+    left = 0
+    for calls in range(0, 16, 2):
+        (home := tmp_path / str(calls)).mkdir()
+        world = World(running, client, home, home.resolve(), "POSIX")
+        client.write("t/a", b"1")
+        world.run(Sync("get", killed_after=calls))
+        left += any(path.endswith(".part") for path in local_tree(world.target))
+        world.run(Sync("get"))
+        assert [*local_tree(world.target)] == ["a"]
+    assert left
 
 
 @pytest.mark.timeout(0 if EXAMPLES else None)
