@@ -11,6 +11,7 @@ from typing import IO
 
 import pytest
 from hypothesis import settings
+from hypothesis.internal.conjecture import providers
 
 from fileserver.config import local_cluster
 from fileserver.local_cluster.certificates import make_certificates
@@ -23,6 +24,9 @@ from tests.support.running_clock import RunningClock
 # deadline: the suite shares its cores with five-server clusters.
 settings.register_profile("suite", derandomize=True, deadline=None, database=None, max_examples=examples(100))
 settings.load_profile("suite")
+# Hypothesis also draws the constants of whichever modules are loaded, and has no setting against that. So the examples
+# would depend on the tests that a worker has run before.
+providers._get_local_constants = providers.Constants  # noqa: SLF001
 
 
 def pytest_configure() -> None:
