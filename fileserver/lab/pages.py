@@ -5,19 +5,9 @@ from __future__ import annotations
 from pathlib import Path
 
 
-def begin_mark(name: str) -> str:
-    """Return the comment before the part with this name."""
-    return f"<!-- {name}: begin -->"
-
-
-def end_mark(name: str) -> str:
-    """Return the comment after it."""
-    return f"<!-- {name}: end -->"
-
-
 def write_part(page: Path, name: str, text: str) -> None:
     """Replace a part of a page. If the page doesn't have it, add it at the end."""
-    begin, end = begin_mark(name), end_mark(name)
+    begin, end = f"<!-- {name}: begin -->", f"<!-- {name}: end -->"
     content = page.read_text(encoding="utf-8") if page.exists() else ""
     block = f"{begin}\n{text}\n{end}"
     before, found, rest = content.partition(begin)

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from fileserver.lab.linearizability.history import Operation, Read, Refused, Write, Written
-from fileserver.lab.linearizability.history_json import dump_history, dump_operation
+from fileserver.lab.linearizability.history_json import dump_operation
 from tests.stage5_evidence.file_histories import Shape, valid_history
 from tests.support.history_files import BadHistory, load_history
 
@@ -17,7 +17,7 @@ from tests.support.history_files import BadHistory, load_history
 def test_histories_are_read_as_they_were_written() -> None:
     history = valid_history(Random(1), Shape(operations=500, files=3, unknown=0.1, expiring=0.3))
     history.append(Operation(1, "naïve/\u2028", Write(bytes(range(256))), 1, 2, Refused()))
-    lines = [*dump_history(history), "\n"]
+    lines = [*(f"{dump_operation(each)}\n" for each in history), "\n"]
     assert load_history(lines) == history
     assert all(line.count("\n") == 1 for line in lines)
 

@@ -22,7 +22,6 @@ from fileserver.lab.bench.measurements.profiling import (
 from fileserver.lab.bench.measurements.stacks import LOOP, call_tree, functions, parse
 from fileserver.lab.cli.bench import readable_errors
 from fileserver.lab.cli.bench_profile import profile
-from fileserver.lab.pages import begin_mark
 from tests.stage6_speed.test_suite import run_bench
 
 MAIN = "thread (7): MainThread"
@@ -143,7 +142,7 @@ def test_a_profile_of_a_real_cluster(tmp_path: Path) -> None:
     assert leader["server_id"] != follower["server_id"]
     assert 0 < leader["on_processor"] < 2
     assert leader["ran"] > 5
-    assert begin_mark("profile") in page.read_text()
+    assert "<!-- profile: begin -->" in page.read_text()
     for text in (page.read_text(), done.stdout):
         assert "EventLoop.run" in text
         assert "write-64, follower" in text

@@ -13,7 +13,6 @@ from fileserver.lab.bench.measurements.ceilings import measure_ceilings
 from fileserver.lab.bench.measurements.steps import READ, WRITE, StepTimer
 from fileserver.lab.cli import bench_steps
 from fileserver.lab.cli.bench_steps import steps
-from fileserver.lab.pages import begin_mark
 
 
 def test_steps_have_times_for_writes_and_reads(tmp_path: Path) -> None:
@@ -33,7 +32,7 @@ def test_the_program_writes_its_tables_to_a_page(tmp_path: Path, monkeypatch: py
     done = CliRunner().invoke(steps, ["--passes", "2", "--secs", "0.1", "--write", str(page)])
     assert done.exit_code == 0, done.output
     text = page.read_text()
-    assert begin_mark("steps") in text
-    assert begin_mark("ceilings") in text
+    assert "<!-- steps: begin -->" in text
+    assert "<!-- ceilings: begin -->" in text
     assert "| write | parse |" in text
     assert "| write-64 |" in text

@@ -9,7 +9,6 @@ import textwrap
 from collections.abc import Mapping
 from datetime import UTC, datetime
 from pathlib import Path
-from types import TracebackType
 
 from rich.console import Console
 from rich.table import Table
@@ -49,9 +48,7 @@ class ProgressLine:
         """Return this line."""
         return self
 
-    def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
-    ) -> None:
+    def __exit__(self, *_: object) -> None:
         """Clear the line on a terminal."""
         if self._is_live:
             self._stream.write("\r\x1b[K")

@@ -14,7 +14,6 @@ from __future__ import annotations
 
 import json
 from base64 import b64encode
-from collections.abc import Iterable, Iterator
 
 import attrs
 
@@ -33,12 +32,6 @@ def dump_operation(operation: Operation) -> str:
             "outcome": None if operation.outcome is None else _dump_value(operation.outcome),
         }
     )
-
-
-def dump_history(operations: Iterable[Operation]) -> Iterator[str]:
-    """Return a history as lines with line ends, for a file's ``writelines``."""
-    for operation in operations:
-        yield dump_operation(operation) + "\n"
 
 
 def _dump_value(value: Action | Outcome) -> dict[str, object]:

@@ -9,7 +9,6 @@ from collections.abc import Iterable
 from pathlib import Path
 
 from fileserver.lab.system_tools import run_tool
-from fileserver.lab.torture.network import namespaces
 from fileserver.lab.torture.servers import disk_of
 
 DISK_BYTES = 96 * 1024 * 1024
@@ -72,8 +71,3 @@ class SmallDisks:
             with contextlib.suppress(OSError):  # If it is in use, it vanishes with the namespace.
                 run_tool("umount", str(disk_of(self._directory, self._mounted[-1])))
             self._mounted.pop()
-
-
-def can_be_used() -> bool:
-    """Return whether this process may mount file systems that no other process sees."""
-    return namespaces.is_isolated()

@@ -9,10 +9,10 @@ from random import Random
 
 import attrs
 
-from fileserver.lab.torture import disks, preload
+from fileserver.lab.torture import preload
 from fileserver.lab.torture.disks import SmallDisks
 from fileserver.lab.torture.injection.plan import FaultKind
-from fileserver.lab.torture.network import tun_network
+from fileserver.lab.torture.network import namespaces, tun_network
 from fileserver.lab.torture.network.networks import FaultyNetwork
 from fileserver.lab.torture.network.proxy_network import ProxyNetwork
 from fileserver.lab.torture.servers import Servers
@@ -72,7 +72,7 @@ def make_environment(
             skipped.append(f"{kind.value}: {why}")
 
     has_tun = isolated and not proxy and tun_network.can_be_used()
-    has_disks = isolated and disks.can_be_used()
+    has_disks = isolated and namespaces.is_isolated()
     library = preload.build_library(directory) if kinds & {FaultKind.SLOW_FLUSH, FaultKind.CLOCK} else None
     if library is None:
         skip(FaultKind.SLOW_FLUSH, "there is no C compiler (apt-get install gcc)")

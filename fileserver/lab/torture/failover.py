@@ -22,9 +22,8 @@ from fileserver.lab.linearizability.history import Found, Read, Write, Written, 
 from fileserver.lab.torture.clients import Client, Connection, Record, connect
 from fileserver.lab.torture.environment import Environment
 from fileserver.lab.torture.servers import Servers
-from fileserver.local_cluster.launcher import NotReady
+from fileserver.local_cluster.launcher import READY_SECONDS, NotReady
 
-READY_SECONDS = 60.0
 FIRST_WRITE_SECONDS = 60.0
 SETTLE_SECONDS = 0.2
 """How long clients write before each kill."""

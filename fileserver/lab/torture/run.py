@@ -16,6 +16,7 @@ from __future__ import annotations
 
 import signal
 from collections.abc import Collection, Iterator
+from functools import partial
 from pathlib import Path
 from typing import Protocol
 
@@ -24,9 +25,8 @@ import trio
 
 from fileserver.config import Address
 from fileserver.lab.linearizability import checker
-from fileserver.lab.linearizability.history import GetObject, Operation, Read
-from fileserver.lab.linearizability.history_json import dump_history
-from fileserver.lab.linearizability.report import Report as Judgement
+from fileserver.lab.linearizability.history import GetObject, Read
+from fileserver.lab.linearizability.history_json import dump_operation
 from fileserver.lab.torture.clients import BACK_OFF_SECONDS, Client, Pacer, Record, S3Connection, connect
 from fileserver.lab.torture.environment import Environment
 from fileserver.lab.torture.injection import content_faults, disk_faults, network_faults, process_faults
@@ -36,9 +36,8 @@ from fileserver.lab.torture.report import Load, Report
 from fileserver.lab.torture.s3_wire import S3Wire
 from fileserver.lab.torture.servers import Servers
 from fileserver.lab.torture.workload import BUCKET, Workload
-from fileserver.local_cluster.launcher import NotReady
+from fileserver.local_cluster.launcher import READY_SECONDS, NotReady
 
-READY_SECONDS = 60.0
 AGREEMENT_SECONDS = 90.0
 """How long the servers may take to agree after the last fault. It allows for the longest pause between two attempts to
 connect, for a snapshot, and for few CPUs.
@@ -123,7 +122,7 @@ async def torture(options: Options, environment: Environment, watcher: Watcher) 
     problems += _tracebacks(servers)
     watcher.phase("judging")
     began_at = trio.current_time()
-    judgement = await trio.to_thread.run_sync(_judge, record.operations)
+    judgement = await trio.to_thread.run_sync(partial(checker.check, record.operations, late_slack_us=LATE_SLACK_US))
     return Report(
         plan=options.plan,
         record=record,
@@ -154,10 +153,6 @@ async def _create_bucket(address: Address) -> bool:
         return False
     async with stream:
         return await S3Connection(stream, S3Wire()).create_bucket(BUCKET)
-
-
-def _judge(operations: list[Operation]) -> Judgement:
-    return checker.check(operations, late_slack_us=LATE_SLACK_US)
 
 
 async def _under_faults(
@@ -257,7 +252,7 @@ def keep(report: Report, servers: Servers, directory: Path) -> None:
     """
     directory.mkdir(parents=True, exist_ok=True)
     with (directory / "history.jsonl").open("w") as file:
-        file.writelines(dump_history(report.record.operations))
+        file.writelines(f"{dump_operation(each)}\n" for each in report.record.operations)
     (directory / "plan.txt").write_text("".join(f"{fault}\n" for fault in report.plan.faults))
     (directory / "faults.txt").write_text("".join(f"{each}\n" for each in report.fault_results))
     (directory / "findings.txt").write_text("".join(f"{each}\n" for each in report.findings()))

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from array import array
 from collections import Counter
-from collections.abc import Iterable, Sequence
+from collections.abc import Sequence
 
 import attrs
 
@@ -127,10 +127,9 @@ class Outcome:
         return [point_of(begin, group, end - begin) for begin, end, group in zip(begins, ends, groups, strict=True)]
 
 
-def point_of(at_us: int, intervals: Iterable[Interval], length_us: int) -> Point:
+def point_of(at_us: int, intervals: Sequence[Interval], length_us: int) -> Point:
     """Return the figures of consecutive intervals with this total length."""
-    intervals = list(intervals)
-    ordered = _ordered_latencies(intervals)
+    ordered = sorted(latency for interval in intervals for each in interval.latencies_us for latency in each)
     return Point(
         at_us=at_us,
         operations=len(ordered),
@@ -139,7 +138,3 @@ def point_of(at_us: int, intervals: Iterable[Interval], length_us: int) -> Point
         p99_us=nearest_rank(ordered, 99.0),
         errors=sum(interval.errors for interval in intervals),
     )
-
-
-def _ordered_latencies(intervals: Iterable[Interval]) -> Sequence[int]:
-    return sorted(latency for interval in intervals for each in interval.latencies_us for latency in each)
