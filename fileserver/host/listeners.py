@@ -113,10 +113,16 @@ class RefusedClients:
             self._sockets.popleft()[1].close()
 
 
-def other_machine(client: socket.socket | trio.socket.SocketType | TlsSocket) -> str:
-    """Return the IP address of a client on another machine; empty for others, such as the server's own gateway."""
+def address_of(client: socket.socket | trio.socket.SocketType | TlsSocket) -> str:
+    """Return the IP address of a client; empty if it has none."""
     try:
-        peer, own = client.getpeername(), client.getsockname()
+        peer = client.getpeername()
     except OSError:  # The client has disconnected already.
         return ""
-    return str(peer[0]) if isinstance(peer, tuple) and peer[0] != own[0] else ""
+    return str(peer[0]) if isinstance(peer, tuple) else ""
+
+
+def other_machine(client: socket.socket | trio.socket.SocketType | TlsSocket) -> str:
+    """Return the IP address of a client on another machine; empty for others, such as the server's own gateway."""
+    address = address_of(client)
+    return address if address and address != client.getsockname()[0] else ""

@@ -19,6 +19,7 @@ from typing import Any, Final
 import attrs
 import trio
 
+from fileserver.host.listeners import address_of
 from fileserver.model.errors import Error, invalid
 from fileserver.model.names import is_forbidden
 from fileserver.model.users import USER_BYTES_MAX
@@ -146,11 +147,7 @@ class TlsAcceptor:
 
     def _report(self, client: socket.socket | TlsSocket, why: str) -> None:
         """Log why a client isn't let in, unless that was the last reason already: it may try again and again."""
-        try:
-            host = str(client.getpeername()[0])
-        except OSError:
-            return
-        if self._last_failure != (host, why):
+        if (host := address_of(client)) and self._last_failure != (host, why):
             self._last_failure = (host, why)
             _log.warning("refused a client", extra={"client": host, "why": why})
 

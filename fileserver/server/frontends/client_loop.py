@@ -24,7 +24,7 @@ from typing import Any, Final, TypeAlias
 
 import trio
 
-from fileserver.host.listeners import Listeners, RefusedClients, other_machine
+from fileserver.host.listeners import Listeners, RefusedClients, address_of, other_machine
 from fileserver.host.tls_acceptor import TlsAcceptor, TlsPort, user_of
 from fileserver.model.errors import Busy, Error, NotApplied, Reason
 from fileserver.model.users import BY_CERTIFICATE, Author
@@ -313,7 +313,7 @@ class ClientLoop:
         new_conversation = self._protocols.get(listener_fd, LineConversation)
 
         def converse(notify: Callable[[], None]) -> Conversation[Any]:
-            return new_conversation(self.service, notify, address or _address_of(client), self._limits.max_file_bytes)
+            return new_conversation(self.service, notify, address or address_of(client), self._limits.max_file_bytes)
 
         connection = SocketConnection(client, converse, self._updated.append, self._now)
         if user:
@@ -396,12 +396,3 @@ class ClientLoop:
             _log.warning("disconnecting a client that does not read a long list", extra={"bytes": unread[connection]})
             excess_bytes -= unread[connection]
             self._drop(connection)
-
-
-def _address_of(client: ClientSocket) -> str:
-    """Return the IP address of a client; empty if it has none."""
-    try:
-        peer = client.getpeername()
-    except OSError:  # The client has disconnected.
-        return ""
-    return str(peer[0]) if isinstance(peer, tuple) else ""
