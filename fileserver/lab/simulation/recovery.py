@@ -62,6 +62,7 @@ FILE_BYTES_MAX = 100
 """The size of a file in a snapshot, apart from its content, its attributes and a long name."""
 CLIENT_BYTES_MAX = 200
 """What a snapshot has of one client, so that it can send its last change again."""
+_ZEROS = bytes(4096)
 
 
 def check_recovery(
@@ -227,7 +228,7 @@ class _Recovery:
             return f"server {server.server_id} keeps {state_bytes} bytes for files of {needed_bytes} bytes"
         names = server.disk.names(server.directory)
         # A log that was closed is filled up with zeros when it is opened again.
-        sizes = {name: len(server.disk.content(server.directory / name).rstrip(b"\0")) for name in names}
+        sizes = {name: _filled_bytes(server.disk.content(server.directory / name)) for name in names}
         snapshots = [size for name, size in sizes.items() if name.endswith(".snap")]
         segments = sorted(size for name, size in sizes.items() if name.endswith(".seg"))
         log_bytes = sum(segments[:-1])  # The largest may be as large as the log once was.
@@ -243,6 +244,14 @@ class _Recovery:
         ):
             return f"server {server.server_id} keeps files that it doesn't need: {sizes}"
         return None
+
+
+def _filled_bytes(content: bytearray) -> int:
+    """Return the size without the zeros at the end. Comparing blocks is a hundred times as fast as ``rstrip``."""
+    end = len(content)
+    while content.endswith(_ZEROS, 0, end):
+        end -= len(_ZEROS)
+    return len(content[:end].rstrip(b"\0"))
 
 
 def _bytes_between_snapshots(server: SimulatedServer) -> int:
