@@ -6,7 +6,10 @@ import os
 import signal
 import time
 from collections.abc import Iterator
+from functools import lru_cache, partial
 from pathlib import Path
+from random import Random
+from types import SimpleNamespace
 from typing import IO
 
 import pytest
@@ -15,6 +18,7 @@ from hypothesis.internal.conjecture import providers
 
 from fileserver.config import local_cluster
 from fileserver.local_cluster.certificates import make_certificates
+from raftnode.storage import reserve
 from tests.support import forks
 from tests.support.client_kinds import every_kind, make_client  # noqa: F401 - fixtures
 from tests.support.effort import examples
@@ -72,6 +76,15 @@ def state_directory(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]:
     with pytest.MonkeyPatch.context() as patch:
         patch.setenv("XDG_STATE_HOME", str(tmp_path_factory.mktemp("state")))
         patch.setenv("QUINTET_DIR", str(tmp_path_factory.mktemp("no-service")))
+        yield
+
+
+@pytest.fixture(scope="session", autouse=True)
+def remembered_reserves() -> Iterator[None]:
+    """Draw the random content of a disk's reserve once, as simulated servers start thousands of times."""
+    content = lru_cache(maxsize=32)(lambda seed, size_bytes: Random(seed).randbytes(size_bytes))
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(reserve, "Random", lambda seed: SimpleNamespace(randbytes=partial(content, seed)))
         yield
 
 
