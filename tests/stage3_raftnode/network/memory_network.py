@@ -79,7 +79,7 @@ class _Pipe:
         """Tell the reader that the next arrival may have changed."""
         self.readers.unpark_all()
         if self.poller is not None:
-            self.poller.changed.unpark_all()
+            self.poller.expect(self.next_arrival())
 
     def put(self, data: bytes) -> None:
         """Take sent data, and forward its complete frames."""
@@ -285,16 +285,20 @@ class MemoryListener:
 class MemoryPoller:
     """Waits for the earliest arrival on any of its links."""
 
-    changed: trio.lowlevel.ParkingLot = attrs.Factory(trio.lowlevel.ParkingLot)
-    """Wakes the waiting task when the next arrival may have changed."""
     _tokens: dict[MemoryLink, Any] = attrs.Factory(dict)
+    _sleep: trio.CancelScope = attrs.Factory(trio.CancelScope)
+
+    def expect(self, arrival: float) -> None:
+        """Wake the waiting task by this time. Moving its deadline is much cheaper than letting it look for itself."""
+        if arrival < self._sleep.deadline:
+            self._sleep.deadline = arrival
 
     def add(self, link: Link, token: Any) -> None:
         """See :class:`raftnode.network.links.Poller`."""
         assert isinstance(link, MemoryLink)
         self._tokens[link] = token
         link.incoming.poller = self
-        self.changed.unpark_all()
+        self.expect(link.incoming.next_arrival())
 
     def remove(self, link: Link) -> None:
         """See :class:`raftnode.network.links.Poller`."""
@@ -304,13 +308,12 @@ class MemoryPoller:
 
     async def wait(self) -> list[Any]:
         """See :class:`raftnode.network.links.Poller`."""
-        await trio.lowlevel.checkpoint()
         while True:
+            earliest = min((link.incoming.next_arrival() for link in self._tokens), default=inf)
+            with trio.move_on_at(earliest) as self._sleep:
+                await trio.sleep_forever()
             if ready := self.ready_now():
                 return ready
-            earliest = min((link.incoming.next_arrival() for link in self._tokens), default=inf)
-            with trio.move_on_at(earliest):
-                await self.changed.park()
 
     def ready_now(self) -> list[Any]:
         """Return the tokens of readable links."""
