@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import errno
-from collections.abc import Callable, Iterator
+from collections.abc import Awaitable, Callable, Iterator
 from itertools import pairwise
 
 import pytest
@@ -52,12 +52,18 @@ async def append_one_by_one(server: Server, count: int, name: bytes) -> None:
         await server.append(payload)
 
 
+async def append_in_tens(server: Server, count: int, name: bytes) -> None:
+    """Make as many entries as `append_one_by_one`, in a tenth of the rounds."""
+    for start in range(1, count, 10):
+        await server.append(*numbered(10, name, start))
+
+
 async def one_is_missed(cluster: Cluster, leader: Server) -> None:
     """Wait until a follower hasn't answered for so long that the leader keeps nothing for it."""
     await cluster.until(lambda: len(leader.node.raft.answering) == cluster.size - 2)
 
 
-async def behind(cluster: Cluster) -> Server:
+async def behind(cluster: Cluster, append: Callable[[Server, int, bytes], Awaitable[None]] = append_in_tens) -> Server:
     """Return a disconnected follower that needs a snapshot, because the others have removed the entries."""
     leader = await cluster.wait_leader()
     follower = cluster.others(leader)[0]
@@ -66,7 +72,7 @@ async def behind(cluster: Cluster) -> Server:
     cluster.break_links(follower)
     rest = cluster.others(follower)
     leader = await cluster.wait_leader(rest)
-    await append_one_by_one(leader, 300, b"meanwhile")
+    await append(leader, 300, b"meanwhile")
     assert all(server.node.raft.log.first_index > follower.node.raft.log.last_index for server in rest)
     return follower
 
@@ -90,7 +96,7 @@ async def test_logs_are_compacted_in_memory_and_on_disk(
 
 async def test_a_server_starts_from_its_snapshot(autojump_clock: MockClock) -> None:
     async with open_cluster(3, snapshot_log_bytes=LOG_BYTES) as cluster:
-        await append_one_by_one(cluster.running[0], 300, b"item")
+        await append_in_tens(cluster.running[0], 300, b"item")
         await cluster.settle()
         for server in cluster.running:
             await server.cut_power()
@@ -130,7 +136,7 @@ async def test_the_snapshot_of_a_long_log_covers_most_of_it(
 async def test_a_cluster_restarts_from_one_snapshot_after_another(autojump_clock: MockClock) -> None:
     async with open_cluster(3, snapshot_log_bytes=LOG_BYTES) as cluster:
         for round_number in range(4):
-            await append_one_by_one(cluster.running[round_number % 3], 150, b"round-%d" % round_number)
+            await append_in_tens(cluster.running[round_number % 3], 150, b"round-%d" % round_number)
             for server in cluster.running:
                 await server.kill()
             await cluster.start()
@@ -158,7 +164,7 @@ async def test_an_empty_server_gets_a_snapshot(autojump_clock: MockClock) -> Non
     async with open_cluster(3, start=False, snapshot_log_bytes=LOG_BYTES, raft=SMALL_CHUNKS) as cluster:
         await cluster.start([1, 2])
         await one_is_missed(cluster, await cluster.wait_leader())
-        await append_one_by_one(cluster.servers[1], 300, b"item")
+        await append_in_tens(cluster.servers[1], 300, b"item")
         await cluster.start([3])
         await cluster.settle()
         assert cluster.servers[3].has_said("snapshot installed")
@@ -177,7 +183,7 @@ async def test_a_snapshot_contains_the_results_of_batches(
             cluster.network.cut_one_way(other.host, follower.host)
         pending = [follower.submit(payload) for payload in numbered(5, b"unheard")]
         await cluster.until(lambda: leader.items[-1:] == [b"unheard-5"])
-        await append_one_by_one(leader, 300, b"meanwhile")
+        await append_in_tens(leader, 300, b"meanwhile")
         cluster.break_links(follower)
         assert not any(each.ended for each in pending)
         cluster.network.heal_all()
@@ -290,7 +296,7 @@ async def test_an_incomplete_snapshot_is_removed_when_a_new_leader_has_the_entri
         cluster.cut_off(follower)
         cluster.break_links(follower)
         await one_is_missed(cluster, leader)
-        await append_one_by_one(leader, 300, b"meanwhile")
+        await append_in_tens(leader, 300, b"meanwhile")
         cluster.network.set_delay(5000, 5000)
         cluster.network.heal_all()
         await cluster.until(lambda: temporary(follower) or None)
@@ -321,7 +327,7 @@ async def test_a_transfer_starts_again_when_the_log_after_its_snapshot_is_too_lo
     """Otherwise a follower that is far too slow would fill the leader's disk."""
     small_segments(monkeypatch)
     async with open_cluster(3, snapshot_log_bytes=1000, raft=Options(snapshot_chunk_bytes=100)) as cluster:
-        follower = await behind(cluster)
+        follower = await behind(cluster, append_one_by_one)  # Many frames make the log much larger than the state.
         cluster.network.heal_all()
         leader = await cluster.wait_leader(cluster.others(follower))
         cluster.network.set_delay(20_000, 20_000, leader.host, follower.host)
@@ -450,7 +456,7 @@ async def test_a_damaged_snapshot_is_refused(autojump_clock: MockClock) -> None:
         cluster.network.heal_all()
         await cluster.until(lambda: follower.has_said("a received snapshot could not be used"))
         assert follower.items == before
-        await append_one_by_one(leader, 200, b"more")
+        await append_in_tens(leader, 200, b"more")
         await cluster.settle()
         assert follower.has_said("snapshot installed")
 
