@@ -44,6 +44,9 @@ from typing import Any, Final, NamedTuple
 
 NOT_FORKED: Final = {"PYTHONHASHSEED": "random"}
 """With these environment variables, a program starts as a new process."""
+_ANY_MODULE: Final = "FORK_ANY_MODULE"
+FORKED: Final = {_ANY_MODULE: "1"}
+"""With these environment variables, ``python -m`` is a fork also for a module outside of this project."""
 TEMPLATE_NAME: Final = "fork-template"
 """What ``/proc/PID/stat`` calls a template."""
 
@@ -68,6 +71,8 @@ class _Request(NamedTuple):
 
     arguments: list[str]
     """The module, and its arguments."""
+    places: list[str]
+    """The start of the import path."""
     environment: dict[str, str]
     directory: str
     descriptors: list[int]
@@ -103,7 +108,7 @@ def _divert(*, may_start_templates: bool) -> None:
         if (
             os.getpid() != owner
             or python != sys.executable
-            or not " ".join(arguments).startswith("-m fileserver.")
+            or not " ".join(arguments).startswith("-m " if _ANY_MODULE in environment else "-m fileserver.")
             or (group, groups, user, before_exec) != (None, None, None, None)
             or _settings(environment) != usual_settings
         ):
@@ -119,6 +124,7 @@ def _divert(*, may_start_templates: bool) -> None:
         files |= {each: each for each in kept if each != started} | {started: started}
         request = _Request(
             arguments[1:],
+            [each for each in places if each],
             dict(environment),
             directory,
             list(files),
@@ -189,7 +195,7 @@ def _main(code: Path) -> None:
     while True:
         request, files = _serve(caller)
         _become(request, files)
-        if not _STARTERS.search(" ".join(request.arguments[:2])):
+        if not (os.environ.pop(_ANY_MODULE, None) or _STARTERS.search(" ".join(request.arguments[:2]))):
             break
         ours, caller = socket.socketpair(type=socket.SOCK_SEQPACKET)
         if os.fork():
@@ -197,7 +203,7 @@ def _main(code: Path) -> None:
             _templates[code] = ours
             break
         ours.close()
-    sys.path[:] = [*filter(None, os.environ.get("PYTHONPATH", "").split(os.pathsep)), *usual_path]
+    sys.path[:] = [*request.places, *usual_path]
     if _templates:
         _divert(may_start_templates=False)
     sys.argv = list(request.arguments)

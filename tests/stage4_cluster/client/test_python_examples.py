@@ -6,6 +6,7 @@ If a block needs files or other names, or never ends, give it an entry in `SCENA
 
 import ast
 import inspect
+import os
 import re
 import shutil
 import subprocess
@@ -18,6 +19,8 @@ import pytest
 from fileserver import testing
 from fileserver.client import Client
 from tests.support.clusters import ROOT
+from tests.support.effort import effort
+from tests.support.forks import FORKED
 from tests.support.processes import Process
 
 BLOCK = re.compile(r"^( *)(```|~~~) *py\w*.*\n((?s:.*?))^\1\2", re.MULTILINE | re.IGNORECASE)
@@ -137,14 +140,17 @@ def test_example(page, code, request, tmp_path):
     if cluster.tls:
         shutil.copy(cluster.tls.ca, tmp_path)
     (tmp_path / "example.py").write_text(program_of(code, scenario, cluster))
-    runner = ["-m", "pytest", "-p", "fileserver.pytest_plugin"] if "def test_" in code else []
+    module = ["pytest", "-p", "fileserver.pytest_plugin", "example.py"] if "def test_" in code else ["example"]
+    # Only a new process shows that an example imports every submodule that it uses.
+    environment = os.environ | {"PYTHONUNBUFFERED": "1"} | effort(FORKED, thorough={})
     with Client(cluster.servers, tls=cluster.tls) as client:
         for file in client.list():
             client.delete(file.name)
         for name, content in scenario.before.items():
             client.write(name, content)
-        command = [sys.executable, "-u", *runner, "example.py"]
-        with Process(command, cwd=tmp_path, stdout=subprocess.PIPE, text=True) as process:
+        with Process(
+            [sys.executable, "-m", *module], cwd=tmp_path, env=environment, stdout=subprocess.PIPE, text=True
+        ) as process:
             if scenario.is_endless:
                 assert any(scenario.prints in line for line in process.stdout)
                 process.kill()
