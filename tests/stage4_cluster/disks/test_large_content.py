@@ -19,6 +19,7 @@ import pytest
 import trio
 
 from fileserver.config import load_config
+from fileserver.local_cluster.readiness import why_not_ready
 from tests.stage4_cluster.memcached.text_client import memcached_port, set_request, text_client
 from tests.stage4_cluster.operations.test_settings import configure
 from tests.support.clusters import (
@@ -189,6 +190,12 @@ async def test_reading_from_disk_does_not_wait_for_timers(make_cluster: MakeClus
     """Each range needs a read of its own. A server without clients or work wakes up four times a second."""
     cluster = make_cluster(1, content_memory_bytes=0, heartbeat_ms=250, election_timeout_ms=[600, 700])
     await cluster.start()
+
+    async def has_blobs() -> bool:
+        statuses = await cluster.statuses()
+        return statuses is not None and why_not_ready(statuses) is None
+
+    await eventually("the cluster version has risen", has_blobs)  # Content that arrives meanwhile may stay in memory.
     async with connected(cluster.port(1)) as client:
         await client.write("file", FILES["file-0"])
         await until_content(cluster, disk_bytes=200_000, cached_bytes=0)
