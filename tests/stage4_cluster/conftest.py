@@ -14,6 +14,8 @@ import pytest
 
 from tests.support.client_kinds import KINDS
 from tests.support.clusters import ROOT, Cluster, Figure, MakeCluster, Mount
+from tests.support.effort import effort
+from tests.support.forks import NOT_FORKED, OTHER_HASH_SEED
 
 _FIGURE = "figure"
 RELEASES = {"0.2.0": "1932826", "0.3.0": "4e90a439"}
@@ -70,11 +72,11 @@ def make_cluster(tmp_path: Path) -> Iterator[MakeCluster]:
 
 @pytest.fixture(scope="module")
 def lasting_cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
-    """Five servers that the tests of a file share. The first is started as users do, so it has another hash seed."""
+    """Five servers that the tests of a file share. The first has another hash seed, as real servers do."""
     cluster = Cluster(tmp_path_factory.mktemp("lasting") / "cluster")
-    cluster.are_forked = False
+    cluster.variables = effort(OTHER_HASH_SEED, thorough=NOT_FORKED)
     cluster.launch(1)
-    cluster.are_forked = True
+    cluster.variables = {}
     yield cluster
     cluster.close()
 

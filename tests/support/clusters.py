@@ -25,13 +25,13 @@ import trio
 from fileserver.local_cluster.processes import Process, Processes, spawn
 from fileserver.local_cluster.readiness import why_no_running_leader
 from tests.support import ports
-from tests.support.forks import NOT_FORKED
 from tests.support.line_client import connected
 
 ROOT: Final = Path(__file__).resolve().parent.parent.parent
 READY_SECONDS: Final = 60.0
 END_SECONDS: Final = 30.0
 POLL_SECONDS: Final = 0.02
+POLL_SECONDS_MAX: Final = 0.2
 QUICK_ELECTIONS: Final = {"election_timeout_ms": [150, 300], "heartbeat_ms": 30}
 """Settings for tests that need elections to be over soon."""
 RARE_ELECTIONS: Final = {"election_timeout_ms": [1500, 2000]}
@@ -42,19 +42,23 @@ Status = dict[str, Any]
 
 
 async def eventually(
-    what: str, look: Callable[[], Awaitable[Value | None]], seconds: float = READY_SECONDS, poll: float = POLL_SECONDS
+    what: str, look: Callable[[], Awaitable[Value | None]], seconds: float = READY_SECONDS, poll: float | None = None
 ) -> Value:
     """Call ``look`` until it returns neither None nor False, and return the result.
+
+    The pauses grow unless ``poll`` fixes them: asking a server fifty times a second takes a sixth of a processor.
 
     Raises:
         AssertionError: the time is up; the message is ``what``.
     """
+    begun_at = trio.current_time()
     with trio.move_on_after(seconds):
         while True:
             value = await look()
             if value is not None and value is not False:
                 return value
-            await trio.sleep(poll)
+            growing = min(POLL_SECONDS + (trio.current_time() - begun_at) / 5, POLL_SECONDS_MAX)
+            await trio.sleep(growing if poll is None else poll)
     raise AssertionError(f"not within {seconds:.0f} s: {what}")
 
 
@@ -114,8 +118,8 @@ class Cluster(Processes):
         self.ids: Final = tuple(range(1, nodes + 1))
         self.config_file = directory / "cluster.json"
         """Tests may replace it before the servers start."""
-        self.are_forked = True
-        """Whether servers are forked, which is faster, or started with the command that users have."""
+        self.variables: dict[str, str] = {}
+        """Further environment variables for the servers that are started next."""
         self.prefix: tuple[str, ...] = ()
         """A command that runs the servers, such as ``prlimit`` with its options. They aren't forked then."""
         self.options: tuple[str, ...] = ()
@@ -151,7 +155,7 @@ class Cluster(Processes):
     def _spawn(self, server_id: int) -> Process:
         self.place(server_id).mkdir(mode=0o700, exist_ok=True)
         arguments = ("--config", self.config_file, "--id", server_id, "--dir", self.directory, *self.options)
-        environment = program_environment(self.checkout) | ({} if self.are_forked else NOT_FORKED)
+        environment = program_environment(self.checkout) | self.variables
         with (self.place(server_id) / "output").open("ab") as output:
             return spawn([*self.prefix, *program_command("fileserver", *arguments)], output, env=environment)
 
@@ -233,7 +237,7 @@ class Cluster(Processes):
             leader = next(iter(statuses.values()))["leader"]
             return leader if statuses[leader]["role"] == "leader" else None
 
-        return await eventually(f"servers {self.running} agree on a leader", look, poll=2 * POLL_SECONDS)
+        return await eventually(f"servers {self.running} agree on a leader", look)
 
     async def without_leader(self, server_id: int) -> None:
         """Wait until a server doesn't know a leader."""

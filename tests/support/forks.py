@@ -47,6 +47,9 @@ NOT_FORKED: Final = {"PYTHONHASHSEED": "random"}
 _ANY_MODULE: Final = "FORK_ANY_MODULE"
 FORKED: Final = {_ANY_MODULE: "1"}
 """With these environment variables, ``python -m`` is a fork also for a module outside of this project."""
+_OTHER_TEMPLATE: Final = "FORK_OTHER_TEMPLATE"
+OTHER_HASH_SEED: Final = {_OTHER_TEMPLATE: "1"}
+"""With these environment variables, a program is a fork of a second template, which has a hash seed of its own."""
 TEMPLATE_NAME: Final = "fork-template"
 """What ``/proc/PID/stat`` calls a template."""
 
@@ -62,8 +65,8 @@ _PR_SET_CHILD_SUBREAPER: Final = 36
 _prctl: Final = ctypes.CDLL(None).prctl
 _fork_exec: Final = subprocess._fork_exec  # noqa: SLF001 - the last step of Popen, and the same from Python 3.11 on
 _lock: Final = threading.Lock()
-_templates: Final[dict[Path, socket.socket]] = {}
-"""The connections to this process's templates, by the folder that has their code."""
+_templates: Final[dict[tuple[Path, bool], socket.socket]] = {}
+"""The connections to this process's templates, by the folder with their code and whether they are the second."""
 
 
 class _Request(NamedTuple):
@@ -135,11 +138,12 @@ def _divert(*, may_start_templates: bool) -> None:
             [each for each in signal.valid_signals() if signal.getsignal(each) is signal.SIG_IGN],
             list(signal.pthread_sigmask(signal.SIG_BLOCK, ())),
         )
+        key = code, _OTHER_TEMPLATE in environment
         with _lock:
-            if code not in _templates and may_start_templates:
-                _templates[code] = _start_template(code)
-            if code in _templates:
-                return _ask(_templates[code], request, list(files.values()))
+            if key not in _templates and may_start_templates:
+                _templates[key] = _start_template(code)
+            if key in _templates:
+                return _ask(_templates[key], request, list(files.values()))
         return _fork_exec(*given)
 
     subprocess._fork_exec = fork_exec  # noqa: SLF001
@@ -200,7 +204,7 @@ def _main(code: Path) -> None:
         ours, caller = socket.socketpair(type=socket.SOCK_SEQPACKET)
         if os.fork():
             caller.close()
-            _templates[code] = ours
+            _templates[code, _OTHER_TEMPLATE in os.environ] = ours
             break
         ours.close()
     sys.path[:] = [*request.places, *usual_path]
