@@ -104,15 +104,15 @@ class Subscription:
 
         Raises AttemptError and ClientError, after which the connection is useless.
         """
-        reader, driver = self.connection.stream.reader, self._session.driver
+        stream, driver = self.connection.stream, self._session.driver
         if not self._dialogue.expected and (driver.now() >= self._checked_at + check_seconds or self._needs_boundary):
             self._checked_at, self._asked_at = driver.now(), driver.lease_time()
             self._check()
         if not await self._dialogue.exchange(until, self._checked_at + check_seconds):
             return driver.now() < until
-        while (item := reader.next_item()) is not None:
+        while (item := stream.next_item()) is not None:
             self._handle(item)
-        return driver.now() < until or not reader.is_idle
+        return driver.now() < until or not stream.parser.is_idle
 
     def _handle(self, item: Item) -> None:
         expected = self._dialogue.expected

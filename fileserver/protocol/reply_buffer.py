@@ -34,11 +34,13 @@ def _shown(data: bytes) -> str:
 class ReplyBuffer:
     """Keeps chunks as they are until a line or content spans several, so that large content is rarely copied."""
 
-    __slots__ = ("_data", "_later", "_position", "in_reply", "unread_bytes")
+    __slots__ = ("_data", "_later", "_position", "collects", "in_reply", "unread_bytes")
 
     def __init__(self) -> None:
         self.in_reply = False
         """Set by the parser while it has read only a part of a reply."""
+        self.collects = False
+        """Whether the parser waits for all of a large content, instead of streaming it."""
         self.unread_bytes = 0
         self._data = b""
         self._position = 0  # Everything in _data before it has been read.

@@ -14,7 +14,8 @@ an error                              an `Error`; `AbortedAt` if it names the fi
 any other                             its answer
 ====================================  ==================================================================================
 
-Content longer than `PIECE_BYTES` isn't collected: its item is wrapped in `Streamed`, and ``bytes`` items follow.
+Content longer than `PIECE_BYTES` is collected only on request. Otherwise its item is wrapped in `Streamed`, and
+``bytes`` items follow.
 
 Times are relative to the reply, so ``clock_us`` is 0 and past events have negative times. Fields that a reply doesn't
 have are 0 or empty.
@@ -53,7 +54,7 @@ from fileserver.model.answers import (
 from fileserver.model.contents import PIECE_BYTES
 from fileserver.model.errors import Error
 from fileserver.model.events import Event
-from fileserver.model.files import MICROSECONDS, Attributes, File, Name, with_flags
+from fileserver.model.files import MICROSECONDS, File, Name, with_flags
 from fileserver.model.multipart import MultipartUpload, UploadedPart
 from fileserver.model.quotas import Quota
 from fileserver.model.users import LEVELS, REQUESTS, TOKEN, User
@@ -117,10 +118,17 @@ class ReplyParser:
         """Whether all that was fed has been taken, and no reply is incomplete."""
         return not (self._buffer.in_reply or self._buffer.unread_bytes)
 
-    def next_item(self) -> Item | None:
-        """Return the next item; None if more has to arrive. Raises MalformedReplyError, and keeps raising it."""
-        for item in self._items:
-            return item
+    def next_item(self, whole: bool = False) -> Item | None:
+        """Return the next item; None if more has to arrive. Raises MalformedReplyError, and keeps raising it.
+
+        With ``whole``, an item that begins now gets its content, however large that is.
+        """
+        self._buffer.collects = whole
+        try:
+            for item in self._items:
+                return item
+        except ValueError as error:  # The parsers of JSON raise plain ones.
+            raise error if type(error) is MalformedReplyError else MalformedReplyError(str(error)) from None
         raise MalformedReplyError("an earlier reply on this connection was malformed")
 
 
@@ -152,7 +160,7 @@ def _items(buffer: ReplyBuffer) -> Iterator[Item | None]:
 
 def _with_content(buffer: ReplyBuffer, form: _Form, fields: tuple[bytes, ...]) -> _Steps[Any]:
     size_bytes = int(fields[form.size_at or 0])
-    if size_bytes > PIECE_BYTES and form.is_file:
+    if size_bytes > PIECE_BYTES and form.is_file and not buffer.collects:
         yield Streamed(form.build(*fields, b""), size_bytes)
         while size_bytes > buffer.unread_bytes or size_bytes > PIECE_BYTES:
             piece = buffer.piece(size_bytes - 1)  # The last piece has to wait for the line end.
@@ -175,7 +183,7 @@ def _listing(buffer: ReplyBuffer, page_of: Callable[[bytes], StreamItem], line: 
         if line_end:
             try:
                 page = page_of(lines)
-            except MalformedReplyError as error:
+            except ValueError as error:
                 raise MalformedReplyError(f"the {line.split()[0].decode().lower()} has a malformed line") from error
             yield page
         elif not piece:
@@ -289,32 +297,10 @@ def _contents(
     version: bytes, size: bytes, exptime: bytes, file_size: bytes, date: bytes, encoded: bytes, content: bytes
 ) -> Contents | Excerpt:
     if file_size:
-        file = File(
-            int(version), int(exptime) * MICROSECONDS, int(file_size), b"", _attributes(encoded), int(date or 0)
-        )
+        attributes = parse_attributes(encoded) if encoded else ()
+        file = File(int(version), int(exptime) * MICROSECONDS, int(file_size), b"", attributes, int(date or 0))
         return Excerpt(file, 0, content, bool(date))
     return Contents(_file((int(version), int(exptime) * MICROSECONDS, int(size), content, (), 0)), 0)
-
-
-def _attributes(encoded: bytes) -> Attributes:
-    try:
-        return parse_attributes(encoded) if encoded else ()
-    except ValueError as error:
-        raise MalformedReplyError(str(error)) from error
-
-
-def _entry_page(lines: bytes) -> FilePage:
-    try:
-        return FilePage([*map(parse_entry, lines.split(b"\n"))], 0)
-    except ValueError as error:
-        raise MalformedReplyError(str(error)) from error
-
-
-def _details(_size: bytes, content: bytes) -> Details:
-    try:
-        return Details(*parse_entry(content), 0, parse_renamed_us(content))
-    except ValueError as error:
-        raise MalformedReplyError(str(error)) from error
 
 
 def _metadata(version: bytes, size: bytes, exptime: bytes) -> Metadata:
@@ -323,7 +309,9 @@ def _metadata(version: bytes, size: bytes, exptime: bytes) -> Metadata:
 
 def _dumped_file(fields: tuple[bytes, ...], content: bytes) -> tuple[Name, File]:
     version, size, exptime, name, flags, date, encoded = fields
-    attributes = with_flags(int(flags), _attributes(encoded)) if flags else _attributes(encoded)
+    attributes = parse_attributes(encoded) if encoded else ()
+    if flags:
+        attributes = with_flags(int(flags), attributes)
     return name, _file((int(version), int(exptime) * MICROSECONDS, int(size), content, attributes, int(date or 0)))
 
 
@@ -377,8 +365,8 @@ def _quotas(_size: bytes, content: bytes) -> Quotas:
 def _upload(
     name: bytes, upload_id: bytes, revision: bytes, size: bytes, exptime: bytes, date: bytes, encoded: bytes
 ) -> MultipartUpload:
-    deadline_us = int(exptime) * MICROSECONDS
-    return MultipartUpload(name, upload_id, int(revision), int(size), int(date), deadline_us, _attributes(encoded))
+    deadline_us, attributes = int(exptime) * MICROSECONDS, parse_attributes(encoded or b"{}")
+    return MultipartUpload(name, upload_id, int(revision), int(size), int(date), deadline_us, attributes)
 
 
 def _uploads(_size: bytes, content: bytes) -> UploadList:
@@ -388,7 +376,7 @@ def _uploads(_size: bytes, content: bytes) -> UploadList:
 def _parts(_size: bytes, content: bytes) -> PartList:
     first, _, lines = content.removesuffix(b"\n").partition(b"\n")
     parts = {
-        int(number): UploadedPart(int(revision), int(size), int(date), _attributes(encoded))
+        int(number): UploadedPart(int(revision), int(size), int(date), parse_attributes(encoded))
         for number, revision, size, date, encoded in (_PART.rows(lines) if lines else [])
     }
     return PartList(_upload(*_UPLOAD.fields(first))._replace(parts=parts), 0)
@@ -412,7 +400,7 @@ _FORMS: Final = {
     b"QUEUED": _form(b"QUEUED", Queued),
     b"CONTENTS": _form(b"CONTENTS <n> <size> <n>[ <n>][ @<n> <json>]", _contents, is_file=True),
     b"STAT": _form(b"STAT <n> <n> <n>", _metadata),
-    b"INFO": _form(b"INFO <size>", _details),
+    b"INFO": _form(b"INFO <size>", lambda _size, line: Details(*parse_entry(line), 0, parse_renamed_us(line))),
     b"ENTRY": _form(b"ENTRY <n> <kind> <size> <word>", _entry, is_file=True),
     b"WATCH": _form(b"WATCH <n>", lambda after: Watching(int(after))),
     b"PROGRESS": _form(b"PROGRESS <n>", lambda version: Progress(int(version))),
@@ -429,7 +417,7 @@ _FORMS: Final = {
 }
 _LISTINGS: Final[dict[bytes, Callable[[bytes], StreamItem]]] = {
     b"LIST": _file_page,
-    b"DIR": _entry_page,
+    b"DIR": lambda lines: FilePage([*map(parse_entry, lines.split(b"\n"))], 0),
     b"LOG": _event_page,
 }
 _SIZED: Final = _form(rb"\w+ <size>")

@@ -89,7 +89,7 @@ class Connection:
 
     def is_usable(self) -> bool:
         """Return whether another request can be sent. It can't if the server has closed the connection meanwhile."""
-        return self.is_ours and self.stream.reader.is_idle and self.stream.channel.is_quiet()
+        return self.is_ours and self.stream.parser.is_idle and self.stream.channel.is_quiet()
 
     def close(self) -> None:
         """Close the connection."""
@@ -222,7 +222,7 @@ class Connection:
             nonlocal replies
             if not stream.channel.is_quiet():
                 await stream.fill(silence_seconds)
-            while (reply := stream.reader.next_item()) is not None:
+            while (reply := stream.next_item()) is not None:
                 replies -= 1
                 if type(reply) in ERRORS:
                     self._refuse_incomplete(call, reply)
@@ -281,7 +281,7 @@ class Connection:
     async def _receive_reply(self, call: Call, reply_seconds: float, silence_seconds: float) -> Reply:
         """Receive one reply, which may be an error."""
         stream = self.stream
-        if stream.reader.is_idle:
+        if stream.parser.is_idle:
             asked_at = self._now()
             try:
                 await stream.fill(silence_seconds)
@@ -289,7 +289,7 @@ class Connection:
                 await self._wait_while_working(error, asked_at, reply_seconds, silence_seconds)
             self._last_reply_at = self._now()
             self.reply_seconds += self._last_reply_at - asked_at
-        if (item := stream.reader.next_item()) is None:
+        if (item := stream.next_item()) is None:
             item = await stream.receive(silence_seconds)
         if type(item) not in _LISTING_ITEMS:
             return item

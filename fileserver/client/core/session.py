@@ -297,7 +297,7 @@ async def _send_all(call: Call, commands: Sequence[Command], author: bytes, conn
         with suppress(NoReplyError):  # The server's reply, or the lack of one, tells why.
             await stream.send(introduction + [each for one in commands for each in encode(Proposal((one,)))], seconds)
         for command in [commands[0]] * bool(introduction) + [*commands]:
-            if (reply := stream.reader.next_item()) is None:
+            if (reply := stream.next_item()) is None:
                 reply = await stream.receive(seconds)
             if type(reply) in ERRORS:
                 call.request = Proposal((command,))

@@ -7,9 +7,10 @@ from typing import Final, TypeAlias
 
 from fileserver.client.core.driver import Channel, Driver
 from fileserver.client.core.failures import LateReplyError, NoReplyError
-from fileserver.client.core.replies import ReplyReader
+from fileserver.client.errors import ProtocolError
 from fileserver.config import Address
-from fileserver.protocol.reply_parser import Item
+from fileserver.protocol.reply_buffer import MalformedReplyError
+from fileserver.protocol.reply_parser import Item, ReplyParser
 
 _LOOK_SECONDS: Final = 0.1
 """How often to look whether sent data still arrives."""
@@ -24,7 +25,7 @@ class Stream:
 
     def __init__(self, driver: Driver, channel: Channel, server: Address) -> None:
         self.channel: Final = channel
-        self.reader: Final = ReplyReader()
+        self.parser: Final = ReplyParser()
         self.flow_seconds = 0.0
         """How long content has flowed in either direction."""
         self.stall_seconds_max = 0.0
@@ -56,7 +57,7 @@ class Stream:
                 left = memoryview(left)[count:] if count < len(left) else b""
 
     async def fill(self, silence_seconds: float) -> None:
-        """Wait for more bytes, and feed them to the `reader`. Cancelling this loses nothing."""
+        """Wait for more bytes, and feed them to the `parser`. Cancelling this loses nothing."""
         self._heard_at, self._in_flight = self._now(), None
         seconds, chunk = _LOOK_SECONDS if silence_seconds > _LOOK_SECONDS else silence_seconds, None  # noqa: FURB136 - faster
         while chunk is None:
@@ -66,11 +67,19 @@ class Stream:
                 seconds = self._next_wait(error, silence_seconds)
         if not chunk:
             raise NoReplyError(f"{self._server}: the server closed the connection")
-        self.reader.feed(chunk)
+        self.parser.feed(chunk)
+
+    def next_item(self, whole: bool = True) -> Item | None:
+        """Return the next item that has arrived, as `ReplyParser.next_item` does. Raises ProtocolError."""
+        try:
+            return self.parser.next_item(whole)
+        except MalformedReplyError as error:
+            why = str(error) if error.line is None else f"not a reply: {error.line.partition(b' ')[0][:80]!r}"
+            raise ProtocolError(why) from error
 
     async def receive(self, silence_seconds: float, whole: bool = True) -> Item:
-        """Return the next item, as `ReplyReader.next_item` does. Cancelling this loses nothing."""
-        while (item := self.reader.next_item(whole)) is None:
+        """Wait for the next item. Cancelling this loses nothing."""
+        while (item := self.next_item(whole)) is None:
             await self.fill(silence_seconds)
             self.flow_seconds += self._now() - self._heard_at
         return item
