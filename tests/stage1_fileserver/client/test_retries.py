@@ -206,6 +206,15 @@ async def test_the_outcome_is_unknown_if_the_time_runs_out(reply: bytes | None) 
             await in_thread(lambda: client.write("a", b"x"))
 
 
+async def test_the_outcome_is_unknown_if_a_repetition_is_denied() -> None:
+    """The first attempt may have been made before the token was replaced."""
+    first, second = Script(None), Script(b"ERR_DENIED sign in first\r\n")
+    async with scripted(first, second) as addresses:
+        with Client(addresses) as client, pytest.raises(library.OutcomeUnknownError, match="repetition was refused"):
+            await in_thread(lambda: client.write("a", b"x"))
+    assert first.requests == second.requests == [WRITE]
+
+
 async def test_nothing_is_unknown_if_every_server_has_refused_a_change() -> None:
     script = Script(*[b"ERR_INTERNAL not applied: no leader\r\n"] * 100)
     async with scripted(script) as addresses:
