@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from functools import partial
 from typing import Final
 
 from fileserver.client.core.call import Call
@@ -9,6 +10,7 @@ from fileserver.client.core.connection import Connection
 from fileserver.client.core.downloads import Download, pass_on
 from fileserver.client.core.messages import LONG_BYTES, Reply, expect, name_file
 from fileserver.client.core.session import Session
+from fileserver.client.core.uploads import Upload
 from fileserver.client.errors import (
     ClientError,
     NoSuchFileError,
@@ -35,7 +37,7 @@ async def upload(session: Session, command: Write | Cas | Append, file: Readable
         return await session.call(Proposal((replace(command, content=piece),)))
     if await reader.measure(len(piece)):
         call = Call(Proposal((command,)))
-        call.source, call.is_long = reader, True
+        call.transfer, call.is_long = partial(_send_file, call, reader), True
         try:
             return await session.perform(call)
         except OSError as error:
@@ -51,6 +53,18 @@ async def upload(session: Session, command: Write | Cas | Append, file: Readable
     except ClientError as error:
         error.args = _without_transaction(error)
         raise name_file(error, Proposal((command,))) from error.__cause__
+
+
+async def _send_file(call: Call, reader: FileReader, connection: Connection) -> Reply:
+    """Make one attempt at a change whose content can be read again."""
+    with Upload(connection, call, reader.size_bytes, call.retries.silence_seconds, pass_on) as attempt:
+        await attempt.begin()
+        offset, started_at = 0, connection.now()
+        while offset < reader.size_bytes:
+            await attempt.send(piece := await reader.read(offset))
+            offset += len(piece)
+            connection.stream.flow_seconds = connection.now() - started_at  # A slow file doesn't use up the timeout.
+        return await attempt.commit()
 
 
 def _without_transaction(error: ClientError) -> tuple[object, ...]:

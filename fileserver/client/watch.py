@@ -14,6 +14,7 @@ from types import TracebackType
 from typing import Final, Self, TypeVar
 
 from fileserver.client.arguments import Seconds, check_version, check_wait, encode_prefix
+from fileserver.client.core.call import Call
 from fileserver.client.core.connection import Connection
 from fileserver.client.core.driver import Driver, run
 from fileserver.client.core.failures import AttemptError, LateReplyError
@@ -142,7 +143,7 @@ class Watcher:
     async def _connect(self, timeout_seconds: float | None) -> None:
         """Begin the watch on any server."""
         try:
-            await self._session.open(queries.Watch(), self._begin, timeout_seconds)
+            await self._session.open(Call(queries.Watch()), self._begin, timeout_seconds)
         except BaseException:
             self._disconnect()
             raise

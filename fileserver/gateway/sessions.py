@@ -128,8 +128,7 @@ class RequestSession:
 
     def upload(self, commands: Sequence[Command], size: int | None, *, with_trailer: bool = False) -> Awaitable[Upload]:
         """See `Session.upload`."""
-        author = b"" if self.author is None else self.author.name
-        return self._session().upload(commands, size, with_trailer=with_trailer, author=author)
+        return self._session().upload(commands, size, with_trailer=with_trailer, author=self.author)
 
     def _session(self) -> Session:
         session, self._next = self._next, self._sender.uncounted

@@ -47,7 +47,7 @@ def encode_request(request: Request) -> list[bytes]:
 
 
 def encode_line(proposal: Proposal, content_bytes: int) -> bytes:
-    """Return the line of a change whose content the caller streams, followed by `encode_end`. Raises ValueError.
+    """Return the line of a change whose content and line end the caller sends. Raises ValueError.
 
     In a transaction that is the last command, and the others come before its line.
     """
@@ -59,11 +59,6 @@ def encode_line(proposal: Proposal, content_bytes: int) -> bytes:
         return _line(rule, command, proposal.once, content_bytes)
     pieces = [piece for each in (Begin(), *before) for piece in _encode(each, None)]
     return b"".join(pieces) + _line(rule, command, None, content_bytes)
-
-
-def encode_end(proposal: Proposal) -> list[bytes]:
-    """Return what follows the streamed content of a change."""
-    return [b"\r\n", *(_encode(Commit(), proposal.once) if proposal.is_transaction else ())]
 
 
 def _plain_write(write: Command, once: RequestId | None) -> list[bytes] | None:

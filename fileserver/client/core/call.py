@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
-from typing import Any, Protocol, TypeAlias
+from typing import Any, TypeAlias
 
 from fileserver.client.core.messages import Reply, is_change, is_long
 from fileserver.client.core.retries import Retries
@@ -11,17 +11,8 @@ from fileserver.model.commands import Append, Cas, Proposal, PutPart, Write
 from fileserver.model.contents import size_of
 from fileserver.protocol.requests import Request
 
-Transfer: TypeAlias = Callable[[Any], Awaitable[Reply]]
-"""Takes a `Connection`, and returns the reply. Raises AttemptError and ClientError."""
-
-
-class Source(Protocol):
-    """Content that is read while it is sent, again for each attempt."""
-
-    size_bytes: int
-
-    async def read(self, offset: int) -> bytes:
-        """Return at least one byte from this offset on, and none beyond `size_bytes`."""
+Transfer: TypeAlias = Callable[[Any], Awaitable[Any]]
+"""Takes a `Connection`, and returns the call's reply. Raises AttemptError and ClientError."""
 
 
 class Call:
@@ -32,12 +23,12 @@ class Call:
         "is_change",
         "is_long",
         "is_urgent",
+        "keeps_connection",
         "needs_identity",
         "needs_leader",
         "reply",
         "request",
         "retries",
-        "source",
         "transfer",
     )
 
@@ -54,10 +45,10 @@ class Call:
         """Whether it can take the servers seconds, and would be expensive to repeat."""
         self.needs_identity = self.is_change
         """Whether it may be sent again, so that the cluster has to recognise it."""
-        self.source: Source | None = None
-        """The content of a change, if the request doesn't have it."""
         self.transfer: Transfer | None = None
         """Makes an attempt in place of `Connection.exchange`, to stream content. The call has the connection alone."""
+        self.keeps_connection = False
+        """Whether the connection belongs to the caller once the `transfer` has succeeded."""
         self.error: Exception | None = None
         """An AttemptError if the request can be sent again."""
 
@@ -65,5 +56,4 @@ class Call:
     def file_bytes(self) -> int:
         """The size of the content to which a server's `max_file_bytes` applies."""
         commands = self.request.commands if type(self.request) is Proposal else ()
-        size = sum(size_of(each.content) for each in commands if isinstance(each, Write | Cas | Append | PutPart))
-        return size + (0 if self.source is None else self.source.size_bytes)
+        return sum(size_of(each.content) for each in commands if isinstance(each, Write | Cas | Append | PutPart))

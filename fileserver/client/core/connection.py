@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from copy import copy
 from typing import Any, Final
 
@@ -22,15 +22,15 @@ from fileserver.client.core.failures import (
 from fileserver.client.core.identities import Identities
 from fileserver.client.core.messages import (
     ERRORS,
-    LONG_BYTES,
     Reply,
     encode,
     exception_for,
     expect,
     needs_disk,
     needs_memory,
+    successful,
 )
-from fileserver.client.core.stream import Stream, joined
+from fileserver.client.core.stream import Stream
 from fileserver.client.errors import (
     BadRequestError,
     ClientError,
@@ -43,7 +43,8 @@ from fileserver.config import Address
 from fileserver.model.answers import DumpHead, EventPage, FilePage, Status
 from fileserver.model.commands import Proposal
 from fileserver.model.queries import GetStatus
-from fileserver.protocol.encoder import encode_end, encode_line
+from fileserver.protocol.encoder import encode_line
+from fileserver.protocol.reply_buffer import MalformedReplyError
 from fileserver.protocol.reply_parser import End, Item
 from fileserver.protocol.requests import Introduce, Request
 
@@ -75,8 +76,8 @@ class Connection:
         """How long the last reply took to begin."""
         self.is_reusable = True
         """False once an exchange has failed or was interrupted, so that nobody else can get its reply."""
+        self.now: Final = driver.now
         self._driver: Final = driver
-        self._now: Final = driver.now
         self._process_id: Final = driver.process_id()
         self._identities: Final = Identities(driver)
         self._author = b""
@@ -97,8 +98,9 @@ class Connection:
 
     def needs_check(self, call: Call) -> bool:
         """Return whether to `check` the server first. A short request to a server that has just replied needn't."""
-        now = self._now()
-        return call.is_long or now >= self._last_reply_at + RECENT_SECONDS or now >= self._checked_at + STATUS_SECONDS
+        now = self.now()
+        is_transfer = call.is_long or call.keeps_connection
+        return is_transfer or now >= self._last_reply_at + RECENT_SECONDS or now >= self._checked_at + STATUS_SECONDS
 
     async def check(self, until: float) -> None:
         """Ask whether the server can execute requests. Raises AttemptError if it can't, or doesn't reply in time.
@@ -106,7 +108,7 @@ class Connection:
         A server may accept connections although it is frozen or cut off from the others. Large content would be sent
         to it for nothing; and if the others are down, the outcome of a change would stay unknown.
         """
-        seconds = until - self._now()
+        seconds = until - self.now()
         try:
             status = self.status = expect(Status, await self.request(GetStatus(), seconds, seconds)).values
         except LateReplyError as error:
@@ -115,7 +117,7 @@ class Connection:
             raise NotAServerError(f"{self.server}: {error}") from error
         except ClientError as error:
             raise NotAServerError(f"{self.server} isn't the client port of a server: {error}") from error
-        self._checked_at = self._now()
+        self._checked_at = self.now()
         if "leader" in status and status["leader"] is None:
             why = status.get("failure") or "no leader is known: is a majority of the servers running?"
             raise AttemptError(f"{self.server}: {why}")
@@ -137,7 +139,7 @@ class Connection:
         return call.reply
 
     async def exchange(self, calls: Sequence[Call], silence_seconds: float, reply_seconds: float) -> None:
-        """Send requests together, and give each its reply or error. One that has a source must be sent alone.
+        """Send requests together, and give each its reply or error.
 
         The server may be silent for ``silence_seconds``. If it still works then, a reply may take up to
         ``reply_seconds``.
@@ -148,24 +150,22 @@ class Connection:
         sent: list[tuple[Call, int]] = []
         for call in calls:
             try:
-                sent.append((call, self._encode(call, len(sent), pieces)))
+                sent.append((call, self.encode(call, len(sent), pieces)))
             except BadRequestError as error:
                 call.error = error
                 self._identities.forget(len(sent))
         try:
-            if len(sent) == 1 and ((only := sent[0][0]).source is not None or (only.is_long and only.is_change)):
-                sent[0] = only, await self._send_large(only, sent[0][1], pieces, silence_seconds)
-                if only.error is not None:
-                    return None
-            else:
-                await self.stream.send(pieces, silence_seconds, self._has_leader)
+            await self.stream.send(pieces, silence_seconds, self.has_leader)
         except NoReplyError as error:
-            return await self._fail_sending(sent, error)
+            if len(sent) > 1:  # Some may have arrived.
+                return self._fail([call for call, _ in sent], error)
+            sent[0][0].error = await self.why_not_sent(error, sent[0][1])
+            return None
         is_reusable = True
         for index, (call, replies) in enumerate(sent):
             try:
                 for _ in range(replies):
-                    reply = await self._receive_reply(call, reply_seconds, silence_seconds)
+                    reply = await self.receive_reply(reply_seconds, silence_seconds)
                     if type(reply) not in ERRORS:
                         call.reply = reply
                     elif call.error is None:
@@ -181,15 +181,18 @@ class Connection:
         self.is_reusable = is_reusable
         return None
 
-    def _encode(self, call: Call, position: int, pieces: list[bytes]) -> int:
-        """Add the bytes of a request to ``pieces``, and return how many replies it gets. The last one counts."""
+    def encode(self, call: Call, position: int, pieces: list[bytes], streamed_bytes: int | None = None) -> int:
+        """Add the bytes of a request to ``pieces``, and return how many replies it gets. The last one counts.
+
+        With ``streamed_bytes``, stop in front of a content of this size.
+        """
         request = call.request
         if type(request) is not Proposal:
             pieces += encode(request)
             return 1
         if call.needs_identity and request.once is None:
             request.once = self._identities.next(position)
-        encoded = encode(request) if call.source is None else [encode_line(request, call.source.size_bytes)]
+        encoded = encode(request) if streamed_bytes is None else [encode_line(request, streamed_bytes)]
         replies = 2 + len(request.commands) if request.is_transaction else 1
         if request.author is not None and request.author.name != self._author:
             pieces += self.introduction(request.author.name)
@@ -204,69 +207,27 @@ class Connection:
         self._author = author
         return encode(Introduce(author))
 
-    def _refuse_incomplete(self, call: Call, reply: Reply) -> None:
-        call.error = exception_for(reply, self.server)
-        if isinstance(call.error, AttemptError):
-            call.error.maybe_applied = False  # The server can't execute an incomplete request.
-
-    async def _send_large(self, call: Call, replies: int, pieces: Sequence[bytes], silence_seconds: float) -> int:
-        """Send a change with large content, and return how many of its replies are still to come.
-
-        A server that refuses the change says so at once, and discards what follows. So this looks for replies before
-        each piece, and stops with the call's error set if there is a refusal.
-        """
-        assert type(call.request) is Proposal, "only changes have content"
-        stream, source, started_at = self.stream, call.source, self._now()
-
-        async def send(piece: bytes) -> bool:
-            nonlocal replies
-            if not stream.channel.is_quiet():
-                await stream.fill(silence_seconds)
-            while (reply := stream.next_item()) is not None:
-                replies -= 1
-                if type(reply) in ERRORS:
-                    self._refuse_incomplete(call, reply)
-                    return False
-                if not replies:
-                    call.error = ProtocolError(f"{self.server}: the server replied before it had the whole request")
-                    return False
-            await stream.send((piece,), silence_seconds, self._has_leader)
-            return True
-
-        for piece in _sliced(pieces):
-            if not await send(piece):
-                return 0
-        if source is not None:
-            offset = 0
-            while offset < source.size_bytes:
-                piece = await source.read(offset)
-                if not await send(piece):
-                    return 0
-                stream.flow_seconds = self._now() - started_at  # A slow file doesn't use up the timeout.
-                offset += len(piece)
-            await stream.send(encode_end(call.request), silence_seconds, self._has_leader)
-        return replies
-
-    async def _fail_sending(self, sent: Sequence[tuple[Call, int]], error: NoReplyError) -> None:
-        """Give a single request the server's reason for closing the connection, if there is one."""
-        # A server may read nothing while it is busy with other uploads. The next attempt is more patient then.
-        broken = (LateReplyError if isinstance(error, LateReplyError) else NoReplyError)(str(error))
-        broken.__cause__ = error.__cause__
-        if len(sent) > 1:  # Some may have arrived.
-            return self._fail([call for call, _ in sent], broken)
-        ((call, replies),) = sent
-        self.stream.stall_seconds_max = 0.0  # Given more time, the server would refuse the request as incomplete.
-        call.error = ProtocolError(f"{self.server}: the server replied before it had the whole request")
+    async def receive_early(self, seconds: float, *, is_last: bool) -> None:
+        """Receive a reply to a request that hasn't been sent completely. Raise it if it is an error or the last one."""
         try:
-            for _ in range(replies):
-                if type(reply := await self.stream.receive(_REFUSAL_SECONDS)) in ERRORS:
-                    self._refuse_incomplete(call, reply)
-                    break
-        except NotAServerError as why:
-            call.error = why
-        except (NoReplyError, ProtocolError):
-            call.error = broken
-        return None
+            successful(await self.stream.receive(seconds), self.server)
+        except AttemptError as failure:
+            failure.maybe_applied = False  # The server can't execute an incomplete request.
+            raise
+        if is_last:
+            raise ProtocolError(f"{self.server}: the server replied before it had the whole request")
+
+    async def why_not_sent(self, broken: NoReplyError, replies: int) -> Exception:
+        """Return the server's reason for not reading a whole request, if it is among the replies; else ``broken``."""
+        self.stream.stall_seconds_max = 0.0  # Given more time, the server would refuse the request as incomplete.
+        try:
+            for left in range(replies, 0, -1):
+                await self.receive_early(_REFUSAL_SECONDS, is_last=left == 1)
+        except (AttemptError, ClientError) as reason:
+            is_silence = type(reason) in (NoReplyError, LateReplyError)
+            if not is_silence and not isinstance(reason.__cause__, MalformedReplyError):
+                return reason
+        return broken
 
     def _fail(self, calls: Sequence[Call], error: Exception) -> None:
         """Give an error to requests that were sent, unless they have one."""
@@ -278,16 +239,16 @@ class Connection:
                 if isinstance(own, AttemptError) and not isinstance(own, NotAServerError):
                     own.maybe_applied = call.is_change and call.file_bytes <= file_bytes_max
 
-    async def _receive_reply(self, call: Call, reply_seconds: float, silence_seconds: float) -> Reply:
-        """Receive one reply, which may be an error."""
+    async def receive_reply(self, reply_seconds: float, silence_seconds: float) -> Reply:
+        """Receive one reply, which may be an error. The times are those of `exchange`."""
         stream = self.stream
         if stream.parser.is_idle:
-            asked_at = self._now()
+            asked_at = self.now()
             try:
                 await stream.fill(silence_seconds)
             except LateReplyError as error:
                 await self._wait_while_working(error, asked_at, reply_seconds, silence_seconds)
-            self._last_reply_at = self._now()
+            self._last_reply_at = self.now()
             self.reply_seconds += self._last_reply_at - asked_at
         if (item := stream.next_item()) is None:
             item = await stream.receive(silence_seconds)
@@ -307,12 +268,12 @@ class Connection:
         Unless this is a transfer, the request must have arrived: otherwise only this connection may be broken.
         """
         led_at, stream = asked_at, self.stream
-        while self._now() < asked_at + reply_seconds and (
-            self._now() < asked_at + stream.stall_seconds_max or not stream.channel.unacknowledged_bytes()
+        while self.now() < asked_at + reply_seconds and (
+            self.now() < asked_at + stream.stall_seconds_max or not stream.channel.unacknowledged_bytes()
         ):
-            if await self._has_leader(silence_seconds):
-                led_at = self._now()
-            elif self._now() >= led_at + _ELECTION_SECONDS:
+            if await self.has_leader(silence_seconds):
+                led_at = self.now()
+            elif self.now() >= led_at + _ELECTION_SECONDS:
                 raise LateReplyError(f"{self.server}: the server is cut off from the others")
             try:
                 return await stream.fill(silence_seconds)
@@ -320,9 +281,9 @@ class Connection:
                 late = error
         raise late
 
-    async def _has_leader(self, seconds: float) -> bool:
+    async def has_leader(self, seconds: float) -> bool:
         """Ask on another connection whether the server knows a leader. Raises LateReplyError if it doesn't reply."""
-        until = self._now() + seconds
+        until = self.now() + seconds
         try:
             channel = await self._driver.connect(self.server, self.endpoint, until)
             try:
@@ -336,13 +297,6 @@ class Connection:
         except AttemptError:
             return False
         return True
-
-
-def _sliced(pieces: Iterable[bytes]) -> Iterator[bytes]:
-    """Yield the bytes of a request in pieces that are neither tiny nor larger than `LONG_BYTES`."""
-    for piece in joined(pieces):
-        for start in range(0, len(piece), LONG_BYTES):
-            yield piece[start : start + LONG_BYTES]
 
 
 def _blame(error: Exception, answered: Sequence[tuple[Call, int]]) -> Exception:

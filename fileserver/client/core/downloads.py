@@ -27,7 +27,34 @@ def pass_on(_: Connection, failure: AttemptError | None) -> None:
         raise failure
 
 
-class Download:
+class Loan:
+    """A connection that a download or an upload has to itself until it is closed."""
+
+    def __init__(self, connection: Connection, silence_seconds: float, release: Release) -> None:
+        self._connection: Final = connection
+        self._stream: Final = connection.stream
+        self._silence_seconds: Final = silence_seconds
+        self._release: Release | None = release
+        self._failure: AttemptError | None = None
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+    def close(self) -> None:
+        """Return the connection to its session. An upload without a commit changes nothing."""
+        release, self._release = self._release, None
+        if release is not None:
+            release(self._connection, self._failure)
+
+    def _fail(self, failure: AttemptError) -> ClientError:
+        self._failure = failure
+        return failure.final()
+
+
+class Download(Loan):
     """A reply that is read at the caller's pace, in constant memory. Its methods raise ClientError.
 
     The reply is a series of items (:mod:`fileserver.protocol.reply_parser`). `item` is the current one, `read` returns
@@ -37,16 +64,11 @@ class Download:
     item: Item
 
     def __init__(self, connection: Connection, silence_seconds: float, release: Release) -> None:
-        self.server: Final = connection.server
+        super().__init__(connection, silence_seconds, release)
         self.streamed_bytes = 0
         """How much of the current item's content has yet to arrive. Unless this is 0 at first, `item` has none."""
-        self._connection: Connection | None = connection
-        self._stream: Final = connection.stream
-        self._silence_seconds: Final = silence_seconds
-        self._release: Final = release
         self._inline = b""  # The content that came within the current item, until it is read.
         self._has_more_items = True
-        self._failure: AttemptError | None = None
 
     @classmethod
     async def begin(cls, connection: Connection, query: Request, silence_seconds: float, release: Release) -> Self:
@@ -57,18 +79,11 @@ class Download:
         download._has_more_items = isinstance(download._take(item), _BEGINNINGS)
         return download
 
-    def __enter__(self) -> Self:
-        return self
-
-    def __exit__(self, *_: object) -> None:
-        self.close()
-
     def close(self) -> None:
         """End the download. Its connection can be used again if all of the reply has arrived."""
-        connection, self._connection = self._connection, None
-        if connection is not None:
-            connection.is_reusable = not (self._failure or self._has_more_items or self.streamed_bytes)
-            self._release(connection, self._failure)
+        if self._release is not None:
+            self._connection.is_reusable = not (self._failure or self._has_more_items or self.streamed_bytes)
+        super().close()
 
     async def read(self) -> bytes:
         """Return the next piece of the current item's content; nothing at its end."""
@@ -106,7 +121,7 @@ class Download:
 
     def _take(self, item: Item) -> Item:
         try:
-            successful(item, self.server)
+            successful(item, self._connection.server)
         except AttemptError as failure:
             failure.maybe_applied = False  # A query changes nothing.
             raise
@@ -114,10 +129,6 @@ class Download:
         self._inline = _content_in(item)
         self._has_more_items &= type(item) not in (End, Done)  # Done is the reply to `Unwatch`.
         return self.item
-
-    def _fail(self, failure: AttemptError) -> ClientError:
-        self._failure = failure
-        return failure.final()
 
 
 def _content_in(item: Item) -> bytes:

@@ -30,6 +30,8 @@ T = TypeVar("T")
 Reply: TypeAlias = Item | list[Item]
 """A successful reply. That to `ListFiles`, `Log` or `Dump` is the list of its parts."""
 
+_Received = TypeVar("_Received", bound=Reply)
+
 ERRORS: Final = frozenset((*get_args(errors.Error), AbortedAt))
 LONG_BYTES: Final = 1 << 20
 _FAILURES: Final[dict[Reason, type[AttemptError]]] = {
@@ -86,7 +88,7 @@ def expect(kind: type[T], reply: Reply) -> T:
     return reply
 
 
-def successful(item: Item, server: Address) -> Item:
+def successful(item: _Received, server: Address) -> _Received:
     """Return an item unless it is an error, which is raised."""
     if type(item) in ERRORS:
         raise exception_for(item, server)

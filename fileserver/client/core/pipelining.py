@@ -39,7 +39,7 @@ class PipeliningSession(Session):
 
     def submit(self, call: Call) -> Awaitable[None]:
         """Make the next attempt at a request, together with others if possible."""
-        if call.source is not None or call.transfer is not None or not call.needs_leader:
+        if call.transfer is not None or not call.needs_leader:
             return super().submit(call)  # The caller's file may be slow, and must not be used after a cancellation.
         queues = self._queues()
         if call.is_urgent:

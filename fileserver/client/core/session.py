@@ -13,11 +13,11 @@ from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from copy import copy
 from functools import partial
-from typing import Final, TypeAlias, TypeVar
+from typing import Final, TypeAlias, TypeVar, cast
 
 from fileserver.client.core.call import Call
 from fileserver.client.core.connection import Connection
-from fileserver.client.core.downloads import Download
+from fileserver.client.core.downloads import Download, pass_on
 from fileserver.client.core.driver import Driver
 from fileserver.client.core.failures import AttemptError, BatchCutShortError, NoConnectionError, NoReplyError
 from fileserver.client.core.messages import ERRORS, Reply, encode, exception_for, name_file
@@ -86,7 +86,9 @@ class Session:
             call.request.author = self._author
         if not self._retry:
             call.needs_identity = False
-        retries = call.retries = self._retries(timeout_seconds, self._patience, call.is_long)
+        seconds = self.timeout_seconds if timeout_seconds is None else min(timeout_seconds, self.timeout_seconds)
+        kind = Retries if self._retry else OnlyAttempt
+        retries = call.retries = kind(self.driver, self.servers.addresses, seconds, self._patience, call.is_long)
         while True:
             await (self.submit(call) if timeout_seconds is None or call.is_urgent else self.attempt((call,), retries))
             if call.error is None:
@@ -119,14 +121,16 @@ class Session:
 
         Servers are tried until one begins to reply. After that, the caller has to ask again for the rest.
         """
-        try:
-            begin = partial(Download.begin, query=query, silence_seconds=self.timeout_seconds, release=self._take_back)
-            return await self.open(query, begin, takes_idle=True)
-        except ClientError as error:
-            raise name_file(error, query) from error.__cause__
+        begin = partial(Download.begin, query=query, silence_seconds=self.timeout_seconds, release=self._take_back)
+        return await self.open(Call(query), begin)
 
     async def upload(
-        self, commands: Sequence[Command], size_bytes: int | None, *, with_trailer: bool = False, author: bytes = b""
+        self,
+        commands: Sequence[Command],
+        size_bytes: int | None,
+        *,
+        with_trailer: bool = False,
+        author: Author | None = None,
     ) -> Upload:
         """Begin a change whose content is sent in pieces, on a connection of its own. Close the result.
 
@@ -136,17 +140,21 @@ class Session:
             commands: a transaction, whose last command gets the content.
             size_bytes: that of the content; None if it is unknown.
             with_trailer: whether `Upload.commit` may add attributes.
-            author: who makes the change, if that isn't the session's `name`.
+            author: who makes the change, unless the session has a `name`.
         """
+        is_transaction = with_trailer or len(commands) > 1 or size_bytes is None
+        call = Call(Proposal(tuple(commands), author=author, is_transaction=is_transaction))
+        call.needs_identity = False
 
         async def begin(connection: Connection) -> Upload:
             if connection.status.get("role") != "leader" and self._retry is True:
                 await _look_first(connection, commands[-1], self.timeout_seconds / 2)
-            upload = Upload(self.driver, connection, size_bytes, self.timeout_seconds, self._take_back)
-            await upload.begin(commands, author or self.name, with_trailer=with_trailer)
+            connection.is_reusable = False
+            upload = Upload(connection, call, size_bytes, self.timeout_seconds, self._take_back)
+            await upload.begin()
             return upload
 
-        return await self.open(Proposal(tuple(commands), is_transaction=True), begin, takes_idle=True)
+        return await self.open(call, begin)
 
     def submit(self, call: Call) -> Awaitable[None]:
         """Make the next attempt at a request."""
@@ -164,16 +172,20 @@ class Session:
                 for call in calls:
                     call.error = connection.lack_of_space(call)
                 sent = [call for call in calls if call.error is None]
-            silence_seconds = retries.silence_seconds
-            is_transfer = retries.is_long or calls[0].transfer is not None
-            connection.stream.stall_seconds_max = retries.left_seconds / 2 if is_transfer else 0.0
-            if sent and sent[0].transfer is not None:
-                connection.is_reusable, connection.stream.flow_seconds = False, 0.0
-                sent[0].reply = await sent[0].transfer(connection)
+            first, silence_seconds, stream = calls[0], retries.silence_seconds, connection.stream
+            may_stall = (retries.is_long or first.transfer is not None) and not first.keeps_connection
+            stream.stall_seconds_max = retries.left_seconds / 2 if may_stall else 0.0
+            if (first.transfer is not None or (first.is_long and first.is_change)) and len(sent) == len(calls) == 1:
+                connection.is_reusable, stream.flow_seconds = False, 0.0
+                first.reply = await (first.transfer or partial(_send_whole, first))(connection)
+                if first.keeps_connection:
+                    return
             else:
                 reply_seconds = retries.left_seconds if retries.is_long else silence_seconds
                 await connection.exchange(sent, silence_seconds, reply_seconds)
         except (AttemptError, ClientError) as failure:
+            if connection is not None:
+                connection.is_reusable = False
             for call in calls:
                 call.error = failure if len(calls) == 1 else copy(failure)
         except BaseException:
@@ -183,51 +195,18 @@ class Session:
         self._release(connection, calls)
 
     async def open(
-        self,
-        example: Request,
-        begin: Callable[[Connection], Awaitable[T]],
-        timeout_seconds: float | None = None,
-        connection: Connection | None = None,
-        *,
-        takes_idle: bool = False,
+        self, call: Call, begin: Callable[[Connection], Awaitable[T]], timeout_seconds: float | None = None
     ) -> T:
         """Begin a long conversation, such as a watch, on a connection that belongs to the caller afterwards.
 
         Args:
-            example: tells what the server has to be able to do.
+            call: tells what the server has to be able to do.
             begin: is called for one server after the other, until it raises no AttemptError. Its result is returned.
                 If it raises anything, the connection is closed.
             timeout_seconds: how long to try, if less than the session's timeout.
-            connection: one to try first.
-            takes_idle: whether an idle connection will do.
         """
-        retries = self._retries(timeout_seconds, Patience(), is_long=False)
-        while True:
-            try:
-                if connection is None:
-                    connection = self._take_idle() if takes_idle and not retries.redirect else None
-                    connection = connection or await self.servers.connect(retries.redirect, retries.check_until)
-                    if self._retry:
-                        await self._check(connection, retries)
-                    if lack_of_space := connection.lack_of_space(Call(example)):
-                        raise lack_of_space
-                connection.stream.flow_seconds = 0.0
-                return await begin(connection)
-            except BaseException as error:
-                if connection is not None:
-                    connection.close()
-                if not isinstance(error, AttemptError):
-                    raise
-                if connection is not None and error.redirect is None:
-                    self.servers.avoid(connection)
-                    retries.extend(connection.stream.flow_seconds)
-                connection = None
-                await self._pause_after(error, retries)
-
-    def _retries(self, timeout_seconds: float | None, patience: Patience, is_long: bool) -> Retries:
-        seconds = self.timeout_seconds if timeout_seconds is None else min(timeout_seconds, self.timeout_seconds)
-        kind = Retries if self._retry else OnlyAttempt
-        return kind(self.driver, self.servers.addresses, seconds, patience, is_long)
+        call.transfer, call.keeps_connection = begin, True
+        return cast("T", await self.perform(call, timeout_seconds))
 
     async def _check(self, connection: Connection, retries: Retries) -> None:
         try:
@@ -288,6 +267,11 @@ class Session:
         while self._idle:
             with suppress(IndexError):  # Another thread may take the last one.
                 self._idle.pop().close()
+
+
+def _send_whole(call: Call, connection: Connection) -> Awaitable[Reply]:
+    """Make one attempt at a change that has large content in memory."""
+    return Upload(connection, call, call.file_bytes, call.retries.silence_seconds, pass_on).send_whole()
 
 
 async def _send_all(call: Call, commands: Sequence[Command], author: bytes, connection: Connection) -> Reply:

@@ -34,14 +34,14 @@ class RetryWithNewIdentity(BuggyServer):
 
     def patched(self) -> AbstractContextManager[object]:
         """Number a change anew for each attempt."""
-        encode = Connection._encode
+        encode = Connection.encode
 
         def renumbered(connection: Connection, call: Call, *arguments: Any) -> int:
             if isinstance(call.request, Proposal):
                 call.request.once = None
             return encode(connection, call, *arguments)
 
-        return patch.object(Connection, "_encode", renumbered)
+        return patch.object(Connection, "encode", renumbered)
 
 
 class UnknownOutcomeForgotten(BuggyServer):

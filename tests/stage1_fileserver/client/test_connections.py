@@ -83,7 +83,7 @@ async def test_the_reply_to_an_interrupted_request_is_dropped(monkeypatch: pytes
             def interrupted(*_: object) -> None:
                 raise KeyboardInterrupt
 
-            patch.setattr(connection.Connection, "_receive_reply", interrupted)
+            patch.setattr(connection.Connection, "receive_reply", interrupted)
             with pytest.raises(KeyboardInterrupt):
                 await request(client, 2)
         assert await request(client, 3) == 3

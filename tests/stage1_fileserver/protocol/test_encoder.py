@@ -22,7 +22,7 @@ from fileserver.model.files import (
 )
 from fileserver.model.queries import ListFiles, Read
 from fileserver.protocol import fields
-from fileserver.protocol.encoder import encode_end, encode_line, encode_request
+from fileserver.protocol.encoder import encode_line, encode_request
 from fileserver.protocol.grammar import RULES, Rule
 from fileserver.protocol.parser import RequestParser
 from fileserver.protocol.requests import Begin, Commit, Control, Request, SetDetails
@@ -130,7 +130,8 @@ def test_content_can_be_streamed_after_its_line() -> None:
 @pytest.mark.parametrize("before", [(), (Delete(b"b"), Write(b"c", b"small"))])
 def test_streamed_content_makes_the_same_request(before) -> None:
     empty, whole = (Proposal((*before, Write(b"a", each)), ONCE, bool(before)) for each in (b"", b"large"))
-    assert b"".join([encode_line(empty, 5), b"large", *encode_end(empty)]) == b"".join(encode_request(whole))
+    end = b"\r\nonce me 7 commit\r\n" if before else b"\r\n"
+    assert encode_line(empty, 5) + b"large" + end == b"".join(encode_request(whole))
 
 
 @pytest.mark.parametrize(
