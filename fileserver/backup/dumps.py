@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from typing import Final
 
 from fileserver.backup.archive import ArchiveReader, BadBackup
-from fileserver.client import Client, NotAppliedError, ProtocolError, UnsupportedError
+from fileserver.client import Client, NotAppliedError, ProtocolError
+from fileserver.client.dump import download_newest
 from fileserver.client.session import Download, expect, run
 from fileserver.model import queries
 from fileserver.model.answers import DumpHead, FilePage, LostFile
@@ -69,15 +70,8 @@ class Dump:
 @contextmanager
 def dump_of(client: Client, query: queries.Dump) -> Iterator[Dump]:
     """Yield a dump, with all options that the server's release has. Reading it can raise Interrupted."""
-    with _begin(client, query) as download:
+    with run(download_newest(client.session, replace(query, with_details=True, skips_lost=True))) as download:
         yield Dump(_received(download))
-
-
-def _begin(client: Client, query: queries.Dump) -> Download:
-    for newer in replace(query, with_details=True, skips_lost=True), replace(query, with_details=True):
-        with suppress(UnsupportedError):
-            return run(client.session.download(newer))
-    return run(client.session.download(query))
 
 
 def _received(download: Download) -> Iterator[Item]:

@@ -15,7 +15,18 @@ from fileserver.model import queries
 from fileserver.model.answers import DumpHead, FilePage
 from fileserver.model.contents import bytes_of
 from fileserver.model.files import File, Name
+from fileserver.model.values import replace
 from fileserver.protocol.reply_parser import End
+
+
+async def download_newest(session: Session, query: queries.Dump | queries.ListFiles) -> Download:
+    """Begin a dump or listing, without the options that the server's release lacks."""
+    try:
+        return await session.download(query)
+    except UnsupportedError:
+        if isinstance(query, queries.Dump) and query.skips_lost:
+            return await download_newest(session, replace(query, skips_lost=False))
+        return await session.download(replace(query, with_details=False))  # No file has a date or attributes yet.
 
 
 class _Files:
@@ -34,10 +45,7 @@ class _Files:
     async def _open(self) -> None:
         if self.version or self._download is not None:
             raise RuntimeError("a dump can be opened only once: call dump() again for a new one")
-        try:
-            self._download = await self._session.download(queries.Dump(self._prefix, with_details=True))
-        except UnsupportedError:  # While a server is that old, no file has a date or attributes.
-            self._download = await self._session.download(queries.Dump(self._prefix))
+        self._download = await download_newest(self._session, queries.Dump(self._prefix, with_details=True))
         self.version = expect(DumpHead, self._download.item).version
 
     def _close(self) -> None:

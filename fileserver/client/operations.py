@@ -24,7 +24,7 @@ from fileserver.client.arguments import (
     write_command,
 )
 from fileserver.client.core.call import Call
-from fileserver.client.core.messages import expect
+from fileserver.client.core.messages import expect, files_in
 from fileserver.client.core.session import Session
 from fileserver.client.errors import NoSuchFileError, UnsupportedError, VersionError
 from fileserver.client.local_file import Readable, Writable
@@ -34,7 +34,7 @@ from fileserver.client.single_reader import SingleReader
 from fileserver.client.transfers import download, upload
 from fileserver.model import files
 from fileserver.model.admin import ChangeMembers, Compare, MoveLeader
-from fileserver.model.answers import Contents, Details, EventPage, Excerpt, FilePage, Metadata, Status
+from fileserver.model.answers import Contents, Details, EventPage, Excerpt, Metadata, Status
 from fileserver.model.commands import Append, Cas, Checkpoint, Command, DeleteAll, Proposal, Rename, RenameAll, Write
 from fileserver.model.contents import bytes_of
 from fileserver.model.files import MICROSECONDS, VERSION_MAX
@@ -231,8 +231,7 @@ class Operations:
         start, limit = encode_prefix(after), None if limit is None else check_count("limit", limit)
         # A server begins with the name ``start`` itself, so one more file may be needed.
         query = replace(query, start=start, limit=limit and min(limit + bool(start), VERSION_MAX))
-        pages = expect(list, await self._session.call(query))
-        return [each for page in pages for each in expect(FilePage, page).files if each[0] != start][:limit]
+        return [each for each in files_in(await self._session.call(query)) if each[0] != start][:limit]
 
     async def _read_with_attributes(self, name: bytes) -> files.File:
         try:

@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING
 from fileserver.client.core.downloads import Download
 from fileserver.client.core.driver import Channel, Driver, Event, Task, run
 from fileserver.client.core.failures import NoConnectionError
-from fileserver.client.core.messages import Reply, expect
+from fileserver.client.core.messages import Reply, expect, files_in
 from fileserver.client.core.pipelining import PipeliningSession
 from fileserver.client.core.servers import Auth
 from fileserver.client.core.session import Retry, Session
@@ -45,6 +45,7 @@ __all__ = [
     "Upload",
     "async_driver",
     "expect",
+    "files_in",
     "run",
 ]
 

@@ -18,7 +18,7 @@ from fileserver.client.core.call import Call
 from fileserver.client.core.connection import Connection
 from fileserver.client.core.driver import Driver, run
 from fileserver.client.core.failures import AttemptError, LateReplyError
-from fileserver.client.core.messages import expect
+from fileserver.client.core.messages import expect, files_in
 from fileserver.client.core.session import Session
 from fileserver.client.errors import GoneError, NotAppliedError
 from fileserver.client.feed import Feed
@@ -26,7 +26,7 @@ from fileserver.client.results import Change
 from fileserver.client.single_reader import SingleReader
 from fileserver.client.subscription import Dialogue, LegacySubscription, Stage, Subscription
 from fileserver.model import queries
-from fileserver.model.answers import DumpHead, FilePage
+from fileserver.model.answers import DumpHead
 from fileserver.model.versions import SUBSCRIPTIONS_SINCE
 
 T = TypeVar("T")
@@ -181,8 +181,7 @@ class Watcher:
         silence_seconds = min(SILENCE_SECONDS + self._patience_seconds, session.timeout_seconds)
         reply = await connection.request(queries.Dump(self._prefix), silence_seconds, session.timeout_seconds)
         head, *pages = expect(list, reply)
-        files = [named for page in pages for named in expect(FilePage, page).files]
-        self.feed.reset(files, expect(DumpHead, head).version, asked_at)
+        self.feed.reset(files_in(pages), expect(DumpHead, head).version, asked_at)
         self.is_loaded, self.load_seconds = True, session.driver.lease_time() - asked_at
 
     def _disconnect(self) -> None:

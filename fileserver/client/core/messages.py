@@ -17,9 +17,11 @@ from fileserver.client.errors import (
 )
 from fileserver.config import Address
 from fileserver.model import errors
+from fileserver.model.answers import FilePage
 from fileserver.model.commands import DECLARATIONS, Checkpoint, Proposal, content_in
 from fileserver.model.contents import size_of
 from fileserver.model.errors import Reason
+from fileserver.model.files import File, Name
 from fileserver.model.queries import Dump, ListFiles
 from fileserver.protocol.encoder import encode_request
 from fileserver.protocol.error_parser import AbortedAt
@@ -86,6 +88,11 @@ def expect(kind: type[T], reply: Reply) -> T:
     if not isinstance(reply, kind):
         raise ProtocolError(f"expected {kind.__name__} as the reply, got {type(reply).__name__}")
     return reply
+
+
+def files_in(listing: Reply) -> list[tuple[Name, File]]:
+    """Return the files on all pages of a reply. Raises ProtocolError."""
+    return [each for page in expect(list, listing) for each in expect(FilePage, page).files]
 
 
 def successful(item: _Received, server: Address) -> _Received:

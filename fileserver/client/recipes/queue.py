@@ -14,9 +14,8 @@ from contextlib import suppress
 from typing import Final
 
 from fileserver.client.core.driver import Driver
-from fileserver.client.core.messages import Reply, expect
+from fileserver.client.core.messages import Reply, expect, files_in
 from fileserver.client.errors import BadRequestError, ClientError, NoSuchFileError
-from fileserver.model.answers import FilePage
 from fileserver.model.commands import Delete, Proposal, Touch, Write
 from fileserver.model.names import is_too_long
 from fileserver.model.queries import ListFiles
@@ -106,8 +105,7 @@ class Place:
         start = self._prefix
         with suppress(BadRequestError):
             while True:
-                pages = expect(list, await self._call(ListFiles(self._prefix, start, _PAGE_FILES)))
-                files = [each for page in pages for each in expect(FilePage, page).files]
+                files = files_in(await self._call(ListFiles(self._prefix, start, _PAGE_FILES)))
                 found += [
                     (file.version, name)
                     for name, file in files

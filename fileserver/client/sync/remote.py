@@ -10,11 +10,11 @@ from typing import NamedTuple
 from fileserver.client.errors import BadRequestError, DeniedError, GoneError, NoSuchFileError
 from fileserver.client.operations import Operations
 from fileserver.client.options import Options
-from fileserver.client.session import expect
+from fileserver.client.session import expect, files_in
 from fileserver.client.sync.checksums import Checksum, checksum_in
 from fileserver.client.sync.paths import is_directory
 from fileserver.client.watch import AsyncWatch, Watcher
-from fileserver.model.answers import Details, FilePage, Metadata
+from fileserver.model.answers import Details, Metadata
 from fileserver.model.files import MTIME_ATTRIBUTE, File, Name
 from fileserver.model.metadata import MODE_ATTRIBUTE, mode_in, parse_mtime, permissions_of
 from fileserver.model.names import is_too_long, name_of, path_of
@@ -73,11 +73,8 @@ class Remote(Operations):
     async def tree(self, folder: bytes, limit: int | None = None) -> dict[bytes, RemoteFile]:
         """Return the files below a folder at one instant, by their relative paths."""
         query = ListFiles(_name_of_prefix(folder), limit=limit, with_details=self.keeps_attributes)
-        return {
-            path_of(name)[len(folder) :]: _described(name, file)
-            for page in expect(list, await self._session.call(query))
-            for name, file in expect(FilePage, page).files
-        }
+        files = files_in(await self._session.call(query))
+        return {path_of(name)[len(folder) :]: _described(name, file) for name, file in files}
 
     async def find(self, path: bytes) -> RemoteFile | None:
         """Return the file with this path, if there is one."""

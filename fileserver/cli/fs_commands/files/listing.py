@@ -23,6 +23,7 @@ from fileserver.cli.terminal import is_terminal, one_line, visible
 from fileserver.cli.units import short_size
 from fileserver.client import Client, DeniedError, FileInfo, NoSuchFileError, UnsupportedError
 from fileserver.client.arguments import encode_name
+from fileserver.client.dump import download_newest
 from fileserver.client.results import described
 from fileserver.client.session import Download, expect, run
 from fileserver.model.answers import FilePage
@@ -159,11 +160,7 @@ def list_files(context: click.Context, prefix: str, as_json: bool) -> None:
     """
     with connected(context) as client:
         found = find_name(client, prefix) if prefix else b""
-        try:
-            download = run(client.session.download(ListFiles(found, with_details=as_json)))
-        except UnsupportedError:  # While a server is that old, no file has a date or attributes.
-            download = run(client.session.download(ListFiles(found)))
-        with download:
+        with run(download_newest(client.session, ListFiles(found, with_details=as_json))) as download:
             (_list_as_json if as_json else _list_as_text)(pages_of(download))
 
 

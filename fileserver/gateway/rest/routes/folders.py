@@ -6,13 +6,12 @@ from contextlib import suppress
 from http import HTTPStatus
 
 from fileserver.client.errors import NoSuchFileError, VersionError
-from fileserver.client.session import Reply, expect
+from fileserver.client.session import Reply, expect, files_in
 from fileserver.gateway.http.messages import Request, Response
 from fileserver.gateway.rest.arguments import Prefix, author, checked_name, may_overwrite, parameters
 from fileserver.gateway.rest.preconditions import refuse_conditions
 from fileserver.gateway.sessions import RequestSession
 from fileserver.host.problems import Problem
-from fileserver.model.answers import FilePage
 from fileserver.model.commands import TRANSACTION_COMMANDS_MAX, Delete, DeleteAll, Proposal, RenameAll
 from fileserver.model.errors import Reason
 from fileserver.model.files import Name
@@ -59,8 +58,7 @@ async def _delete_listed(session: RequestSession, prefix: Prefix) -> int:
     """
     query = ListFiles(prefix.stem, name_of(prefix.path), TRANSACTION_COMMANDS_MAX + 1)
     while True:
-        pages = await session.ask(query, list)
-        commands = [Delete(name) for page in pages for name, _ in expect(FilePage, page).files if prefix.selects(name)]
+        commands = [Delete(name) for name, _ in files_in(await session.call(query)) if prefix.selects(name)]
         if len(commands) > TRANSACTION_COMMANDS_MAX:
             raise Problem(HTTPStatus.BAD_REQUEST, Reason.TOO_MANY_FILES.text(TRANSACTION_COMMANDS_MAX))
         with suppress(NoSuchFileError):  # Another client has deleted one of them.

@@ -11,14 +11,14 @@ from xml.etree.ElementTree import Element
 import attrs
 
 from fileserver.client.errors import DeniedError, NoSuchFileError
-from fileserver.client.session import Reply, expect
+from fileserver.client.session import Reply, expect, files_in
 from fileserver.config import ClusterConfig
 from fileserver.gateway.http.messages import Request, Response
 from fileserver.gateway.s3 import checksums, xml
 from fileserver.gateway.s3.authentication import Sender
 from fileserver.gateway.s3.errors import S3Error
 from fileserver.gateway.s3.payload import Payload, received
-from fileserver.model.answers import Details, FilePage
+from fileserver.model.answers import Details
 from fileserver.model.commands import Command, Proposal
 from fileserver.model.files import PATH_BYTES_MAX, File, Name
 from fileserver.model.names import name_of
@@ -148,8 +148,7 @@ class S3Call:
 
     async def files(self, query: ListFiles) -> list[tuple[Name, File]]:
         """Return a listing."""
-        pages = expect(list, await self.sender.session.call(query))
-        return [each for page in pages for each in expect(FilePage, page).files]
+        return files_in(await self.sender.session.call(query))
 
     async def require_bucket(self, location: Location) -> None:
         """Raise NoSuchBucket if the user can see that a bucket doesn't exist."""
