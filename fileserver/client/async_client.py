@@ -12,22 +12,15 @@ from functools import partial
 from types import TracebackType
 from typing import TYPE_CHECKING
 
-from fileserver.client.arguments import (
-    AnyPath,
-    Content,
-    Seconds,
-    ServerList,
-    encode_content,
-)
+from fileserver.client.arguments import AnyPath, Content, Seconds, ServerList, encode_content
 from fileserver.client.async_lock import AsyncLeaderWatch, AsyncLock, AsyncLocks
 from fileserver.client.core.servers import Auth
 from fileserver.client.dependents import Dependents
 from fileserver.client.dump import AsyncDump
-from fileserver.client.lock import Contenders
 from fileserver.client.mirror import AsyncMirror
 from fileserver.client.operations import Operations, Scan
 from fileserver.client.options import DEFAULT_TIMEOUT_SECONDS, Options
-from fileserver.client.recipes.contender import Waiters
+from fileserver.client.recipes.contender import Contender, Terms, Waiters
 from fileserver.client.recipes.election import Observer
 from fileserver.client.results import ListedFile, Summary
 from fileserver.client.transactions import AsyncTransaction
@@ -144,16 +137,15 @@ class AsyncClient(Operations):
 
     def lock(self, name: bytes | str, *, lease_seconds: Seconds = 10, wait_seconds: Seconds | None = None) -> AsyncLock:
         """Hold a lock in ``async with``, like `Client.lock`. Losing it cancels the block and raises LockLostError."""
-        return AsyncLock(Contenders(self._session, self._waiters, name, None, lease_seconds, wait_seconds), self._locks)
+        terms = Terms.checked(name, None, lease_seconds, wait_seconds)
+        return AsyncLock(partial(Contender, self._session, terms, self._waiters), self._locks)
 
     def election(
         self, name: bytes | str, value: Content, *, lease_seconds: Seconds = 10, wait_seconds: Seconds | None = None
     ) -> AsyncLock:
         """Lead in ``async with``, as `Client.election` does. Losing the lead is like losing a `lock`."""
-        content = encode_content(value)
-        return AsyncLock(
-            Contenders(self._session, self._waiters, name, content, lease_seconds, wait_seconds), self._locks
-        )
+        terms = Terms.checked(name, encode_content(value), lease_seconds, wait_seconds)
+        return AsyncLock(partial(Contender, self._session, terms, self._waiters), self._locks)
 
     def watch_leader(self, name: bytes | str) -> AsyncLeaderWatch:
         """Follow an election as `Client.watch_leader` does. Begin with ``async with``, and use ``async for``."""

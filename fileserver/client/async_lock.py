@@ -7,6 +7,7 @@ outcome of a change that is in flight, and can undo it.
 from __future__ import annotations
 
 import math
+from collections.abc import Callable
 from contextlib import suppress
 from enum import Enum, auto
 from types import TracebackType
@@ -15,7 +16,7 @@ from typing import Final
 from fileserver.client.core.driver import Driver
 from fileserver.client.dependents import Dependents
 from fileserver.client.errors import ClientError, LockLostError
-from fileserver.client.lock import BaseHeldLock, Contenders, OpenBlocks
+from fileserver.client.lock import BaseHeldLock, OpenBlocks
 from fileserver.client.recipes.contender import REPLY_SECONDS, Contender
 from fileserver.client.recipes.election import Observer
 from fileserver.client.recipes.holding import Holding
@@ -188,9 +189,8 @@ class _LockScope:
     async def _keep(self, holding: Holding) -> None:
         try:
             await holding.keep(self._set_deadline)
-        except (
-            self.block.cancellation
-        ):  # An asyncio program that ends cancels all tasks, so the block is about to end too.
+        except self.block.cancellation:
+            # An asyncio program that ends cancels all tasks, so the block is about to end too.
             if self._ending is not _Ending.OTHER_LOOP and await self._is_stopped.wait(REPLY_SECONDS):
                 await holding.release()
             raise
@@ -242,13 +242,13 @@ class AsyncHeldLock(BaseHeldLock):
 class AsyncLock:
     """A lock or a candidacy to use in ``async with`` statements, also of several tasks."""
 
-    def __init__(self, contenders: Contenders, locks: AsyncLocks) -> None:
-        self._contenders = contenders
+    def __init__(self, new_contender: Callable[[], Contender], locks: AsyncLocks) -> None:
+        self._new_contender = new_contender
         self._locks = locks
         self._blocks = OpenBlocks[AsyncHeldLock]()
 
     async def __aenter__(self) -> AsyncHeldLock:
-        scope = self._locks.begin(self._contenders.new())
+        scope = self._locks.begin(self._new_contender())
         held = AsyncHeldLock(await scope.acquire(), scope)
         self._blocks.add(_task_id(), held)
         scope.block.cancel_scope.__enter__()

@@ -13,24 +13,18 @@ from itertools import chain
 from types import TracebackType
 from typing import TYPE_CHECKING, Any
 
-from fileserver.client.arguments import (
-    AnyPath,
-    Content,
-    Seconds,
-    ServerList,
-    encode_content,
-)
+from fileserver.client.arguments import AnyPath, Content, Seconds, ServerList, encode_content
 from fileserver.client.core.driver import run
 from fileserver.client.core.servers import Auth
 from fileserver.client.core.session import Session
 from fileserver.client.dependents import Dependents
 from fileserver.client.dump import Dump
 from fileserver.client.local_file import Readable, Writable
-from fileserver.client.lock import Contenders, LeaderWatch, Lock
+from fileserver.client.lock import LeaderWatch, Lock
 from fileserver.client.mirror import Mirror
 from fileserver.client.operations import Operations, Scan
 from fileserver.client.options import DEFAULT_TIMEOUT_SECONDS, Options
-from fileserver.client.recipes.contender import Waiters
+from fileserver.client.recipes.contender import Contender, Terms, Waiters
 from fileserver.client.recipes.election import Observer
 from fileserver.client.results import File, FileInfo, Leader, ListedFile, LoggedChange, Summary
 from fileserver.client.transactions import Transaction
@@ -391,7 +385,8 @@ class Client:
         Raises:
             LockLostError: at the end, the lock wasn't held any more.
         """
-        return Lock(Contenders(self._session, self._waiters, name, None, lease_seconds, wait_seconds))
+        terms = Terms.checked(name, None, lease_seconds, wait_seconds)
+        return Lock(partial(Contender, self._session, terms, self._waiters))
 
     def election(
         self, name: bytes | str, value: Content, *, lease_seconds: Seconds = 10, wait_seconds: Seconds | None = None
@@ -401,7 +396,8 @@ class Client:
         It is a `lock` whose file holds ``value``, such as the candidate's address. Anybody can get that from `leader`
         and `watch_leader`.
         """
-        return Lock(Contenders(self._session, self._waiters, name, encode_content(value), lease_seconds, wait_seconds))
+        terms = Terms.checked(name, encode_content(value), lease_seconds, wait_seconds)
+        return Lock(partial(Contender, self._session, terms, self._waiters))
 
     def watch_leader(self, name: bytes | str) -> LeaderWatch:
         """Return an iterator over the leaders of an `election`, beginning with the present one. None means nobody."""

@@ -2,64 +2,21 @@
 
 from __future__ import annotations
 
-import math
 import os
-import socket
 import threading
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from types import TracebackType
 from typing import Final, Generic, TypeVar
 
-from fileserver.client.arguments import (
-    Content,
-    Seconds,
-    check_wait,
-    encode_content,
-    encode_name,
-    whole_seconds,
-)
-from fileserver.client.core.driver import Driver, run
-from fileserver.client.core.session import Session
+from fileserver.client.core.driver import run
 from fileserver.client.errors import LockLostError
-from fileserver.client.recipes.contender import Contender, Terms, Waiters
+from fileserver.client.recipes.contender import Contender
 from fileserver.client.recipes.election import Observer
 from fileserver.client.recipes.holding import Holding
 from fileserver.client.results import Leader
 from fileserver.client.watch import Following
 
 HeldT = TypeVar("HeldT", bound="BaseHeldLock")
-
-
-class Contenders:
-    """Checks the arguments of a lock or an election, and makes a contender for each use of it, for both clients."""
-
-    def __init__(
-        self,
-        session: Session,
-        waiters: Waiters,
-        name: bytes | str,
-        value: Content | None,
-        lease_seconds: Seconds,
-        wait_seconds: Seconds | None,
-    ) -> None:
-        """Without a ``value``, the lock's file names the process that holds it."""
-        self._lease_seconds = whole_seconds("lease_seconds", lease_seconds)
-        if self._lease_seconds < 1:
-            raise ValueError(f"lease_seconds must be 1 or more, not {lease_seconds}")
-        self.driver = session.driver
-        self._session = session
-        self._waiters = waiters
-        self._name = encode_name(name)
-        self._value = None if value is None else encode_content(value)
-        self._wait_seconds = math.inf if wait_seconds is None else check_wait("wait_seconds", wait_seconds)
-
-    def new(self) -> Contender:
-        """Return a contender, whose time to wait begins now."""
-        content = self._value
-        if content is None:
-            content = os.fsencode(f"process {os.getpid()} on {socket.gethostname()}")
-        terms = Terms(self._name, content, self._lease_seconds, self._wait_seconds)
-        return Contender(self._session, terms, self._waiters)
 
 
 class BaseHeldLock:
@@ -88,12 +45,12 @@ class BaseHeldLock:
 class HeldLock(BaseHeldLock):
     """A lock that this process holds until it is released or lost."""
 
-    def __init__(self, driver: Driver, holding: Holding) -> None:
+    def __init__(self, holding: Holding) -> None:
         """Begin to renew the lock."""
         super().__init__(holding)
         self._process_id = os.getpid()
         self._is_released = False
-        self._renewals = driver.spawn(holding.keep, f"lock {holding.lease.name.decode()}")
+        self._renewals = holding.driver.spawn(holding.keep, f"lock {holding.lease.name.decode()}")
 
     def release(self) -> None:
         """Let others have the lock. Raises LockLostError if it was lost before."""
@@ -131,14 +88,14 @@ class OpenBlocks(Generic[HeldT]):
 class Lock:
     """A lock or a candidacy to use in ``with`` statements, also of several threads."""
 
-    def __init__(self, contenders: Contenders) -> None:
-        self._contenders = contenders
+    def __init__(self, new_contender: Callable[[], Contender]) -> None:
+        self._new_contender = new_contender
         self._blocks = OpenBlocks[HeldLock]()
 
     def __enter__(self) -> HeldLock:
-        holding = run(self._contenders.new().acquire())
+        holding = run(self._new_contender().acquire())
         assert holding is not None, "nobody else can stop this contender"
-        held = HeldLock(self._contenders.driver, holding)
+        held = HeldLock(holding)
         self._blocks.add(threading.get_ident(), held)
         return held
 

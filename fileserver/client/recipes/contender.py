@@ -8,10 +8,13 @@ release wakes one waiter. Of the waiters that share a client, only the foremost 
 from __future__ import annotations
 
 import math
+import os
+import socket
 from collections.abc import Awaitable
 from contextlib import suppress
 from typing import Final, NamedTuple, TypeAlias
 
+from fileserver.client.arguments import Seconds, check_wait, encode_name, whole_seconds
 from fileserver.client.core.messages import Reply, expect
 from fileserver.client.core.session import Session
 from fileserver.client.errors import (
@@ -46,10 +49,18 @@ class Terms(NamedTuple):
     """What a contender asks for."""
 
     name: bytes
-    content: bytes
-    """Tells others who holds the lock."""
+    content: bytes | None
+    """Tells others who holds the lock. None names the process."""
     lease_seconds: int
     wait_seconds: float = math.inf
+
+    @classmethod
+    def checked(cls, name: bytes | str, content: bytes | None, lease: Seconds, wait: Seconds | None) -> Terms:
+        """Check the arguments of a lock or an election."""
+        if (lease_seconds := whole_seconds("lease_seconds", lease)) < 1:
+            raise ValueError(f"lease_seconds must be 1 or more, not {lease}")
+        wait_seconds = math.inf if wait is None else check_wait("wait_seconds", wait)
+        return cls(encode_name(name), content, lease_seconds, wait_seconds)
 
 
 class _Lookout:
@@ -184,7 +195,9 @@ class Contender:
         """Acquire the lock if nobody has it, and leave the queue at the same instant."""
         if self._is_stopped:
             return None
-        lease = Lease(self._terms.name, self._terms.lease_seconds, self._terms.content)
+        name, content, seconds, _ = self._terms
+        process = os.fsencode(f"process {os.getpid()} on {socket.gethostname()}")
+        lease = Lease(name, seconds, process if content is None else content)
         request = lease.request(self._now())
         if self._place.version:  # The result is the last version, so the lock has to come last.
             request = Proposal((Delete(self._place.entry), *request.commands), is_transaction=True)

@@ -28,6 +28,7 @@ class Holding:
 
     def __init__(self, session: Session, lease: Lease) -> None:
         self.lease: Final = lease
+        self.driver: Final = session.driver
         self._session: Final = session
         self._now: Final = session.driver.lease_time
         self._is_stopped: Final = session.driver.event()
