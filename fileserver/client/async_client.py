@@ -9,7 +9,6 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator, Iterable
 from functools import partial
-from types import TracebackType
 from typing import TYPE_CHECKING
 
 from fileserver.client.arguments import AnyPath, Content, Seconds, ServerList, encode_content
@@ -52,15 +51,13 @@ class AsyncClient(Operations):
         self._options = Options.checked(servers, timeout_seconds, name, tls, auth, retry)
         super().__init__(self._options.async_session())
         self._waiters: Waiters = {}
-        self._locks = AsyncLocks(self._session.driver)
+        self._locks = AsyncLocks(self.session.driver)
         self._watches = Dependents[AsyncFollowing]()
 
     async def __aenter__(self) -> AsyncClient:
         return self
 
-    async def __aexit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
+    async def __aexit__(self, *_: object) -> None:
         await self.close()
 
     def __reduce__(self) -> tuple[object, ...]:
@@ -86,7 +83,7 @@ class AsyncClient(Operations):
 
     def dump(self, prefix: bytes | str = b"") -> AsyncDump:
         """Stream files as `Client.dump` does. Begin with ``async with``, and iterate with ``async for``."""
-        return AsyncDump(self._session, prefix)
+        return AsyncDump(self.session, prefix)
 
     async def put(
         self,
@@ -123,43 +120,43 @@ class AsyncClient(Operations):
 
     def transaction(self) -> AsyncTransaction:
         """Collect changes in ``async with``, as `Client.transaction` does. Collecting them needs no ``await``."""
-        return AsyncTransaction(self._session)
+        return AsyncTransaction(self.session)
 
     def watch(self, prefix: bytes | str = b"", *, after: int | None = None, with_content: bool = True) -> AsyncWatch:
         """Watch files as `Client.watch` does. Begin with ``async with``, and iterate with ``async for``."""
-        watch = AsyncWatch(Watcher(self._session, prefix, after, with_content=with_content))
+        watch = AsyncWatch(Watcher(self.session, prefix, after, with_content=with_content))
         self._watches.add(watch)
         return watch
 
     def mirror(self, prefix: bytes | str = b"") -> AsyncMirror:
         """Mirror files as `Client.mirror` does. ``async with`` loads them, and reading needs no ``await``."""
-        return AsyncMirror(self._session, prefix)
+        return AsyncMirror(self.session, prefix)
 
     def lock(self, name: bytes | str, *, lease_seconds: Seconds = 10, wait_seconds: Seconds | None = None) -> AsyncLock:
         """Hold a lock in ``async with``, like `Client.lock`. Losing it cancels the block and raises LockLostError."""
         terms = Terms.checked(name, None, lease_seconds, wait_seconds)
-        return AsyncLock(partial(Contender, self._session, terms, self._waiters), self._locks)
+        return AsyncLock(partial(Contender, self.session, terms, self._waiters), self._locks)
 
     def election(
         self, name: bytes | str, value: Content, *, lease_seconds: Seconds = 10, wait_seconds: Seconds | None = None
     ) -> AsyncLock:
         """Lead in ``async with``, as `Client.election` does. Losing the lead is like losing a `lock`."""
         terms = Terms.checked(name, encode_content(value), lease_seconds, wait_seconds)
-        return AsyncLock(partial(Contender, self._session, terms, self._waiters), self._locks)
+        return AsyncLock(partial(Contender, self.session, terms, self._waiters), self._locks)
 
     def watch_leader(self, name: bytes | str) -> AsyncLeaderWatch:
         """Follow an election as `Client.watch_leader` does. Begin with ``async with``, and use ``async for``."""
-        watch = AsyncLeaderWatch(Observer(self._session, name))
+        watch = AsyncLeaderWatch(Observer(self.session, name))
         self._watches.add(watch)
         return watch
 
     def _current_options(self) -> Options:
         """Return the options with the servers that are known by now."""
-        return self._options._replace(servers=self._session.servers.addresses)
+        return self._options._replace(servers=self.session.servers.addresses)
 
     @property
     def users(self) -> AsyncUsers:
         """Where admins manage users and quotas."""
         from fileserver.client.users import AsyncUsers  # noqa: PLC0415 - it takes time, and few need it
 
-        return AsyncUsers(self._session)
+        return AsyncUsers(self.session)

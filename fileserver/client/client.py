@@ -10,13 +10,11 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from functools import partial
 from itertools import chain
-from types import TracebackType
 from typing import TYPE_CHECKING, Any
 
 from fileserver.client.arguments import AnyPath, Content, Seconds, ServerList, encode_content
 from fileserver.client.core.driver import run
 from fileserver.client.core.servers import Auth
-from fileserver.client.core.session import Session
 from fileserver.client.dependents import Dependents
 from fileserver.client.dump import Dump
 from fileserver.client.local_file import Readable, Writable
@@ -68,17 +66,16 @@ class Client:
             retry: whether to send a request again if its server fails or is busy. Otherwise that raises at once.
         """
         self._options = Options.checked(servers, timeout_seconds, name, tls, auth, retry)
-        self._session = self._options.blocking_session()
-        self._core = Operations(self._session)
+        self.session = self._options.blocking_session()
+        """The level below these methods: it takes the model's requests, and streams replies."""
+        self._core = Operations(self.session)
         self._waiters: Waiters = {}
         self._watches = Dependents[Following]()
 
     def __enter__(self) -> Client:
         return self
 
-    def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
+    def __exit__(self, *_: object) -> None:
         self.close()
 
     def __reduce__(self) -> tuple[object, ...]:
@@ -290,7 +287,7 @@ class Client:
 
     def dump(self, prefix: bytes | str = b"") -> Dump:
         """Return a context manager that streams the files with a prefix and their content, as of one instant."""
-        return Dump(self._session, prefix)
+        return Dump(self.session, prefix)
 
     def put(
         self,
@@ -349,7 +346,7 @@ class Client:
             VersionError: a file had another version, so nothing was changed. Its ``name`` says which.
             NoSuchFileError: a file was missing, so nothing was changed.
         """
-        return Transaction(self._session)
+        return Transaction(self.session)
 
     def watch(self, prefix: bytes | str = b"", *, after: int | None = None, with_content: bool = True) -> Watch:
         """Return an iterator over the changes of files whose names start with a prefix: none missing, none repeated.
@@ -363,7 +360,7 @@ class Client:
         Each change holds its content in memory. To watch large files, turn ``with_content`` off; no files follow a
         ``reset`` then.
         """
-        watch = Watch(Watcher(self._session, prefix, after, with_content=with_content))
+        watch = Watch(Watcher(self.session, prefix, after, with_content=with_content))
         self._watches.add(watch)
         return watch
 
@@ -373,7 +370,7 @@ class Client:
         It never shows half of a transaction, and can be read while the cluster is unreachable. Close it, or use it in a
         ``with`` statement.
         """
-        return Mirror(self._session, prefix)
+        return Mirror(self.session, prefix)
 
     def lock(self, name: bytes | str, *, lease_seconds: Seconds = 10, wait_seconds: Seconds | None = None) -> Lock:
         """Return a context manager that holds a lock, which is a file of this name.
@@ -386,7 +383,7 @@ class Client:
             LockLostError: at the end, the lock wasn't held any more.
         """
         terms = Terms.checked(name, None, lease_seconds, wait_seconds)
-        return Lock(partial(Contender, self._session, terms, self._waiters))
+        return Lock(partial(Contender, self.session, terms, self._waiters))
 
     def election(
         self, name: bytes | str, value: Content, *, lease_seconds: Seconds = 10, wait_seconds: Seconds | None = None
@@ -397,26 +394,21 @@ class Client:
         and `watch_leader`.
         """
         terms = Terms.checked(name, encode_content(value), lease_seconds, wait_seconds)
-        return Lock(partial(Contender, self._session, terms, self._waiters))
+        return Lock(partial(Contender, self.session, terms, self._waiters))
 
     def watch_leader(self, name: bytes | str) -> LeaderWatch:
         """Return an iterator over the leaders of an `election`, beginning with the present one. None means nobody."""
-        watch = LeaderWatch(Observer(self._session, name))
+        watch = LeaderWatch(Observer(self.session, name))
         self._watches.add(watch)
         return watch
 
-    @property
-    def session(self) -> Session:
-        """The level below these methods: it takes the model's requests, and streams replies."""
-        return self._session
-
     def _current_options(self) -> Options:
         """Return the options with the servers that are known by now."""
-        return self._options._replace(servers=self._session.servers.addresses)
+        return self._options._replace(servers=self.session.servers.addresses)
 
     @property
     def users(self) -> Users:
         """Where admins manage users and quotas."""
         from fileserver.client.users import Users  # noqa: PLC0415 - it takes time, and few need it
 
-        return Users(self._session)
+        return Users(self.session)

@@ -5,7 +5,6 @@ from __future__ import annotations
 import os
 import threading
 from collections.abc import Callable, Iterator
-from types import TracebackType
 from typing import Final, Generic, TypeVar
 
 from fileserver.client.core.driver import run
@@ -99,9 +98,7 @@ class Lock:
         self._blocks.add(threading.get_ident(), held)
         return held
 
-    def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
+    def __exit__(self, _kind: object, error: BaseException | None, _trace: object) -> None:
         held, _ = self._blocks.end(threading.get_ident())
         try:
             held.release()

@@ -9,7 +9,6 @@ import logging
 import math
 from collections.abc import Callable, ItemsView, Iterator, KeysView, Mapping, ValuesView
 from copy import copy
-from types import TracebackType
 from typing import Any, Final, TypeVar, overload
 
 from fileserver.client.arguments import Seconds, check_version, check_wait
@@ -269,9 +268,7 @@ class Mirror(_MirrorBase):
     def __enter__(self) -> Mirror:
         return self
 
-    def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
+    def __exit__(self, *_: object) -> None:
         self.close()
 
     def close(self) -> None:
@@ -303,9 +300,7 @@ class AsyncMirror(_MirrorBase):
         await self._core.start()
         return self
 
-    async def __aexit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
+    async def __aexit__(self, *_: object) -> None:
         await self.close()
 
     async def close(self) -> None:

@@ -48,22 +48,18 @@ class Operations:
     """Requests to one cluster. The methods of `Client` have the details, such as the exceptions."""
 
     def __init__(self, session: Session) -> None:
-        self._session: Final = session
-
-    @property
-    def session(self) -> Session:
+        self.session: Final = session
         """The level below these methods: it takes the model's requests, and streams replies."""
-        return self._session
 
     async def close(self) -> None:
         """Close all idle connections. A later request opens a new one."""
-        await self._session.close()
+        await self.session.close()
 
     async def read(
         self, name: bytes | str, *, version: int | None = None, offset: int = 0, length: int | None = None
     ) -> File:
         """Return a file with its content; with ``version``, as that change left it."""
-        reply = await self._session.call(_read_query(name, version, offset, length))
+        reply = await self.session.call(_read_query(name, version, offset, length))
         file = reply.file if isinstance(reply, Excerpt) else expect(Contents, reply).file
         content = reply.content if isinstance(reply, Excerpt) else file.content
         return File(file.version, file.size, file.deadline_us // MICROSECONDS, bytes_of(content))
@@ -78,7 +74,7 @@ class Operations:
         length: int | None = None,
     ) -> File:
         """Write a file's content to a binary file object, in constant memory, and return the file without it."""
-        found = await download(self._session, _read_query(name, version, offset, length), file)
+        found = await download(self.session, _read_query(name, version, offset, length), file)
         return File(found.version, found.size, found.deadline_us // MICROSECONDS)
 
     async def exists(self, name: bytes | str) -> bool:
@@ -86,14 +82,14 @@ class Operations:
         if (encoded := encode_name(name)).endswith(b"/") and await self.list(encoded, limit=1):
             return True
         try:  # A listing silently leaves out what the user may not read, whereas this raises DeniedError.
-            await self._session.call(Stat(encoded))
+            await self.session.call(Stat(encoded))
         except NoSuchFileError:
             return False
         return True
 
     async def stat(self, name: bytes | str) -> File:
         """Return a file without its content. Raises NoSuchFileError."""
-        file = expect(Metadata, await self._session.call(Stat(encode_name(name)))).file
+        file = expect(Metadata, await self.session.call(Stat(encode_name(name)))).file
         return File(file.version, file.size, file.deadline_us // MICROSECONDS)
 
     async def write(
@@ -107,7 +103,7 @@ class Operations:
         """Create or replace a file and return its version."""
         if type(content) is bytes:  # The most frequent change saves two calls.
             return expect(
-                int, await self._session.call(Proposal((write_command(name, content, expires_in_seconds, attributes),)))
+                int, await self.session.call(Proposal((write_command(name, content, expires_in_seconds, attributes),)))
             )
         return await self._put(write_command(name, _inline(content), expires_in_seconds, attributes), content)
 
@@ -135,7 +131,7 @@ class Operations:
 
     async def delete(self, name: bytes | str, version: int | None = None) -> None:
         """Delete a file; with ``version``, only if the file has it."""
-        await self._session.call(Proposal((delete_command(name, version),)))
+        await self.session.call(Proposal((delete_command(name, version),)))
 
     async def touch(self, name: bytes | str, expires_in_seconds: Seconds) -> int:
         """Set when a file expires, 0 for never, and return its version. Raises NoSuchFileError."""
@@ -159,7 +155,7 @@ class Operations:
 
     async def info(self, name: bytes | str) -> FileInfo:
         """Return all that is known about a file except its content. Raises NoSuchFileError."""
-        details = expect(Details, await self._session.call(Info(encode_name(name))))
+        details = expect(Details, await self.session.call(Info(encode_name(name))))
         return described(details.name, details.file)
 
     async def dir(
@@ -197,33 +193,33 @@ class Operations:
         """Return the changes of files whose names start with a prefix, oldest first."""
         pages = expect(
             list,
-            await self._session.call(Log(check_version(since or 0), check_version(until or 0), encode_prefix(prefix))),
+            await self.session.call(Log(check_version(since or 0), check_version(until or 0), encode_prefix(prefix))),
         )
         return tuple(logged(event) for page in pages for event in expect(EventPage, page).events)
 
     async def leader(self, name: bytes | str) -> Leader | None:
         """Return who leads in the `election` of this name; None if nobody does."""
-        return await read_leader(self._session.call, encode_name(name))
+        return await read_leader(self.session.call, encode_name(name))
 
     async def status(self) -> dict[str, Any]:
         """Return the status of any one of the servers."""
-        return dict(expect(Status, await self._session.perform(Call(GetStatus(), needs_leader=False))).values)
+        return dict(expect(Status, await self.session.perform(Call(GetStatus(), needs_leader=False))).values)
 
     async def change_members(self, members_index: int, document: str) -> None:
         """Begin to change the servers of the cluster; `bin/fs members` does this."""
-        await self._session.call(ChangeMembers(members_index, document.encode()))
+        await self.session.call(ChangeMembers(members_index, document.encode()))
 
     async def move_leader(self, server_id: int) -> None:
         """Begin to let this server lead; `bin/fs leader --to` does this. The status tells when it does."""
-        await self._session.call(MoveLeader(server_id))
+        await self.session.call(MoveLeader(server_id))
 
     async def checkpoint(self, name: str) -> None:
         """Let all servers hash what they have now; `bin/fs verify` does this. Their status has the digests."""
-        await self._session.call(Proposal((Checkpoint(encode_client(name)),)))
+        await self.session.call(Proposal((Checkpoint(encode_client(name)),)))
 
     async def compare(self, checkpoint: str, digest: str) -> None:
         """Tell a server the digest of most servers. If its own is another one, it stops."""
-        await self._session.call(Compare(encode_client(checkpoint), digest.encode()))
+        await self.session.call(Compare(encode_client(checkpoint), digest.encode()))
 
     async def _list(
         self, query: ListFiles, after: bytes | str, limit: int | None
@@ -231,24 +227,24 @@ class Operations:
         start, limit = encode_prefix(after), None if limit is None else check_count("limit", limit)
         # A server begins with the name ``start`` itself, so one more file may be needed.
         query = replace(query, start=start, limit=limit and min(limit + bool(start), VERSION_MAX))
-        return [each for each in files_in(await self._session.call(query)) if each[0] != start][:limit]
+        return [each for each in files_in(await self.session.call(query)) if each[0] != start][:limit]
 
     async def _read_with_attributes(self, name: bytes) -> files.File:
         try:
-            whole = expect(Excerpt, await self._session.call(ReadRange(name, 0, VERSION_MAX, with_details=True)))
+            whole = expect(Excerpt, await self.session.call(ReadRange(name, 0, VERSION_MAX, with_details=True)))
         except UnsupportedError:  # While a server is that old, no file has attributes.
-            return expect(Contents, await self._session.call(Read(name))).file
+            return expect(Contents, await self.session.call(Read(name))).file
         return whole.file._replace(content=whole.content)
 
     async def _change(self, command: Command) -> int:
         """Send a command whose result is a number."""
-        return expect(int, await self._session.call(Proposal((command,))))
+        return expect(int, await self.session.call(Proposal((command,))))
 
     async def _put(self, command: Write | Cas | Append, content: Content | Readable) -> int:
         """Send a command that has content, and return the file's version."""
         if _is_file(content):
-            return expect(int, await upload(self._session, command, content))
-        return expect(int, await self._session.call(Proposal((command,))))
+            return expect(int, await upload(self.session, command, content))
+        return await self._change(command)
 
 
 def _is_file(content: object) -> TypeGuard[Readable]:

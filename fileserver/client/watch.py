@@ -10,7 +10,6 @@ import math
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from contextlib import suppress
 from functools import partial
-from types import TracebackType
 from typing import Final, Self, TypeVar
 
 from fileserver.client.arguments import Seconds, check_version, check_wait, encode_prefix
@@ -202,9 +201,7 @@ class Following:
             raise RuntimeError(_ENTERED_AGAIN)
         return self
 
-    def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
+    def __exit__(self, *_: object) -> None:
         self._has_exited = True
         self.close()
 
@@ -219,11 +216,11 @@ class Following:
 class Watch(Following, Iterator[Change]):
     """An iterator that waits for the next change. It ends when it is closed, which another thread may do."""
 
-    def __init__(self, watcher: Watcher, timeout_seconds: float | None = None) -> None:
+    def __init__(self, watcher: Watcher) -> None:
         """Begin to watch. Raises NotAppliedError if no server can be reached, and BadRequestError."""
         super().__init__(watcher.close)
         self._core = watcher
-        run(watcher.start(timeout_seconds))
+        run(watcher.start())
 
     def __next__(self) -> Change:
         change = self.wait()
@@ -277,9 +274,7 @@ class AsyncFollowing:
                 self._has_begun = True
         return self
 
-    async def __aexit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
+    async def __aexit__(self, *_: object) -> None:
         await self.close()
         self._has_exited = True
 

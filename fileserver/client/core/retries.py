@@ -21,10 +21,7 @@ from fileserver.client.core.failures import (
     NoConnectionError,
     RefusedForSpaceError,
 )
-from fileserver.client.errors import (
-    ClientError,
-    UnreachableError,
-)
+from fileserver.client.errors import ClientError, UnreachableError
 from fileserver.config import Address
 from fileserver.model.errors import Reason
 

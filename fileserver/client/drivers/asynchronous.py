@@ -182,16 +182,11 @@ class _Channel(SocketChannel):
 
 
 class _Event:
-    __slots__ = ("_event",)
+    __slots__ = ("_event", "is_set", "set")
 
     def __init__(self) -> None:
         self._event: Final = anyio.Event()
-
-    def set(self) -> None:
-        self._event.set()
-
-    def is_set(self) -> bool:
-        return self._event.is_set()
+        self.set, self.is_set = self._event.set, self._event.is_set
 
     async def wait(self, seconds: float = math.inf) -> bool:
         if seconds == math.inf:

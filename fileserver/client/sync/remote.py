@@ -66,14 +66,14 @@ class Remote(Operations):
 
     async def prefer_leader(self) -> None:
         """Send requests to the leader, so that no other server has to forward their content."""
-        self._session.servers.prefer_leader(await self.status())
+        self.session.servers.prefer_leader(await self.status())
         await self.close()
         await self.check_status()
 
     async def tree(self, folder: bytes, limit: int | None = None) -> dict[bytes, RemoteFile]:
         """Return the files below a folder at one instant, by their relative paths."""
         query = ListFiles(_name_of_prefix(folder), limit=limit, with_details=self.keeps_attributes)
-        files = files_in(await self._session.call(query))
+        files = files_in(await self.session.call(query))
         return {path_of(name)[len(folder) :]: _described(name, file) for name, file in files}
 
     async def find(self, path: bytes) -> RemoteFile | None:
@@ -81,8 +81,8 @@ class Remote(Operations):
         name = name_of(path)
         try:
             if self.keeps_attributes:
-                return _described(name, expect(Details, await self._session.call(Info(name))).file)
-            return _described(name, expect(Metadata, await self._session.call(Stat(name))).file)
+                return _described(name, expect(Details, await self.session.call(Info(name))).file)
+            return _described(name, expect(Metadata, await self.session.call(Stat(name))).file)
         except NoSuchFileError:
             return None
 
@@ -114,7 +114,7 @@ class Remote(Operations):
 
     def track(self, prefix: bytes) -> AsyncWatch:
         """Watch a file or folder without receiving content. After a ``reset`` the watch has to be replaced."""
-        return AsyncWatch(Watcher(self._session, _name_of_prefix(prefix), None, with_content=False))
+        return AsyncWatch(Watcher(self.session, _name_of_prefix(prefix), None, with_content=False))
 
 
 def _name_of_prefix(prefix: bytes) -> Name:
