@@ -13,13 +13,14 @@ from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence
 from functools import partial
 from typing import Any, Final, NamedTuple, Self, TypeAlias, TypeVar
 
-from fileserver.client.errors import ClientError
+from fileserver.client.errors import ClientError, NoSuchFileError
 from fileserver.client.session import Channel, Download, PipeliningSession, Reply, Retry, Session, Upload, expect
 from fileserver.config import Address, ClusterConfig
 from fileserver.gateway.asyncio_driver import AsyncioDriver
-from fileserver.model.answers import Status
+from fileserver.model.answers import Details, Status
 from fileserver.model.commands import Command, Proposal
-from fileserver.model.queries import GetStatus, Query, SignIn
+from fileserver.model.files import Name
+from fileserver.model.queries import GetStatus, Info, Query, SignIn
 from fileserver.model.users import NOT_SIGNED_IN, Author
 from fileserver.protocol.requests import ActAs, Request
 
@@ -55,10 +56,8 @@ class _Sender:
 
     def __init__(self, connect: Connect, identity: Identity, timeout_seconds: float, retry: Retry) -> None:
         address, certified_user, user, credential, sign_in = identity
-        driver, name = (
-            AsyncioDriver(partial(connect, address, certified_user)),
-            user or certified_user or address.encode(),
-        )
+        driver = AsyncioDriver(partial(connect, address, certified_user))
+        name = user or certified_user or address.encode()
         self.counted, self.uncounted = (
             PipeliningSession(
                 driver,
@@ -114,6 +113,13 @@ class RequestSession:
     async def ask(self, request: Request, kind: type[T]) -> T:
         """Return the reply to a request, which must have this type."""
         return expect(kind, await self.call(request))
+
+    async def lookup(self, name: Name, *, is_replaced: bool = False) -> Details | None:
+        """Return a file's details; None if it doesn't exist."""
+        try:
+            return expect(Details, await self.call(Info(name, is_replaced)))
+        except NoSuchFileError:
+            return None
 
     def change(self, *commands: Command) -> Awaitable[Reply]:
         """Execute one command, or several as a transaction."""

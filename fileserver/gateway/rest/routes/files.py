@@ -111,11 +111,7 @@ class Before:
 async def look(request: Request, session: RequestSession, name: bytes, *, may_create: bool = True) -> Before:
     """Look at a file that is to be changed. Raises Problem if the request's conditions aren't met."""
     conditions = conditions_in(request.headers)
-    try:
-        details = await session.ask(Info(name), Details)
-    except NoSuchFileError:
-        if not may_create:
-            raise
+    if (details := await (session.lookup(name) if may_create else session.ask(Info(name), Details))) is None:
         return Before(None, 0, required_version(conditions, None))
     if conditions.has_dates:
         conditions = attrs.evolve(conditions, renamed_us=details.renamed_us)

@@ -11,7 +11,7 @@ from http import HTTPStatus
 from typing import Final
 from urllib.parse import unquote_to_bytes
 
-from fileserver.client.errors import ClientError, NoSuchFileError
+from fileserver.client.errors import ClientError
 from fileserver.client.session import Download, expect
 from fileserver.gateway.http.messages import Request, Response
 from fileserver.gateway.rest.arguments import Prefix, checked_name, header_number, number, parameters, path_of_url
@@ -20,9 +20,9 @@ from fileserver.gateway.rest.responses import content_response, headers_of, json
 from fileserver.gateway.rest.routes.lists import Item, change_of
 from fileserver.gateway.sessions import RequestSession
 from fileserver.host.event_streams import CONTENT_TYPE
-from fileserver.model.answers import Details, Done, Entry, EventPage, Progress, Watching
+from fileserver.model.answers import Done, Entry, EventPage, Progress, Watching
 from fileserver.model.files import remaining_seconds
-from fileserver.model.queries import GetProgress, Info, ReadEntry, Watch
+from fileserver.model.queries import GetProgress, ReadEntry, Watch
 from fileserver.protocol.requests import Unwatch
 
 KEEP_ALIVE_SECONDS: Final = 15.0
@@ -45,11 +45,8 @@ async def read_change(request: Request, session: RequestSession) -> Response:
 async def find_replaced(request: Request, session: RequestSession) -> Response:
     """Return the version of a file that can still be read although the log no longer has its content, or null."""
     name = checked_name(parameters(request, "path").get("path", b""))
-    try:
-        version = (await session.ask(Info(name, is_replaced=True), Details)).file.version
-    except NoSuchFileError:
-        version = None
-    return json_response({"version": version}, "no-cache")
+    details = await session.lookup(name, is_replaced=True)
+    return json_response({"version": None if details is None else details.file.version}, "no-cache")
 
 
 async def watch(request: Request, session: RequestSession) -> Response:

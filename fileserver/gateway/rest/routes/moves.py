@@ -11,10 +11,8 @@ from fileserver.gateway.rest.routes import folders
 from fileserver.gateway.rest.routes.files import look
 from fileserver.gateway.sessions import RequestSession
 from fileserver.host.problems import Problem
-from fileserver.model.answers import Metadata
 from fileserver.model.commands import ANY_VERSION, Check, Copy, Proposal, Rename
 from fileserver.model.files import Name
-from fileserver.model.queries import Stat
 
 
 async def move(request: Request, session: RequestSession) -> Response:
@@ -50,7 +48,7 @@ async def _transfer(request: Request, session: RequestSession, command: Rename |
     overwrites = may_overwrite(request)
     while True:
         required = (await look(request, session, command.name, may_create=False)).required
-        existed = await _exists(session, command.target)
+        existed = await session.lookup(command.target) is not None
         if existed and not overwrites:
             raise Problem(HTTPStatus.PRECONDITION_FAILED, "the destination exists, and Overwrite is F")
         checks = (
@@ -64,11 +62,3 @@ async def _transfer(request: Request, session: RequestSession, command: Rename |
         # The result is the transaction's last version, and renaming ends by deleting the source.
         headers = {"ETag": f'"{version - isinstance(command, Rename)}"'}
         return Response(HTTPStatus.NO_CONTENT if existed else HTTPStatus.CREATED, headers)
-
-
-async def _exists(session: RequestSession, name: Name) -> bool:
-    try:
-        await session.ask(Stat(name), Metadata)
-    except NoSuchFileError:
-        return False
-    return True

@@ -11,18 +11,17 @@ from xml.etree.ElementTree import Element
 import attrs
 
 from fileserver.client.errors import DeniedError, NoSuchFileError
-from fileserver.client.session import Reply, expect, files_in
+from fileserver.client.session import Reply, files_in
 from fileserver.config import ClusterConfig
 from fileserver.gateway.http.messages import Request, Response
 from fileserver.gateway.s3 import checksums, xml
 from fileserver.gateway.s3.authentication import Sender
 from fileserver.gateway.s3.errors import S3Error
 from fileserver.gateway.s3.payload import Payload, received
-from fileserver.model.answers import Details
 from fileserver.model.commands import Command, Proposal
 from fileserver.model.files import PATH_BYTES_MAX, File, Name
 from fileserver.model.names import name_of
-from fileserver.model.queries import Info, ListFiles, MayWrite, Stat
+from fileserver.model.queries import ListFiles, MayWrite, Stat
 
 OWNER_ID: Final = "quintet"
 """Files have no owners, so everything belongs to the cluster."""
@@ -122,10 +121,8 @@ class S3Call:
 
     async def lookup(self, name: Name) -> File | None:
         """Return a file without its content; None if it doesn't exist."""
-        try:
-            return expect(Details, await self.sender.session.call(Info(name))).file
-        except NoSuchFileError:
-            return None
+        details = await self.sender.session.lookup(name)
+        return None if details is None else details.file
 
     async def lookup_all(self, names: Iterable[Name]) -> list[File | DeniedError | None]:
         """Look up many files at a time, though not at one instant. Return the error for those that are forbidden."""

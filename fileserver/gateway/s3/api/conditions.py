@@ -15,10 +15,8 @@ from fileserver.gateway.http import conditions as http
 from fileserver.gateway.s3.api.call import Location, S3Call, check_version_id, decoded, invalid_argument
 from fileserver.gateway.s3.api.metadata import etag_of
 from fileserver.gateway.s3.errors import S3Error
-from fileserver.model.answers import Details
 from fileserver.model.commands import Check, CheckPrefix
 from fileserver.model.files import DATE_US_MAX, File, Name
-from fileserver.model.queries import Info
 
 T = TypeVar("T")
 Checks: TypeAlias = tuple[Check | CheckPrefix, ...]
@@ -75,11 +73,8 @@ class Conditions(http.Conditions):
         """Return the conditions with the date at which the object was renamed, if they need it."""
         if not self.has_dates:
             return self
-        try:
-            renamed_us = (await call.sender.session.ask(Info(name), Details)).renamed_us_of(file)
-        except NoSuchFileError:  # The object has just been deleted.
-            renamed_us = DATE_US_MAX
-        return attrs.evolve(self, renamed_us=renamed_us)
+        details = await call.sender.session.lookup(name)  # The object may just have been deleted.
+        return attrs.evolve(self, renamed_us=DATE_US_MAX if details is None else details.renamed_us_of(file))
 
     def check(self, file: File, prefix: str = "") -> None:
         """Raise S3Error unless all conditions are met. ``prefix`` is that of their headers."""
