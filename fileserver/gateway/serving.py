@@ -23,6 +23,7 @@ from fileserver.gateway.private_connections import connect_privately
 from fileserver.gateway.rest.app import RestApi, rest_sessions
 from fileserver.gateway.rest.routes.probes import Probes
 from fileserver.gateway.s3.app import S3Api, s3_sessions
+from fileserver.host.exposition import text_of
 from fileserver.host.http_limits import ConnectionLimits
 from fileserver.host.origins import Origins
 
@@ -47,7 +48,7 @@ async def serve(server_id: int, channel: socket.socket) -> None:
         listeners[port].append(socket.socket(fileno=descriptor))
     config = attrs.evolve(parse_config(text), directory=Path(directory))
     metrics = HttpMetrics()
-    probes = Probes(reader, writer, metrics.text)
+    probes = Probes(reader, writer, partial(text_of, metrics))
     encryption = follow_certificates(config, server_id, certificates) if certificates else None
     connect = partial(connect_privately, channel, writer)
     sessions = rest_sessions(config, connect)

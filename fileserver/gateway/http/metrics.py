@@ -12,7 +12,7 @@ from prometheus_client import ProcessCollector
 from prometheus_client.metrics_core import CounterMetricFamily, GaugeMetricFamily, HistogramMetricFamily, Metric
 from prometheus_client.registry import Collector
 
-from fileserver.host.exposition import add_histogram, text_of
+from fileserver.host.exposition import add_histogram
 from raftnode.histogram import Histogram
 
 BOUNDS_US: Final = (
@@ -62,10 +62,6 @@ class HttpMetrics(Collector):
         self.s3: Final = RequestCounts("S3")
         self.http: Final = RequestCounts("HTTP")
         self._process: Final = ProcessCollector("quintet_web", registry=None)
-
-    def text(self) -> str:
-        """Return everything in Prometheus's text format."""
-        return text_of(self)
 
     def collect(self) -> Iterator[Metric]:
         """See `Collector`."""

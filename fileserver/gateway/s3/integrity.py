@@ -71,11 +71,11 @@ class BodyVerifier:
             raise self._wrong_size()
         return content
 
-    def hash(self, content: bytes) -> None:
-        """Hash the next piece of content. This may run in a thread while later pieces are decoded."""
-        for each in (self._md5, self._sha256, self._checksum):
-            if each is not None:
-                each.update(content)
+    def hash(self, *pieces: bytes) -> None:
+        """Hash the next pieces of content. This may run in a thread while later ones are decoded."""
+        for each in filter(None, (self._md5, self._sha256, self._checksum)):
+            for piece in pieces:
+                each.update(piece)
 
     def finish(self, http_trailers: Mapping[str, str] | None = None) -> tuple[bytes, tuple[str, str] | None]:
         """Check the whole body. Return its MD5, and the algorithm and value of its checksum if it has one."""

@@ -9,7 +9,7 @@ is passed on while it arrives and is hashed in a thread, in a transaction that i
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Sequence
 from typing import Final
 
 import attrs
@@ -53,8 +53,11 @@ class Payload:
     checksum: tuple[str, str] | None
     """The algorithm in lower case and the value in Base64, if there is a checksum. Known together with `md5`."""
 
-    def __init__(self, request: Request, sender: Sender, verifier: BodyVerifier, permission: MayWrite) -> None:
-        self.verifier: Final = verifier
+    def __init__(
+        self, request: Request, sender: Sender, size_max: int, permission: MayWrite, *, with_checksum: bool = True
+    ) -> None:
+        """Check the headers that describe the body. ``with_checksum`` is as for `BodyVerifier`."""
+        self.verifier: Final = BodyVerifier(request.headers, sender.chunks, size_max, with_checksum=with_checksum)
         self._request: Final = request
         self._session: Final = sender.session
         self._permission: Final = permission
@@ -137,7 +140,7 @@ class Payload:
         verifier, loop = self.verifier, asyncio.get_running_loop()
         batch: list[bytes] = []
         batch_bytes, piece = 0, self._take_body()
-        hashing = loop.run_in_executor(None, self._hash, ())
+        hashing = loop.run_in_executor(None, verifier.hash)
         while piece := piece or await self._request.receive():
             # Decoding checks the signatures of chunks, which takes as long as hashing.
             content = await asyncio.to_thread(verifier.decode, piece) if verifier.is_chunked else verifier.decode(piece)
@@ -145,15 +148,11 @@ class Payload:
             batch_bytes += max(len(content), _INLINE_BYTES_MAX // 64)  # Tiny pieces take more than their size.
             if batch_bytes >= _COLLECTED_BYTES_MAX // 2:
                 await hashing
-                hashing, batch, batch_bytes = loop.run_in_executor(None, self._hash, batch), [], 0
+                hashing, batch, batch_bytes = loop.run_in_executor(None, verifier.hash, *batch), [], 0
             await upload.send(content)
             piece = b""
         await hashing
-        await asyncio.to_thread(self._hash, batch)
-
-    def _hash(self, pieces: Iterable[bytes]) -> None:
-        for piece in pieces:
-            self.verifier.hash(piece)
+        await asyncio.to_thread(verifier.hash, *batch)
 
     async def _probe(self, name: Name, checks: Sequence[Command]) -> None:
         """Raise the error that the checks or the permissions would cause now. Change nothing."""
@@ -172,14 +171,3 @@ class Payload:
         self._memory_bytes = size_bytes
         if self._budget.used_bytes > self._budget.bytes_max and size_bytes > _INLINE_BYTES_MAX:
             raise S3Error("SlowDown", "This server is receiving too many uploads. Try again later.")
-
-
-def received(
-    request: Request, sender: Sender, size_max: int, permission: MayWrite, *, with_checksum: bool = True
-) -> Payload:
-    """Check the headers that describe a request's body, and return the body. Raises S3Error.
-
-    Without ``with_checksum``, a checksum in the headers isn't that of the body, as in CompleteMultipartUpload.
-    """
-    verifier = BodyVerifier(request.headers, sender.chunks, size_max, with_checksum=with_checksum)
-    return Payload(request, sender, verifier, permission)

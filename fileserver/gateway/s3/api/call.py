@@ -17,7 +17,7 @@ from fileserver.gateway.http.messages import Request, Response
 from fileserver.gateway.s3 import checksums, xml
 from fileserver.gateway.s3.authentication import Sender
 from fileserver.gateway.s3.errors import S3Error
-from fileserver.gateway.s3.payload import Payload, received
+from fileserver.gateway.s3.payload import Payload
 from fileserver.model.commands import Command, Proposal
 from fileserver.model.files import PATH_BYTES_MAX, File, Name
 from fileserver.model.names import name_of
@@ -163,7 +163,7 @@ class S3Call:
         headers = self.request.headers
         if "content-length" not in headers and "transfer-encoding" not in headers:
             raise S3Error("MissingContentLength", "Send Content-Length, even if the content is empty.")
-        return received(self.request, self.sender, self.config.max_file_bytes, MayWrite(self.target.name))
+        return Payload(self.request, self.sender, self.config.max_file_bytes, MayWrite(self.target.name))
 
     async def refuse_body(self) -> None:
         """Raise S3Error if a copy has a body or a checksum, which would be ignored."""
@@ -177,9 +177,9 @@ class S3Call:
             raise S3Error("InvalidRequest", "A copy can't have a body. Leave out either the body or x-amz-copy-source.")
 
     async def document(self, root: str, *, with_checksum: bool = True) -> Element | None:
-        """Receive the body as XML; None if it is empty. ``with_checksum`` is as for `received`."""
+        """Receive the body as XML; None if it is empty. ``with_checksum`` is as for `Payload`."""
         permission = MayWrite(self.target.name, is_prefix=not self.target.key)
-        with received(
+        with Payload(
             self.request, self.sender, _DOCUMENT_BYTES_MAX, permission, with_checksum=with_checksum
         ) as payload:
             body = await payload.read_all(_DOCUMENT_BYTES_MAX)

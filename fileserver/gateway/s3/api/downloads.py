@@ -16,9 +16,10 @@ from fileserver.gateway.s3.api.conditions import Conditions, attempts, failed
 from fileserver.gateway.s3.errors import S3Error
 from fileserver.gateway.sessions import content_of
 from fileserver.host.problems import Problem
+from fileserver.host.responses import http_date
 from fileserver.model.answers import Excerpt
 from fileserver.model.contents import bytes_of
-from fileserver.model.files import File
+from fileserver.model.files import MICROSECONDS, File
 from fileserver.model.multipart import PARTS_MAX
 from fileserver.model.queries import ReadRange
 
@@ -71,7 +72,7 @@ async def _get(call: S3Call) -> Response:
 def _headers(call: S3Call, file: File) -> dict[str, str]:
     headers = metadata.headers_for(file.attributes)
     headers["ETag"] = metadata.etag_of(file)
-    headers["Last-Modified"] = metadata.http_date(file.modified_us)
+    headers["Last-Modified"] = http_date(file.modified_us // MICROSECONDS)
     headers["Accept-Ranges"] = "bytes"
     if call.query:
         for key, name in metadata.CONTENT_HEADERS.items():

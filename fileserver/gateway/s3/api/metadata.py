@@ -16,7 +16,6 @@ from typing import Final
 
 from fileserver.gateway.s3 import xml
 from fileserver.gateway.s3.errors import S3Error
-from fileserver.host import responses
 from fileserver.model.checksums import ALGORITHMS
 from fileserver.model.files import (
     ATTRIBUTES_BYTES_MAX,
@@ -218,11 +217,6 @@ def part_checksums_of(file: File, number: int) -> dict[str, str]:
         for text in attributes.get(PART_CHECKSUMS_PREFIX + algorithm, "").split(",")[number - 1 : number]
         if _is_checksum(text)
     }
-
-
-def http_date(date_us: int) -> str:
-    """Return a date for a header."""
-    return responses.http_date(date_us // MICROSECONDS)
 
 
 def xml_date(date_us: int) -> str:

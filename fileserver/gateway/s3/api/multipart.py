@@ -10,7 +10,7 @@ import hashlib
 import re
 import secrets
 import time
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from itertools import pairwise
 from typing import Final, NamedTuple
@@ -18,7 +18,7 @@ from urllib.parse import quote
 from xml.etree.ElementTree import Element
 
 from fileserver.client.errors import BadRequestError, NoSuchFileError, VersionError
-from fileserver.client.session import expect
+from fileserver.client.session import Reply, expect
 from fileserver.gateway.http.messages import Response
 from fileserver.gateway.s3 import checksums, xml
 from fileserver.gateway.s3.api import metadata
@@ -34,6 +34,7 @@ from fileserver.model.files import CHECKSUM_PREFIX, Attributes, File
 from fileserver.model.multipart import LISTED_MAX, PARTS_MAX, MultipartUpload, UploadedPart
 from fileserver.model.queries import ListParts, ReadRange
 from fileserver.protocol.fields import is_upload_id
+from fileserver.protocol.requests import Request
 
 PART_BYTES_MIN: Final = 5 << 20
 """For all parts but the last."""
@@ -69,13 +70,6 @@ class _Choice(NamedTuple):
 # Finding an upload
 
 
-def _upload_id(call: S3Call) -> bytes:
-    upload_id = call.query["uploadId"].encode()
-    if not is_upload_id(upload_id):
-        raise _no_such_upload(call)
-    return upload_id
-
-
 def _no_such_upload(call: S3Call) -> S3Error:
     why = "The specified upload does not exist. It may have been completed or aborted, or have expired."
     return S3Error("NoSuchUpload", why, UploadId=call.query["uploadId"])
@@ -92,15 +86,22 @@ def _requiring_upload(call: S3Call) -> Iterator[None]:
         raise
 
 
-async def find_upload(call: S3Call, count: int = 0, after: int = 0) -> MultipartUpload:
-    """Return the request's upload with up to ``count`` of its parts. Raises NoSuchUpload or NoSuchBucket."""
+async def _call_for_upload(call: S3Call, request_for: Callable[[bytes], Request]) -> Reply:
+    """Send a request with the id of the upload. Raises NoSuchUpload or NoSuchBucket."""
     try:
         with _requiring_upload(call):
-            query = ListParts(call.target.name, _upload_id(call), count, after)
-            return expect(PartList, await call.sender.session.call(query)).upload
+            if not is_upload_id(upload_id := call.query["uploadId"].encode()):
+                raise _no_such_upload(call)
+            return await call.sender.session.call(request_for(upload_id))
     except S3Error:
         await call.require_bucket(call.target)
         raise
+
+
+async def find_upload(call: S3Call, count: int = 0, after: int = 0) -> MultipartUpload:
+    """Return the request's upload with up to ``count`` of its parts. Raises NoSuchUpload or NoSuchBucket."""
+    reply = await _call_for_upload(call, lambda upload_id: ListParts(call.target.name, upload_id, count, after))
+    return expect(PartList, reply).upload
 
 
 def scheme_of(upload: MultipartUpload) -> Scheme | None:
@@ -127,6 +128,10 @@ def checksum_fields(attributes: Attributes) -> str:
     return metadata.part_checksum_fields(metadata.checksums_of(attributes))
 
 
+async def _commit(call: S3Call, command: BeginUpload | CompleteUpload) -> None:
+    await write_conditionally(call, lambda checks: call.commit(*checks, command))
+
+
 # Beginning and aborting
 
 
@@ -137,7 +142,7 @@ async def create_upload(call: S3Call) -> Response:
         attributes |= {_ALGORITHM_ATTRIBUTE: scheme.algorithm, _TYPE_ATTRIBUTE: scheme.type}
     upload_id = f"{time.time_ns():016x}{secrets.token_hex(16)}"  # S3 lists the uploads of one key by their age.
     begin = BeginUpload(target.name, upload_id.encode(), tuple(sorted(attributes.items())))
-    await write_conditionally(call, lambda checks: call.commit(*checks, begin))
+    await _commit(call, begin)
     response = xml_response(
         "InitiateMultipartUploadResult",
         xml.field("Bucket", target.bucket),
@@ -166,12 +171,7 @@ def _requested_scheme(headers: Mapping[str, str]) -> Scheme | None:
 
 async def abort_upload(call: S3Call) -> Response:
     """Answer AbortMultipartUpload."""
-    try:
-        with _requiring_upload(call):
-            await call.sender.session.call(Proposal((AbortUpload(call.target.name, _upload_id(call)),)))
-    except S3Error:
-        await call.require_bucket(call.target)
-        raise
+    await _call_for_upload(call, lambda upload_id: Proposal((AbortUpload(call.target.name, upload_id),)))
     return Response(204)
 
 
@@ -294,23 +294,19 @@ def _combined_etag(choices: Sequence[_Choice]) -> str:
 
 async def _complete(call: S3Call, choices: Sequence[_Choice]) -> Attributes:
     """Create the object, and return its attributes."""
-    numbers = b" ".join(b"%d" % each.number for each in choices)
-
-    async def commit(command: CompleteUpload) -> None:
-        with _requiring_upload(call):
-            await write_conditionally(call, lambda checks: call.commit(*checks, command))
+    numbers, size_max = b" ".join(b"%d" % each.number for each in choices), call.config.max_file_bytes
 
     for _ in attempts():
         upload = await _with_all_parts(call)
         attributes = _object_attributes(call, upload, choices)
+        command = CompleteUpload(upload.name, upload.id, upload.revision, numbers, size_max, attributes)
         try:
-            size_max = call.config.max_file_bytes
-            await commit(CompleteUpload(upload.name, upload.id, upload.revision, numbers, size_max, attributes))
+            with _requiring_upload(call):
+                await _commit(call, command)
+            return attributes
         except BadRequestError as error:
             if error.reason is not Reason.PART_CHANGED:
                 raise
-        else:
-            return attributes
     raise AssertionError("the last attempt raises an error")
 
 

@@ -18,12 +18,9 @@ from fileserver.gateway.s3.api.call import S3Call, invalid_argument, number, xml
 from fileserver.gateway.s3.api.conditions import Checks, copy_source, write_conditionally
 from fileserver.gateway.s3.errors import S3Error
 from fileserver.gateway.s3.integrity import BodyVerifier
+from fileserver.host.responses import http_date
 from fileserver.model.commands import Check, Copy, Write
-from fileserver.model.files import (
-    Attributes,
-    File,
-    with_flags,
-)
+from fileserver.model.files import MICROSECONDS, Attributes, File, with_flags
 from fileserver.model.queries import MayWrite, ReadRange
 
 _DIRECTIVE: Final = "x-amz-metadata-directive"
@@ -128,7 +125,7 @@ async def get_attributes(call: S3Call) -> Response:
     if not wanted <= known.keys():
         raise invalid_argument(_WANTED, text, f"{_WANTED} must name some of {', '.join(known)}.")
     response = xml_response("GetObjectAttributesResponse", *(known[each] for each in known if each in wanted))
-    response.headers["Last-Modified"] = metadata.http_date(file.modified_us)
+    response.headers["Last-Modified"] = http_date(file.modified_us // MICROSECONDS)
     return response
 
 
