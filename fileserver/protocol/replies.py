@@ -129,7 +129,7 @@ def _encode_result(result: Result, proposal: Proposal) -> bytes:
 def encode_answer(answer: Answer) -> bytes | Sequence[Piece]:
     """Return the reply to a query, in pieces if it may be long."""
     if type(answer) is not Contents:  # A class pattern would slow down the most frequent answer.
-        return _encode_other_answer(answer)  # type: ignore[arg-type]
+        return _encode_other_answer(answer)
     version, deadline_us, size, content, _, _ = answer.file
     exptime = remaining_seconds(deadline_us, answer.clock_us) if deadline_us else 0
     if size <= JOINED_BYTES_MAX and type(content) is bytes:
@@ -137,22 +137,7 @@ def encode_answer(answer: Answer) -> bytes | Sequence[Piece]:
     return _with_content(b"CONTENTS %d %d %d\r\n" % (version, size, exptime), content)
 
 
-def _encode_other_answer(  # noqa: C901 - one case for each answer
-    answer: Done
-    | Excerpt
-    | Metadata
-    | Details
-    | Files
-    | Entry
-    | UploadList
-    | PartList
-    | Users
-    | Key
-    | Quotas
-    | Status
-    | Watching
-    | Progress,
-) -> bytes | Sequence[Piece]:
+def _encode_other_answer(answer: Answer) -> bytes | Sequence[Piece]:  # noqa: C901 - one case for each answer
     match answer:
         case Metadata(file, clock_us):
             return b"STAT %d %d %d\r\n" % (file.version, file.size, file.exptime(clock_us))
@@ -189,8 +174,8 @@ def _encode_other_answer(  # noqa: C901 - one case for each answer
             return b"WATCH %d\r\n" % after
         case Progress(version):
             return b"PROGRESS %d\r\n" % version
-        case Files():
-            raise ValueError("the line protocol reads one file at a time")
+        case Files() | Contents():
+            raise ValueError("the line protocol reads one file at a time, which `encode_answer` encodes")
         case _:
             assert_never(answer)
 
