@@ -8,6 +8,7 @@ import socket
 import sys
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
+from typing import Any
 
 import click
 from click.core import ParameterSource
@@ -74,7 +75,7 @@ def administrator(context: click.Context) -> Auth | None:
     """Return how a command that needs an admin signs in: by default as the operator, on the machine of a server."""
     servers = context.obj["servers"]
     if context.obj["user"] is None and (local := _local(servers)):
-        if local == servers or _has_users(context, local):
+        if local == servers or status_of(context, local).get("users"):
             context.obj["servers"] = local
         else:  # Without users any server will do, so the command can still fail over.
             context.obj["servers"] = (*local, *(each for each in servers if each not in local))
@@ -87,14 +88,12 @@ def _local(servers: Sequence[Address]) -> tuple[Address, ...]:
     return tuple(filter(operator_token_of, servers))
 
 
-def _has_users(context: click.Context, servers: Sequence[Address]) -> bool:
-    with (
-        explained_errors(),
-        suppress(ClientError),
-        Client(servers, timeout_seconds=_STATUS_SECONDS, tls=tls_for(context, servers)) as client,
-    ):
-        return bool(client.status().get("users"))
-    return False
+def status_of(context: click.Context, servers: Sequence[Address], seconds: float = _STATUS_SECONDS) -> dict[str, Any]:
+    """Return the status of one of the cluster's servers; nothing if none of these answers."""
+    tls = tls_for(context, context.obj["servers"])
+    with explained_errors(), suppress(ClientError), Client(servers, timeout_seconds=seconds, tls=tls) as client:
+        return client.status()
+    return {}
 
 
 def _as_operator_if_local(server: Address) -> tuple[str, str] | None:

@@ -6,7 +6,6 @@ import json
 import math
 import time
 from collections.abc import Callable, Mapping, Sequence
-from contextlib import suppress
 from typing import Any, Final, TypeAlias
 
 import click
@@ -14,13 +13,12 @@ import click
 from fileserver.cli.common import fail
 from fileserver.cli.fs_commands import first_run
 from fileserver.cli.fs_commands.admin.delegation import client_with, valid_everywhere
-from fileserver.cli.fs_commands.connection import administrator, connected, tls_for
+from fileserver.cli.fs_commands.connection import administrator, connected, status_of
 from fileserver.cli.fs_commands.errors import EXIT_STATUS
 from fileserver.cli.fs_commands.json_output import JSON, print_json
 from fileserver.client import (
     BadRequestError,
     Client,
-    ClientError,
     DeniedError,
     NotAppliedError,
     OutcomeUnknownError,
@@ -67,8 +65,7 @@ def _ask_leader(context: click.Context, client: Client) -> Servers:
     if status["leader"] in found and status["leader"] != status["id"]:
         leader = Address.parse(found[status["leader"]]["client"])
         if first_run.accepts(leader):
-            with Client([leader], tls=tls_for(context, context.obj["servers"])) as other:
-                return servers_of(other.status())
+            return servers_of(status_of(context, [leader]) or status)
     return found
 
 
@@ -233,13 +230,7 @@ def _config_of(server: Mapping[str, Any]) -> ServerConfig:
 
 def _missing_bytes(context: click.Context, server: Mapping[str, Any]) -> int:
     """Return how much content a server has yet to fetch; 0 if it doesn't say."""
-    address = Address.parse(server["client"])
-    with (
-        suppress(ClientError),
-        Client([address], timeout_seconds=1.0, tls=tls_for(context, context.obj["servers"])) as client,
-    ):
-        return int(client.status().get("content", {}).get("missing_bytes", 0))
-    return 0
+    return int(status_of(context, [Address.parse(server["client"])], 1.0).get("content", {}).get("missing_bytes", 0))
 
 
 def _wait(context: click.Context, client: Client, members_wanted: set[int]) -> None:
@@ -255,10 +246,8 @@ def _wait(context: click.Context, client: Client, members_wanted: set[int]) -> N
         if silent:
             break
         if time.monotonic() > deadline:
-            earlier_bytes, missing_bytes = (
-                missing_bytes,
-                sum(_missing_bytes(context, servers[each]) for each in joining),
-            )
+            earlier_bytes = missing_bytes
+            missing_bytes = sum(_missing_bytes(context, servers[each]) for each in joining)
             if missing_bytes != earlier_bytes:
                 click.echo(f"catching up: {math.ceil(missing_bytes / _MIB)} MiB of content left to fetch", err=True)
                 deadline = time.monotonic() + timeout_seconds
@@ -271,5 +260,4 @@ def _wait(context: click.Context, client: Client, members_wanted: set[int]) -> N
     for server_id in silent:
         command = as_typed(f"bin/fileserver --config cluster.json --id {server_id} --dir {SERVICE_DIRECTORY}")
         click.echo(f"now start server {server_id} at {servers[server_id]['client']}: {command}", err=True)
-    if silent:
-        click.echo('once all servers run 0.3.0 or later, set "new_cluster": false in every cluster.json', err=True)
+    click.echo('once all servers run 0.3.0 or later, set "new_cluster": false in every cluster.json', err=True)

@@ -7,20 +7,18 @@ import sys
 import time
 from collections import Counter
 from collections.abc import Iterable, Mapping
-from contextlib import ExitStack
-from typing import Any, Final
+from typing import Final
 
 import click
 
 from fileserver.cli.common import fail
 from fileserver.cli.fs_commands.admin.delegation import valid_everywhere
 from fileserver.cli.fs_commands.admin.members import Servers, servers_of
-from fileserver.cli.fs_commands.connection import administrator, auth_for, connected, tls_for
+from fileserver.cli.fs_commands.connection import administrator, connected, status_of, tls_for
 from fileserver.cli.fs_commands.errors import EXIT_STATUS
 from fileserver.cli.fs_commands.json_output import JSON, print_json
 from fileserver.cli.terminal import visible
-from fileserver.client import BadRequestError, Client, ClientError, DeniedError, NotAppliedError
-from fileserver.client.session import Auth
+from fileserver.client import BadRequestError, Client, ClientError, NotAppliedError
 from fileserver.config import Address
 
 POLL_SECONDS: Final = 0.1
@@ -45,13 +43,10 @@ def verify(context: click.Context, as_json: bool) -> None:
     """
     administrator(context)
     name = secrets.token_hex(8)
-    with connected(context) as client, ExitStack() as stack:
+    with connected(context) as client:
         servers = servers_of(client.status())
-        clients = {
-            server: stack.enter_context(_client_of(context, servers, server, auth_for(context))) for server in servers
-        }
         client.checkpoint(name)
-        digests, files, unreadable = _digests(clients, name, context.obj["timeout"])
+        digests, files, unreadable = _digests(context, servers, name)
         for server, path in sorted(unreadable.items()):
             click.echo(f"server {server} can't read {visible(path)}, and no other server has sent it", err=True)
         silent = sorted(servers.keys() - digests.keys())
@@ -90,35 +85,31 @@ def _stop(context: click.Context, client: Client, servers: Servers, name: str, d
     if servers:
         with valid_everywhere(context, client) as auth:
             for server in servers:
+                address = [Address.parse(servers[server]["client"])]
+                tls = tls_for(context, address)
                 try:
-                    with _client_of(context, servers, server, auth) as different:
+                    with Client(address, timeout_seconds=ANSWER_SECONDS, tls=tls, auth=auth) as different:
                         different.compare(name, digest)
-                except (BadRequestError, DeniedError) as error:
+                except BadRequestError as error:
                     refusals[server] = str(error)
                 except ClientError:
                     pass  # It may end before its reply arrives.
     return refusals
 
 
-def _client_of(context: click.Context, servers: Servers, server: int, auth: Auth | None) -> Client:
-    address = Address.parse(servers[server]["client"])
-    return Client([address], timeout_seconds=ANSWER_SECONDS, tls=tls_for(context, [address]), auth=auth)
-
-
-def _digests(
-    clients: Mapping[int, Client], name: str, timeout_seconds: float
-) -> tuple[dict[int, str], int, dict[int, str]]:
-    """Wait for the digests of all servers. Give up on servers that make no progress for that long.
+def _digests(context: click.Context, servers: Servers, name: str) -> tuple[dict[int, str], int, dict[int, str]]:
+    """Wait for the digests of all servers. Give up on servers that make no progress within ``--timeout``.
 
     Return the digests by server, the number of files, and the path that each server is stuck at, if it can't read one.
     """
+    timeout_seconds = context.obj["timeout"]
     digests: dict[int, str] = {}
     unreadable: dict[int, str | None] = {}
-    progress = dict.fromkeys(clients, (-1, 0))
-    deadlines = dict.fromkeys(clients, time.monotonic() + timeout_seconds)
-    while waiting := [each for each in clients if each not in digests and time.monotonic() < deadlines[each]]:
+    progress = dict.fromkeys(servers, (-1, 0))
+    deadlines = dict.fromkeys(servers, time.monotonic() + timeout_seconds)
+    while waiting := [each for each in servers if each not in digests and time.monotonic() < deadlines[each]]:
         for server in waiting:
-            checkpoint = _checkpoint_of(clients[server])
+            checkpoint = status_of(context, [Address.parse(servers[server]["client"])]).get("checkpoint")
             if checkpoint is None or checkpoint["name"] != name:
                 continue
             if checkpoint["digest"] is not None:
@@ -129,14 +120,6 @@ def _digests(
                 deadlines[server] = time.monotonic() + timeout_seconds
         time.sleep(POLL_SECONDS)
     return digests, max(progress.values())[0], {server: path for server, path in unreadable.items() if path}
-
-
-def _checkpoint_of(client: Client) -> dict[str, Any] | None:
-    try:
-        checkpoint: dict[str, Any] | None = client.status()["checkpoint"]
-    except ClientError:
-        return None
-    return checkpoint
 
 
 def _list(digests: Mapping[int, str], wanted: str) -> str:
