@@ -24,7 +24,6 @@ from fileserver.host.programs import as_typed
 
 EXIT_UNUSABLE: Final = 2
 """The exit status for a wrong option, a wrong configuration, or a port in use."""
-"""The client port of the first server."""
 _STANDARD_ERROR: Final = 2
 CONTEXT_SETTINGS: Final = {"help_option_names": ["-h", "--help"], "max_content_width": 100}
 
@@ -44,6 +43,8 @@ class Program(click.Command):
     """A command with ``--version`` that reports an error of the operating system, such as a full disk, in one line."""
 
     exit_os_error = 1
+    reader_may_exit = False
+    """Whether to end with status 0 if the reader of the output, such as `head`, has exited. Click would use 1."""
 
     def __init__(self, *arguments: Any, **options: Any) -> None:
         super().__init__(*arguments, **options)
@@ -64,24 +65,28 @@ class Program(click.Command):
 
     def make_context(self, *arguments: Any, **options: Any) -> click.Context:
         """Read the options; see click."""
-        with _readable_errors():
+        with self._handling_errors():
             return super().make_context(*arguments, **options)
 
     def invoke(self, ctx: click.Context) -> Any:
         """Run the command; see click."""
-        with _readable_errors():
+        with self._handling_errors():
             return super().invoke(ctx)
 
-
-@contextmanager
-def _readable_errors() -> Iterator[None]:
-    """Escape what click's error messages quote from the command line."""
-    try:
-        yield
-    except click.ClickException as error:
-        lines = (one_line(line, sys.stderr) for line in error.message.split("\n"))
-        error.message = "\n".join(lines)  # type: ignore[misc]  # final for subclasses
-        raise
+    @contextmanager
+    def _handling_errors(self) -> Iterator[None]:
+        """Escape what click's error messages quote from the command line, and see `reader_may_exit`."""
+        try:
+            yield
+        except click.ClickException as error:
+            lines = (one_line(line, sys.stderr) for line in error.message.split("\n"))
+            error.message = "\n".join(lines)  # type: ignore[misc]  # final for subclasses
+            raise
+        except BrokenPipeError:
+            if not self.reader_may_exit:
+                raise
+            discard_output()
+            sys.exit(0)
 
 
 class ProgramGroup(Program, click.Group):

@@ -17,9 +17,8 @@ from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
-from typing import Final
+from typing import Final, NoReturn
 
-import attrs
 import click
 import trio
 
@@ -71,8 +70,7 @@ log = logging.getLogger(__name__)
     "--listen",
     metavar="HOST",
     help="Listen on this host, with the ports of the configuration; '*' means all IPv4 and IPv6 addresses, as in a "
-    "container. "
-    "Default: the server's hosts there.",
+    "container. Default: the server's hosts there.",
 )
 @click.option("--log-to-stderr", is_flag=True, help="Log to standard error too, even if that isn't a terminal.")
 @click.option("--alone", is_flag=True, help="Run a standalone server that keeps its files in memory only.")
@@ -169,7 +167,7 @@ def run_alone(host: str, port: int) -> None:
         except ports.AddressUnusable as error:
             fail(str(error))
         with shutdown.handled_signals() as stopped:
-            end_with(trio.run(until_stopped, stopped, serve_alone, host, port, clock=WakingClock()))
+            trio.run(until_stopped, stopped, serve_alone, host, port, clock=WakingClock())
 
 
 def run_member(
@@ -192,41 +190,31 @@ def run_member(
             try:
                 ports.check_free(ports.addresses_of(server))
             except ports.AddressUnusable as error:
-                log.error("can't serve", extra={"why": str(error)})
-                fail(str(error))
+                _refuse(str(error))
             if why := ports.unreachable_from(server, config.servers):
                 log.warning("other machines can't reach this server: see /etc/hosts", extra={"why": why})
             configured = config.server(server_id).client
             local = LocalServer(directory, configured, server.client, client_files(config, server_id))
             run = partial(serve, config, server_id, directory, server, opened=partial(remember_server, local))
-            end_with(trio.run(until_stopped, stopped, run, clock=WakingClock()))
+            trio.run(until_stopped, stopped, run, clock=WakingClock())
     except pidfile.AlreadyRunning as error:
         fail(f"server {server_id} is already running: {error}")
     except OSError as error:
         fail(f"{directory}: {error.strerror or error}")
 
 
-@attrs.frozen(slots=True)
-class ServeError:
-    """Why a server couldn't serve, in one line, and the exit status for that."""
-
-    why: str
-    status: int
-
-
-async def until_stopped(stopped: Callable[[], None], serve_it: Serve, *arguments: object) -> ServeError | None:
+async def until_stopped(stopped: Callable[[], None], serve_it: Serve, *arguments: object) -> None:
     """Serve until a signal or a client asks to stop, and stop cleanly. A later signal ends the process at once.
+
+    If the server fails, end the program.
 
     Args:
         stopped: called when the server has stopped (:func:`fileserver.host.shutdown.handled_signals`).
         serve_it: the task to run, which reports when it serves.
         arguments: its arguments.
 
-    Returns:
-        None after a clean stop.
     """
-    outcome: ServeError | None = None
-    end = "stopped"
+    end, why, status = "stopped", None, EXIT_UNUSABLE
     try:
         async with trio.open_nursery() as watching:
             async with trio.open_nursery() as nursery:
@@ -240,21 +228,24 @@ async def until_stopped(stopped: Callable[[], None], serve_it: Serve, *arguments
     except* StorageError as group:
         error = _first(group)
         is_misused = isinstance(error, DirectoryInUse | WrongDirectory)
-        outcome = ServeError(str(error), EXIT_UNUSABLE if is_misused else EXIT_DAMAGED)
+        why, status = str(error), EXIT_UNUSABLE if is_misused else EXIT_DAMAGED
     except* BadEntry as group:
         advice = f"if other servers run a later release than {__version__}, upgrade this one to that release"
-        outcome = ServeError(f"stopped at an entry of the log, because {_first(group)}; {advice}", EXIT_DAMAGED)
+        why, status = f"stopped at an entry of the log, because {_first(group)}; {advice}", EXIT_DAMAGED
     except* (ConfigError, ReleaseTooOld) as group:
-        outcome = ServeError(str(_first(group)), EXIT_UNUSABLE)
+        why = str(_first(group))
     except* OSError as group:
         error = _first(group)
         where = f"{error.filename}: " if isinstance(error, OSError) and error.filename else ""
-        outcome = ServeError(f"{where}{getattr(error, 'strerror', None) or error}", EXIT_UNUSABLE)
-    if outcome is None:
-        log.info(end)
-    else:
-        log.error("can't serve", extra={"why": outcome.why})
-    return outcome
+        why = f"{where}{getattr(error, 'strerror', None) or error}"
+    if why is not None:
+        _refuse(why, status)
+    log.info(end)
+
+
+def _refuse(why: str, status: int = EXIT_UNUSABLE) -> NoReturn:
+    log.error("can't serve", extra={"why": why})
+    fail(why, status)
 
 
 async def _cancel_at_signal(scope: trio.CancelScope) -> None:
@@ -272,12 +263,6 @@ def _first(group: BaseExceptionGroup[BaseException]) -> BaseException:
     while isinstance(error, BaseExceptionGroup):
         error = error.exceptions[0]
     return error
-
-
-def end_with(error: ServeError | None) -> None:
-    """End the process if there was an error."""
-    if error is not None:
-        fail(error.why, error.status)
 
 
 main.add_command(check)

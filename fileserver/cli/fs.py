@@ -10,8 +10,7 @@ import math
 import os
 import signal
 import sys
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from collections.abc import Callable
 from typing import Any, Final
 
 import click
@@ -24,7 +23,6 @@ from fileserver.cli.common import (
     PathOption,
     PlainNumber,
     ProgramGroup,
-    discard_output,
     fail,
     warn,
 )
@@ -70,21 +68,12 @@ SECTIONS: Final = {
 """How the help groups the commands."""
 
 
-@contextmanager
-def reader_may_exit() -> Iterator[None]:
-    """End with status 0 if the reader of the output, such as `head`, has exited. Click would end with status 1."""
-    try:
-        yield
-    except BrokenPipeError:
-        discard_output()
-        sys.exit(0)
-
-
 class FileClient(ProgramGroup):
     """The group of all commands. Output that can't be written has an exit status of its own."""
 
     command_class = FileCommand
     exit_os_error = EXIT_UNWRITABLE
+    reader_may_exit = True
 
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         """List the commands in their sections; see click."""
@@ -96,16 +85,6 @@ class FileClient(ProgramGroup):
                 formatter.write_dl(
                     [(name.ljust(width), each.get_short_help_str(limit)) for name, each in commands.items()]
                 )
-
-    def make_context(self, *arguments: Any, **options: Any) -> click.Context:
-        """Read the options, or print the help; see click."""
-        with reader_may_exit():
-            return super().make_context(*arguments, **options)
-
-    def invoke(self, ctx: click.Context) -> Any:
-        """Run the command; see click."""
-        with reader_may_exit():
-            return super().invoke(ctx)
 
     def main(self, *arguments: Any, **options: Any) -> Any:
         """Run the program; see click.
@@ -336,7 +315,7 @@ def status(context: click.Context, as_json: bool) -> None:
 
     class TableOutput(Console):
         def on_broken_pipe(self) -> None:
-            """Let `reader_may_exit` handle it. Rich would end the program with status 1."""
+            """Let `FileClient` handle the error. Rich would end the program with status 1."""
             raise BrokenPipeError
 
     output = TableOutput()

@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 import re
 from fractions import Fraction
-from typing import Any, Final, NoReturn
+from typing import Any, Final
 
 import click
 
@@ -86,15 +86,11 @@ class Size(click.ParamType[int]):
         if isinstance(value, int):
             return value
         if (match := _SIZE.fullmatch(value)) is None:
-            self.fail(f"{value!r} isn't a size such as 500M, 10GiB or 1.5TB", param, ctx)
+            fail(f"{param.opts[0] if param else 'size'}: {value!r} isn't a size such as 500M, 10GiB or 1.5TB")
         number, prefix, suffix = match.groups("")
         base = 1000 if suffix.upper() == "B" else 1024
         unit_bytes: int = base ** (_PREFIXES.index(prefix.upper()) + 1) if prefix else 1
         return math.ceil(Fraction(number) * unit_bytes)
-
-    def fail(self, message: str, param: click.Parameter | None = None, ctx: click.Context | None = None) -> NoReturn:
-        """End the program with one line, without click's hint to read the help."""
-        fail(f"{param.opts[0]}: {message}" if param is not None else message)
 
 
 def short_size(size_bytes: int) -> str:

@@ -75,7 +75,7 @@ def test_each_stop_signal_stops_a_server_cleanly(number: signal.Signals) -> None
     try:
         signal.signal(number, signal.SIG_DFL)  # Under nohup, the tests ignore SIGHUP, and so would the server.
         with shutdown.handled_signals() as stopped_signals:
-            assert trio.run(until_stopped, stopped_signals, serve) is None
+            trio.run(until_stopped, stopped_signals, serve)  # After a failure, this would raise SystemExit.
     finally:
         for each, handler in before.items():
             signal.signal(each, handler)

@@ -20,7 +20,7 @@ from fileserver.backup.restoring import ClusterTooOld, NotEmpty
 from fileserver.backup.restoring import check as check_backup
 from fileserver.backup.restoring import restore as load
 from fileserver.backup.saving import save
-from fileserver.cli.common import AddressList, PathOption, discard_output, ended_as_by_interrupt, fail
+from fileserver.cli.common import AddressList, PathOption, discard_output, ended_as_by_interrupt, fail, warn
 from fileserver.cli.fs_commands.connection import administrator, bulk_client
 from fileserver.cli.fs_commands.errors import EXIT_STATUS, EXIT_UNWRITABLE, explained_errors
 from fileserver.cli.fs_commands.json_output import JSON, print_json
@@ -148,13 +148,13 @@ def _keep_if_it_has_more(earlier: Path, dump: Dump) -> None:
     except BadBackup:
         pass  # A newer release may be able to read it.
     kept = earlier.rename(earlier.with_name(f"{earlier.name}.before-{dump.head.version}"))
-    _warn(f"the earlier backup may have files that this one lacks, so it is kept as {kept}")
+    warn(f"the earlier backup may have files that this one lacks, so it is kept as {kept}")
 
 
 def _fail_if_lost(lost: Sequence[Name], done: str) -> None:
     """Name the files that no server could read, and end with the status for a command that is partly done."""
     for name in lost:
-        _warn(f"{_path(name)}: not {done}, because its content is damaged and no running server has another copy")
+        warn(f"{_path(name)}: not {done}, because its content is damaged and no running server has another copy")
     if lost:
         advice = "start the servers that are down, or write the lost files again from an earlier backup"
         fail(f"{_count(len(lost), 'file')} couldn't be {done}: {advice}", EXIT_STATUS[OutcomeUnknownError])
@@ -162,10 +162,6 @@ def _fail_if_lost(lost: Sequence[Name], done: str) -> None:
 
 def _path(name: Name) -> str:
     return path_of(name).decode(errors="replace")
-
-
-def _warn(text: str) -> None:
-    print(one_line(text, sys.stderr), file=sys.stderr)
 
 
 @contextmanager
@@ -216,7 +212,7 @@ def restore(context: click.Context, file: str, check: bool, as_json: bool) -> No
     except OSError as error:
         fail(f"{name}: {error.strerror}")
     for lost in restored.lost:
-        _warn(f"{_path(lost)}: not in this backup, because its content was lost when the backup was made")
+        warn(f"{_path(lost)}: not in this backup, because its content was lost when the backup was made")
     if as_json:
         users, quotas = len(restored.settings.users), len(restored.settings.quotas)
         missing = {"lost": [*map(_path, restored.lost)]} if restored.lost else {}

@@ -15,8 +15,8 @@ from typing import Any, BinaryIO, Final
 import click
 
 from fileserver.backup import dumps
-from fileserver.cli.common import PathOption, fail
-from fileserver.cli.terminal import is_terminal, one_line
+from fileserver.cli.common import PathOption, fail, warn
+from fileserver.cli.terminal import is_terminal
 from fileserver.client.local_file import ChangeGuard, Readable
 from fileserver.config import LARGEST_CONTENT_BYTES
 
@@ -46,8 +46,7 @@ def takes_content(command: Callable[..., None]) -> Callable[..., None]:
 
 def _encode(content: str) -> bytes:
     if os.path.isfile(content):
-        line = f'storing the text "{content}"; to store the file of that name, use --file {content}'
-        click.echo(one_line(line, sys.stderr), err=True)
+        warn(f'storing the text "{content}"; to store the file of that name, use --file {content}')
     return os.fsencode(content)
 
 
