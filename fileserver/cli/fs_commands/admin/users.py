@@ -26,7 +26,7 @@ from fileserver.model.users import ANYONE
 _ANYONE = ANYONE.decode()
 
 
-def _prefixes(level: str, meaning: str) -> Any:
+def _prefixes(level: str, meaning: str) -> Callable[[Callable[..., None]], Callable[..., None]]:
     return click.option(
         f"--{level}",
         multiple=True,
@@ -39,41 +39,24 @@ def _prefixes(level: str, meaning: str) -> Any:
 def _permissions(command: Callable[..., None]) -> Any:
     """Add the options that say what a user may do. The command gets them as arguments for the client library."""
 
+    @_prefixes("read", "read")
+    @_prefixes("write", "read and write")
+    @_prefixes("admin", "read and write, and manage the users of,")
+    @click.option(
+        "--requests", type=PlainNumber(), metavar="N", help="Requests per second, through each server; 0: any number."
+    )
     @wraps(command)
-    def with_permissions(
-        *arguments: Any,
-        read: tuple[str, ...],
-        write: tuple[str, ...],
-        admin: tuple[str, ...],
-        requests: int | None,
-        **others: Any,
-    ) -> None:
-        permissions: dict[str, Any] = {"read": _encoded(read), "write": _encoded(write), "admin": _encoded(admin)}
+    def with_permissions(*arguments: Any, requests: int | None, **others: Any) -> None:
+        given = {level: others.pop(level) for level in ("read", "write", "admin")}
+        permissions: dict[str, Any] = {level: [*map(os.fsencode, prefixes)] for level, prefixes in given.items()}
         if requests is not None:
             permissions["requests_per_second"] = requests
         command(*arguments, permissions=permissions, **others)
-        for level, prefixes in (("--read", read), ("--write", write), ("--admin", admin)):
+        for level, prefixes in given.items():
             for prefix in prefixes:
-                _warn_unless_folder(level, prefix)
+                _warn_unless_folder(f"--{level}", prefix)
 
-    described: Any = with_permissions
-    for option in (
-        click.option(
-            "--requests",
-            type=PlainNumber(),
-            metavar="N",
-            help="Requests per second, through each server; 0: any number.",
-        ),
-        _prefixes("admin", "read and write, and manage the users of,"),
-        _prefixes("write", "read and write"),
-        _prefixes("read", "read"),
-    ):
-        described = option(described)
-    return described
-
-
-def _encoded(prefixes: tuple[str, ...]) -> list[bytes]:
-    return [os.fsencode(prefix) for prefix in prefixes]
+    return with_permissions
 
 
 def _warn_unless_folder(subject: str, prefix: str) -> None:
