@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-import asyncio
-from collections.abc import Awaitable, Iterable
+from collections.abc import Awaitable
 from typing import Final
 from urllib.parse import unquote_to_bytes
 from xml.etree.ElementTree import Element
@@ -123,17 +122,6 @@ class S3Call:
         """Return a file without its content; None if it doesn't exist."""
         details = await self.sender.session.lookup(name)
         return None if details is None else details.file
-
-    async def lookup_all(self, names: Iterable[Name]) -> list[File | DeniedError | None]:
-        """Look up many files at a time, though not at one instant. Return the error for those that are forbidden."""
-
-        async def lookup(name: Name) -> File | DeniedError | None:
-            try:
-                return await self.lookup(name)
-            except DeniedError as error:
-                return error
-
-        return await asyncio.gather(*map(lookup, names))
 
     async def require_object(self, location: Location) -> File:
         """Return a file without its content. Raises NoSuchKey or NoSuchBucket."""

@@ -145,11 +145,9 @@ async def _delete_together(call: S3Call, deletions: Sequence[_Deletion]) -> None
     """Delete the objects whose conditions are met in one transaction, and give the others their errors."""
     names = [each.target.name for each in deletions]
     for _ in attempts() if deletions else ():
-        files, commands = dict(zip(names, await call.lookup_all(names), strict=True)), []
+        files, commands = dict(zip(names, await asyncio.gather(*map(call.lookup, names)), strict=True)), []
         for deletion, name in zip(deletions, names, strict=True):
-            if isinstance(file := files[name], DeniedError):
-                raise file
-            commands.append(deletion.decide(file))
+            commands.append(deletion.decide(files[name]))
             if isinstance(commands[-1], Delete):
                 files[name] = None  # The request may name it again.
         with suppress(NoSuchFileError, VersionError):
