@@ -179,17 +179,12 @@ def _finders(recursive: bool) -> tuple[Finder, Finder]:
 
 
 def _file(client: Client, name: bytes) -> _Selection | None:
-    if name.endswith(b"/"):
-        return None
     try:
-        client.stat(name)
-    except NoSuchFileError:
-        return None
+        return _Selection(name, [name]) if not name.endswith(b"/") and is_file(client, name) else None
     except DeniedError:  # A permission for conf/ doesn't include conf.
         if is_folder(client, name):
             return None
         raise
-    return _Selection(name, [name])
 
 
 def _folder(client: Client, name: bytes) -> _Selection | None:
