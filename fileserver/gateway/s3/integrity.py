@@ -38,7 +38,7 @@ class BodyVerifier:
         self.is_chunked: Final = self._decoder is not None
         self.stated_size: Final = _stated_size(headers, is_chunked=self.is_chunked)
         self._size_max: Final = size_max
-        self._check_size(self.stated_size or 0)
+        check_size(self.stated_size or 0, size_max)
         self._md5: Final = hashlib.md5(usedforsecurity=False)
         self._stated_md5: Final = headers.get("content-md5")
         if self._stated_md5 is not None and len(checksums.from_base64(self._stated_md5)) != _MD5_BYTES:
@@ -66,7 +66,7 @@ class BodyVerifier:
         """Return the content in the next piece of the body. It has to be hashed before `finish`."""
         content = data if self._decoder is None else self._decoder.feed(data)
         self.size += len(content)
-        self._check_size(self.size)
+        check_size(self.size, self._size_max)
         if self.stated_size is not None and self.size > self.stated_size:
             raise self._wrong_size()
         return content
@@ -138,13 +138,15 @@ class BodyVerifier:
             raise S3Error("InvalidRequest", f"x-amz-sdk-checksum-algorithm is {named}, but there is no such checksum.")
         return algorithm, digest
 
-    def _check_size(self, size: int) -> None:
-        if size > self._size_max:
-            why = f"The content is larger than {self._size_max} bytes."
-            raise S3Error("EntityTooLarge", why, ProposedSize=size, MaxSizeAllowed=self._size_max)
-
     def _wrong_size(self) -> S3Error:
         return S3Error("IncompleteBody", f"The content doesn't have the {self.stated_size} bytes that were announced.")
+
+
+def check_size(size: int, size_max: int) -> None:
+    """Raise S3Error if content is too large."""
+    if size > size_max:
+        why = f"The content is larger than {size_max} bytes."
+        raise S3Error("EntityTooLarge", why, ProposedSize=size, MaxSizeAllowed=size_max)
 
 
 def _announced_trailer(headers: Mapping[str, str]) -> str:

@@ -3,6 +3,7 @@
 import hashlib
 import http.client
 import itertools
+import json
 import random
 import re
 import urllib.request
@@ -109,6 +110,22 @@ def test_an_object_keeps_its_content_and_headers(bucket, files):
     overridden = bucket.get_object(Key="a b/ü+%20", ResponseContentType="a/b", ResponseContentDisposition="x\r\ny: z")
     assert overridden["ContentType"] == "a/b"
     assert "y" not in overridden["ResponseMetadata"]["HTTPHeaders"]
+
+
+def test_a_copy_obeys_a_limit_that_was_lowered():
+    with testing.cluster(max_file_bytes=2048) as running:
+        with Client(running.servers) as files:
+            files.write("old/large", bytes(1025))
+            files.write("old/small", bytes(1024))
+        config = running.directory / "cluster.json"
+        config.write_text(json.dumps(json.loads(config.read_text()) | {"max_file_bytes": 1024}))
+        running.restart()
+        with closing(s3_client(running)) as client:
+            old = Bucket(client, "old")
+            assert error_of(old.copy_object, Key="copy", CopySource="old/large") == "EntityTooLarge"
+            old.copy_object(Key="fits", CopySource="old/small")
+            old.copy_object(Key="large", CopySource="old/large", MetadataDirective="REPLACE")  # Nothing grows.
+            assert old.keys() == ["fits", "large", "small"]
 
 
 def test_appending_drops_the_md5_and_the_checksum(bucket, files):

@@ -26,6 +26,7 @@ from fileserver.gateway.s3.api.call import S3Call, invalid_argument, number, xml
 from fileserver.gateway.s3.api.conditions import attempts, copy_source, write_conditionally
 from fileserver.gateway.s3.api.objects import digests_of
 from fileserver.gateway.s3.errors import S3Error
+from fileserver.gateway.s3.integrity import check_size
 from fileserver.model.answers import PartList
 from fileserver.model.checksums import ALGORITHMS
 from fileserver.model.commands import AbortUpload, BeginUpload, CompleteUpload, CopyPart, Proposal, PutPart
@@ -360,10 +361,8 @@ def _check_sizes(call: S3Call, choices: Sequence[_Choice], parts: Sequence[Uploa
                 PartNumber=choice.number,
                 ETag=choice.etag,
             )
-    size, size_max = sum(part.size for part in parts), call.config.max_file_bytes
-    if size > size_max:
-        why = f"The object would be larger than {size_max} bytes."
-        raise S3Error("EntityTooLarge", why, ProposedSize=size, MaxSizeAllowed=size_max)
+    size = sum(part.size for part in parts)
+    check_size(size, call.config.max_file_bytes)
     if call.request.headers.get(_SIZE_HEADER, str(size)) != str(size):
         raise S3Error("InvalidRequest", f"The parts have {size} bytes, which isn't what {_SIZE_HEADER} says.")
 

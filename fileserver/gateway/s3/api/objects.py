@@ -17,7 +17,7 @@ from fileserver.gateway.s3.api import metadata
 from fileserver.gateway.s3.api.call import S3Call, invalid_argument, number, xml_response
 from fileserver.gateway.s3.api.conditions import Checks, copy_source, write_conditionally
 from fileserver.gateway.s3.errors import S3Error
-from fileserver.gateway.s3.integrity import BodyVerifier
+from fileserver.gateway.s3.integrity import BodyVerifier, check_size
 from fileserver.host.responses import http_date
 from fileserver.model.commands import Check, Copy, Write
 from fileserver.model.files import MICROSECONDS, Attributes, File, with_flags
@@ -64,6 +64,8 @@ async def copy_object(call: S3Call) -> Response:
         source, file = await copy_source(call)
         if source == target and replacement is None and algorithm is None and "x-amz-storage-class" not in headers:
             raise S3Error("InvalidRequest", f"To copy an object to itself, change its metadata: {_DIRECTIVE}: REPLACE.")
+        if source != target:  # The source may date from a time with a higher limit.
+            check_size(file.size, call.config.max_file_bytes)
         values = dict(with_flags(0, file.attributes))
         if replacement is not None:
             values = metadata.lasting_attributes(file.attributes) | replacement
