@@ -40,7 +40,7 @@ FOLDERS = {
         "list_format",
         "loading",
     ),
-    "fileserver.client": ("errors", "core", "drivers", "operations", "sync", "client"),
+    "fileserver.client": ("errors", "core", "drivers", "watches", "locks", "operations", "sync", "client"),
     "fileserver.server": (
         "service",
         "frontends",

@@ -7,7 +7,6 @@ outside this package imports either.
 
 from fileserver.client.arguments import name_of
 from fileserver.client.async_client import AsyncClient
-from fileserver.client.async_lock import AsyncHeldLock, AsyncLeaderWatch, AsyncLock
 from fileserver.client.client import Client
 from fileserver.client.dump import AsyncDump, Dump
 from fileserver.client.errors import (
@@ -26,13 +25,14 @@ from fileserver.client.errors import (
     UnsupportedError,
     VersionError,
 )
-from fileserver.client.lock import HeldLock, LeaderWatch, Lock
-from fileserver.client.mirror import AsyncMirror, Mirror
+from fileserver.client.locks.async_lock import AsyncHeldLock, AsyncLeaderWatch, AsyncLock
+from fileserver.client.locks.lock import HeldLock, LeaderWatch, Lock
 from fileserver.client.options import DEFAULT_TIMEOUT_SECONDS
 from fileserver.client.results import Change, File, FileInfo, Leader, ListedFile, LoggedChange, Summary
-from fileserver.client.snapshot import Snapshot
 from fileserver.client.transactions import AsyncTransaction, Transaction
-from fileserver.client.watch import AsyncWatch, Watch
+from fileserver.client.watches.mirror import AsyncMirror, Mirror
+from fileserver.client.watches.snapshot import Snapshot
+from fileserver.client.watches.watch import AsyncWatch, Watch
 from fileserver.config import Address
 from raftnode.network.tls.files import TlsFiles
 

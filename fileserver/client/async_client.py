@@ -12,18 +12,18 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from fileserver.client.arguments import AnyPath, Content, Seconds, ServerList, encode_content
-from fileserver.client.async_lock import AsyncLeaderWatch, AsyncLock, AsyncLocks
 from fileserver.client.core.servers import Auth
 from fileserver.client.dependents import Dependents
 from fileserver.client.dump import AsyncDump
-from fileserver.client.mirror import AsyncMirror
+from fileserver.client.locks.async_lock import AsyncLeaderWatch, AsyncLock, AsyncLocks
+from fileserver.client.locks.contender import Contender, Terms, Waiters
+from fileserver.client.locks.election import Observer
 from fileserver.client.operations import Operations, Scan
 from fileserver.client.options import DEFAULT_TIMEOUT_SECONDS, Options
-from fileserver.client.recipes.contender import Contender, Terms, Waiters
-from fileserver.client.recipes.election import Observer
 from fileserver.client.results import ListedFile, Summary
 from fileserver.client.transactions import AsyncTransaction
-from fileserver.client.watch import AsyncFollowing, AsyncWatch, Watcher
+from fileserver.client.watches.mirror import AsyncMirror
+from fileserver.client.watches.watch import AsyncFollowing, AsyncWatch, Watcher
 
 if TYPE_CHECKING:
     from fileserver.client.drivers.encryption import Tls

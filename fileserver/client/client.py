@@ -18,15 +18,15 @@ from fileserver.client.core.servers import Auth
 from fileserver.client.dependents import Dependents
 from fileserver.client.dump import Dump
 from fileserver.client.local_file import Readable, Writable
-from fileserver.client.lock import LeaderWatch, Lock
-from fileserver.client.mirror import Mirror
+from fileserver.client.locks.contender import Contender, Terms, Waiters
+from fileserver.client.locks.election import Observer
+from fileserver.client.locks.lock import LeaderWatch, Lock
 from fileserver.client.operations import Operations, Scan
 from fileserver.client.options import DEFAULT_TIMEOUT_SECONDS, Options
-from fileserver.client.recipes.contender import Contender, Terms, Waiters
-from fileserver.client.recipes.election import Observer
 from fileserver.client.results import File, FileInfo, Leader, ListedFile, LoggedChange, Summary
 from fileserver.client.transactions import Transaction
-from fileserver.client.watch import Following, Watch, Watcher
+from fileserver.client.watches.mirror import Mirror
+from fileserver.client.watches.watch import Following, Watch, Watcher
 
 if TYPE_CHECKING:
     from fileserver.client.drivers.encryption import Tls

@@ -28,7 +28,7 @@ from fileserver.client.core.messages import expect, files_in
 from fileserver.client.core.session import Session
 from fileserver.client.errors import NoSuchFileError, UnsupportedError, VersionError
 from fileserver.client.local_file import Readable, Writable
-from fileserver.client.recipes.election import read_leader
+from fileserver.client.locks.election import read_leader
 from fileserver.client.results import File, FileInfo, Leader, ListedFile, LoggedChange, described, logged
 from fileserver.client.single_reader import SingleReader
 from fileserver.client.transfers import download, upload

@@ -16,7 +16,7 @@ from fileserver.client.errors import BadRequestError, ClientError, NoSuchFileErr
 from fileserver.client.sync.get import Get
 from fileserver.client.sync.report import reason_for
 from fileserver.client.sync.transfer import Transfer
-from fileserver.client.watch import AsyncWatch
+from fileserver.client.watches.watch import AsyncWatch
 
 _QUIET_SECONDS: Final = 0.1
 """Changes belong to one group until there is such a pause,"""

@@ -13,7 +13,7 @@ from fileserver.client.options import Options
 from fileserver.client.session import expect, files_in
 from fileserver.client.sync.checksums import Checksum, checksum_in
 from fileserver.client.sync.paths import is_directory
-from fileserver.client.watch import AsyncWatch, Watcher
+from fileserver.client.watches.watch import AsyncWatch, Watcher
 from fileserver.model.answers import Details, Metadata
 from fileserver.model.files import MTIME_ATTRIBUTE, File, Name
 from fileserver.model.metadata import MODE_ATTRIBUTE, mode_in, parse_mtime, permissions_of

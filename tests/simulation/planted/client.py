@@ -11,12 +11,12 @@ from unittest.mock import patch
 from fileserver.client.core.call import Call
 from fileserver.client.core.connection import Connection
 from fileserver.client.core.retries import Retries
-from fileserver.client.feed import Feed
-from fileserver.client.lease import Lease
-from fileserver.client.recipes.contender import Contender
-from fileserver.client.recipes.holding import Holding
-from fileserver.client.recipes.queue import Place
-from fileserver.client.subscription import Subscription
+from fileserver.client.locks.contender import Contender
+from fileserver.client.locks.holding import Holding
+from fileserver.client.locks.lease import Lease
+from fileserver.client.locks.queue import Place
+from fileserver.client.watches.feed import Feed
+from fileserver.client.watches.subscription import Subscription
 from fileserver.model.commands import Proposal, Touch
 from fileserver.model.events import Event
 from tests.simulation.planted.buggy_server import BuggyServer

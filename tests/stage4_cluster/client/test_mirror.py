@@ -7,7 +7,8 @@ import anyio
 import pytest
 
 import fileserver.testing
-from fileserver.client import AsyncClient, Client, DeniedError, UnreachableError, mirror
+from fileserver.client import AsyncClient, Client, DeniedError, UnreachableError
+from fileserver.client.watches import mirror
 
 LONG_SECONDS = 60
 

@@ -8,7 +8,8 @@ import anyio
 import pytest
 import trio
 
-from fileserver.client import AsyncClient, Change, Client, mirror, subscription, watch
+from fileserver.client import AsyncClient, Change, Client
+from fileserver.client.watches import mirror, subscription, watch
 from tests.support.client_kinds import KINDS, clients_of
 from tests.support.clusters import ROOT, run_program
 

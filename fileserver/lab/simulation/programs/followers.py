@@ -12,11 +12,11 @@ from functools import partial
 from typing import Final
 
 from fileserver.client.errors import BadRequestError, NotAppliedError
-from fileserver.client.mirror import Mirroring
-from fileserver.client.recipes.election import Observer
+from fileserver.client.locks.election import Observer
 from fileserver.client.results import Change, Leader
-from fileserver.client.snapshot import Snapshot
-from fileserver.client.watch import Watcher
+from fileserver.client.watches.mirror import Mirroring
+from fileserver.client.watches.snapshot import Snapshot
+from fileserver.client.watches.watch import Watcher
 from fileserver.lab.simulation.checks.requests import LOCK, Violation
 from fileserver.lab.simulation.checks.timeline import Timeline
 from fileserver.lab.simulation.cluster.server import SimulatedServer

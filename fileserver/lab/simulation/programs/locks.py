@@ -19,8 +19,8 @@ from fileserver.client.errors import (
     OutcomeUnknownError,
     VersionError,
 )
-from fileserver.client.recipes.contender import Contender, Terms, Waiters
-from fileserver.client.recipes.holding import Holding
+from fileserver.client.locks.contender import Contender, Terms, Waiters
+from fileserver.client.locks.holding import Holding
 from fileserver.client.session import Reply, expect
 from fileserver.lab.simulation.checks.locks import LockChecker
 from fileserver.lab.simulation.checks.requests import LOCK

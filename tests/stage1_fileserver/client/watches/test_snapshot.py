@@ -7,7 +7,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from fileserver.client import Change
-from fileserver.client.snapshot import NO_FILES
+from fileserver.client.watches.snapshot import NO_FILES
 
 NAMES = [*"abcdefghé"]
 CHANGES = st.builds(

@@ -1,4 +1,4 @@
-"""Locks and elections for Trio and asyncio programs; :mod:`~fileserver.client.recipes` does the work.
+"""Locks and elections for Trio and asyncio programs.
 
 A background task acquires, renews and releases the lock. The caller's cancellation doesn't reach it, so it learns the
 outcome of a change that is in flight, and can undo it.
@@ -16,12 +16,12 @@ from typing import Final
 from fileserver.client.core.driver import Driver
 from fileserver.client.dependents import Dependents
 from fileserver.client.errors import ClientError, LockLostError
-from fileserver.client.lock import BaseHeldLock, OpenBlocks
-from fileserver.client.recipes.contender import REPLY_SECONDS, Contender
-from fileserver.client.recipes.election import Observer
-from fileserver.client.recipes.holding import Holding
+from fileserver.client.locks.contender import REPLY_SECONDS, Contender
+from fileserver.client.locks.election import Observer
+from fileserver.client.locks.holding import Holding
+from fileserver.client.locks.lock import BaseHeldLock, OpenBlocks
 from fileserver.client.results import Leader
-from fileserver.client.watch import AsyncFollowing
+from fileserver.client.watches.watch import AsyncFollowing
 
 _UNWINDING_SECONDS: Final = 1.0
 """How long a closing client waits for the blocks that it has cancelled. A block may have been abandoned."""

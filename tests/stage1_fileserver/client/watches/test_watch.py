@@ -11,7 +11,8 @@ import pytest
 import trio
 
 import fileserver.client
-from fileserver.client import BadRequestError, Change, Client, GoneError, NoSuchFileError, Watch, subscription, watch
+from fileserver.client import BadRequestError, Change, Client, GoneError, NoSuchFileError, Watch
+from fileserver.client.watches import subscription, watch
 from fileserver.config import Address
 from fileserver.server.alone import serve_alone
 from tests.support.scripted_server import Script, in_thread, scripted

@@ -12,7 +12,7 @@ from fileserver.client.core.messages import Reply, expect
 from fileserver.client.core.session import Session
 from fileserver.client.errors import BadRequestError, GoneError, NoSuchFileError, NotAppliedError
 from fileserver.client.results import Leader
-from fileserver.client.watch import Watcher
+from fileserver.client.watches.watch import Watcher
 from fileserver.model.answers import Contents, Excerpt
 from fileserver.model.contents import bytes_of
 from fileserver.model.files import VERSION_MAX

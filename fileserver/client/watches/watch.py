@@ -1,7 +1,8 @@
 """Receives changes as they are made, from one server after the other.
 
-A watch knows up to which version it has missed nothing (:mod:`~fileserver.client.feed`), and continues there on another
-server if its own one fails (:mod:`~fileserver.client.subscription`). If it can't, it says so with a ``reset``.
+A watch knows up to which version it has missed nothing (:mod:`~fileserver.client.watches.feed`), and continues there
+on another server if its own one fails (:mod:`~fileserver.client.watches.subscription`). If it can't, it says so with a
+``reset``.
 """
 
 from __future__ import annotations
@@ -20,10 +21,10 @@ from fileserver.client.core.failures import AttemptError, LateReplyError
 from fileserver.client.core.messages import expect, files_in
 from fileserver.client.core.session import Session
 from fileserver.client.errors import GoneError, NotAppliedError
-from fileserver.client.feed import Feed
 from fileserver.client.results import Change
 from fileserver.client.single_reader import SingleReader
-from fileserver.client.subscription import Dialogue, LegacySubscription, Stage, Subscription
+from fileserver.client.watches.feed import Feed
+from fileserver.client.watches.subscription import Dialogue, LegacySubscription, Stage, Subscription
 from fileserver.model import queries
 from fileserver.model.answers import DumpHead
 from fileserver.model.versions import SUBSCRIPTIONS_SINCE

@@ -21,7 +21,7 @@ from fileserver.client import (
     NoSuchFileError,
     NotAppliedError,
 )
-from fileserver.client.lease import Lease
+from fileserver.client.locks.lease import Lease
 from fileserver.config import Address
 from fileserver.server.alone import serve_alone
 from tests.support.scripted_server import Script, in_thread, scripted

@@ -15,8 +15,8 @@ from fileserver.client.arguments import Seconds, check_version, check_wait
 from fileserver.client.core.driver import Task, run
 from fileserver.client.core.session import Session
 from fileserver.client.errors import BadRequestError, DeniedError
-from fileserver.client.snapshot import NO_FILES, Snapshot, is_escaped
-from fileserver.client.watch import Watcher
+from fileserver.client.watches.snapshot import NO_FILES, Snapshot, is_escaped
+from fileserver.client.watches.watch import Watcher
 
 T = TypeVar("T")
 CONFIRM_SECONDS = 1.0
@@ -28,7 +28,7 @@ _CLOSING_SECONDS: Final = 1.0
 """How long to wait for a thread that is still looking for a server. It ends by itself afterwards."""
 _NOT_LOADED: Final = "the mirror isn't loaded yet; begin with `async with client.mirror(prefix)`"
 
-_log: Final = logging.getLogger(__name__)
+_log: Final = logging.getLogger("fileserver.client.mirror")  # Programs may have configured this name.
 
 
 class Mirroring:

@@ -19,7 +19,7 @@ from fileserver.client.core.failures import LateReplyError, NoReplyError
 from fileserver.client.core.messages import encode, expect, successful
 from fileserver.client.core.session import Session
 from fileserver.client.errors import GoneError, ProtocolError
-from fileserver.client.feed import Feed
+from fileserver.client.watches.feed import Feed
 from fileserver.model.answers import EventPage, Progress, Status, Watching
 from fileserver.model.errors import Invalid
 from fileserver.model.queries import GetProgress, GetStatus, Watch

@@ -1,7 +1,7 @@
 """Waits for a lock, first come, first served.
 
 If nobody holds the lock or waits for it, a contender takes it. Otherwise it joins the
-:mod:`~fileserver.client.recipes.queue` and watches the entry ahead of its own; the first one watches the lock. So a
+:mod:`~fileserver.client.locks.queue` and watches the entry ahead of its own; the first one watches the lock. So a
 release wakes one waiter. Of the waiters that share a client, only the foremost watches, which saves connections.
 """
 
@@ -26,11 +26,11 @@ from fileserver.client.errors import (
     OutcomeUnknownError,
     VersionError,
 )
-from fileserver.client.lease import Lease
-from fileserver.client.recipes.election import read_lock
-from fileserver.client.recipes.holding import Holding
-from fileserver.client.recipes.queue import Place
-from fileserver.client.watch import Watcher
+from fileserver.client.locks.election import read_lock
+from fileserver.client.locks.holding import Holding
+from fileserver.client.locks.lease import Lease
+from fileserver.client.locks.queue import Place
+from fileserver.client.watches.watch import Watcher
 from fileserver.model.commands import Delete, Proposal
 from fileserver.protocol.requests import Request
 

@@ -1,4 +1,4 @@
-"""Renews and releases a lock that has been acquired. :mod:`~fileserver.client.lease` has the rules."""
+"""Renews and releases a lock that has been acquired. :mod:`~fileserver.client.locks.lease` has the rules."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from fileserver.client.errors import (
     OutcomeUnknownError,
     VersionError,
 )
-from fileserver.client.lease import Lease
+from fileserver.client.locks.lease import Lease
 from fileserver.model.commands import Proposal
 
 _ATTEMPTS: Final = 3

@@ -1,4 +1,4 @@
-"""Locks and elections for blocking programs: :mod:`~fileserver.client.recipes`, with a thread for the renewals."""
+"""Locks and elections for blocking programs: a thread renews the lock."""
 
 from __future__ import annotations
 
@@ -9,11 +9,11 @@ from typing import Final, Generic, TypeVar
 
 from fileserver.client.core.driver import run
 from fileserver.client.errors import LockLostError
-from fileserver.client.recipes.contender import Contender
-from fileserver.client.recipes.election import Observer
-from fileserver.client.recipes.holding import Holding
+from fileserver.client.locks.contender import Contender
+from fileserver.client.locks.election import Observer
+from fileserver.client.locks.holding import Holding
 from fileserver.client.results import Leader
-from fileserver.client.watch import Following
+from fileserver.client.watches.watch import Following
 
 HeldT = TypeVar("HeldT", bound="BaseHeldLock")
 

@@ -1,1 +1,0 @@
-"""Locks and elections, built from ordinary requests. Like the core, this code awaits only a session and its driver."""

@@ -1,0 +1,1 @@
+"""Watches, and the mirrors that they keep up to date. Begin with ``watch``."""
