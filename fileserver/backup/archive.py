@@ -77,7 +77,7 @@ class ArchiveReader(io.RawIOBase):
         self._block = memoryview(b"")
         self._has_ended = False
         self._offset = len(_FORMAT_1)
-        """How much was read. A pipe can't tell."""
+        """The number of bytes that were read. A pipe has no position."""
         self.checksum = b""
         """The checksum of the whole file, once it has been read."""
         first_line = file.read(len(_FORMAT_1))

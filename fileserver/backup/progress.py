@@ -6,7 +6,7 @@ from typing import Protocol
 
 
 class Progress(Protocol):
-    """Is told how far the work has come."""
+    """Receives the progress of a backup, restore or copy."""
 
     def start(self, files: int) -> None:
         """Expect this many files. Called again if the work begins again."""

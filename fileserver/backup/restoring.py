@@ -47,13 +47,13 @@ class ClusterTooOld(Exception):
 
 @attrs.frozen
 class Backup:
-    """What a backup file has."""
+    """The description of a backup file."""
 
     version: int
     """The last version that its cluster had given out."""
     files: int
     settings: ClusterSettings
-    """None of them in backups that earlier versions made."""
+    """Empty in the backups of earlier releases."""
     checksum: str
     has_details: bool
     """Whether its files have dates and attributes."""

@@ -50,7 +50,7 @@ def _addresses(server: str | Address) -> Iterable[Address]:
 
 
 def check_timeout(seconds: Seconds) -> float:
-    """Return the timeout if it is a number; ``math.inf`` is one."""
+    """Return the timeout as a number, which may be ``math.inf``."""
     if (number := check_wait("timeout_seconds", seconds)) < 0:
         raise ValueError(f"timeout_seconds can't be {seconds!r}")
     return number
@@ -120,7 +120,7 @@ def encode_client(name: bytes | str) -> bytes:
 
 
 def encode_content(content: Content) -> bytes:
-    """Encode text as UTF-8. What could change while it is being sent, such as a bytearray, is copied."""
+    """Encode text as UTF-8. Mutable content, such as a bytearray, is copied."""
     if isinstance(content, bytes):
         return content
     if isinstance(content, str):
@@ -132,7 +132,7 @@ def encode_content(content: Content) -> bytes:
 
 
 def check_version(version: int) -> int:
-    """Return a version if it is one."""
+    """Return a version. Raises TypeError and BadRequestError if it isn't valid."""
     return _not_negative(VERSION, whole_number("the version", version))
 
 

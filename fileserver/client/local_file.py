@@ -97,7 +97,7 @@ class FileReader(_LocalFile):
         self._guard: ChangeGuard | None = None
 
     async def read_next(self, size_bytes: int) -> bytes:
-        """Read this much, or up to the end."""
+        """Read ``size_bytes``, or up to the end."""
         return await self._perform(partial(self._read, size_bytes))
 
     async def measure(self, read_bytes: int) -> bool:

@@ -88,7 +88,7 @@ class Change(_Named):
     expires_in_seconds: int = 0
     """Rounded up; 0 if the file never expires."""
     client: str = ""
-    """Who made the change; empty if that isn't known."""
+    """The name of the client that made the change; empty if that isn't known."""
     ends_transaction: bool = attrs.field(default=True, eq=False)
     """False if the watch has more changes that were made at the same instant, or more files after a ``reset``."""
     size_bytes: int = attrs.field(default=0, eq=False, repr=False)
@@ -107,7 +107,7 @@ class LoggedChange(_Named):
     """How much was written or appended."""
     age_seconds: int
     client: str
-    """Who made the change; empty if that isn't known."""
+    """The name of the client that made the change; empty if that isn't known."""
 
 
 @attrs.frozen(slots=True)

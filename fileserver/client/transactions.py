@@ -27,7 +27,7 @@ class _Changes:
 
     def __init__(self, session: Session) -> None:
         self.version = 0
-        """That of the last change, once all have been made. The others have the versions before it."""
+        """The version of the last change, once all have been made. The others have the versions before it."""
         self._session = session
         self._commands: list[TransactionCommand] | None = None
         """None outside of the block."""
@@ -48,7 +48,7 @@ class _Changes:
             self.version = expect(int, await self._session.call(Proposal(tuple(commands), is_transaction=True)))
 
     def check(self, name: bytes | str, version: int) -> None:
-        """Require that a file has this version; 0 means that there is none."""
+        """Require that a file has this version; 0 means that it doesn't exist."""
         self._add(Check(encode_name(name), check_version(version)))
 
     def check_prefix(self, prefix: bytes | str, *, has_files: bool) -> None:
@@ -75,7 +75,7 @@ class _Changes:
         expires_in_seconds: Seconds = 0,
         attributes: Mapping[str, str] | None = None,
     ) -> None:
-        """Replace a file, and require that it has this version; 0 means that there is none."""
+        """Replace a file, and require that it has this version; 0 means that it doesn't exist."""
         self._add(cas_command(name, version, content, expires_in_seconds, attributes))
 
     def append(self, name: bytes | str, content: Content, *, expires_in_seconds: Seconds | None = None) -> None:

@@ -35,7 +35,7 @@ _LISTENERS_MAX: Final = 64
 
 
 async def serve(server_id: int, channel: socket.socket) -> None:
-    """Tell the server process that this one is ready, get the listening sockets from it, and serve."""
+    """Tell the server process that the gateway is ready, get the listening sockets from it, and serve."""
     try:
         channel.sendall(b"\n")
         _, descriptors, *_ = socket.recv_fds(channel, 1, _LISTENERS_MAX)
@@ -61,7 +61,7 @@ async def serve(server_id: int, channel: socket.socket) -> None:
     s3_port = Port(S3Api(config, s3_sessions(config, connect), guard), limits, metrics.s3, tls.get("s3"))
 
     async def follow_server() -> None:
-        with suppress(ConnectionError):  # It was killed before it had read everything.
+        with suppress(ConnectionError):  # The server was killed before it had read everything.
             await probes.receive()
         os._exit(0)  # The server process has ended.
 

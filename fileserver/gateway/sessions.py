@@ -40,7 +40,7 @@ class _OwnServer(Address):
 
 
 class Identity(NamedTuple):
-    """Whose permissions a session has."""
+    """The sender whose permissions a session has."""
 
     address: str = ""
     certified_user: bytes = b""
@@ -86,7 +86,7 @@ class RequestSession:
 
     def __init__(self, sender: _Sender) -> None:
         self.author: Author | None = None
-        """Who makes the changes, if the sender has named somebody. The name of a user takes precedence."""
+        """The author of the changes, if the sender has named one. The name of a user takes precedence."""
         self._sender: Final = sender
         self._next: Session = sender.counted
         self._download: Download | None = None

@@ -29,12 +29,12 @@ class InputBuffer:
         self._data = b""
         self._position = 0  # Everything in _data before it has been parsed.
         # Parsers set these three when content begins.
-        self._content_bytes = 0  # Its size.
+        self._content_bytes = 0  # The size of the content.
         self._missing_bytes = 0  # How much of the content has not been parsed yet.
-        self._is_discarding = False  # Whether it belongs to a request that isn't executed.
+        self._is_discarding = False  # Whether the content belongs to a request that isn't executed.
         self._pieces: list[bytes] = []  # The rest of the content; each piece but the last has PIECE_BYTES.
         self._sink: Callable[[bytes], None] | None = None  # Gets the content instead.
-        self._last_byte = b""  # Of the content so far.
+        self._last_byte = b""  # The last byte of the content so far.
         self._stopped = False
 
     # What each parser defines

@@ -74,7 +74,7 @@ class RequestParser(InputBuffer):
         self._plain_bytes_max = min(PIECE_BYTES, max_file_bytes)
         self._line = b""  # The beginning of a request line, up to the last of telnet's options in it.
         self._line_has_cr = False  # The last request line ended in CRLF.
-        self._rule: Rule | None = None  # Of the request whose content is being read.
+        self._rule: Rule | None = None  # The rule of the request whose content is being read.
         self._values: dict[str, Any] = {}  # What its line says.
         self._fault = ""  # What is wrong with that request.
         self._details: SetDetails | BadRequest | None = None  # For the next request.
@@ -101,7 +101,7 @@ class RequestParser(InputBuffer):
         if self._rule is None or not self._rule.has_file_content:
             return None
         request = self._rule.build({**self._values})
-        assert not isinstance(request, SetDetails), "attributes are no file"
+        assert not isinstance(request, SetDetails), "attributes aren't a file"
         return request if self._details is None else _with_details(request, self._details), self._content_bytes
 
     def next_requests(self, count_max: int) -> list[Request]:
@@ -110,7 +110,7 @@ class RequestParser(InputBuffer):
         data, position = self._data, 0
         while position < len(data) and len(requests) < count_max:
             # This shortcut for complete reads and writes saves a tenth of a server's processor time.
-            # It never decides that a request is malformed.
+            # The shortcut never decides that a request is malformed.
             if self._rule is None and not (self._line or self._details) and (match := _match_plain(data, position)):
                 start = match.end()
                 if name := match[1]:

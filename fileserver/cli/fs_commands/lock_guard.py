@@ -63,7 +63,7 @@ def descendants(spared: Collection[int] = ()) -> dict[int, int]:
     """Return the process group of each descendant of this process, except for ``spared`` and their descendants."""
     children: defaultdict[int, dict[int, int]] = defaultdict(dict)
     for process in map(int, filter(str.isdigit, os.listdir("/proc"))):
-        with suppress(OSError, ValueError):  # It has just exited.
+        with suppress(OSError, ValueError):  # The process has just exited.
             _state, parent, group, *_ = Path(f"/proc/{process}/stat").read_bytes().rpartition(b")")[2].split()
             if process not in spared:
                 children[int(parent)][process] = int(group)

@@ -39,12 +39,12 @@ class Call:
         self.request = request
         self.needs_leader = needs_leader
         self.is_urgent = is_urgent
-        """Whether it may be pipelined only with other urgent requests, and never beyond its timeout."""
+        """Whether the request may be pipelined only with other urgent requests, and never beyond its timeout."""
         self.is_change = is_change(request)
         self.is_long = is_long(request)
-        """Whether it can take the servers seconds, and would be expensive to repeat."""
+        """Whether the request can take the servers seconds, and would be expensive to repeat."""
         self.needs_identity = self.is_change
-        """Whether it may be sent again, so that the cluster has to recognise it."""
+        """Whether the request may be sent again, so that the cluster has to recognise it."""
         self.transfer: Transfer | None = None
         """Makes an attempt in place of `Connection.exchange`, to stream content. The call has the connection alone."""
         self.keeps_connection = False

@@ -85,7 +85,7 @@ class Connection:
 
     @property
     def is_ours(self) -> bool:
-        """Whether it belongs to this process, and not to its parent."""
+        """Whether the connection belongs to this process, and not to its parent."""
         return self._process_id == self._driver.process_id()
 
     def is_usable(self) -> bool:

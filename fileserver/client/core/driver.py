@@ -47,7 +47,7 @@ class Event(Protocol):
     """A flag that is set once."""
 
     def set(self) -> None:
-        """Set the flag, and wake all who wait for it."""
+        """Set the flag, and wake everything that waits for it."""
 
     def is_set(self) -> bool:
         """Return whether the flag is set."""
@@ -60,10 +60,10 @@ class Task(Protocol):
     """A function that runs in the background."""
 
     def cancel(self) -> None:
-        """Cancel it if that is possible. A thread can't be cancelled, so it must be told to end as well."""
+        """Cancel the task if that is possible. A thread can't be cancelled, so it must be told to end as well."""
 
     async def join(self) -> None:
-        """Wait until it has ended."""
+        """Wait until the task has ended."""
 
 
 class Driver(Protocol):

@@ -30,7 +30,7 @@ from fileserver.protocol.requests import Request
 
 T = TypeVar("T")
 Reply: TypeAlias = Item | list[Item]
-"""A successful reply. That to `ListFiles`, `Log` or `Dump` is the list of its parts."""
+"""A successful reply. For `ListFiles`, `Log` and `Dump`, this is a list of the reply's items."""
 
 _Received = TypeVar("_Received", bound=Reply)
 
@@ -49,24 +49,24 @@ _UNKNOWN_REQUEST: Final = (Reason.UNKNOWN_REQUEST, Reason.NOT_A_CHANGE)
 
 
 def is_change(request: Request) -> bool:
-    """Return whether it can change files, users or quotas."""
+    """Return whether a request can change files, users or quotas."""
     return type(request) is Proposal and type(request.commands[0]) is not Checkpoint
 
 
 def needs_memory(request: Request) -> bool:
-    """Return whether a server refuses it when memory is nearly full."""
+    """Return whether a server refuses a request when memory is nearly full."""
     commands = request.commands if type(request) is Proposal and is_change(request) else ()
     return any(DECLARATIONS[type(each)].needs_memory for each in commands)
 
 
 def needs_disk(request: Request) -> bool:
-    """Return whether a server refuses it when disks are full."""
+    """Return whether a server refuses a request when disks are full."""
     commands = request.commands if type(request) is Proposal and is_change(request) else ()
     return any(DECLARATIONS[type(each)].needs_disk for each in commands)
 
 
 def is_long(request: Request) -> bool:
-    """Return whether it can take the servers seconds, and would be expensive to repeat."""
+    """Return whether a request can take the servers seconds, and would be expensive to repeat."""
     if type(request) is not Proposal:
         return type(request) is Dump or (type(request) is ListFiles and request.limit is None)
     # The sum is faster to get, and rules out most proposals.

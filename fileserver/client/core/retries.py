@@ -49,7 +49,7 @@ class Patience:
 
     def learn(self, reply_seconds: float) -> None:
         """Take into account how long a reply took."""
-        if self.seconds != PATIENCE_SECONDS or 2 * reply_seconds > PATIENCE_SECONDS:  # Rarely, and `max` is slow.
+        if self.seconds != PATIENCE_SECONDS or 2 * reply_seconds > PATIENCE_SECONDS:  # This is rare, and `max` is slow.
             self.seconds = max(PATIENCE_SECONDS, 2 * reply_seconds, self.seconds / 2)
 
 
@@ -122,7 +122,7 @@ class Retries:
 
         Raises:
             NotAppliedError: there won't be another one.
-            OutcomeUnknownError: nor will there, and an earlier one may have changed something.
+            OutcomeUnknownError: there won't be another one, and an earlier one may have made the change.
         """
         if failure.maybe_applied:
             self._unsettled = failure

@@ -138,9 +138,9 @@ class Session:
 
         Args:
             commands: a transaction, whose last command gets the content.
-            size_bytes: that of the content; None if it is unknown.
+            size_bytes: the size of the content; None if it is unknown.
             with_trailer: whether `Upload.commit` may add attributes.
-            author: who makes the change, unless the session has a `name`.
+            author: the author of the change, unless the session has a `name`.
         """
         is_transaction = with_trailer or len(commands) > 1 or size_bytes is None
         call = Call(Proposal(tuple(commands), author=author, is_transaction=is_transaction))

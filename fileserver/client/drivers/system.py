@@ -59,7 +59,7 @@ class SocketChannel:
         self._server: Final = server
         self._encryption: Final = encryption
         self._unread = b""
-        """What `is_quiet` has received, since TLS can't peek. It may be an early refusal, so `receive` returns it."""
+        """Bytes that `is_quiet` has received, since TLS can't peek. `receive` returns them first."""
         self._readable: Final = select.poll() if hasattr(select, "poll") else None  # Eventlet removes it.
         if self._readable is not None:
             self._readable.register(connected, select.POLLIN)
@@ -83,7 +83,7 @@ class SocketChannel:
             return 0
         try:
             return int.from_bytes(fcntl.ioctl(self._socket, termios.TIOCOUTQ, bytes(4)), sys.byteorder)
-        except (OSError, ValueError):  # It is closed.
+        except (OSError, ValueError):  # The socket is closed.
             return 0
 
     def shut_down(self) -> None:

@@ -28,7 +28,7 @@ _UNWINDING_SECONDS: Final = 1.0
 
 
 class _Ending(Enum):
-    """Who gives up the lock."""
+    """The reason why the lock is given up."""
 
     BLOCK = auto()
     """The end of the block, or a call of `release` within it."""
@@ -258,7 +258,7 @@ class AsyncLock:
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
         held, is_same_task = self._blocks.end(_task_id())
-        scope, has_failed = held._scope, True  # noqa: SLF001 - it is of this module
+        scope, has_failed = held._scope, True  # noqa: SLF001 - the class is in this module
         try:
             # Only the task that entered a cancel scope can leave it. Releasing the lock makes the scope harmless.
             is_swallowed = is_same_task and scope.is_at_home and scope.block.cancel_scope.__exit__(kind, error, trace)

@@ -80,7 +80,7 @@ class Holding:
             self.lose(str(error))
             self.check()
         except (NotAppliedError, OutcomeUnknownError):
-            pass  # It will expire.
+            pass  # The lock will expire.
 
     async def _send(self, request: Proposal) -> Reply:
         return await self._session.call_urgently(request, self.lease.seconds / _ATTEMPTS)

@@ -73,7 +73,7 @@ class Place:
     async def leave(self) -> None:
         """Delete the entry, if there is one."""
         if self.entry:
-            with suppress(ClientError):  # It will expire.
+            with suppress(ClientError):  # The entry will expire.
                 await self._call(Proposal((Delete(self.entry),)))
             self.forget()
 

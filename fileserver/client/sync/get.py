@@ -243,7 +243,7 @@ class _Attempt:
         for path in sorted(wanted) if others else ():
             if not path or path in self._local or (other := others.get(folded(path))) is None:
                 continue
-            old = parent_of(path) + other[len(parent_of(other)) :]  # Its parent may have been renamed by now.
+            old = parent_of(path) + other[len(parent_of(other)) :]  # The parent may have been renamed by now.
             if old not in self._local or old in wanted or last_of(old) == last_of(path):
                 continue
             if counterpart_of(old) in wanted or not self._is_alias(path):

@@ -8,7 +8,7 @@ Action: TypeAlias = Literal["put", "get", "delete"]
 
 
 class Report(Protocol):
-    """Is told what a transfer does. Paths are relative."""
+    """Receives what a transfer does. Paths are relative."""
 
     def expect(self, files: int, size_bytes: int) -> None:
         """Note how much there is to compare or transfer."""
@@ -26,7 +26,7 @@ class Report(Protocol):
         """Note what can't be transferred or deleted."""
 
     def warn(self, text: str) -> None:
-        """Note something that the user should know, but that is no failure."""
+        """Note something that the user should know, but that isn't a failure."""
 
 
 class Meter:

@@ -155,7 +155,7 @@ class Watcher:
             connection.close()
             return
         cluster_id = connection.status.get("cluster_id") or self._cluster_id
-        if self._cluster_id not in (None, cluster_id):  # Its versions mean something else.
+        if self._cluster_id not in (None, cluster_id):  # Another cluster's versions mean something else.
             self.is_loaded = False
         self._cluster_id = cluster_id
         if not self.is_loaded:

@@ -37,7 +37,7 @@ class Request:
     address: str = ""
     """The client's IP address."""
     certified_user: bytes = b""
-    """Whom the client's certificate names; empty if nobody."""
+    """The user in the client's certificate; empty without one."""
     is_encrypted: bool = False
     trailers: dict[str, str] = attrs.field(factory=dict)
     """The fields after the last chunk of HTTP's own chunked encoding, like `headers`. Known at the end of the body."""

@@ -54,7 +54,7 @@ class HttpsAcceptor:
         self._port: Final = port
         self._limits: Final = limits
         self._make: Final = make
-        self._over_limit: Final[set[socket.socket]] = set()  # They get a brief handshake, to learn the reason.
+        self._over_limit: Final[set[socket.socket]] = set()  # A brief handshake lets these learn the reason.
         self._tasks: Final[set[asyncio.Task[None]]] = set()
 
     def start(self, listeners: Iterable[socket.socket]) -> None:

@@ -148,7 +148,7 @@ def expires_in(request: Request, given: Mapping[str, bytes]) -> int | None:
 
 
 def author(request: Request) -> Author:
-    """Return who makes a change: the percent-decoded header ``Client-Name``, or the client's address."""
+    """Return the author of a change: the percent-decoded header ``Client-Name``, or the client's address."""
     header = request.headers.get("client-name")
     if header is None:
         return Author(stored_name(request.address.encode()) or b"-")

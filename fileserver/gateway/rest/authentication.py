@@ -1,4 +1,4 @@
-"""Who sends a request: by the cookie that the web page's sign-in form sets, by ``Authorization``, or by a certificate.
+"""Identifies a request's sender: by the cookie of the page's sign-in form, by ``Authorization``, or by a certificate.
 
 The server process checks the token, with the ``auth`` of the line protocol. The cookie has the token itself, so it
 works with every server and after a restart. Scripts can't read it, and browsers don't send it with requests of other
@@ -75,7 +75,7 @@ def _credentials(user: bytes, token: bytes) -> SignIn:
 
 
 def identity_of(request: Request) -> Identity:
-    """Return who sends a request."""
+    """Return the sender of a request."""
     has_credentials = "cookie" in request.headers or "authorization" in request.headers
     sign_in = (_cookie_credentials(request) or _header_credentials(request)) if has_credentials else None
     return Identity(request.address, request.certified_user, sign_in=sign_in)

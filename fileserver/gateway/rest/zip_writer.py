@@ -42,7 +42,7 @@ class Entry:
     modified: int
     """In seconds since 1970."""
     mode: int
-    """Its type and permissions, as in ``st_mode``."""
+    """The type and permissions, as in ``st_mode``."""
 
 
 class ZipWriter:

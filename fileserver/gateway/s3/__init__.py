@@ -2,7 +2,7 @@
 
 Start reading at :mod:`~fileserver.gateway.s3.app`.
 
-* ``authentication``, ``signatures``: find out who sends a request
+* ``authentication``, ``signatures``: identify the sender of a request
 * ``payload``, ``aws_chunked``, ``integrity``, ``checksums``: receive and verify bodies
 * ``api``: the operations, with ``errors`` and ``xml`` for their responses
 """

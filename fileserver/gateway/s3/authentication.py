@@ -1,4 +1,4 @@
-"""Who sends a request to the S3 port.
+"""Identifies the sender of a request to the S3 port.
 
 The gateway checks signatures, with keys that it gets from its server and remembers. What it remembers may be out of
 date, and that is safe in both directions. A signature is only refused after asking the server again. And a session has
@@ -38,7 +38,7 @@ class Sender:
     session: RequestSession
     """Has the sender's rights."""
     user: str = ""
-    """Empty if the sender is no user."""
+    """Empty if the sender isn't a user."""
     chunks: ChunkVerifier | None = None
     """Verifies signed chunks and trailers. Without it, their signatures are skipped."""
 
@@ -53,7 +53,7 @@ class Authenticator:
         self._keys: Final[dict[bytes, Key]] = {}
 
     async def authenticate(self, request: Request, *, fresh: bool = False) -> Sender:
-        """Return who sends a request, and add the headers in its query to the others.
+        """Return the sender of a request, and add the headers in its query to the others.
 
         Call this again with ``fresh`` if the server denies something. Raises S3Error and ClientError.
         """
@@ -93,7 +93,7 @@ class Authenticator:
 
     async def _verify_afresh(self, request: Request) -> Sender:
         name = _claimed_user(request)
-        await self._look_up(name or ANYONE)  # It has no key, but the answer tells whether there are users.
+        await self._look_up(name or ANYONE)  # The answer for anyone tells whether there are users.
         try:
             return self._verify(request)
         except S3Error:

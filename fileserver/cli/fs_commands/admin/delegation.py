@@ -38,7 +38,7 @@ def valid_everywhere(context: click.Context, client: Client) -> Iterator[Auth | 
             with client_with(context, credentials, *members) as admin:  # The local server may have left the cluster.
                 admin.users.remove(name)
         except DeniedError:
-            pass  # It was removed, and the request was sent again.
+            pass  # The user was removed, and the request was sent again.
         except ClientError as error:
             how = as_typed(f"bin/fs users remove {name}")
             click.echo(f"a temporary user is left ({error}): remove it with {how}", err=True)

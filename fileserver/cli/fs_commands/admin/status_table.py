@@ -43,7 +43,7 @@ class Row:
 
     address: Address
     status: dict[str, Any] | str
-    """The status, or why there is none."""
+    """The status, or why it is unavailable."""
     server_id: int | None = None
     """The id that any server of the cluster gives for this address; None if there is none."""
 

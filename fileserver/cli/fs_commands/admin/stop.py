@@ -40,7 +40,7 @@ def stop(context: click.Context) -> None:
     """
     servers = context.obj["servers"]
     is_guess = context.find_root().get_parameter_source("servers") is ParameterSource.DEFAULT
-    if is_guess and not running_servers():  # Others may have a cluster at the usual addresses.
+    if is_guess and not running_servers():  # Other people may have a cluster at the usual addresses.
         fail(as_typed("no cluster was started with bin/start_cluster here; name the servers to stop with --servers"))
     tls, auth = tls_for(context, servers), administrator(context)
     rows = status_table.ask_all(servers, is_guess=is_guess, tls=tls)

@@ -21,9 +21,6 @@ from fileserver.cli.units import Count, Size
 from fileserver.client import BadRequestError, Client
 from fileserver.client.arguments import encode_prefix
 from fileserver.host.programs import as_typed
-from fileserver.model.users import ANYONE
-
-_ANYONE = ANYONE.decode()
 
 
 def _prefixes(level: str, meaning: str) -> Callable[[Callable[..., None]], Callable[..., None]]:

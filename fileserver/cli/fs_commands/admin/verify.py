@@ -93,7 +93,7 @@ def _stop(context: click.Context, client: Client, servers: Servers, name: str, d
                 except BadRequestError as error:
                     refusals[server] = str(error)
                 except ClientError:
-                    pass  # It may end before its reply arrives.
+                    pass  # The server may end before its reply arrives.
     return refusals
 
 

@@ -86,7 +86,7 @@ class ClusterStates:
     _own: Sessions
     _tls: SSLContext | None
     _members: list[dict[str, Any]] = attrs.field(factory=list, init=False)
-    """The servers as this one last knew them."""
+    """The members in this server's latest status."""
     _sessions: dict[str, Session] = attrs.field(factory=dict, init=False)
     """The sessions with the other servers, by address."""
     _question: asyncio.Task[list[dict[str, Any]]] | None = attrs.field(default=None, init=False)

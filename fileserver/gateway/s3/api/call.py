@@ -38,7 +38,7 @@ class Location:
     key: str
     """Empty for the bucket itself."""
     name: Name
-    """That of the file; for a bucket, that of its marker."""
+    """The name of the object's file, or of the bucket's marker."""
 
     @classmethod
     def of(cls, bucket: str, key: str) -> Location:

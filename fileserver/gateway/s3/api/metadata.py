@@ -76,7 +76,7 @@ def attributes_from(headers: Mapping[str, str]) -> dict[str, str]:
     if user_bytes > _USER_BYTES_MAX or size_bytes > _HEADER_BYTES_MAX:
         size, most = (user_bytes, _USER_BYTES_MAX) if user_bytes > _USER_BYTES_MAX else (size_bytes, _HEADER_BYTES_MAX)
         raise S3Error("MetadataTooLarge", "The metadata headers are too large.", Size=size, MaxSizeAllowed=most)
-    if "aws-chunked" in attributes.get("content-encoding", ""):  # That describes the request, not the object.
+    if "aws-chunked" in attributes.get("content-encoding", ""):  # This coding is only for the request.
         codings = [each for each in attributes.pop("content-encoding").split(",") if each.strip() != "aws-chunked"]
         if codings:
             attributes["content-encoding"] = ",".join(codings).strip()
