@@ -29,6 +29,7 @@ class Call:
         "reply",
         "request",
         "retries",
+        "takes_idle",
         "transfer",
     )
 
@@ -49,6 +50,8 @@ class Call:
         """Makes an attempt in place of `Connection.exchange`, to stream content. The call has the connection alone."""
         self.keeps_connection = False
         """Whether the connection belongs to the caller once the `transfer` has succeeded."""
+        self.takes_idle = True
+        """Whether an idle connection will do. A watch that never returns its connection leaves those to requests."""
         self.error: Exception | None = None
         """An AttemptError if the request can be sent again."""
 

@@ -162,7 +162,7 @@ class Session:
 
     async def attempt(self, calls: Sequence[Call], retries: Retries) -> None:
         """Send requests on one connection, and give each a reply or an error. Keep the connection if it still works."""
-        connection = None if retries.redirect else self._take_idle()
+        connection = self._take_idle() if calls[0].takes_idle and not retries.redirect else None
         try:
             if connection is None:
                 connection = await self.servers.connect(retries.redirect, retries.check_until)

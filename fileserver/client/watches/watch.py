@@ -142,8 +142,10 @@ class Watcher:
 
     async def _connect(self, timeout_seconds: float | None) -> None:
         """Begin the watch on any server."""
+        call = Call(queries.Watch())
+        call.takes_idle = False
         try:
-            await self._session.open(Call(queries.Watch()), self._begin, timeout_seconds)
+            await self._session.open(call, self._begin, timeout_seconds)
         except BaseException:
             self._disconnect()
             raise
