@@ -16,7 +16,7 @@ match_sequences: Final = re.compile(
         | \xfa (?:[^\xff]|\xff[^\xf0]){0,500} \xff\xf0  # a subnegotiation
         | \xfa (?:[^\xff]|\xff[^\xf0]){500}             # the beginning of an endless one
         | [\xec-\xf9\xff]                               # another command, or an escaped FF
-    ))++
+    )){1,1000}                                          # not ++, which takes half a sequence before Python 3.11.5
     | \xff(?=[^\xec-\xff])                              # a stray FF, which belongs to the line
     """,
     re.DOTALL | re.VERBOSE,

@@ -18,7 +18,7 @@ _TOKEN: Final = re.compile(
     | (?P<everything> (?<![^/]) \*{2,} \Z )
     | (?P<any> \*+ )
     | (?P<one> \? )
-    | \[ (?P<negation> [!^]?+ ) (?P<set> \]?+ (?: \[:[a-z]+:\] | \\. | [^\]\\] )*+ ) \]
+    | \[ (?P<negation> [!^]?+ ) (?P<set> \]?+ (?> (?: \[:[a-z]+:\] | \\. | [^\]\\] )* ) ) \]
     | (?: \\ | (?![\[\\]) ) (?P<literal> . )
     """,
     re.VERBOSE | re.DOTALL,

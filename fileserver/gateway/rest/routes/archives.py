@@ -29,7 +29,7 @@ _DIRECTORY_IN_MEMORY_BYTES: Final = 1 << 20
 _COLLECTED_BYTES: Final = 64 * 1024
 _UNSAFE_BYTE: Final = re.compile(rb"[\\\0]|(?<=^[A-Za-z]):")
 """A separator on Windows, the end of a string in C, and the colon of a drive."""
-_FALSE_ESCAPE: Final = re.compile(rb"(?i)%(?=(25)*+(00|2E|5C))|(?<=^[A-Z])%(?=(25)*+3A)|(?<![^/])%(?=(25)*+2F(?![^/]))")
+_FALSE_ESCAPE: Final = re.compile(rb"(?i)%(?=(25)*(00|2E|5C))|(?<=^[A-Z])%(?=(25)*3A)|(?<![^/])%(?=(25)*2F(?![^/]))")
 """A percent sign that could be taken for one of `_safe_path`. Others stay, so that most paths are unchanged."""
 _is_only_dots: Final = re.compile(rb"[\0- \x7f]*+(?:\.[\0- \x7f]*+){1,2}").fullmatch
 """Whether a segment is ``.`` or ``..``, at least to programs that drop spaces or control characters."""
