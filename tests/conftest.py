@@ -4,6 +4,7 @@ import fcntl
 import gc
 import os
 import signal
+import sys
 import time
 from collections.abc import Iterator
 from functools import lru_cache, partial
@@ -14,7 +15,6 @@ from typing import IO
 
 import pytest
 from hypothesis import settings
-from hypothesis.internal.conjecture import providers
 
 from fileserver.config import local_cluster
 from fileserver.local_cluster.certificates import make_certificates
@@ -30,7 +30,9 @@ settings.register_profile("suite", derandomize=True, deadline=None, database=Non
 settings.load_profile("suite")
 # Hypothesis also draws the constants of whichever modules are loaded, and has no setting against that. So the examples
 # would depend on the tests that a worker has run before.
-providers._get_local_constants = providers.Constants  # noqa: SLF001
+providers = sys.modules.get("hypothesis.internal.conjecture.providers")  # Old versions draw no such constants.
+if hasattr(providers, "_get_local_constants"):
+    providers._get_local_constants = providers.Constants  # noqa: SLF001
 
 
 def pytest_configure() -> None:
