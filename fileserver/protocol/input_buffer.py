@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from abc import ABC, abstractmethod
 from collections.abc import Callable
 from typing import Any, Final
 
@@ -10,7 +11,7 @@ from fileserver.model.contents import PIECE_BYTES, Content, content_of
 _CRLF: Final = b"\r\n"
 
 
-class InputBuffer:
+class InputBuffer(ABC):
     """The base of the parsers. It holds no more memory than has arrived, whatever size a request announces."""
 
     __slots__ = (
@@ -40,22 +41,22 @@ class InputBuffer:
     # What each parser defines
 
     @property
+    @abstractmethod
     def in_request(self) -> bool:
         """Whether a request has begun to arrive and is not complete."""
-        raise NotImplementedError
 
     @property
+    @abstractmethod
     def why_incomplete(self) -> str:
         """What is wrong with that request if nothing follows."""
-        raise NotImplementedError
 
+    @abstractmethod
     def announced(self) -> tuple[Any, int] | None:
         """Return the request whose large content is arriving, and the content's size; None if it can't be diverted."""
-        raise NotImplementedError
 
+    @abstractmethod
     def next_requests(self, count_max: int) -> list[Any]:
         """Return the next complete requests."""
-        raise NotImplementedError
 
     # What they share
 

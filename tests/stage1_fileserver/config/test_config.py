@@ -2,6 +2,7 @@
 
 import json
 import pickle
+import socket
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
@@ -21,7 +22,7 @@ from fileserver.config import (
     server_at,
     with_s3,
 )
-from fileserver.config.addresses import parse_hosts
+from fileserver.config.addresses import parse_hosts, resolve
 from raftnode.network.tls.files import TlsFiles
 
 Document = dict[str, Any]
@@ -383,3 +384,12 @@ def test_a_list_of_hosts_needs_no_ports() -> None:
     assert [*map(str, parse_hosts("a, b:1 [::1]"))] == ["a:8080", "b:1", "[::1]:8080"]
     with pytest.raises(ValueError, match="8080"):
         parse_hosts("8080")
+
+
+def test_a_host_has_its_addresses_or_none(monkeypatch: pytest.MonkeyPatch) -> None:
+    def fail(*_: object, **__: object) -> None:
+        raise socket.gaierror(socket.EAI_NONAME, "unknown name")
+
+    assert resolve("127.0.0.1") == ["127.0.0.1"]
+    monkeypatch.setattr(socket, "getaddrinfo", fail)  # The real resolver would ask the network.
+    assert resolve("unknown") == []
