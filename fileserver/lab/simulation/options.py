@@ -274,6 +274,8 @@ class RunOptions:
             scrub_pause_us=rng.choice((2_000_000, 10_000_000, 3600_000_000)),
             repair_pause_us=rng.choice((300_000, 3_000_000)),
         )
+        if blobs.scrub_pause_us == 10_000_000:
+            blobs = attrs.evolve(blobs, scrubbed_at_once_bytes=1)
         return attrs.evolve(self, blobs=blobs, blob_bytes=rng.choice((BLOCK_BYTES, 2 * BLOCK_BYTES, BLOB_BYTES_MAX)))
 
     def with_much_large_content(self) -> RunOptions:

@@ -53,7 +53,7 @@ class BlobStore:
         self.writer: Final = BlobWriter(directory, store, self.cache, node, options, runtime, self._note_damage)
         self.reader: Final = BlobReader(directory, self.cache, self.writer, runtime, self._note_damage)
         self.exchange: Final = BlobExchange(store, node, self.reader, self.writer, gone, runtime)
-        self.scrubber: Final = Scrubber(store, node, self.cache, self.writer, self.reader, options, runtime)
+        self.scrubber: Final = Scrubber(directory, store, node, self.cache, self.writer, self.reader, options, runtime)
         new_fetcher = partial(BlobFetcher, self._table, self.exchange, self.reader, self.writer, runtime)
         self.repairs: Final = Repairs(directory, self._table, node, self.writer, gone, new_fetcher, runtime, say)
         self._sweeper: Final = Sweeper(node, self.writer, self.exchange, runtime, self._discard)

@@ -13,11 +13,13 @@ from typing import Final
 
 from fileserver.model.blobs import BLOCK_BYTES, BlobId
 from fileserver.server.blobs.file_format import BlobDamaged, check_blocks, encode_footer, file_name, footer_bytes, id_in
-from raftnode.storage.errors import DiskHealth
-from raftnode.storage.filesystem import FileSystem, OpenMode
+from raftnode.storage.errors import DiskFailed, DiskHealth
+from raftnode.storage.filesystem import FileSystem, OpenMode, write_all
 
 DIRECTORY_NAME: Final = "content"
 _TEMPORARY_NAME: Final = "next.tmp"
+_SCRUB_POSITION_NAME: Final = "scrub"
+"""A file of one byte beside the directory. It is only a hint, so it has no checksum and isn't flushed."""
 TEMPORARY_ERRORS: Final = frozenset({errno.EMFILE, errno.ENFILE, errno.ENOMEM})
 
 
@@ -123,3 +125,29 @@ class BlobDirectory:
                     self._filesystem.unlink(path)
             except OSError as error:
                 raise self._health.failed("removing", path, error) from error
+
+    def read_scrub_position(self) -> int:
+        """Return what `write_scrub_position` has saved, or 0 if that can't be read."""
+        try:
+            handle = self._filesystem.open(self.path.with_name(_SCRUB_POSITION_NAME), OpenMode.READ)
+            try:
+                return int.from_bytes(self._filesystem.read(handle, 1, 0))
+            finally:
+                self._filesystem.close(handle)
+        except OSError:
+            return 0
+
+    def write_scrub_position(self, position: int) -> None:
+        """Save a number below 256, unless the disk is full or the process lacks resources. Raises DiskFailed."""
+        self._health.require()
+        path = self.path.with_name(_SCRUB_POSITION_NAME)
+        try:
+            handle = self._create(path)
+            try:
+                write_all(self._filesystem, handle, [bytes([position])], 0, flush=False)
+            finally:
+                self._filesystem.close(handle)
+        except OSError as error:
+            failure = None if error.errno in TEMPORARY_ERRORS else self._health.error_for("writing", path, error)
+            if isinstance(failure, DiskFailed):
+                raise failure from error

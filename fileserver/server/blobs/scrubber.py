@@ -1,4 +1,9 @@
-"""Reads all blobs slowly, so that damage is found while other servers still have good copies."""
+"""Reads all blobs slowly, so that damage is found while other servers still have good copies.
+
+The blobs are divided into `SLICES` by their numbers. Each hour, a *round* reads the next slices until it has read a few
+GiB or has finished the *pass*. So a small store is checked every hour, and one of a terabyte or more once a week. A
+restart continues the pass, since a server that restarts every day would otherwise never reach its end.
+"""
 
 from __future__ import annotations
 
@@ -8,6 +13,7 @@ import attrs
 
 from fileserver.model.blobs import BlobId
 from fileserver.server.blobs.cache import BlobCache
+from fileserver.server.blobs.directory import BlobDirectory
 from fileserver.server.blobs.options import BlobOptions
 from fileserver.server.blobs.reader import BlobReader
 from fileserver.server.blobs.writer import BlobWriter
@@ -16,13 +22,15 @@ from raftnode.node.node import Node
 from raftnode.runtime import Runtime
 from raftnode.storage.filesystem import OpenMode
 
+SLICES: Final = 150
 _LOOKED_AT_ONCE: Final = 1000
 
 
 @attrs.define(eq=False)
 class Scrubber:
-    """Checks all files after a start, and then from time to time. It fills the cache on the way, if that has room."""
+    """Makes a round after a start, and then from time to time. It fills the cache on the way, if that has room."""
 
+    _directory: BlobDirectory
     _store: Store
     _node: Node
     _cache: BlobCache
@@ -34,13 +42,18 @@ class Scrubber:
     """How many have been completed since the start."""
 
     async def run(self) -> None:
-        """Make passes until cancelled."""
-        table = self._store.sealer.table
+        """Make rounds until cancelled. Raises DiskFailed."""
+        table, run_blocking = self._store.sealer.table, self._runtime.run_blocking
+        first = await run_blocking(self._directory.read_scrub_position) % SLICES if self._writer.saved else 0
         while True:
+            end = SLICES
             if table.ids() or self._writer.saved:
                 await self._catch_up()
-                await self._check_all(table.ids())
-            self.passes += 1
+                end = await self._check_slices(await self._check_presence(table.ids()), first)
+            self.passes += end == SLICES
+            if end % SLICES != first:
+                first = end % SLICES
+                await run_blocking(self._directory.write_scrub_position, first)
             await self._runtime.sleep(self._options.scrub_pause_us)
 
     async def _catch_up(self) -> None:
@@ -49,18 +62,33 @@ class Scrubber:
         self._node.read_barrier(is_recent.set)
         await is_recent.wait()
 
-    async def _check_all(self, ids: list[BlobId]) -> None:
-        if not all(map(self._writer.has, ids)):  # The last wait may have begun long before a snapshot brought these.
-            await self._catch_up()
-        for count, blob_id in enumerate(ids, 1):  # Missing files come first, since finding them needs no disk.
+    async def _check_presence(self, ids: list[BlobId]) -> list[list[BlobId]]:
+        """Report the missing files of all slices, which needs no disk. Return the blobs of each slice."""
+        slices: list[list[BlobId]] = [[] for _ in range(SLICES)]
+        has_waited = False
+        for count, blob_id in enumerate(ids, 1):
+            slices[blob_id.number % SLICES].append(blob_id)
+            if not (has_waited or self._writer.has(blob_id)):
+                has_waited = True
+                await self._catch_up()  # The last wait may have begun long before a snapshot brought this blob.
             if not self._writer.has(blob_id):
                 await self._check(blob_id)
             if count % _LOOKED_AT_ONCE == 0:
                 await self._runtime.sleep(0)
-        for blob_id in ids:
-            if blob_id in self._writer.saved:
-                await self._check(blob_id)
-                await self._runtime.sleep(blob_id.size * 1_000_000 // self._options.scrubbed_bytes_per_second)
+        return slices
+
+    async def _check_slices(self, slices: list[list[BlobId]], first: int) -> int:
+        """Read the files of one round, and return the number of the slice that follows them."""
+        read_bytes = 0
+        for number in range(first, SLICES):
+            if read_bytes >= self._options.scrubbed_at_once_bytes:
+                return number
+            for blob_id in slices[number]:
+                if blob_id in self._writer.saved:
+                    await self._check(blob_id)
+                    read_bytes += blob_id.size
+                    await self._runtime.sleep(blob_id.size * 1_000_000 // self._options.scrubbed_bytes_per_second)
+        return SLICES
 
     async def _check(self, blob_id: BlobId) -> None:
         sealer = self._store.sealer

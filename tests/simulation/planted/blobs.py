@@ -27,7 +27,7 @@ from tests.simulation.planted.buggy_server import BuggyServer
 _LARGE = (
     "big=0.4 clients=2 users=0 watchers=0 past=0 transactions=0 history-bytes=2000 history-changes=20 "
     "content-memory-bytes=0 blob-bytes=4194304 unsaved-bytes=67108864 written-bytes=16777216 "
-    "scrub-rate=1073741824 scrub-pause-us=2000000 repair-pause-us=300000"
+    "scrub-rate=1073741824 scrub-bytes=1073741824 scrub-pause-us=2000000 repair-pause-us=300000"
 )
 _SNAPSHOTS = f"{_LARGE} snapshot-log-bytes=330 fault-pause-us=1000000 faults=kill"
 _ROT = f"{_LARGE} faults=content-rot fault-pause-us=100000"
