@@ -12,6 +12,8 @@ from typing import Final, NamedTuple
 
 import attrs
 
+from fileserver.model.values import value
+
 BLOCK_BYTES: Final = 128 * 1024
 """A blob is checked and cached in blocks of this size. The last one may be shorter."""
 BLOB_BYTES_MAX: Final = 32 * BLOCK_BYTES
@@ -56,7 +58,7 @@ class Blob:
         return Extent(self, 0, self.id.size)
 
 
-@attrs.frozen(weakref_slot=False)
+@value
 class Extent:
     """A range of bytes in a blob. It can be measured and sliced like ``bytes``."""
 

@@ -76,8 +76,9 @@ def size_of(content: Content) -> int:
 
 def memory_of(rope: Rope) -> int:
     """Estimate the memory that a rope takes beside its blobs. Loose pieces between extents are short and rare."""
-    ends = (rope[0], rope[-1]) if len(rope) > 1 else rope
-    return _EXTENT_MEMORY_BYTES * len(rope) + sum(len(piece) for piece in ends if isinstance(piece, bytes))
+    first_bytes = len(rope[0]) if type(rope[0]) is bytes else 0
+    last_bytes = len(rope[-1]) if type(rope[-1]) is bytes and len(rope) > 1 else 0
+    return _EXTENT_MEMORY_BYTES * len(rope) + first_bytes + last_bytes
 
 
 def cut(content: bytes) -> tuple[bytes, ...]:

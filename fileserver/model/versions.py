@@ -13,7 +13,8 @@ version  what is new
          `Copy`, `Rename`, `RenameAll`, `DeleteAll`, `CheckPrefix` and `SetKey`; multipart uploads; blobs;
          `ForgetContent`
 3        the history has a budget for large content, to which `ForgetContent` is limited; `ForgetDeleted`; limits for
-         the pieces of a file and the work of a proposal; renamed files have the date of the rename as well
+         the pieces of a file and the work of a proposal; renamed files have the date of the rename as well;
+         snapshots have large files in columns
 =======  ==========================================================================================================
 """
 
@@ -38,3 +39,4 @@ SEPARATE_LARGE_SINCE: Final = 3
 """Large content doesn't displace small content from the history, and copies and renames aren't charged for theirs."""
 BOUNDED_WORK_SINCE: Final = 3
 RENAME_DATES_SINCE: Final = 3
+BLOB_COLUMNS_SINCE: Final = 3

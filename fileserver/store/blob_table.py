@@ -51,9 +51,10 @@ class BlobTable:
 
     def open(self, blob_id: BlobId) -> Blob:
         """Return a blob, and add it without any blocks if it doesn't exist."""
-        blob = self.get(blob_id)
+        blob = self.get(blob_id) if blob_id in self._references else None  # Loading a snapshot saves two calls.
         if blob is None:
-            self.forget_freed()
+            if self.freed:
+                self.forget_freed()
             blob = Blob(blob_id)
             reference = self._references[blob_id] = _Reference(blob, self._note_freed)
             reference.id = blob_id

@@ -292,8 +292,9 @@ class FileTable:
     ) -> None:
         """Add files from a snapshot, without their attributes. Call `finish_loading` after the last of them."""
         self.content_bytes += sum(sizes)
-        self.large_bytes += _if_large(sizes[0])  # Only the first file of a chunk can be large.
-        self.rope_bytes += _memory_if_rope(contents[0])
+        if tuple in map(type, contents):
+            self.large_bytes += sum(size for size in sizes if size > PIECE_BYTES)
+            self.rope_bytes += sum(memory_of(content) for content in contents if type(content) is tuple)
         self.digest += fingerprint(sum(versions), sum(deadlines))
         if any(deadlines):
             expiring = zip(deadlines, versions, names, strict=True)

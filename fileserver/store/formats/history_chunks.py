@@ -16,6 +16,9 @@ Theory of operation
     ``IN_RUNS``  for each change whose replaced content is in a run: its version, the run and the size, in turn
     ===========  =====================================================================================================
 
+    Since cluster version 3, the runs that files still have are in ``CURRENT_RUNS`` instead: the names (array), and
+    the other fields of a ``RUN`` (columns).
+
     ``REPLACED`` comes last (:mod:`fileserver.store.files.replaced`). Each row has the version of a change, the versions
     that it and the next changes have replaced, and their content, or null where the history has that already.
 
@@ -25,8 +28,8 @@ Theory of operation
 
 from __future__ import annotations
 
-from collections.abc import Callable, Container, Iterator, Sequence
-from itertools import chain, count, islice, pairwise
+from collections.abc import Callable, Container, Iterator, Mapping, Sequence
+from itertools import chain, count, groupby, islice, pairwise
 from typing import Any, Final, NamedTuple, cast
 
 import cbor2
@@ -36,10 +39,13 @@ from fileserver.model.events import EventKind
 from fileserver.store.files.history import WRITES_FIELDS, History, Row
 from fileserver.store.files.replaced import GROUP_CHANGES_MAX, ReplacedContent
 from fileserver.store.files.runs import Run, RunTable
+from fileserver.store.files.stored_file import StoredFile
 from fileserver.store.files.transaction_spans import TransactionSpans
+from fileserver.store.formats.columns import pack_numbers, unpack_numbers
 from fileserver.store.formats.shared_content import PieceReader, PieceWriter
 from fileserver.store.formats.snapshot_chunks import (
     CHANGES,
+    CURRENT_RUNS,
     HISTORY,
     IN_PIECES,
     IN_RUNS,
@@ -57,6 +63,8 @@ RUN_FIELDS: Final = 4
 """The number of fields of a ``RUN``, without the name."""
 _BOUNDS_PER_CHUNK: Final = 4096
 _IN_RUNS_PER_CHUNK: Final = 1024
+_RUNS_PER_CHUNK: Final = 64
+"""Few enough for the longest names."""
 _ROW_BYTES: Final = 60
 """The most that a change takes besides its name and content."""
 
@@ -75,13 +83,7 @@ def history_chunks(history: History, current_versions: Container[int], writer: P
     in_runs = ((change, *place) for change, place in history.replaced_runs.items())
     while some := [*islice(in_runs, _IN_RUNS_PER_CHUNK)]:
         yield cbor2.dumps((IN_RUNS, *chain.from_iterable(some)))
-    for number, run in history.runs.by_number.items():
-        fields = RUN, number, run.start, run.end, run.last_version
-        if run.name is not None:
-            yield cbor2.dumps((*fields, run.name))
-        else:
-            yield from piece_chunks(pieces_of(run.content) if run.content else (), writer)
-            yield cbor2.dumps(fields)
+    yield from _run_chunks(history.runs, writer)
     rows: list[Sequence[Any]] = []
     chunk_bytes = 0
     for version, row in history.numbered_rows():
@@ -96,6 +98,33 @@ def history_chunks(history: History, current_versions: Container[int], writer: P
         yield _rows_chunk(rows)
     if history.replaced is not None:
         yield from _replaced_chunks(history.replaced, history, writer)
+
+
+def _run_chunks(runs: RunTable, writer: PieceWriter) -> Iterator[bytes]:
+    for is_current, group in groupby(runs.by_number.items(), lambda item: item[1].name is not None):
+        if is_current and runs.separates_large:
+            while some := [*islice(group, _RUNS_PER_CHUNK)]:
+                numbers, some_runs = zip(*some, strict=True)
+                _, *columns, names = zip(*some_runs, strict=True)
+                yield cbor2.dumps((CURRENT_RUNS, names, *map(pack_numbers, (numbers, *columns))))
+            continue
+        for number, run in group:
+            if not is_current:
+                yield from piece_chunks(pieces_of(run.content) if run.content else (), writer)
+            yield cbor2.dumps((RUN, number, run.start, run.end, run.last_version, *[run.name] * is_current))
+
+
+def load_current_runs(history: History, fields: Sequence[Any], files: Mapping[bytes, StoredFile]) -> None:
+    """Add the runs of a ``CURRENT_RUNS`` to a history."""
+    names, *columns = fields
+    runs = history.runs
+    for name, number, start, end, last_version in zip(
+        names, *(unpack_numbers(column, len(names)) for column in columns), strict=True
+    ):
+        _, _, size, content, _, _ = files[name]
+        if size != end or not number or number in runs.by_number:
+            raise BadSnapshot("a run has another size than its file, or no number of its own")
+        runs.add(Run(content, start, end, last_version, name), number)
 
 
 def _replaced_chunks(replaced: ReplacedContent, history: History, writer: PieceWriter) -> Iterator[bytes]:

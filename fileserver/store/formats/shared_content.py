@@ -5,19 +5,24 @@ writer and the reader both number the large loose pieces in order, and from clus
 again is replaced by its number. Long ropes are numbered in the same way.
 
 An extent is an array of its blob's number, size and checksum. Its start and end follow unless it is the whole blob.
+Most large files, such as photos, are *plain*: they consist of a few whole blobs. From cluster version 3 on, these
+are in columns, because a chunk for each would take most of the time.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable
-from itertools import chain
+from collections.abc import Iterable, Sequence
+from functools import partial
+from itertools import chain, islice, repeat
 from typing import Any, Final
 
 from fileserver.model.blobs import BLOB_BYTES_MAX, Blob, BlobId, Extent
 from fileserver.model.contents import PIECE_BYTES, Piece, Rope
 from fileserver.model.files import Attributes
+from fileserver.model.versions import BLOB_COLUMNS_SINCE, REAL_FILES_SINCE
 from fileserver.store.blob_table import Sealer
 from fileserver.store.files.file_table import FEW_ATTRIBUTES
+from fileserver.store.formats.columns import pack_numbers, unpack_numbers
 
 SHARED_BYTES_MIN: Final = 1024
 """Smaller content takes about as much memory as the rest of a file."""
@@ -26,14 +31,15 @@ SHARED_PIECES_MIN: Final = 4
 _SHARED_EXTENTS_MIN: Final = 16
 """The first extents of each rope aren't worth looking up."""
 _CHECKSUM_MAX: Final = (1 << 32) - 1
+_as_blob_id: Final = partial(tuple.__new__, BlobId)
 
 
 class PieceWriter:
     """Numbers the pieces and ropes that are written."""
 
-    def __init__(self, *, shares: bool) -> None:
-        """``shares`` is false if the snapshot must be readable for cluster version 1."""
-        self._shares: Final = shares
+    def __init__(self, cluster_version: int) -> None:
+        self._shares: Final = cluster_version >= REAL_FILES_SINCE
+        self._has_columns: Final = cluster_version >= BLOB_COLUMNS_SINCE
         self._numbers: Final[dict[int, int]] = {}
         """By id. All pieces existed when the snapshot began, so no two have the same, even if one is freed since."""
         self._rope_numbers: Final[dict[int, int]] = {}
@@ -51,6 +57,14 @@ class PieceWriter:
         """Return pieces of any kind as CBOR can hold them."""
         return self.encode([_fields_of(piece) if isinstance(piece, Extent) else piece for piece in pieces])
 
+    def is_plain(self, rope: Rope) -> bool:
+        """Return whether a rope goes into the columns of `encode_plain`."""
+        return (
+            self._has_columns
+            and len(rope) < SHARED_PIECES_MIN
+            and all(type(piece) is Extent and piece.end - piece.start == piece.blob.id.size for piece in rope)
+        )
+
     def earlier_rope(self, rope: Rope) -> int | None:
         """Return the number of a rope if it has been written before. Otherwise it has to be written now."""
         if not self._shares or len(rope) < SHARED_PIECES_MIN:
@@ -63,6 +77,12 @@ class PieceWriter:
         count = len(self._numbers)
         number = self._numbers.setdefault(id(piece), count)
         return number if number < count else piece
+
+
+def encode_plain(ropes: Sequence[Sequence[Extent]]) -> tuple[bytes | int, ...]:
+    """Return the number of blobs in each rope, and columns with the numbers, sizes and checksums of all blobs."""
+    ids = [extent.blob.id for extent in chain.from_iterable(ropes)]
+    return bytes(map(len, ropes)), *map(pack_numbers, zip(*ids, strict=True))
 
 
 def _fields_of(extent: Extent) -> tuple[int, ...]:
@@ -85,6 +105,7 @@ class PieceReader:
         self._pairs: Final[dict[tuple[str, str], tuple[str, str]]] = {}
         self._rope: list[Piece] = []
         self._earlier_rope: Rope = ()
+        self._plain_ropes: list[Rope] = []
 
     def decode(self, fields: Iterable[Any]) -> list[Any]:
         """Return the pieces for what `PieceWriter.encode` returned."""
@@ -100,7 +121,7 @@ class PieceReader:
     @property
     def has_rope(self) -> bool:
         """Whether there are pieces that haven't been taken."""
-        return bool(self._rope or self._earlier_rope)
+        return bool(self._rope or self._earlier_rope or self._plain_ropes)
 
     def extend_rope(self, fields: Iterable[Any]) -> None:
         """Add what `PieceWriter.encode_rope` returned to the next rope."""
@@ -124,6 +145,27 @@ class PieceReader:
         if len(rope) >= SHARED_PIECES_MIN:
             self._ropes.append(rope)
         return rope
+
+    def add_plain(self, lengths: Any, *columns: Any) -> None:
+        """Add the ropes for what `encode_plain` returned."""
+        numbers, sizes, checksums = (unpack_numbers(column, sum(lengths)) for column in columns)
+        if (
+            min(chain(lengths, numbers, sizes)) <= 0
+            or max(numbers) >= self._sealer.next_number
+            or max(sizes) > BLOB_BYTES_MAX
+            or max(checksums) > _CHECKSUM_MAX
+        ):
+            raise ValueError("the id of a blob is invalid")
+        ids = [*map(_as_blob_id, zip(numbers, sizes, checksums, strict=True))]
+        blobs = [*map(self._sealer.table.open, ids)]
+        self.blobs.update(zip(ids, blobs, strict=True))
+        extents = map(Extent, blobs, repeat(0), sizes)
+        self._plain_ropes += map(tuple, map(islice, repeat(extents), lengths))
+
+    def take_plain(self) -> list[Rope]:
+        """Return the ropes that were added since the last call."""
+        ropes, self._plain_ropes = self._plain_ropes, []
+        return ropes
 
     def _extent(self, fields: list[Any]) -> Extent:
         number, size, checksum, *bounds = fields

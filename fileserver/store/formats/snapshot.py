@@ -6,7 +6,7 @@ Theory of operation
     name with their attributes, the history (:mod:`fileserver.store.formats.history_chunks`), and the end. Blobs are
     only named; :mod:`fileserver.server.blobs` has their bytes.
 
-    A chunk has at most :data:`CHUNK_BYTES_MAX` bytes and takes less than 1 ms, so a server can save, send or restore a
+    A chunk has at most :data:`CHUNK_BYTES_MAX` bytes and takes 2 ms at most, so a server can save, send or restore a
     large snapshot while it serves requests. Chunks have no checksums: the storage of snapshots adds them.
 
     :class:`StoreRestore` builds a new state and replaces that of the store at the end, if the totals in the header are
@@ -23,10 +23,9 @@ import attrs
 import cbor2
 
 from fileserver.model.blobs import Blob
-from fileserver.model.contents import PIECE_BYTES, Content, content_of, size_of
+from fileserver.model.contents import PIECE_BYTES, Content, content_of, pieces_of, size_of
 from fileserver.model.files import Attributes, File, with_flags
 from fileserver.model.multipart import MultipartUpload, UploadedPart
-from fileserver.model.versions import REAL_FILES_SINCE
 from fileserver.store.files.history import History
 from fileserver.store.formats import legacy
 from fileserver.store.formats.columns import unpack_numbers
@@ -38,16 +37,18 @@ from fileserver.store.formats.history_chunks import (
     decode_row,
     decode_run,
     history_chunks,
+    load_current_runs,
     load_replaced,
     load_replaced_runs,
     load_spans,
 )
-from fileserver.store.formats.shared_content import PieceReader, PieceWriter
+from fileserver.store.formats.shared_content import PieceReader, PieceWriter, encode_plain
 from fileserver.store.formats.snapshot_chunks import (
     ATTRIBUTES,
     BLOBS,
     CHANGES,
     CLIENTS,
+    CURRENT_RUNS,
     DATE,
     END,
     FILE_OVERHEAD_BYTES,
@@ -57,10 +58,12 @@ from fileserver.store.formats.snapshot_chunks import (
     HEADER,
     HISTORY,
     IN_PIECES,
+    IN_PLAIN,
     IN_RUNS,
     MULTIPART,
     PART,
     PIECES,
+    PLAIN,
     QUOTAS,
     REPLACED,
     ROPE,
@@ -123,7 +126,7 @@ class StoreSnapshot:
         self._history = state.history.copy()
         self._dates = state.first_date_us, state.date_us
         self._next_blob = state.sealer.next_number
-        self._writer = PieceWriter(shares=state.cluster_version >= REAL_FILES_SINCE)
+        self._writer = PieceWriter(state.cluster_version)
         self._chunks = self._all_chunks()
 
     def __iter__(self) -> Iterator[bytes]:
@@ -165,25 +168,30 @@ class StoreSnapshot:
 
 
 def _file_chunks(files: list[tuple[bytes, File]], writer: PieceWriter) -> Iterator[bytes]:
-    """Encode files. A rope is written in pieces first, so its file has to be the first of a chunk."""
+    """Encode files. A rope that isn't plain is written in pieces first, so its file has to begin a chunk."""
     start = chunk_bytes = 0
     for place, (name, file) in enumerate(files):
-        is_rope = type(file.content) is tuple
-        if chunk_bytes and (is_rope or chunk_bytes >= PIECE_BYTES):
-            yield _file_chunk(files[start:place], writer)
+        content = file.content
+        is_in_pieces = type(content) is tuple and not writer.is_plain(content)
+        if chunk_bytes and (is_in_pieces or chunk_bytes >= PIECE_BYTES):
+            yield from _one_group(files[start:place], writer)
             start, chunk_bytes = place, 0
-        if is_rope:
-            yield from piece_chunks(file.content, writer)  # type: ignore[arg-type]
-        chunk_bytes += len(name) + FILE_OVERHEAD_BYTES + (0 if is_rope else file.size)
-    yield _file_chunk(files[start:], writer)
+        if is_in_pieces:
+            yield from piece_chunks(pieces_of(content), writer)
+        chunk_bytes += len(name) + FILE_OVERHEAD_BYTES + (0 if type(content) is tuple else file.size)
+    yield from _one_group(files[start:], writer)
 
 
-def _file_chunk(files: list[tuple[bytes, File]], writer: PieceWriter) -> bytes:
+def _one_group(files: list[tuple[bytes, File]], writer: PieceWriter) -> Iterator[bytes]:
+    """Encode the files that share a chunk, after their plain ropes."""
     names, stored = zip(*files, strict=True)
     versions, deadlines, _, contents, _, dates = zip(*stored, strict=True)
-    if type(contents[0]) is tuple:
+    if type(contents[0]) is tuple and not writer.is_plain(contents[0]):
         contents = IN_PIECES, *contents[1:]
-    return encode_files(names, versions, deadlines, writer.encode(contents), dates)
+    if tuple in map(type, contents):
+        yield cbor2.dumps((PLAIN, *encode_plain([each for each in contents if type(each) is tuple])))
+        contents = tuple(IN_PLAIN if type(each) is tuple else each for each in contents)
+    yield encode_files(names, versions, deadlines, writer.encode(contents), dates)
 
 
 def _attributes_in(pairs: list[Any]) -> Attributes:
@@ -284,6 +292,9 @@ class StoreRestore:
     def _read_pieces(self, fields: list[Any]) -> None:
         self._reader.extend_rope(fields)
 
+    def _read_plain(self, fields: list[Any]) -> None:
+        self._reader.add_plain(*fields)
+
     def _read_rope(self, fields: list[Any]) -> None:
         require_numbers(*fields)
         self._reader.repeat_rope(*fields)
@@ -337,12 +348,11 @@ class StoreRestore:
         if self._last_name is not None and names[0] <= self._last_name:
             raise BadSnapshot("the files are not in order of name")
         self._last_name = names[-1]
-        sizes = [0, *map(len, contents[1:])]
         if contents[0] == IN_PIECES:
             contents[0] = self._take_content()
             if isinstance(contents[0], bytes):
                 raise BadSnapshot("the pieces of a file are missing")
-        sizes[0] = size_of(contents[0])
+        sizes = [*map(size_of if tuple in map(type, contents) else len, contents)]
         if self._reader.has_rope:
             raise BadSnapshot("there are pieces that belong to no file")
         self._state.table.load(names, versions, deadlines, sizes, contents, dates)
@@ -379,6 +389,9 @@ class StoreRestore:
             raise BadSnapshot("a run has no number of its own")
         if not legacy.is_stale(history):
             history.runs.add(run, number)
+
+    def _read_current_runs(self, fields: list[Any]) -> None:
+        load_current_runs(self._begun_history(), fields, self._state.table.files)
 
     def _read_changes(self, fields: list[Any]) -> None:
         history = self._begun_history()
@@ -423,6 +436,7 @@ class StoreRestore:
     _readers: ClassVar[dict[int, Callable[[StoreRestore, list[Any]], None]]] = {
         HEADER: _read_header,
         PIECES: _read_pieces,
+        PLAIN: _read_plain,
         ROPE: _read_rope,
         BLOBS: _read_blobs,
         STAGING: _read_staging,
@@ -436,6 +450,7 @@ class StoreRestore:
         ATTRIBUTES: _read_attributes,
         HISTORY: _read_history,
         RUN: _read_run,
+        CURRENT_RUNS: _read_current_runs,
         CHANGES: _read_changes,
         WRITES: _read_changes,
         SPANS: _read_spans,

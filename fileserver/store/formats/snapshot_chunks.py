@@ -8,6 +8,8 @@ Theory of operation
                     stagings, number of clients; during an import also the backup's name and the time it began
     ``PIECES``      pieces of long content; they belong to the next file, staging or part
     ``ROPE``        the number of earlier long content, instead of its pieces
+    ``PLAIN``       for the files of the next chunk whose content is `IN_PLAIN`: how many blobs each has (a byte
+                    each), and the numbers, sizes and checksums of these blobs (columns); since cluster version 3
     ``BLOBS``       the number of the next blob, and the limit of the history in bytes; since cluster version 2
     ``STAGING``     session, staging number, size; the content is in the pieces before it
     ``MULTIPART``   name, id, date, deadline and number of parts of a multipart upload, and its ``[key, value]`` pairs
@@ -72,8 +74,12 @@ PART: Final = 19
 BLOBS: Final = 20
 ROPE: Final = 21
 IN_RUNS: Final = 22
+PLAIN: Final = 23
+CURRENT_RUNS: Final = 24
 IN_PIECES: Final = -1
 """Replaces the first content of a chunk if that is in the pieces before it."""
+IN_PLAIN: Final = -2
+"""Replaces content that is in the ``PLAIN`` before the chunk."""
 
 SHARED: Final = 0
 """Replaces the content of a change that is also that of a file."""
@@ -223,9 +229,13 @@ def decode_files(fields: Sequence[Any], reader: PieceReader) -> FileColumns:
         raise BadSnapshot("a file name is not a byte string")
     if any(name >= next_name for name, next_name in pairwise(names)):
         raise BadSnapshot("the files are not in order of name")
-    first, *others = contents = reader.decode(contents)
-    is_in_pieces = type(first) is int and first == IN_PIECES
-    if not (is_in_pieces or type(first) is bytes) or not set(map(type, others)) <= {bytes}:
+    contents = reader.decode(contents)
+    if ropes := reader.take_plain():
+        places = [place for place, content in enumerate(contents) if content == IN_PLAIN]
+        for place, rope in zip(places, ropes, strict=True):
+            contents[place] = rope
+    is_in_pieces = type(contents[0]) is int and contents[0] == IN_PIECES
+    if not set(map(type, contents[is_in_pieces:])) <= {bytes, tuple}:
         raise BadSnapshot("the content of a file is not a byte string")
     return (
         names,

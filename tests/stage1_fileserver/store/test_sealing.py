@@ -12,7 +12,8 @@ from fileserver.model.commands import ForgetContent, Increment, Prepend
 from fileserver.model.contents import PIECE_BYTES, bytes_of, extents_of, pieces_of
 from fileserver.model.errors import STAGING_LOST
 from fileserver.store.files.history import GRACE_US, History
-from fileserver.store.formats.snapshot_chunks import BLOBS, PIECES, ROPE, BadSnapshot
+from fileserver.store.formats.columns import pack_numbers
+from fileserver.store.formats.snapshot_chunks import BLOBS, CURRENT_RUNS, PIECES, PLAIN, ROPE, BadSnapshot
 from fileserver.store.store import Store
 from tests.stage1_fileserver.store.store_commands import (
     append,
@@ -199,6 +200,11 @@ class TestSnapshots:
             *([PIECES, extent] for extent in ([0, 3, 0], [301, 3, 0], [1, 0, 0], [1, 3, 1 << 32], [1, 3, 0, 2, 4])),
             *([PIECES, extent] for extent in ([1, 3], [1, 3, 0, 1], [1, 3, "x"], [1, BLOB_BYTES_MAX + 1, 0])),
             *([ROPE, 0], [ROPE, -1], [ROPE], [BLOBS, 1, 0]),
+            *(
+                [PLAIN, b"\1", *(pack_numbers([field]) for field in blob_id)]
+                for blob_id in ([0, 3, 0], [301, 3, 0], [1, 0, 0], [1, 3, 1 << 32], [1, BLOB_BYTES_MAX + 1, 0])
+            ),
+            *([PLAIN], [PLAIN, b"", 0, 0, 0], [PLAIN, b"\2", *[pack_numbers([1])] * 3]),
         ],
     )
     def test_bad_references_are_refused(self, chunk: list) -> None:
@@ -208,6 +214,41 @@ class TestSnapshots:
         restore.feed(blobs)
         with pytest.raises(BadSnapshot):
             restore.feed(cbor2.dumps(chunk))
+
+
+class TestPhotos:
+    """Many files of one blob each, between others."""
+
+    def album(self, cluster_version: int = 3) -> Store:
+        store = own_store(1 << 30, cluster_version)
+        run(store, write(b"0", LARGE), append(b"0", b"loose end"), write(b"25-small", b"text"))
+        for number in range(1, 50):
+            run(store, part(1, b"photo %d" % number), seal(1, 7 + (number > 9)), write(b"%d" % number, 1))
+        run(store, write(b"30", bytes(2 * BLOB_BYTES_MAX + 1)), copy(b"30", b"copy"), delete(b"7"))
+        return store
+
+    def test_they_share_chunks_and_come_back_unchanged(self) -> None:
+        store = self.album()
+        chunks = [*store.snapshot()]
+        assert len(chunks) < 25
+        again = own_store(1 << 30, 3)
+        assert {*load(again, chunks)} == {*store.sealer.table.ids()}
+        assert again.table.files == store.table.files
+        assert again.table.resident_bytes == store.table.resident_bytes
+        assert [*again.history.changes(1, 100)] == [*store.history.changes(1, 100)]
+        assert [*again.snapshot()] == chunks
+
+    def test_cluster_version_2_keeps_the_chunks_that_its_release_reads(self) -> None:
+        assert not {cbor2.loads(chunk)[0] for chunk in self.album(2).snapshot()} & {PLAIN, CURRENT_RUNS}
+
+    @pytest.mark.parametrize("kind", [PLAIN, CURRENT_RUNS])
+    @pytest.mark.parametrize("times", [0, 2])
+    def test_a_chunk_that_is_missing_or_repeated_is_noticed(self, kind: int, times: int) -> None:
+        chunks = [*self.album().snapshot()]
+        place = [cbor2.loads(chunk)[0] for chunk in chunks].index(kind)
+        chunks[place : place + 1] = [chunks[place]] * times
+        with pytest.raises(BadSnapshot):
+            load(own_store(1 << 30, 3), chunks)
 
 
 def test_forgetting_content_frees_the_blobs_of_deleted_files() -> None:
