@@ -82,7 +82,7 @@ class ClientLoop:
         self._poller: Final = loop.poller
         self._now = 0.0  # When sockets were last served.
         self._connections: Final[dict[int, SocketConnection]] = {}
-        self._updated: Final[deque[SocketConnection]] = deque()  # The connections that `_flush` has to look at.
+        self._updated: Final[deque[int]] = deque()  # The descriptors that `_flush` has to look at.
         self._listeners: Final = Listeners([*listeners, *chain.from_iterable(others.values())], self._welcome)
         self._acceptor: Final = TlsAcceptor(tls or {}, self._let_in)
         self._refused: Final = RefusedClients()
@@ -154,7 +154,7 @@ class ClientLoop:
             if connection is None:
                 continue  # The connection has just been closed.
             if mask & WRITABLE:
-                self._updated.append(connection)
+                self._updated.append(connection.fd)
                 if mask == WRITABLE:
                     continue
             conversation = connection.conversation
@@ -175,7 +175,7 @@ class ClientLoop:
             connection.received_at = now
             conversation.receive(data)
             if conversation.input.is_unparsed or not data:  # The conversation may not want more.
-                self._updated.append(connection)
+                self._updated.append(connection.fd)
         self.service.end_pass()
         self._flush()
 
@@ -194,7 +194,7 @@ class ClientLoop:
                 break
             has_come, connection.received_at = True, self._now
             conversation.receive(data)
-        self._updated.append(connection)
+        self._updated.append(connection.fd)
         return has_come
 
     async def run_loop(self, backend_turn: Callable[[], None], backend_deadline_us: Callable[[], int]) -> None:
@@ -219,9 +219,11 @@ class ClientLoop:
 
     def _flush(self) -> None:
         """Send what conversations have to send, and watch their sockets for what they wait for now."""
-        updated = self._updated
+        updated, connections = self._updated, self._connections
         while updated:
-            connection = updated.popleft()
+            if (fd := updated.popleft()) not in connections:
+                continue
+            connection = connections[fd]
             conversation = connection.conversation
             output, buffers = conversation.output, conversation.output.buffers
             if buffers:
@@ -237,8 +239,7 @@ class ClientLoop:
                 if size or not connection.mask & WRITABLE:
                     connection.sent_at = self._now
             if output.is_closed and not output.unsent_bytes:
-                if not output.is_lost:
-                    self._end(connection)
+                self._end(connection)
                 continue
             mask = 0 if conversation.input.has_ended or conversation.input.is_full else READABLE
             if buffers:

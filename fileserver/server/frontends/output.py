@@ -52,7 +52,7 @@ class Output:
 
     def __init__(self, writer: Writer, load: Load, notify: Callable[[], None]) -> None:
         """``notify`` tells the owner that there are buffers again."""
-        self._writer: Final = writer
+        self._writer = writer
         self._load: Final = load
         self._notify: Final = notify
         self.buffers: Final[deque[Buffer]] = deque()
@@ -121,7 +121,9 @@ class Output:
         """Drop everything, and ignore what is being loaded."""
         self._drop_backlog()
         self.buffers.clear()
-        self.unsent_bytes = 0
+        self.unsent_bytes, self.awaits_room = 0, False
+        if not self.is_lost:
+            del self._writer  # A cycle that is frozen (:mod:`fileserver.store.blob_table`) would never be freed.
         self.is_lost = self.is_closed = True
 
     # The backlog

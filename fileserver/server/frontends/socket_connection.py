@@ -25,13 +25,13 @@ class SocketConnection:
         self,
         client: ClientSocket,
         converse: Callable[[Callable[[], None]], Conversation[Any]],
-        notify: Callable[[SocketConnection], None],
+        notify: Callable[[int], None],
         now: float,
     ) -> None:
-        """``converse`` starts the conversation, given a function that passes this connection to ``notify``."""
+        """``converse`` starts the conversation, given a function that passes the descriptor to ``notify``."""
         self.socket: Final = client
         self.fd: Final = client.fileno()
-        self.conversation: Final = converse(partial(notify, self))
+        self.conversation: Final = converse(partial(notify, self.fd))  # Passing ``self`` would make a cycle.
         self.mask = READABLE
         """What the poller watches the socket for."""
         self.received_at = now

@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import errno
+import gc
 import os
 import socket
 import struct
+import weakref
 from collections.abc import AsyncIterator
 from contextlib import ExitStack
 from random import Random
@@ -22,6 +24,7 @@ from fileserver.model.contents import PIECE_BYTES, bytes_of
 from fileserver.model.errors import OutcomeUnknown, Reason, Redirect
 from fileserver.server.frontends import client_loop
 from fileserver.server.frontends.limits import Limits, raise_open_files_limit
+from fileserver.server.frontends.line import LineConversation
 from fileserver.server.service import scheduler
 from fileserver.server.service.staging import PIECES_IN_FLIGHT_MAX
 from raftnode.eventloop import loop
@@ -94,6 +97,35 @@ async def start(
 
 async def start_alone(nursery: trio.Nursery, limits: Limits = LIMITS, buffer_bytes: int | None = None) -> Server:
     return await start(nursery, None, limits, buffer_bytes)
+
+
+@pytest.mark.parametrize(
+    "rest",
+    [b"", b"read large\r\n" * 9, b"write cut 900000\r\n" + bytes(500_000), b"begin\r\n", b"watch 0 a\r\n"],
+    ids=len,
+)
+async def test_a_closed_connection_is_freed_without_the_garbage_collector(
+    nursery: trio.Nursery, rest: bytes, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A server with many large files freezes its objects, and a frozen cycle would stay for ever."""
+    conversations = weakref.WeakSet()
+
+    def converse(*arguments: Any) -> LineConversation:
+        conversations.add(conversation := LineConversation(*arguments))
+        return conversation
+
+    monkeypatch.setattr(client_loop, "LineConversation", converse)
+    server = await start_alone(nursery)
+    client = await server.connect()
+    assert await client.ask(b"write large 300000\r\n%b\r\n" % bytes(300_000)) == b"OK 1\r\n"
+    assert conversations
+    gc.disable()
+    try:
+        await client.send(rest)
+        await close_clients()
+        await server.until(lambda: not conversations)
+    finally:
+        gc.enable()
 
 
 async def test_requests_in_any_pieces(alone: Server) -> None:
