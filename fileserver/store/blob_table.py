@@ -2,10 +2,16 @@
 
 The table holds no blob alive. Python's reference counts decide when one is no longer needed, so no user of content
 can forget to pin it.
+
+Each blob adds about six objects that Python's garbage collector has to visit, which would pause a server with a million
+large files for over a second. So a large table *freezes* all objects of the process from time to time. The collector
+ignores frozen objects, and only their reference counts free them. Short-lived objects such as connections must
+therefore not end up in cycles.
 """
 
 from __future__ import annotations
 
+import gc
 import weakref
 from collections import deque
 from collections.abc import Callable, Iterator, Sequence
@@ -20,6 +26,8 @@ from fileserver.model.contents import PIECE_BYTES, Content, Piece, group_up_to, 
 
 ENCLOSED_BYTES_MAX: Final = 4096
 """Loose bytes between two extents never grow, so they are sealed unless a file of their own would be mostly empty."""
+FROZEN_AT_ONCE: Final = 10_000
+"""Collecting garbage among the objects of this many blobs takes about 10 ms."""
 
 
 class _Reference(weakref.ref[Blob]):
@@ -39,6 +47,7 @@ class BlobTable:
         """Not empty if it is time to call `forget_freed`. Any thread may drop the last reference to a blob."""
         self._note_freed: Final = self.freed.append
         self._references: Final[dict[BlobId, _Reference]] = {}
+        self._unfrozen = 0
 
     def get(self, blob_id: BlobId) -> Blob | None:
         """Return a blob; None if nothing refers to it."""
@@ -58,6 +67,11 @@ class BlobTable:
             blob = Blob(blob_id)
             reference = self._references[blob_id] = _Reference(blob, self._note_freed)
             reference.id = blob_id
+            self._unfrozen += 1
+            if self._unfrozen >= FROZEN_AT_ONCE <= len(self._references):
+                self._unfrozen = 0
+                gc.collect()  # Otherwise the present garbage would be frozen too.
+                gc.freeze()
         return blob
 
     def forget_freed(self) -> None:
