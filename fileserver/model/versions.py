@@ -14,7 +14,7 @@ version  what is new
          `ForgetContent`
 3        the history has a budget for large content, to which `ForgetContent` is limited; `ForgetDeleted`; limits for
          the pieces of a file and the work of a proposal; renamed files have the date of the rename as well;
-         snapshots have large files in columns
+         snapshots have large files in columns; stagings have deadlines
 =======  ==========================================================================================================
 """
 
@@ -40,3 +40,4 @@ SEPARATE_LARGE_SINCE: Final = 3
 BOUNDED_WORK_SINCE: Final = 3
 RENAME_DATES_SINCE: Final = 3
 BLOB_COLUMNS_SINCE: Final = 3
+STAGING_DEADLINES_SINCE: Final = 3

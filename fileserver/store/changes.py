@@ -191,6 +191,11 @@ class Changes:
         assert old is not None, "the handler has checked this"
         self._add(EventKind.DELETE, name, old, None)
 
+    @property
+    def clock_us(self) -> int:
+        """The time of the batch."""
+        return self._state.clock_us
+
     def deadline_us(self, exptime: Exptime) -> int:
         """Return the deadline of a file that expires in ``exptime`` seconds."""
         return deadline_after(exptime, self._state.clock_us)

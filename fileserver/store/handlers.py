@@ -130,13 +130,13 @@ def handle(command: Command, changes: Changes) -> int | File:  # noqa: C901, PLR
         case AbortUpload():
             changes.end_upload(changes.open_upload(command.name, command.upload))
         case StagePiece():
-            changes.stagings.add(changes.session, command.staging, command.content)
+            changes.stagings.add(changes.session, command.staging, command.content, changes.clock_us)
         case SealStaging():
             changes.seal_staging(command.staging, command.size)
         case DropStaging():
             changes.stagings.take(changes.session, command.staging)
         case CopyStaging():
-            changes.stagings.copy(changes.session, command.staging, command.target)
+            changes.stagings.copy(changes.session, command.staging, command.target, changes.clock_us)
         case RefuseOverQuota():
             changes.open(command.name)
             raise Refused(OVER_QUOTA)

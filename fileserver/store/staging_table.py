@@ -4,15 +4,20 @@ Theory of operation
     A server sends large content ahead in `StagePiece` commands, followed by the proposal that uses it. Until then the
     pieces are part of the replicated state (in snapshots and in the state hash), so every server can complete the
     proposal. `SealStaging` commands in between move them into blobs. Each staging belongs to a session and is dropped
-    when the session ends.
+    when the session ends. The session of a dead server doesn't end, so a staging is also dropped after `IDLE_SECONDS`
+    without a piece. If more pieces come after all, the proposal finds that their sum is too short.
 """
 
 from __future__ import annotations
+
+from typing import Final
 
 import attrs
 
 from fileserver.model.contents import Content, Piece, Rope, add_piece, content_of, pieces_of
 from fileserver.store.blob_table import Sealer
+
+IDLE_SECONDS: Final = 3600
 
 
 @attrs.frozen
@@ -22,6 +27,8 @@ class StagedContent:
     session: int
     number: int
     pieces: Rope = attrs.field(repr=False)
+    deadline_us: int = 0
+    """0 if the cluster version has none."""
 
     @property
     def size(self) -> int:
@@ -35,9 +42,28 @@ class StagingTable:
 
     _pieces: dict[tuple[int, int], list[Piece]] = attrs.field(factory=dict, init=False)
     """By session and staging number."""
+    deadlines: dict[tuple[int, int], int] = attrs.field(factory=dict, init=False)
+    """For reading only."""
+    _has_deadlines: bool = attrs.field(default=False, init=False)
 
-    def add(self, session: int, staging: int, content: Content) -> None:
+    def use_deadlines(self, clock_us: int) -> None:
+        """Give a deadline to each staging that lacks one, and to all later ones."""
+        self._has_deadlines = True
+        for key in self._pieces.keys() - self.deadlines.keys():
+            self._renew(key, clock_us)
+
+    def _renew(self, key: tuple[int, int], clock_us: int) -> None:
+        if self._has_deadlines:
+            self.deadlines[key] = clock_us + IDLE_SECONDS * 1_000_000
+
+    def expire(self, clock_us: int) -> None:
+        """Drop the stagings whose deadline has come."""
+        for key in [key for key, deadline_us in self.deadlines.items() if deadline_us <= clock_us]:
+            self.take(*key)
+
+    def add(self, session: int, staging: int, content: Content, clock_us: int) -> None:
         """Add the next piece of the content. The first piece starts the staging."""
+        self._renew((session, staging), clock_us)
         pieces = self._pieces.setdefault((session, staging), [])
         for piece in pieces_of(content):
             add_piece(pieces, piece)
@@ -60,24 +86,31 @@ class StagingTable:
     def take(self, session: int, staging: int) -> Content | None:
         """Remove a staging and return its content; None if there is no such staging."""
         pieces = self._pieces.pop((session, staging), None)
+        self.deadlines.pop((session, staging), None)
         return None if pieces is None else content_of(pieces)
 
-    def copy(self, session: int, staging: int, target: int) -> None:
+    def copy(self, session: int, staging: int, target: int, clock_us: int) -> None:
         """Begin or replace the staging ``target`` with the content of another, if that exists."""
         if (session, staging) in self._pieces:
             self._pieces[session, target] = [*self._pieces[session, staging]]
+            self._renew((session, target), clock_us)
 
     def end_session(self, session: int) -> None:
         """Drop all stagings of a session."""
         for key in [key for key in self._pieces if key[0] == session]:
-            del self._pieces[key]
+            self.take(*key)
 
     def staged(self) -> list[StagedContent]:
         """Return all stagings, ordered by session and number."""
-        return [StagedContent(*key, tuple(pieces)) for key, pieces in sorted(self._pieces.items())]
+        return [
+            StagedContent(*key, tuple(pieces), self.deadlines.get(key, 0))
+            for key, pieces in sorted(self._pieces.items())
+        ]
 
     def restore(self, staged: StagedContent) -> None:
         """Add a staging from a snapshot. Raises ValueError if it is there already."""
         if (staged.session, staged.number) in self._pieces:
             raise ValueError("a staging is there twice")
         self._pieces[staged.session, staged.number] = list(staged.pieces)
+        if staged.deadline_us:
+            self.deadlines[staged.session, staged.number] = staged.deadline_us

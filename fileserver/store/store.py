@@ -17,7 +17,7 @@ Theory of operation
     :class:`~fileserver.store.clients.ClientTable`. Recent changes are in a
     :class:`~fileserver.store.files.history.History`. A :class:`~fileserver.store.users.UserTable` says who may do what,
     and a :class:`~fileserver.store.multipart_table.MultipartTable` has the parts of files that clients are still
-    staging. Large content is in blobs (:mod:`fileserver.store.blob_table`).
+    uploading. Large content is in blobs (:mod:`fileserver.store.blob_table`).
 
 Invariants
     Each write, cas, append, delete and expiry takes the next version, without gaps; nothing else takes one. No file has
@@ -37,7 +37,13 @@ from fileserver.model.contents import PIECE_BYTES
 from fileserver.model.events import EventKind
 from fileserver.model.files import File, Name
 from fileserver.model.quotas import Quota
-from fileserver.model.versions import BLOBS_SINCE, REAL_FILES_SINCE, SEPARATE_LARGE_SINCE, SUBSCRIPTIONS_SINCE
+from fileserver.model.versions import (
+    BLOBS_SINCE,
+    REAL_FILES_SINCE,
+    SEPARATE_LARGE_SINCE,
+    STAGING_DEADLINES_SINCE,
+    SUBSCRIPTIONS_SINCE,
+)
 from fileserver.store.blob_table import Sealer
 from fileserver.store.executor import execute_batch
 from fileserver.store.files.history import History
@@ -94,6 +100,8 @@ class Store(State):
             self._totals_before_expiry = None
             while self.multipart.entries and (abandoned := self.multipart.first_due(clock_us)):
                 self.change_upload((abandoned, None))
+            if self.stagings.deadlines:
+                self.stagings.expire(clock_us)
             if self.history.next_trim_us() is not None:
                 self.history.trim(clock_us)
 
@@ -130,6 +138,8 @@ class Store(State):
             self.history.keep_replaced()
         if cluster_version >= SEPARATE_LARGE_SINCE:
             self.history.separate_large(lambda name: self.table.files.get(name, NO_FILE)[0])
+        if cluster_version >= STAGING_DEADLINES_SINCE:
+            self.stagings.use_deadlines(self.clock_us)
         if cluster_version >= BLOBS_SINCE and not self.sealer.next_number:
             self.sealer.next_number = 1
             self._migration = self._seal_large_files() if self.table.large_bytes else None
@@ -205,6 +215,9 @@ class Store(State):
         if self.multipart.entries:
             abandoned_us: int = self.multipart.deadlines[0][0]
             deadline_us = min(abandoned_us, deadline_us or abandoned_us)
+        if self.stagings.deadlines:
+            idle_us = min(self.stagings.deadlines.values())
+            deadline_us = min(idle_us, deadline_us or idle_us)
         return deadline_us if trim_us is None else min(trim_us, deadline_us or trim_us)
 
     def last_due_us(self, prefixes: tuple[Name, ...], clock_us: int) -> int:

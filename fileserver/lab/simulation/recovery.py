@@ -205,10 +205,12 @@ class _Recovery:
         if server.service.scheduler.has_work:
             return f"the scheduler of server {server.server_id} waits for something, although all clients are done"
         chunks = [*server.machine.snapshot()]
-        # Those of a server that never starts again stay until it is removed.
+        # Before cluster version 3, the stagings of a server that never starts again stay until it is removed.
         replica = server.node.replica
         dead = {replica.session_number(it.server_id) for it in self._servers if it.retired and not it.has_left}
-        if any(staged.session not in dead for staged in server.store.stagings.staged()):
+        if any(
+            staged.session not in dead or server.store.cluster_version >= 3 for staged in server.store.stagings.staged()
+        ):
             return f"server {server.server_id} keeps an upload that nobody completes"
         clients = self._environment.consistency.model.clients
         client_bytes = sum(len(chunk) for chunk in chunks if cbor2.loads(chunk)[0] == CLIENTS)

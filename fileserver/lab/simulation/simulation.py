@@ -10,7 +10,7 @@ from itertools import cycle
 from typing import ClassVar
 from unittest.mock import patch
 
-from fileserver.lab.simulation.checks.model import ABANDONED_SECONDS
+from fileserver.lab.simulation.checks.model import ABANDONED_SECONDS, IDLE_SECONDS
 from fileserver.lab.simulation.cluster.careless_client import CarelessClient
 from fileserver.lab.simulation.cluster.clients import SimulatedClient
 from fileserver.lab.simulation.cluster.faults import FaultInjector
@@ -30,7 +30,7 @@ from fileserver.lab.simulation.programs.requests import RequestingProgram
 from fileserver.lab.simulation.recovery import AnyClient, check_recovery
 from fileserver.lab.simulation.runs import settings
 from fileserver.lab.simulation.watcher import Watcher
-from fileserver.store import changes
+from fileserver.store import changes, staging_table
 
 
 class Simulation:
@@ -103,7 +103,10 @@ class Simulation:
             Violation, InvariantViolation: a promise was broken.
         """
         # No setting, since all replicas must agree on it, and so must the tools that replay their logs.
-        with patch.object(changes, "ABANDONED_SECONDS", ABANDONED_SECONDS):
+        with (
+            patch.object(changes, "ABANDONED_SECONDS", ABANDONED_SECONDS),
+            patch.object(staging_table, "IDLE_SECONDS", IDLE_SECONDS),
+        ):
             self.start()
             self.faults.begin()
             self.loop.run_until(duration_us)

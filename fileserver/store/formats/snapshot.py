@@ -150,7 +150,8 @@ class StoreSnapshot:
             yield cbor2.dumps((BLOBS, self._next_blob, self._history.limit_bytes))
         for staged in self._stagings:
             yield from piece_chunks(staged.pieces, self._writer)
-            yield cbor2.dumps((STAGING, staged.session, staged.number, staged.size))
+            optional = (staged.deadline_us,) if staged.deadline_us else ()
+            yield cbor2.dumps((STAGING, staged.session, staged.number, staged.size, *optional))
         for upload in self._multipart:
             yield from multipart_chunks(upload, self._writer)
         clients = iter(self._clients.items())
@@ -300,10 +301,10 @@ class StoreRestore:
         self._reader.repeat_rope(*fields)
 
     def _read_staging(self, fields: list[Any]) -> None:
-        (session, staging, size), pieces = fields, self._reader.take_rope()
+        (session, staging, size, *deadline), pieces = fields, self._reader.take_rope()
         if set(map(type, fields)) != {int} or size_of(pieces) != size or self._state.table.files:
             raise BadSnapshot("a staging is incomplete or out of order")
-        self._state.stagings.restore(StagedContent(session, staging, pieces))
+        self._state.stagings.restore(StagedContent(session, staging, pieces, *deadline))
 
     def _read_multipart(self, fields: list[Any]) -> None:
         name, upload_id, began_us, deadline_us, self._parts_left, *pairs = fields

@@ -11,7 +11,8 @@ Theory of operation
     ``PLAIN``       for the files of the next chunk whose content is `IN_PLAIN`: how many blobs each has (a byte
                     each), and the numbers, sizes and checksums of these blobs (columns); since cluster version 3
     ``BLOBS``       the number of the next blob, and the limit of the history in bytes; since cluster version 2
-    ``STAGING``     session, staging number, size; the content is in the pieces before it
+    ``STAGING``     session, staging number, size, and since cluster version 3 the deadline; the content is in the
+                    pieces before it
     ``MULTIPART``   name, id, date, deadline and number of parts of a multipart upload, and its ``[key, value]`` pairs
     ``PART``        number, revision, size and date of its next part, and ``[key, value]`` pairs; the content is in the
                     pieces before it. The header counts both kinds together with the stagings

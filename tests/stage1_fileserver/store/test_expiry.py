@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import pytest
 
+from fileserver.model.commands import CopyStaging, Proposal, Staged, Write
+from fileserver.model.errors import STAGING_LOST
 from fileserver.store import store as store_module
 from fileserver.store.files.file_table import DUE_FILES_SEARCHED
 from fileserver.store.store import Store
@@ -14,6 +16,9 @@ from tests.stage1_fileserver.store.store_commands import (
     content_of_file,
     delete,
     new_store,
+    part,
+    propose,
+    restored,
     run,
     touch,
     write,
@@ -186,3 +191,37 @@ class TestManyAtOnce:
             restore.feed(chunk)
         restore.finish()
         assert store.state_hash() == other.state_hash()
+
+
+class TestIdleStagings:
+    """A dead server can't drop the content that it was staging."""
+
+    HOUR_US = 3600 * SECOND_US
+
+    def test_each_piece_gives_another_hour(self) -> None:
+        store = new_store()
+        run(store, part(1, b"slow "), part(2, b"dead"))
+        store.advance(self.HOUR_US - 1)
+        run(store, part(1, b"but alive"), propose(CopyStaging(1, 3)))
+        store = restored(store.snapshot())
+        assert store.next_deadline_us() == self.HOUR_US
+        store.advance(2 * self.HOUR_US - 2)
+        assert run(store, write(b"a", 1), write(b"b", 2)) == [1, STAGING_LOST]
+        assert content_of_file(store, b"a") == b"slow but alive"
+        store.advance(2 * self.HOUR_US - 1)
+        assert (store.stagings.staged(), store.next_deadline_us()) == ([], None)
+
+    def test_the_pieces_after_a_long_pause_make_no_file(self) -> None:
+        store = new_store()
+        run(store, part(1, b"first"))
+        store.advance(self.HOUR_US)
+        whole = Proposal((Write(b"a", b""),), staged=Staged(1, (len(b"firstlast"),)))
+        assert run(store, part(1, b"last"), whole) == [0, STAGING_LOST]
+
+    def test_the_hour_begins_with_cluster_version_3(self) -> None:
+        store = new_store(cluster_version=2)
+        run(store, part(1, b"old"))
+        store.advance(5 * self.HOUR_US)
+        assert store.next_deadline_us() is None
+        store.upgrade(3)
+        assert store.next_deadline_us() == 6 * self.HOUR_US

@@ -130,7 +130,8 @@ class ConsistencyChecker:
         for command in applied:
             staged = command.proposal.staged
             is_dropped = session in self._ended_sessions or (staged and sum(staged.sizes) in self._dropped_sizes)
-            if command.outcome != STAGING_LOST or not is_dropped:
+            has_expired = staged and (session, staged.number) in self.model.expired_stagings
+            if command.outcome != STAGING_LOST or not (is_dropped or has_expired):
                 self._note(command)
         return applied
 

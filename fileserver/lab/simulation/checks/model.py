@@ -129,6 +129,8 @@ Uploads: TypeAlias = Mapping[tuple[bytes, bytes], UploadState]
 """By name and id. It is replaced, never changed."""
 ABANDONED_SECONDS = 4
 """When simulated servers let a multipart upload expire. Real ones wait for longer than a run lasts."""
+IDLE_SECONDS = 20
+"""The same for a staging that gets no further piece."""
 CLIENT_REMEMBERED_US = 3_600_000_000
 NEVER_WAS = FileState(0, 0, b"", 0, 0)
 
@@ -199,12 +201,21 @@ class FilesModel:
         """How many states each file had before the present proposal changed it, and the last of them."""
         self._expiring: set[bytes] = set()
         self._staged: dict[tuple[int, int], bytes] = {}
+        self._staged_at_us: dict[tuple[int, int], int] = {}
+        """When each staging got its last piece. Before cluster version 3, no time counts."""
+        self.expired_stagings: set[tuple[int, int]] = set()
         self._clients: dict[tuple[bytes, bytes], tuple[int, Outcome, int]] = {}
         """The number, outcome and time of each client's last change, by its user and its own name."""
 
     def advance(self, index: int, clock_us: int) -> None:
         """Advance the time, and let files expire. Time never goes back."""
         self.clock_us = max(self.clock_us, clock_us)
+        for key in [*self._staged]:
+            if self.cluster_version < 3:
+                self._staged_at_us[key] = self.clock_us
+            elif self._staged_at_us[key] + IDLE_SECONDS * 1_000_000 <= self.clock_us:
+                del self._staged[key]
+                self.expired_stagings.add(key)
         if any(upload.deadline_us <= self.clock_us for upload in self.uploads.values()):
             self.uploads = {key: each for key, each in self.uploads.items() if each.deadline_us > self.clock_us}
             self._past_uploads.append((index, self.uploads))
@@ -378,11 +389,15 @@ class FilesModel:
             case c.StagePiece():
                 key = session, command.staging
                 self._staged[key] = self._staged.get(key, b"") + bytes_in(command)
+                self._staged_at_us[key] = self.clock_us
             case c.DropStaging():
                 self._staged.pop((session, command.staging), None)
             case c.CopyStaging():
                 if (session, command.staging) in self._staged:
                     self._staged[session, command.target] = self._staged[session, command.staging]
+                    self._staged_at_us[session, command.target] = self.clock_us
+                if (session, command.staging) in self.expired_stagings:
+                    self.expired_stagings.add((session, command.target))
             case _ if not isinstance(command, (c.Checkpoint, c.ReportDigest, c.SealStaging)):
                 raise Violation(f"the log has a command that no simulated client sends: {command}")
         return 0

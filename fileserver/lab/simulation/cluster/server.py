@@ -196,6 +196,7 @@ class WatchedMachine:
         self._server.work_us += self._server.apply_us
         self._machine.advance(clock_us)
         index = self._server.node.replica.applied_index + 1
+        self._consistency.model.cluster_version = self._store.cluster_version
         self._consistency.time_came(index, clock_us)
         self._check_state(index)
 
