@@ -270,7 +270,7 @@ class TestBadSnapshots:
             pytest.param(cbor2.dumps([PIECES, b""]), id="an empty piece"),
             pytest.param(cbor2.dumps([PIECES, piece(b"x") + b"x"]), id="a long piece"),
             pytest.param(cbor2.dumps([STAGING, 1, 1]), id="an upload with a field too few"),
-            pytest.param(cbor2.dumps([STAGING, 1, 1, 0, 0]), id="an upload with a field too many"),
+            pytest.param(cbor2.dumps([STAGING, 1, 1, 0, 0, 0]), id="an upload with a field too many"),
             pytest.param(cbor2.dumps([STAGING, 1, "upload", 0]), id="an upload with a field of text"),
             pytest.param(cbor2.dumps([STAGING, 1, 1, 5]), id="an upload without its pieces"),
             pytest.param(cbor2.dumps([FILES]), id="no columns"),
