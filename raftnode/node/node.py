@@ -258,6 +258,11 @@ class Node:
         return self.disk_space.refuses_changes
 
     @property
+    def log_bytes(self) -> int:
+        """The size of the log on disk."""
+        return self._storage.log_bytes
+
+    @property
     def average_save_us(self) -> float:
         """How long a small save takes on average."""
         return self._saver.average_save_us

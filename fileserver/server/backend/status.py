@@ -59,6 +59,7 @@ def status_of(
         "users": len(store.users.by_name),
         "save_us": round(node.average_save_us),
         **usage,
+        "space": _space_of(store, node),
         "content": _content_of(blobs),
         "members_index": raft.configuration_index,
         "servers": status_of_members(node, config),
@@ -90,6 +91,15 @@ def usage_of(
         },
         "disk": {"free_bytes": disk.free_bytes, "size_bytes": disk.size_bytes},
         "memory": {"free_bytes": memory.free_bytes, "reserve_bytes": memory.reserve_bytes},
+    }
+
+
+def _space_of(store: Store, node: Node) -> Mapping[str, int]:
+    """Return what takes space besides the files. Content that is shared counts wherever it is used."""
+    return {
+        "history_bytes": store.history.size_bytes,
+        "upload_bytes": store.multipart.content_bytes + sum(staged.size for staged in store.stagings.staged()),
+        "log_bytes": node.log_bytes,
     }
 
 

@@ -128,6 +128,11 @@ class History:
         """What the changes and their small content take."""
         return self._rows_bytes + self.runs.small_bytes
 
+    @property
+    def size_bytes(self) -> int:
+        """About what the whole history takes. Replaced content is mostly that of earlier changes."""
+        return max(self.kept_bytes, self.replaced.size_bytes if self.replaced else 0) + self.runs.large_bytes
+
     # Recording. Each method gives the change the next version.
 
     def restart(self, version: int) -> None:

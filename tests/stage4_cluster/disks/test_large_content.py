@@ -314,6 +314,23 @@ async def test_damage_is_found_although_the_page_cache_hides_it(image: Path, mak
     await until_content(cluster, damaged_files=3)
 
 
+async def test_the_status_says_what_takes_the_space(make_cluster: MakeCluster) -> None:
+    cluster = make_cluster(1)
+    await cluster.start()
+    async with connected(cluster.port(1)) as client:
+        await client.write("replaced", noise(1, MIB))
+        await client.write("replaced", b"small")
+        await client.ask(b"upload-begin unfinished id\r\n")
+        await client.ask(b"upload-part unfinished id 1 %d\r\n%b\r\n" % (2 * MIB, noise(2, 2 * MIB)))
+        status = await client.status()
+    assert status["bytes"] == len(b"small")
+    assert {key: size // MIB for key, size in status["space"].items()} == {
+        "history_bytes": 1,
+        "upload_bytes": 2,
+        "log_bytes": 3,
+    }
+
+
 async def test_content_that_no_server_has_is_named_and_never_served(make_cluster: MakeCluster, tmp_path: Path) -> None:
     cluster = make_cluster(1, **ON_DISK)
     await cluster.start()

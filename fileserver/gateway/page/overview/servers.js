@@ -70,3 +70,10 @@ function space(resource, isFull) {
 export function contents({ files, bytes, version }) {
   return `${plural(files, "file")} · ${size(bytes)} · ${count(version)} changes so far`;
 }
+
+/** Describe what else takes space. Servers before release 0.4.0 don't say. */
+export function overhead({ space: used }) {
+  if (!used) return "";
+  const uploads = `unfinished uploads ${size(used.upload_bytes)}`;
+  return `History ${size(used.history_bytes)} · ${uploads} · log ${size(used.log_bytes)}`;
+}

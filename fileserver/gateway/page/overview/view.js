@@ -5,7 +5,7 @@ import { judge } from "../health.js";
 import { element, fill, setText } from "../parts/elements.js";
 import { milliseconds, rate } from "../parts/format.js";
 import { Chart } from "./chart.js";
-import { ServerTable, contents } from "./servers.js";
+import { ServerTable, contents, overhead } from "./servers.js";
 
 export class OverviewView {
   #page;
@@ -14,6 +14,7 @@ export class OverviewView {
   #title = element("h1", {}, "Asking the servers…");
   #detail = element("p", {});
   #contents = element("p", { class: "hint" });
+  #overhead = element("p", { class: "hint" });
   #hero = element(
     "section",
     { class: "hero" },
@@ -50,6 +51,7 @@ export class OverviewView {
         this.#hero,
         element("div", { class: "charts" }, this.#requests.element, this.#times.element),
         this.#servers.element,
+        this.#overhead,
       ),
     );
     page.cluster.addEventListener("change", () => this.show(), { signal: this.#closed.signal });
@@ -71,6 +73,7 @@ export class OverviewView {
       .map(({ status }) => status)
       .reduce((one, other) => ((other?.version ?? -1) > (one?.version ?? -1) ? other : one));
     setText(this.#contents, newest ? contents(newest) : "");
+    setText(this.#overhead, newest ? overhead(newest) : "");
     this.#requests.show(samples);
     this.#times.show(samples);
     this.#servers.show(state.servers, leader, this.#page.servers.currentId);
