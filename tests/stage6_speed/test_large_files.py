@@ -1,4 +1,4 @@
-"""``bin/bench large-files``, with a few MiB."""
+"""``bin/bench large-files`` and ``bin/bench scale``, with a few MiB."""
 
 from __future__ import annotations
 
@@ -64,4 +64,18 @@ def test_content_survives_the_faults_and_no_file_remains(tmp_path: Path, options
     assert re.search(r"writing one file of 5 MiB \| [\d,]+ MiB/s, \d+\.\d\d of the limit", text)
     assert re.search(r"peak memory of each server \| [1-9]\d+, [1-9]\d+, [1-9]\d+ MiB", text)
     assert re.search(r"all \d+ files are intact, and the damage is repaired", text)
+    assert not list(place.iterdir())
+
+
+@pytest.mark.slow
+def test_the_scale_is_measured_in_three_steps_for_each_kind_of_file(tmp_path: Path) -> None:
+    page, place = tmp_path / "page.md", tmp_path / "disk"
+    place.mkdir()
+    done = run_bench("scale", "--servers", "1", "--photos", "2", "--small", "30", "--dir", place, "--write", page)
+    assert done.returncode == 0, done.stderr
+    assert re.findall(r"\| (photos|small|both) \| (\d+) \|", page.read_text()) == [
+        (kind, str(base * factor))
+        for kind, base in (("photos", 2), ("small", 30), ("both", 32))
+        for factor in (1, 3, 10)
+    ]
     assert not list(place.iterdir())

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 import socket
 import subprocess
 import tempfile
@@ -27,6 +28,31 @@ def wait_until(what: str, is_true: Callable[[], bool], timeout_seconds: float) -
         if time.monotonic() > deadline:
             raise NotReady(f"not within {timeout_seconds:.0f} s: {what}")
         time.sleep(POLL_SECONDS)
+
+
+def await_settled(cluster: LocalCluster, timeout_seconds: float) -> None:
+    """Wait until all servers have applied the whole log and saved its content. Raises NotReady."""
+
+    def is_settled() -> bool:
+        statuses = cluster.await_statuses(lambda found: None if all(found.values()) else "no status").values()
+        last_index = max(status["last_index"] for status in statuses)
+        return any(status["role"] == "leader" for status in statuses) and all(
+            status["applied_index"] == last_index and not (status["failure"] or status["content"]["unsaved_bytes"])
+            for status in statuses
+        )
+
+    wait_until("all servers have caught up", is_settled, timeout_seconds)
+
+
+def process_figure(pid: int, file: str, key: str) -> int:
+    """Return a number from a file in ``/proc/PID``; 0 if it has none, as for a process that has ended."""
+    found = re.search(rf"^{key}:\s+(\d+)", Path(f"/proc/{pid}/{file}").read_text(), re.MULTILINE)
+    return int(found[1]) if found else 0
+
+
+def written_bytes(pid: int) -> int:
+    """Return how much a process has written to disks."""
+    return process_figure(pid, "io", "write_bytes")
 
 
 @contextmanager

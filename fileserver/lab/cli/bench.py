@@ -38,6 +38,7 @@ from fileserver.lab.cli.bench_large_files import large_files
 from fileserver.lab.cli.bench_output import ProgressLine, describe, messages, show, tell, to_json
 from fileserver.lab.cli.bench_profile import profile
 from fileserver.lab.cli.bench_redis import redis
+from fileserver.lab.cli.bench_scale import scale
 from fileserver.lab.cli.bench_steps import steps
 from fileserver.lab.cli.bench_suite import suite
 from fileserver.local_cluster.launcher import NotReady
@@ -45,7 +46,15 @@ from fileserver.local_cluster.launcher import NotReady
 PROGRAM = "bin/bench"
 EXIT_BAD = 1
 DEFAULT_NODES = 5
-_OTHERS = {"suite": suite, "steps": steps, "profile": profile, "redis": redis, "disk": disk, "large-files": large_files}
+_OTHERS = {
+    "suite": suite,
+    "steps": steps,
+    "profile": profile,
+    "redis": redis,
+    "disk": disk,
+    "large-files": large_files,
+    "scale": scale,
+}
 _READ_PERCENTS = {"write": 0, "read": 100, "mixed": READ_PERCENT_MIXED}
 
 
@@ -173,8 +182,8 @@ def measure_one(
     end, even after ^C, unless --keep is given. The exit status is 1 if there were errors.
 
     Instead of KIND, there can be a command: "suite" measures many loads, "steps" the steps of a request, "profile"
-    where the servers' time goes, "redis" a Redis server for comparison, "disk" the disk alone, and "large-files" more
-    content than fits in memory. See bin/bench suite --help and so on.
+    where the servers' time goes, "redis" a Redis server for comparison, "disk" the disk alone, "large-files" more
+    content than fits in memory, and "scale" how costs grow with the files. See bin/bench suite --help and so on.
     """
     kind = kind or ("write" if read_percent is None else "mixed")
     if read_percent is not None and kind != "mixed":

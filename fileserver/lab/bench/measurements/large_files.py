@@ -6,7 +6,6 @@ unflushed data.
 
 from __future__ import annotations
 
-import re
 import shutil
 import time
 from collections.abc import Callable, Mapping
@@ -20,7 +19,7 @@ from typing import Final
 from fileserver.client import Client, ClientError
 from fileserver.lab.bench.cpu import CpuMeter
 from fileserver.lab.bench.load.noise import Noise, WrongContent
-from fileserver.lab.bench.local import local_servers, wait_until
+from fileserver.lab.bench.local import await_settled, local_servers, process_figure, wait_until, written_bytes
 from fileserver.lab.bench.measurements.disk import measure_saves, open_log
 from fileserver.lab.bench.results import TextTable
 from fileserver.lab.bench.volatile_disk import VolatileDisk
@@ -65,8 +64,8 @@ def measure_large_files(
             tell(what)
             speed = sum(part.values()) / run.write(part)
             rows.append((what, f"{speed / MIB:,.0f} MiB/s, {speed / limit:.2f} of the limit"))
-        written_bytes = max(_number_in(cluster.pid(each), "io", "write_bytes") for each in cluster.ids)
-        rows.append(("how often a server writes each byte", f"{written_bytes / total_bytes:.2f} times"))
+        written = max(map(written_bytes, cluster.pids))
+        rows.append(("how often a server writes each byte", f"{written / total_bytes:.2f} times"))
         tell("reading")
         rows.append(("reading and comparing everything", f"{run.check(cluster.leader()) / MIB:,.0f} MiB/s"))
 
@@ -100,16 +99,10 @@ def _disk_limit(directory: Path, servers: int, seconds: float) -> float:
         return measure_saves(logs, BLOB_BYTES_MAX, seconds).bytes_per_second / servers
 
 
-def _number_in(pid: int, file: str, key: str) -> int:
-    """Return a number from a file in ``/proc/PID``; 0 if it has none, as for a process that has ended."""
-    found = re.search(rf"^{key}:\s+(\d+)", Path(f"/proc/{pid}/{file}").read_text(), re.MULTILINE)
-    return int(found[1]) if found else 0
-
-
 def _peak_bytes(pid: int) -> int:
-    """Return the sum of the peak resident memory of a server and of its process for HTTP."""
+    """Return the sum of the peak resident memory of a server and of its gateway."""
     children = Path(f"/proc/{pid}/task/{pid}/children").read_text().split()
-    return sum(_number_in(each, "status", "VmHWM") for each in (pid, *map(int, children))) * 1024
+    return sum(process_figure(each, "status", "VmHWM") for each in (pid, *map(int, children))) * 1024
 
 
 class _Run:
@@ -137,19 +130,8 @@ class _Run:
         """Start servers; return the seconds until all have applied the whole log and saved its content."""
         started_at = time.monotonic()
         self._cluster.launch(*server_ids)
-        self._settle()
+        await_settled(self._cluster, self._timeout_seconds)
         return time.monotonic() - started_at
-
-    def _settle(self) -> None:
-        def is_settled() -> bool:
-            statuses = self._cluster.await_statuses(lambda found: None if all(found.values()) else "no status").values()
-            last_index = max(status["last_index"] for status in statuses)
-            return any(status["role"] == "leader" for status in statuses) and all(
-                status["applied_index"] == last_index and not (status["failure"] or status["content"]["unsaved_bytes"])
-                for status in statuses
-            )
-
-        wait_until("all servers have caught up", is_settled, self._timeout_seconds)
 
     def write(self, files: Mapping[str, int]) -> float:
         """Write files of these sizes, one at a time; return the seconds until every server has saved them."""
@@ -157,7 +139,7 @@ class _Run:
             started_at = time.monotonic()
             for name, size_bytes in files.items():
                 self._write(client, name, size_bytes)
-        self._settle()
+        await_settled(self._cluster, self._timeout_seconds)
         return time.monotonic() - started_at
 
     def _write(self, client: Client, name: str, size_bytes: int) -> None:
