@@ -63,13 +63,20 @@ class BlobReader:
 
     async def read_distrusted(self, blob_id: BlobId) -> list[bytes] | None:
         """Return the blocks of a file that was missing or damaged, if it is intact now."""
+        found = await self._runtime.run_blocking(self._read, blob_id, blob_id.block_numbers, OpenMode.VERIFY)
+        return [*found.values()] if isinstance(found, dict) else None
+
+    def _read(self, blob_id: BlobId, numbers: range, mode: OpenMode) -> dict[int, bytes] | str | None:
+        """Return blocks, or how their file is damaged, or None if the process lacks resources.
+
+        An exception from a thread ends up in a reference cycle, and its traceback would keep the blob on disk.
+        """
         try:
-            blocks = await self._runtime.run_blocking(
-                self._directory.read, blob_id, blob_id.block_numbers, OpenMode.VERIFY
-            )
-        except (BlobDamaged, OSError):
+            return self._directory.read(blob_id, numbers, mode)
+        except BlobDamaged as damage:
+            return str(damage)
+        except OSError:
             return None
-        return [*blocks.values()]
 
     def keep(self, blob: Blob, blocks: dict[int, bytes]) -> None:
         """Put blocks into the cache, unless their file has turned out to be damaged since they were read."""
@@ -79,19 +86,15 @@ class BlobReader:
     async def read_file(self, blob: Blob, numbers: range, mode: OpenMode = OpenMode.READ) -> dict[int, bytes] | None:
         """Read blocks from their file even if they are in memory. Return None if there is no intact file."""
         while blob.id in self._writer.saved:
-            try:
-                blocks: dict[int, bytes] = await self._runtime.run_blocking(
-                    self._directory.read, blob.id, numbers, mode
-                )
-            except BlobDamaged as damage:
+            found = await self._runtime.run_blocking(self._read, blob.id, numbers, mode)
+            if isinstance(found, dict):
+                self.read_bytes += sum(map(len, found.values()))
+                return found
+            if found is not None:
                 if blob.id in self._writer.saved:  # Otherwise another read has reported it.
-                    self._on_damage(blob, str(damage))
+                    self._on_damage(blob, found)
                 return None
-            except OSError:
-                await self._runtime.sleep(RETRY_US)
-            else:
-                self.read_bytes += sum(map(len, blocks.values()))
-                return blocks
+            await self._runtime.sleep(RETRY_US)
         if blob.id not in self._writer.unsaved:
             self._on_damage(blob, "it is missing")
         return None
