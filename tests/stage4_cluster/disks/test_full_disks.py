@@ -57,10 +57,12 @@ async def until_read_only(cluster: Cluster) -> None:
             for server_id in cluster.ids:
                 take_the_rest(cluster.place(server_id))
             await client.ask(change("append", "filler", noise(0, 20_000)))
-            statuses = await cluster.statuses()
-            return statuses is not None and all(each["disk_full"] and each["read_only"] for each in statuses.values())
+            statuses = [*(await cluster.statuses() or {}).values()]
+            # Once a majority is full, nothing more is written that could fill the last server's log.
+            full = sum(each["disk_full"] for each in statuses)
+            return full > len(cluster.ids) // 2 and all(each["read_only"] for each in statuses)
 
-        await eventually("all disks are full", is_read_only, poll=0)
+        await eventually("the disks are full", is_read_only, poll=0)
 
 
 async def until_accepted(cluster: Cluster, content: bytes) -> None:
