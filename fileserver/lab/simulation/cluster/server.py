@@ -207,6 +207,8 @@ class WatchedMachine:
             past = self._consistency.past
             past.last_old_version = max(past.last_old_version, self._store.version)
         self._consistency.past.applied(index, self._store.history)
+        if any(staged.session not in server.node.replica.sessions for staged in self._store.stagings.staged()):
+            raise Violation(f"server {server.server_id} keeps an upload of a session that has ended")
         server.cluster.blobs.applied(index, self._store)
         if index % server.environment.options.state_checked_every == 0:
             self._consistency.state_is(server.server_id, index, self._store, server.node.replica.history)
