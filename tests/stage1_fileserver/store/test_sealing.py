@@ -15,7 +15,7 @@ from fileserver.model.errors import STAGING_LOST
 from fileserver.store.blob_table import FROZEN_AT_ONCE, BlobTable
 from fileserver.store.files.history import GRACE_US, History
 from fileserver.store.formats.columns import pack_numbers
-from fileserver.store.formats.snapshot_chunks import BLOBS, CURRENT_RUNS, PIECES, PLAIN, ROPE, BadSnapshot
+from fileserver.store.formats.snapshot_chunks import BLOBS, CURRENT_RUNS, PIECES, PLAIN, ROPE, RUN, BadSnapshot
 from fileserver.store.store import Store
 from tests.stage1_fileserver.store.store_commands import (
     append,
@@ -239,6 +239,20 @@ class TestPhotos:
         assert again.table.resident_bytes == store.table.resident_bytes
         assert [*again.history.changes(1, 100)] == [*store.history.changes(1, 100)]
         assert [*again.snapshot()] == chunks
+
+    def test_the_history_knows_what_it_takes(self) -> None:
+        store = self.album()
+        assert store.history.size_bytes < PIECE_BYTES, "current files have nearly all content"
+        run(store, delete(b"copy"), delete(b"30"))
+        assert 2 * BLOB_BYTES_MAX < store.history.size_bytes < 5 * BLOB_BYTES_MAX
+
+    def test_a_run_with_the_number_of_another_is_noticed(self) -> None:
+        chunks = [*self.album().snapshot()]
+        place = [cbor2.loads(chunk)[0] for chunk in chunks].index(RUN)
+        _, _, *rest = cbor2.loads(chunks[place])
+        chunks[place] = cbor2.dumps([RUN, 0, *rest])
+        with pytest.raises(BadSnapshot, match="no number of its own"):
+            load(own_store(1 << 30, 3), chunks)
 
     def test_cluster_version_2_keeps_the_chunks_that_its_release_reads(self) -> None:
         assert not {cbor2.loads(chunk)[0] for chunk in self.album(2).snapshot()} & {PLAIN, CURRENT_RUNS}

@@ -105,6 +105,7 @@ def test_a_lost_connection_loads_no_more() -> None:
     client.asks(b"read large\r\n")
     client.conversation.lose()
     client.loads()
+    client.conversation.output.lose()  # Closing a connection that is lost does so again.
     assert (client.backend.loads, client.takes(), client.conversation.output.unsent_bytes) == ([], b"", 0)
 
 
