@@ -2,7 +2,8 @@
 
 ``put`` queues messages, ``peek`` returns the next frames to send, and ``advance`` removes what was sent. ``peek``
 builds chunks of about ``CHUNK_BYTES``: first all urgent messages, then as many others as fit. So an urgent message
-waits for at most one chunk, however large the message that it overtakes.
+waits for at most one chunk, however large the message that it overtakes. Background messages begin one at a time,
+when nothing else is left.
 
 When the queue of urgent messages is full, the oldest one is dropped: each reports a state, and newer reports replace
 older ones. When the other queue is full, new messages are refused, because those in it have to arrive in order.
@@ -30,6 +31,8 @@ class Outbox:
     """
 
     __slots__ = (
+        "_background",
+        "_background_bytes",
         "_bulk",
         "_bulk_bytes_max",
         "_chunk",
@@ -43,6 +46,8 @@ class Outbox:
         self._bulk_bytes_max = bulk_bytes_max
         self._urgent_count_max = urgent_count_max
         self._bulk: deque[bytes] = deque()
+        self._background: deque[bytes] = deque()
+        self._background_bytes = 0
         self._urgent: deque[bytes] = deque()
         self._chunk: list[Chunk] = []
         """The unsent rest of what ``peek`` last returned."""
@@ -53,7 +58,7 @@ class Outbox:
     @property
     def is_empty(self) -> bool:
         """Whether there is nothing to send."""
-        return not (self._chunk or self._bulk or self._urgent)
+        return not (self._chunk or self._bulk or self._urgent or self._background)
 
     def has_room(self, size_bytes: int) -> bool:
         """Return whether a bulk message of this size can be queued. An empty queue has room for any."""
@@ -73,6 +78,14 @@ class Outbox:
             return False
         self._bulk.append(message)
         self.queued_bytes += len(message)
+        return True
+
+    def put_background(self, message: bytes) -> bool:
+        """Queue a message that all others overtake, or return False if there is no room."""
+        if self._background and self._background_bytes + len(message) > self._bulk_bytes_max:
+            return False
+        self._background.append(message)
+        self._background_bytes += len(message)
         return True
 
     def put_unsent(self, rest: memoryview) -> None:
@@ -106,10 +119,13 @@ class Outbox:
         self._chunk = []
         self._bulk.clear()
         self._urgent.clear()
-        self._first_offset = 0
-        self.queued_bytes = 0
+        self._background.clear()
+        self._first_offset = self._background_bytes = self.queued_bytes = 0
 
     def _build_chunk(self) -> list[Chunk]:
+        if self._background and not self._bulk:
+            self._background_bytes -= len(self._background[0])
+            self.put(self._background.popleft())
         parts: list[Chunk] = [frame(message, Channel.URGENT) for message in self._urgent]
         self._urgent.clear()
         room_bytes = CHUNK_BYTES - sum(map(len, parts))

@@ -111,6 +111,12 @@ class Peer:
             return True
         return self._queue(message, urgent=urgent)
 
+    def send_in_background(self, message: bytes) -> bool:
+        """Send a message when no other is waiting. Return False if it was dropped."""
+        if self.outbox.is_empty or self.link is None:
+            return self.send(message, urgent=False)
+        return self.outbox.put_background(message)
+
     def _send_now(self, link: Link, data: bytes, more: bytes = b"") -> None:
         """Send a frame directly, and put the rest that the network has no room for into the empty outbox."""
         try:

@@ -12,9 +12,9 @@ with a handshake (:mod:`raftnode.network.handshake`); after that, messages go on
 * ``send`` never waits. If nothing is queued, the message goes to the network immediately. What the network doesn't take
   is queued (:class:`raftnode.network.outbox.Outbox`), and the peer's task sends it.
 
-**Guarantees.** Messages of one kind (urgent or not) to one peer arrive in order and at most once; and all of them
-arrive if ``send`` returned True and the connection holds. After a connection broke, the sender can't tell which
-messages arrived; ``on_connect`` reports the new connection.
+**Guarantees.** Messages of one kind (urgent, background or neither) to one peer arrive in order and at most once; and
+all of them arrive if ``send`` returned True and the connection holds. After a connection broke, the sender can't tell
+which messages arrived; ``on_connect`` reports the new connection.
 
 **Invariants.** A peer's ``link`` is set exactly while the handshake is complete and the connection isn't known to be
 broken. At most one incoming connection per peer is read: the latest. Callbacks are called by the transport's own tasks,
@@ -192,6 +192,11 @@ class Transport:
         """
         peer = self._peers.get(to)
         return peer is not None and peer.send(message, urgent=urgent)
+
+    def send_in_background(self, to: int, message: bytes) -> bool:
+        """Send a message like `send`, but let all later messages of other kinds overtake it."""
+        peer = self._peers.get(to)
+        return peer is not None and peer.send_in_background(message)
 
     def queued_bytes(self, to: int) -> int:
         """Return how many bytes of messages are queued for a peer, without those handed to the network."""

@@ -39,6 +39,19 @@ def test_unsent_bytes_are_returned_again() -> None:
     assert box.queued_bytes == 0
 
 
+def test_all_other_messages_overtake_those_in_the_background() -> None:
+    box = outbox(bulk_bytes_max=10)
+    assert [box.put_background(each) for each in (b"first", b"next", b"too much")] == [True, True, False]
+    sent = peeked(box)
+    box.advance(len(sent))
+    box.put(b"bulk")
+    box.put(b"urgent", urgent=True)
+    assert FrameDecoder().feed(sent + drain(box)) == [b"first", b"urgent", b"bulk", b"next"]
+    assert box.put_background(b"more than the limit")
+    box.clear()
+    assert box.is_empty
+
+
 def test_a_large_message_is_split_into_frames() -> None:
     message = bytes(range(256)) * (3 * FRAME_BYTES_MAX // 256)
     box = outbox()
