@@ -119,7 +119,7 @@ class Leadership(RoleState):
 
     def entries_saved(self) -> None:
         """Count the leader's own disk."""
-        self._advance_commit_index()
+        self._advance_commit_index(self.raft.server_id)
 
     def entries_read(self, event: EntriesRead) -> None:
         """Send a follower the entries that were read for it."""
@@ -134,7 +134,7 @@ class Leadership(RoleState):
             self.replication.refused(progress, message)
         elif self.replication.accepted(progress, message.match_index):
             if message.match_index > self.raft.commit_index:
-                self._advance_commit_index()
+                self._advance_commit_index(sender)
             self._hand_over_if_caught_up()
         self._confirm_reads()
 
@@ -154,8 +154,8 @@ class Leadership(RoleState):
         progress.acknowledged_round = max(progress.acknowledged_round, message.round_number)
         return progress
 
-    def _advance_commit_index(self) -> None:
-        """Commit what a majority has on disk.
+    def _advance_commit_index(self, by: ServerId) -> None:
+        """Commit what a majority has on disk, now that one of them has more.
 
         "If there exists an N such that N > commitIndex, a majority of matchIndex[i] >= N, and log[N].term ==
         currentTerm: set commitIndex = N" (Figure 3.1).
@@ -168,7 +168,7 @@ class Leadership(RoleState):
             return
         is_first_of_term = not raft.committed_in_term
         raft.advance_commit_index(index)
-        self.replication.committed()
+        self.replication.committed(by)
         if is_first_of_term:
             self._reads.term_committed(self.replication.round_number + 1)
         self._go_on_with_change()

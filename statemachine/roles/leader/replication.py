@@ -332,15 +332,19 @@ class Replication:
 
     def choose_prompt(self) -> None:
         """Decide whom to serve at once until the next heartbeat: everyone if changes aren't committed in time."""
-        raft, voters = self._raft, self._raft.configuration.voters
+        raft = self._raft
         heartbeat_index, self._heartbeat_index = self._heartbeat_index, raft.log.last_index
         if not raft.options.majority_first:
             return
         if raft.commit_index < heartbeat_index or raft.configuration.outgoing:
             self._prompt = frozenset(self.progress)
         elif len(self._prompt) == len(self.progress):
-            furthest = sorted(voters & self.progress.keys(), key=lambda server: -self.progress[server].match_index)
-            self._prompt = frozenset(furthest[: len(voters) // 2])
+            self._prefer_furthest()
+
+    def _prefer_furthest(self) -> None:
+        voters = self._raft.configuration.voters
+        furthest = sorted(voters & self.progress.keys(), key=lambda server: -self.progress[server].match_index)
+        self._prompt = frozenset(furthest[: len(voters) // 2])
 
     def disconnected(self, server: ServerId) -> None:
         """Serve everyone at once if a majority may depend on it."""
@@ -403,8 +407,11 @@ class Replication:
             progress.entries_wanted = self._raft.commit_index
             self.is_due = True
 
-    def committed(self) -> None:
-        """Note that the commit index has grown."""
+    def committed(self, by: ServerId) -> None:
+        """Note that the commit index has grown, and with whose disk. Prefer that follower to a slower one."""
+        if by not in self._prompt and by != self._raft.server_id:
+            self._prefer_furthest()
+            self.is_due = True
         commit_index = self._raft.commit_index
         if self._raft.watching or any(
             progress.commit_wanted > progress.commit_sent < commit_index for progress in self.progress.values()
