@@ -39,6 +39,8 @@ class ConnectedClient:
         """The number of times that something was sent. Tells a timeout whether it is still wanted."""
         self._arrival_us = 0
         """When the last data arrives at the server: what is sent later can't overtake it."""
+        self._abandoned_link: int | None = None
+        """It ends in the middle of a request. A server may refuse that early, but nothing can follow it."""
         self._thinks = False
         self.stopped = False
 
@@ -111,6 +113,8 @@ class ConnectedClient:
 
     def _send(self, data: bytes) -> None:
         """Send something, and expect a reply."""
+        if self._link == self._abandoned_link:
+            return  # The client is about to disconnect.
         if len(data) > PIECE_BYTES and self._may_dawdle and self._rng.random() < 0.5:
             self._send_slowly(data)
         else:
@@ -131,6 +135,7 @@ class ConnectedClient:
                 self._disconnect()
 
         if is_abandoned:
+            self._abandoned_link = link
             self._environment.loop.after(delay_us, abandon)
 
     def _expect_reply(self) -> None:
