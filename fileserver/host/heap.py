@@ -37,7 +37,7 @@ def use_one_arena() -> None:
 def reuse_buffers() -> None:
     """Keep large buffers when they are freed. Otherwise the kernel maps and zeroes pages for each piece of a file."""
     _set_option(_M_MMAP_THRESHOLD, 2 << 20)
-    _set_option(_M_TRIM_THRESHOLD, 16 << 20)
+    _set_option(_M_TRIM_THRESHOLD, 64 << 20)
 
 
 def reusable_bytes() -> int:
