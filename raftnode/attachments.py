@@ -1,14 +1,18 @@
-"""Attachments: data that belongs to the application's state, and that its snapshots only refer to.
+"""Attachments: data that belongs to the application's state, and that its snapshots and entries only refer to.
 
 The application saves it, and gets it from other servers with messages of its own. The node makes sure that no snapshot
-counts before its attachments are on disk.
+and no entry counts before its attachments are on disk.
 """
 
 from __future__ import annotations
 
-from typing import Any, Protocol
+from collections.abc import Callable
+from typing import Any, Final, Protocol
 
 from statemachine.interface.values import value
+
+NEEDS_ATTACHMENTS: Final = b"\4"
+"""A batch that begins with this byte needs attachments (:mod:`raftnode.node.entry_gate`)."""
 
 
 @value
@@ -24,7 +28,7 @@ class Attachments(Protocol):
 
     @property
     def created_bytes(self) -> int:
-        """The size of all attachments that entries have created since the start."""
+        """The size of all attachments that have been made from the content of entries since the start."""
 
     @property
     def is_behind(self) -> bool:
@@ -41,6 +45,9 @@ class Attachments(Protocol):
 
         ``restore`` is the machine's, and has been fed all chunks.
         """
+
+    def obtain(self, payload: bytes, sender: int, done: Callable[[bool], None]) -> None:
+        """Try to get what a batch of another server needs, and call back now or later: with True once it is durable."""
 
     def receive(self, sender: int, message: ApplicationMessage) -> None:
         """Handle a message."""

@@ -7,16 +7,21 @@ anything refers to it: a file, the history, a view or a reply that is being sent
 
 from __future__ import annotations
 
+import struct
 from collections.abc import Iterable, Mapping
-from typing import Final, NamedTuple
+from functools import reduce
+from itertools import starmap
+from typing import Final, NamedTuple, TypeAlias
 
 import attrs
+from crc32c import crc32c
 
 from fileserver.model.values import value
 
 BLOCK_BYTES: Final = 128 * 1024
 """A blob is checked and cached in blocks of this size. The last one may be shorter."""
 BLOB_BYTES_MAX: Final = 32 * BLOCK_BYTES
+PACKED_ID: Final = struct.Struct("<QII")
 
 
 class BlobId(NamedTuple):
@@ -36,6 +41,37 @@ class BlobId(NamedTuple):
     def block_bytes(self, number: int) -> int:
         """Return the length of one of them."""
         return min(self.size - number * BLOCK_BYTES, BLOCK_BYTES)
+
+
+BlobIds: TypeAlias = tuple[BlobId, ...]
+
+
+def is_blob(size: int, checksum: int) -> bool:
+    """Return whether a blob can have this size and checksum."""
+    return 0 < size <= BLOB_BYTES_MAX and 0 <= checksum < 1 << 32
+
+
+def checksum_of(blocks: Iterable[bytes]) -> int:
+    """Return the checksum for the id of a blob."""
+    return reduce(add_to_checksum, blocks, 0)
+
+
+def add_to_checksum(checksum: int, block: bytes) -> int:
+    """Continue a checksum. This keeps the interpreter's lock, since getting it back takes longer than a block."""
+    return crc32c(block, checksum, gil_release_mode=0)
+
+
+def pack_ids(ids: Iterable[BlobId]) -> bytes:
+    """Encode ids, each as its fields in little-endian."""
+    return b"".join(starmap(PACKED_ID.pack, ids))
+
+
+def unpack_ids(packed: bytes) -> BlobIds:
+    """Return what `pack_ids` was given. Raises ValueError."""
+    ids = () if len(packed) % PACKED_ID.size else tuple(starmap(BlobId, PACKED_ID.iter_unpack(packed)))
+    if not ids or not all(is_blob(size, checksum) for _, size, checksum in ids):
+        raise ValueError("a list of blobs is empty or invalid")
+    return ids
 
 
 @attrs.define(unsafe_hash=True)

@@ -407,12 +407,25 @@ class StagePiece:
     content: Content
 
 
+@command(37, "upload", since=3)
+class StageBlob:
+    """Add a blob to a staging, without its bytes, which travel beside the log. The result is the blob's number."""
+
+    staging: int
+    size: int
+    checksum: int
+    target: Name
+    """The file that it is meant for."""
+    reserved_bytes: int
+    """How much of that file's quotas the staging needs in all."""
+
+
 @command(33, "upload", since=2)
 class SealStaging:
     """Turn the last ``size`` bytes of a staging into a blob, so that they don't have to stay in memory.
 
     They must all belong to one file's large content. Nothing happens unless the staging ends with that many loose
-    bytes.
+    bytes. From cluster version 3 on, servers use `StageBlob` instead.
     """
 
     staging: int
@@ -479,6 +492,7 @@ Command: TypeAlias = (
     | ForgetContent
     | ForgetDeleted
     | StagePiece
+    | StageBlob
     | SealStaging
     | DropStaging
     | CopyStaging
@@ -507,7 +521,7 @@ class RequestId:
 
 @value
 class Staged:
-    """Content that is too large for one log entry, and was sent ahead with `StagePiece` commands."""
+    """Content that is too large for one log entry, and was sent ahead with `StagePiece` and `StageBlob` commands."""
 
     number: int
     sizes: tuple[int, ...]

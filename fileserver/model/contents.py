@@ -81,6 +81,12 @@ def memory_of(rope: Rope) -> int:
     return _EXTENT_MEMORY_BYTES * len(rope) + first_bytes + last_bytes
 
 
+def unused_bytes(pieces: Iterable[Piece]) -> int:
+    """Return how much of their blobs some pieces keep on disk without using it. Only copies of ranges do so."""
+    partial = [each for each in pieces if type(each) is Extent and each.end - each.start < each.blob.id.size]
+    return max(sum(blob_id.size for blob_id in {each.blob.id for each in partial}) - sum(map(len, partial)), 0)
+
+
 def cut(content: bytes) -> tuple[bytes, ...]:
     """Cut ``bytes`` of any length into pieces; at least one, which may be empty."""
     return tuple(content[start : start + PIECE_BYTES] for start in range(0, len(content), PIECE_BYTES)) or (b"",)

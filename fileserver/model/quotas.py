@@ -25,9 +25,11 @@ class Quota:
     """0 for any number."""
     used_bytes: int = 0
     used_files: int = 0
+    unused_bytes: int = attrs.field(default=0, eq=False)
+    """What copied ranges keep of their blobs besides. It counts towards the limit, but only servers know it."""
 
     def is_exceeded_by(self, added_bytes: int, added_files: int) -> bool:
         """Return whether a change that adds this much has to be refused."""
-        return (added_bytes > 0 and 0 < self.bytes_max < self.used_bytes + added_bytes) or (
+        return (added_bytes > 0 and 0 < self.bytes_max < self.used_bytes + self.unused_bytes + added_bytes) or (
             added_files > 0 and 0 < self.files_max < self.used_files + added_files
         )

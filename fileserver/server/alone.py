@@ -5,7 +5,7 @@ from __future__ import annotations
 import logging
 import time
 from collections import deque
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import closing
 from io import BytesIO
 from typing import Final
@@ -15,7 +15,7 @@ import trio
 from fileserver.host.ports import listen
 from fileserver.host.shutdown import ANSWER_SECONDS, stop_in_order
 from fileserver.model.admin import ChangeMembers, Compare, MoveLeader
-from fileserver.model.blobs import Extent
+from fileserver.model.blobs import BlobId, BlobIds, Extent
 from fileserver.model.errors import Error, Invalid, Reason
 from fileserver.model.files import MAX_FILE_BYTES_DEFAULT, MICROSECONDS
 from fileserver.model.versions import SUPPORTED_VERSION
@@ -86,6 +86,14 @@ class AloneBackend:
         self._wake()
 
     submit_bulk = submit_slow = submit
+
+    def keep(self, blob_id: BlobId, blocks: Sequence[bytes]) -> None:
+        """Keep the bytes in memory for as long as the store refers to them."""
+        self.store.sealer.table.open(blob_id).blocks = dict(enumerate(blocks))
+
+    def replicate(self, ids: BlobIds, done: Callable[[Error | None], None]) -> None:
+        """Call back at once: there is no other server."""
+        done(None)
 
     def has_room(self, size_bytes: int) -> bool:
         """Return True: there is no disk, and the memory watch refuses changes in time."""

@@ -19,9 +19,8 @@ from itertools import groupby
 from typing import Final
 
 import attrs
-from crc32c import crc32c
 
-from fileserver.model.blobs import BLOB_BYTES_MAX, Blob, BlobId, Extent, as_blocks
+from fileserver.model.blobs import BLOB_BYTES_MAX, Blob, BlobId, Extent, as_blocks, checksum_of
 from fileserver.model.contents import PIECE_BYTES, Content, Piece, group_up_to, loaded_pieces, size_of
 
 ENCLOSED_BYTES_MAX: Final = 4096
@@ -40,7 +39,9 @@ class BlobTable:
 
     def __init__(self) -> None:
         self.on_sealed: Callable[[Blob], None] = lambda _blob: None
-        """Called with each blob that the log creates."""
+        """Called with each blob that the log creates from content of its own."""
+        self.on_promised: Callable[[Blob], None] = lambda _blob: None
+        """Called with each blob that the log creates without its bytes."""
         self.on_freed: Callable[[BlobId], None] = lambda _id: None
         """Called by `forget_freed`."""
         self.freed: Final[deque[_Reference]] = deque()
@@ -108,11 +109,22 @@ class Sealer:
     def seal_all(self, pieces: Sequence[bytes]) -> Iterator[Extent]:
         """Create blobs of some bytes, and yield them. They don't depend on how the bytes are cut into pieces."""
         for blocks in group_up_to(BLOB_BYTES_MAX, as_blocks(pieces)):
-            checksum = 0
-            for block in blocks:
-                checksum = crc32c(block, checksum)
-            blob = self.table.open(BlobId(self.next_number, sum(map(len, blocks)), checksum))
-            self.next_number += 1
+            blob = self._create(sum(map(len, blocks)), checksum_of(blocks))
             blob.blocks = dict(enumerate(blocks))
             self.table.on_sealed(blob)
             yield blob.whole()
+
+    def promise(self, size: int, checksum: int) -> Extent:
+        """Create a blob whose bytes arrive in another way, and return it."""
+        blob = self._create(size, checksum)
+        self.table.on_promised(blob)
+        return blob.whole()
+
+    def has_freed(self, blob_id: BlobId) -> bool:
+        """Return whether the log has passed a blob's number, and nothing refers to the blob. That is final."""
+        return blob_id.number < self.next_number and self.table.get(blob_id) is None
+
+    def _create(self, size: int, checksum: int) -> Blob:
+        blob = self.table.open(BlobId(self.next_number, size, checksum))
+        self.next_number += 1
+        return blob

@@ -16,8 +16,9 @@ from heapq import merge
 from itertools import islice
 from typing import Final, NamedTuple, TypeAlias
 
-from fileserver.model.commands import BY_PREFIX_FILES_MAX, PREFIXES_MAX, STEPS_MAX
-from fileserver.model.contents import Content, join_contents, pieces_of, size_of
+from fileserver.model.blobs import is_blob
+from fileserver.model.commands import BY_PREFIX_FILES_MAX, PREFIXES_MAX, STEPS_MAX, StageBlob
+from fileserver.model.contents import Content, join_contents, pieces_of, size_of, unused_bytes
 from fileserver.model.errors import DENIED, IMPORTING, NO_UPLOAD, OVER_QUOTA, OVERLOADED, STAGING_LOST, Invalid, Reason
 from fileserver.model.events import EventKind
 from fileserver.model.files import Attributes, Exptime, File, Name, after_edit, deadline_after, with_renamed_us
@@ -26,7 +27,7 @@ from fileserver.model.users import Rights
 from fileserver.model.versions import BOUNDED_WORK_SINCE, RENAME_DATES_SINCE
 from fileserver.store.checkpoint import CheckpointState
 from fileserver.store.files.file_table import FEW_ATTRIBUTES
-from fileserver.store.multipart_table import UploadChange, growth_of
+from fileserver.store.multipart_table import UploadChange, growth_of, unused_growth_of
 from fileserver.store.refused import Refused
 from fileserver.store.staging_table import StagingTable
 from fileserver.store.state import State
@@ -62,6 +63,7 @@ class Changes:
         "_sources",
         "_state",
         "_steps",
+        "_unused",
         "_upload_change",
         "_version",
         "rights",
@@ -78,6 +80,7 @@ class Changes:
         self._overlay: dict[Name, File | None] = {}
         self._selections = self._selected = self._steps = 0
         self._sources: dict[int, _Source] = {}  # By the new version.
+        self._unused: dict[int, int] = {}  # The unused bytes of new versions that have extents.
         self._effects: list[_Effect] = []
         self._upload_change: UploadChange | None = None
 
@@ -135,6 +138,7 @@ class Changes:
         if type(content) is tuple:
             self._spend(len(content))
             content = self._state.sealer.seal(content)
+            self._unused[self._version + 1] = unused_bytes(pieces_of(content))
         new = File(self._version + 1, deadline_us, size_of(content), content, attributes, self._state.date_us)
         self._add(EventKind.WRITE, name, old, new)
         return new
@@ -164,6 +168,8 @@ class Changes:
         return self._link(_Source(name, file, is_moved=True), target, moved)
 
     def _link(self, source: _Source, target: Name, new: File) -> File:
+        if type(new.content) is tuple:
+            self._unused[new.version] = self._unused_in(source.name, source.file)
         self._add(EventKind.WRITE, target, self.open(target), new)
         if self._state.history.runs.separates_large:
             self._sources[new.version] = source
@@ -174,6 +180,8 @@ class Changes:
         old = self.open(name)
         self._spend(len(pieces_of(old.content)) if old else 0)
         whole = self._state.sealer.seal(join_contents(old.content if old else b"", content))
+        if type(whole) is tuple and (type(content) is tuple or self._unused_in(name, old)):
+            self._unused[self._version + 1] = unused_bytes(whole)
         size = (old.size if old else 0) + size_of(content)
         new = File(self._version + 1, deadline_us, size, whole, after_edit(attributes), self._state.date_us)
         self._add(EventKind.APPEND, name, old, new)
@@ -202,6 +210,13 @@ class Changes:
 
     def _lookup(self, name: Name) -> File | None:
         return self._overlay[name] if name in self._overlay else self._state.table.get(name)
+
+    def _unused_in(self, name: Name, file: File | None) -> int:
+        """Return a file's `unused_bytes` without going through its pieces."""
+        if file is None:
+            return 0
+        is_new = file.version > self._state.version
+        return self._unused.get(file.version, 0) if is_new else self._state.table.unused.get(name, 0)
 
     def _add(self, kind: EventKind | None, name: Name, old: File | None, new: File | None) -> None:
         if new is not None and len(new.attributes) > FEW_ATTRIBUTES:
@@ -244,7 +259,12 @@ class Changes:
                 (name, (new.size if new else 0) - (old.size if old else 0), bool(new) - bool(old))
                 for _, name, old, new in self._effects
             ]
-            growth += growth_of(self._upload_change or (None, None))
+            if table.quotas.counts_unused and (self._unused or table.unused):
+                unused = self._unused_in
+                growth += [(name, unused(name, new) - unused(name, old), 0) for _, name, old, new in self._effects]
+            if self._upload_change is not None:
+                growth += growth_of(self._upload_change)
+                growth += [(name, size, 0) for name, size in unused_growth_of(self._upload_change, table.quotas)]
             if not table.quotas.allows(growth):
                 raise Refused(OVER_QUOTA)
         if self._upload_change is not None:
@@ -290,6 +310,8 @@ class Changes:
             history.add_removal(EventKind.DELETE, name, state.clock_us, self._client)
         else:
             state.table.put(name, new)
+            if kind is not None and type(new.content) is tuple:
+                state.table.set_unused(name, self._unused.get(new.version, 0))
             if new_run is not None:
                 history.add_link(name, new, state.clock_us, self._client, new_run)
             elif kind is EventKind.WRITE:
@@ -368,6 +390,16 @@ class Changes:
     def stagings(self) -> StagingTable:
         """The unfinished stagings. They need no permission until a command uses them."""
         return self._state.stagings
+
+    def stage_blob(self, command: StageBlob) -> int:
+        """Add a promised blob to one of the session's stagings, and return its number."""
+        if not is_blob(command.size, command.checksum) or command.reserved_bytes < 0:
+            raise Refused(STAGING_LOST)
+        extent = self._state.sealer.promise(command.size, command.checksum)
+        self.stagings.add_promised(
+            self.session, command.staging, extent, command.target, command.reserved_bytes, self.clock_us
+        )
+        return extent.blob.id.number
 
     def seal_staging(self, staging: int, size: int) -> None:
         """Turn the end of one of the session's stagings into a blob."""

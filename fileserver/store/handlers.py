@@ -46,6 +46,7 @@ from fileserver.model.commands import (
     SetKey,
     SetQuota,
     SetUser,
+    StageBlob,
     StagePiece,
     Touch,
     Write,
@@ -131,6 +132,8 @@ def handle(command: Command, changes: Changes) -> int | File:  # noqa: C901, PLR
             changes.end_upload(changes.open_upload(command.name, command.upload))
         case StagePiece():
             changes.stagings.add(changes.session, command.staging, command.content, changes.clock_us)
+        case StageBlob():
+            return changes.stage_blob(command)
         case SealStaging():
             changes.seal_staging(command.staging, command.size)
         case DropStaging():

@@ -5,15 +5,18 @@ from __future__ import annotations
 from collections.abc import Iterator
 from hashlib import blake2b
 from heapq import merge
+from itertools import chain
 from typing import TypeAlias
 
 import attrs
 from sortedcontainers import SortedDict, SortedList
 
+from fileserver.model.contents import pieces_of, unused_bytes
 from fileserver.model.files import Name
 from fileserver.model.multipart import MultipartUpload
 from fileserver.model.names import AFTER_ALL_PATHS, path_of, stem_of
 from fileserver.model.quotas import Growth
+from fileserver.store.files.quota_table import QuotaTable
 
 UploadChange: TypeAlias = tuple[MultipartUpload | None, MultipartUpload | None]
 """An upload before and after a change."""
@@ -23,6 +26,15 @@ def growth_of(change: UploadChange) -> list[Growth]:
     """Return what a change adds to the use of quotas."""
     signed = zip(change, (-1, 1), strict=True)
     return [(upload.name, sign * upload.size, sign * upload.files) for upload, sign in signed if upload]
+
+
+def unused_growth_of(change: UploadChange, quotas: QuotaTable) -> list[tuple[Name, int]]:
+    """Return what a change adds to the unused bytes of quotas."""
+    return [
+        (upload.name, sign * unused_bytes(chain.from_iterable(pieces_of(it.content) for it in upload.parts.values())))
+        for upload, sign in zip(change, (-1, 1), strict=True)
+        if upload and quotas.counts_unused and quotas.applying_to(upload.name)
+    ]
 
 
 def _key(upload: MultipartUpload) -> tuple[bytes, Name, bytes]:

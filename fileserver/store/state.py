@@ -11,7 +11,7 @@ from fileserver.store.clients import ClientTable
 from fileserver.store.files.file_table import FileTable
 from fileserver.store.files.history import History
 from fileserver.store.imports import Import
-from fileserver.store.multipart_table import MultipartTable, UploadChange, growth_of
+from fileserver.store.multipart_table import MultipartTable, UploadChange, growth_of, unused_growth_of
 from fileserver.store.staging_table import StagingTable
 from fileserver.store.users import UserTable
 
@@ -53,9 +53,12 @@ class State:
             for upload in self.multipart.scan((prefix,)):
                 quota.used_bytes += upload.size
                 quota.used_files += upload.files
+                quota.unused_bytes += sum(size for _, size in unused_growth_of((None, upload), self.table.quotas))
 
     def change_upload(self, change: UploadChange) -> None:
         """Add, replace or remove a multipart upload, and count that for the quotas."""
         self.multipart.apply(change)
         for growth in growth_of(change):
             self.table.quotas.add(*growth)
+        for name, size in unused_growth_of(change, self.table.quotas):
+            self.table.quotas.add_unused(name, size)

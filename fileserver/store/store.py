@@ -43,6 +43,7 @@ from fileserver.model.versions import (
     SEPARATE_LARGE_SINCE,
     STAGING_DEADLINES_SINCE,
     SUBSCRIPTIONS_SINCE,
+    UNUSED_BYTES_COUNT_SINCE,
 )
 from fileserver.store.blob_table import Sealer
 from fileserver.store.executor import execute_batch
@@ -140,6 +141,10 @@ class Store(State):
             self.history.separate_large(lambda name: self.table.files.get(name, NO_FILE)[0])
         if cluster_version >= STAGING_DEADLINES_SINCE:
             self.stagings.use_deadlines(self.clock_us)
+        if cluster_version >= UNUSED_BYTES_COUNT_SINCE and not self.table.quotas.counts_unused:
+            self.table.quotas.counts_unused = True
+            for limits in self.table.limits() if self.table.unused or self.multipart.entries else ():
+                self.set_quota(*limits)
         if cluster_version >= BLOBS_SINCE and not self.sealer.next_number:
             self.sealer.next_number = 1
             self._migration = self._seal_large_files() if self.table.large_bytes else None

@@ -21,7 +21,7 @@ from collections.abc import Awaitable, Callable, Mapping
 from functools import partial
 from typing import Final, Protocol
 
-from raftnode.attachments import ApplicationMessage, Attachments
+from raftnode.attachments import NEEDS_ATTACHMENTS, ApplicationMessage, Attachments
 from raftnode.cluster_clock import MISSED_US_MIN, ClusterClock
 from raftnode.cluster_id import new_nonce
 from raftnode.disk_tasks.disk_space import DiskSpace
@@ -34,11 +34,12 @@ from raftnode.network import codec
 from raftnode.network.inbox import Inbox, LinkChange
 from raftnode.network.proposals import OPENS_SESSION, Proposals
 from raftnode.node.catching_up import CatchingUp
+from raftnode.node.entry_gate import EntryGate
 from raftnode.node.options import NodeOptions
 from raftnode.node.peer_status import PeerStatus
 from raftnode.node.read_barriers import BarrierPassed, ReadBarriers
 from raftnode.runtime import Runtime, Say
-from raftnode.sessions.entries import version_of
+from raftnode.sessions.entries import HEADER_BYTES, version_of
 from raftnode.sessions.log_appender import LogAppender
 from raftnode.sessions.proposer import Proposer
 from raftnode.sessions.replica import Machine, Replica
@@ -75,6 +76,9 @@ class Sender(Protocol):
 
     def send(self, to: int, message: bytes, *, urgent: bool = False) -> bool:
         """Send a message now or soon; return False if it was dropped. Urgent messages overtake others."""
+
+    def send_in_background(self, to: int, message: bytes) -> bool:
+        """Send a message that all others overtake; return False if it was dropped."""
 
     def set_peers(self, addresses: Mapping[int, str], members_index: int) -> None:
         """Exchange messages with these servers, and with no others, from now on.
@@ -174,6 +178,7 @@ class Node:
             runtime,
         )
         self._attachments: Attachments | None = None
+        self._gate: EntryGate | None = None
         self._is_saturated = False
         self._entry_reader = EntryReader(storage, self._step, runtime)
         self.disk_space: Final = DiskSpace(self.raft, storage, self._step, log, self._snapshots.free_disk, runtime)
@@ -192,8 +197,9 @@ class Node:
     # For the application
 
     def attach(self, attachments: Attachments) -> None:
-        """Let snapshots refer to data outside of them. Call this before the first turn."""
+        """Let snapshots and entries refer to data outside of them. Call this before the first turn."""
         self._attachments = self._saver.attachments = self._snapshots.attachments = attachments
+        self._gate = EntryGate(self.raft, self.disk_space, attachments, self._now_us, self.wake)
 
     def set_saturated(self, is_saturated: bool) -> None:
         """Note whether the backlog of unsaved attachments is too long to apply further entries.
@@ -215,9 +221,10 @@ class Node:
         is_paused = self.is_applying_paused and self.replica.applied_index < self.raft.commit_index
         return self.disk_space.is_left_behind or (is_paused and self.disk_space.is_full)
 
-    def send(self, to: int, message: ApplicationMessage) -> bool:
+    def send(self, to: int, message: ApplicationMessage, *, is_background: bool = False) -> bool:
         """Send a message to the attachments of another server; return False if it was dropped."""
-        return self._transport.send(to, codec.encode(message, self.clock.now_us(), self.disk_space.own_flags()))
+        send = self._transport.send_in_background if is_background else self._transport.send
+        return send(to, codec.encode(message, self.clock.now_us(), self.disk_space.own_flags()))
 
     def request_snapshot(self) -> None:
         """Make a snapshot soon, whether or not one is due."""
@@ -367,21 +374,27 @@ class Node:
             else:
                 self.raft.step(PeerDisconnected(server_id), now_us)
                 self.disk_space.disconnected(server_id)
+        if self._gate is not None and self._gate.held:
+            for message in self._gate.release():
+                self._receive_entries(message.leader_id, message, self._gate.reading_us, now_us)
         if now_us >= self.raft.deadline_us:
             self.raft.step(Timeout(), now_us)
 
     def _receive_message(self, sender: int, envelope: codec.Envelope, now_us: int) -> None:
         self.disk_space.hear(sender, envelope.flags & ~codec.WATCHING_FLAG)
-        message = envelope.message
+        message, gate = envelope.message, self._gate
         if isinstance(message, Proposals):
             # A sender that stood still without noticing proposes old changes. It learns the time before it tries again.
             is_old = envelope.clock_us < self.clock.now_us() - MISSED_US_MIN
             if not is_old or message.items[0].session == OPENS_SESSION:
-                self._proposer.receive(sender, message)
+                self._proposer.receive(sender, gate.admit_proposals(sender, message) if gate else message)
         elif isinstance(message, AppendEntries):
-            line = self.raft.log.last_term
-            self.raft.step(Receive(sender, message), now_us)
-            self.clock.hear_leader(self.raft, message, envelope.clock_us, line, self.replica.clock_us)
+            if gate is not None:
+                may_wait = bool(gate.held)
+                for entry in message.entries:  # A call for each would slow down all changes.
+                    may_wait |= entry[HEADER_BYTES : HEADER_BYTES + 1] == NEEDS_ATTACHMENTS
+                message = gate.admit(message, envelope.clock_us) if may_wait else message
+            self._receive_entries(sender, message, envelope.clock_us, now_us)
         elif isinstance(message, ReadIndexResult):
             self._barrier_answered_us = max(self._barrier_answered_us, envelope.clock_us)
             self.raft.step(Receive(sender, message), now_us)
@@ -393,6 +406,11 @@ class Node:
                 self.raft.step(PeerWatching(sender, is_watching), now_us)
             self.clock.hear_voter(self.raft, message, envelope.clock_us, now_us)
             self.raft.step(Receive(sender, message), now_us)
+
+    def _receive_entries(self, sender: int, message: AppendEntries, reading_us: int, now_us: int) -> None:
+        line = self.raft.log.last_term
+        self.raft.step(Receive(sender, message), now_us)
+        self.clock.hear_leader(self.raft, message, reading_us, line, self.replica.clock_us)
 
     def _report_saved(self, now_us: int) -> None:
         """Tell Raft what is on disk now, and send the messages that had to wait for it."""

@@ -28,6 +28,7 @@ import struct
 from io import BytesIO
 from typing import TypeAlias
 
+from raftnode.attachments import NEEDS_ATTACHMENTS
 from raftnode.versions import FIRST_VERSION, ClusterVersion
 from statemachine.interface.configuration import CONFIGURATION_KIND
 
@@ -93,6 +94,11 @@ def version_of(entry: bytes) -> ClusterVersion:
         return FIRST_VERSION
     _, _, number, _, _, payload = decode(entry)
     return ClusterVersion(number, payload.read().decode("ascii", "replace"))
+
+
+def needs_attachments(entry: bytes) -> bool:
+    """Return whether an entry has a batch that needs attachments."""
+    return entry.startswith(NEEDS_ATTACHMENTS, HEADER_BYTES) and entry[0] == EntryKind.BATCH
 
 
 def stamp_of(entry: bytes) -> int:

@@ -18,6 +18,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from typing import Final
 
+from raftnode.attachments import NEEDS_ATTACHMENTS
 from raftnode.cluster_clock import ClusterClock
 from raftnode.network.proposals import OPENS_SESSION, Propose
 from raftnode.sessions import entries
@@ -156,6 +157,8 @@ class LogAppender:
             if entry is not None:
                 batch.append(entry)
                 senders.add(sender)
+                if proposal.payload[:1] == NEEDS_ATTACHMENTS:  # The usual majority may not be the one that has them.
+                    senders |= self._raft.progress.keys()
         if not batch and self._is_tick_due(stamp_us):
             batch.append(entries.encode_tick(stamp_us))
         if batch:

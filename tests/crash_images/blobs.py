@@ -1,7 +1,7 @@
 """Crashes while the files of blobs are written and removed, and changed bytes in such a file.
 
 After a crash, every flushed blob that wasn't removed must be there, every file with a blob's name must be complete,
-and the next blob can be written. The simulator checks that snapshots wait for the flush.
+and the next blob can be written. The simulator checks that entries and snapshots wait for the flush.
 """
 
 from __future__ import annotations

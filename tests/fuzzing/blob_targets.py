@@ -12,7 +12,7 @@ from fileserver.model.blobs import BlobId
 from fileserver.server.blobs import directory, file_format, messages
 from fileserver.server.blobs.directory import BlobDirectory
 from fileserver.server.blobs.file_format import BlobDamaged, encode_footer
-from fileserver.server.blobs.messages import BlobMessage, Kind
+from fileserver.server.blobs.messages import BlobList, BlobMessage, Kind, Step, decode
 from raftnode.attachments import ApplicationMessage
 from raftnode.storage.errors import DiskHealth
 from raftnode.storage.filesystem import OpenMode, write_all
@@ -36,13 +36,14 @@ def run_file(data: bytes) -> Hashable:
 def run_message(data: bytes) -> Hashable:
     """Decode a kind, followed by strings that are separated by bars."""
     message = ApplicationMessage(sum(data[:1]), tuple(data[1:].split(b"|")))
-    decoded = BlobMessage.decode(message)
+    decoded = decode(message)
     assert decoded.encode() == message
-    return decoded.kind, min(len(decoded.blocks), 3)
+    return message.kind, min(len(decoded[-1]), 3)
 
 
 def message_examples() -> list[bytes]:
     encoded = [BlobMessage(kind, ID, 0, (CONTENT,) if kind is Kind.BLOCKS else ()).encode() for kind in Kind]
+    encoded += [BlobList(step, (ID, ID)).encode() for step in Step]
     return [bytes([each.kind]) + b"|".join(each.strings) for each in encoded]
 
 

@@ -32,6 +32,7 @@ from fileserver.model.commands import (
     RenameAll,
     SealStaging,
     SetUser,
+    StageBlob,
     Write,
 )
 from fileserver.model.contents import Content, add_piece, content_of, cut, join_contents, pieces_of
@@ -106,6 +107,7 @@ BATCHES: Final[tuple[tuple[Proposal, ...], ...]] = (
     (*map(propose, (BeginUpload(b"m", b"u"), CheckPrefix(b"m", False), AbortUpload(b"m", b"u"))),),
     (part(7, b"x" * 40), propose(SealStaging(7, 30)), part(7, b"y"), write(b"big", 7), append(b"big", b"z")),
     (part(7, b"x" * 40), *map(propose, (SealStaging(7, 40), SealStaging(7, 1), CopyStaging(7, 8))), write(b"a", 8)),
+    (part(7, b"x"), propose(StageBlob(7, 40, 1, b"big", 80)), propose(StageBlob(8, 1, 0, b"a", 0)), write(b"big", 7)),
     (once(b"job", 1, propose(RefuseOverQuota(b"a"))), propose(CopyStaging(1, 2))),
     (begin_import(b"backup", 9), import_file(b"old", 3, b"x", flags=1), end_import(b"backup", b"quota 1 2 a\n")),
 )

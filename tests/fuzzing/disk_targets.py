@@ -10,7 +10,7 @@ from struct import Struct
 from typing import Final
 from zlib import crc32
 
-from fileserver.model.commands import SealStaging, Write
+from fileserver.model.commands import SealStaging, StageBlob, Write
 from fileserver.model.users import Author
 from fileserver.server.backend.machine import StoreMachine
 from fileserver.store.formats import columns, history_chunks, results, shared_content, snapshot_chunks
@@ -425,7 +425,8 @@ def snapshot_examples() -> list[bytes]:
     described = propose(Write(b"d", b"", attributes=(("key", "value"),)))
     others = encode(described, write(b"e", flags=5), by(Author(b"anna"), write(b"f")), once(b"job", 1, cas(b"f", 0)))
     sealed = encode(*[part(1, b"abc"), propose(SealStaging(1, 2))] * 3, write(b"sealed", 1), copy(b"sealed", b"twin"))
-    states = ((), (files,), (files, staged), (big, files, staged), (others,), (sealed,))
+    promised = encode(part(1, b"abc"), propose(StageBlob(1, 40, 1, b"big", 80)))
+    states = ((), (files,), (files, staged), (big, files, staged), (others,), (sealed,), (promised,))
     return [_snapshot_file(_INDEX, _TERM, _state_chunks(state)) for state in states]
 
 

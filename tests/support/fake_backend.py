@@ -43,6 +43,8 @@ class ManualBackend:
         self.reads: list[QueryBatch] = []
         self.waiting: list[tuple[int, ClockCallback]] = []
         self.loads: list[tuple[Extent, Callable[[list[bytes] | None], None]]] = []
+        self.replicating: list | None = None
+        """With a list here, blobs and their callbacks wait in it."""
         self.administered: list[AdminRequest] = []
         self.refused: Error | None = None
         self.status_calls = 0
@@ -57,6 +59,15 @@ class ManualBackend:
 
     def submit_bulk(self, batch: ChangeBatch) -> None:
         self.bulk.append(batch)
+
+    def keep(self, blob_id, blocks) -> None:
+        self.store.sealer.table.open(blob_id).blocks = dict(enumerate(blocks))
+
+    def replicate(self, ids, done) -> None:
+        if self.replicating is None:
+            done(None)
+        else:
+            self.replicating.append((ids, done))
 
     def synchronize(self, batch: QueryBatch) -> None:
         if batch.barrier is Barrier.ADMIN:

@@ -204,6 +204,9 @@ class _Recovery:
         """Return what a server should have deleted, or None."""
         if server.service.scheduler.has_work:
             return f"the scheduler of server {server.server_id} waits for something, although all clients are done"
+        stagings = server.store.stagings
+        if server.service.stagings.travelling_bytes or (stagings.promised and not stagings.reservations):
+            return f"server {server.server_id} still counts the blobs of uploads that have ended"
         chunks = [*server.machine.snapshot()]
         # Before cluster version 3, the stagings of a server that never starts again stay until it is removed.
         replica = server.node.replica
@@ -313,7 +316,7 @@ def _wrong_blobs(server: SimulatedServer) -> str | None:
         or server.blobs.repairs.damaged
     ):
         return f"{who} hasn't repaired {[*damaged]}"
-    if unneeded := {*names} - {*map(file_name, needed)}:
+    if unneeded := {*names} - {*map(file_name, (*needed, *restore.promised))}:
         return f"{who} keeps content that it doesn't need: {sorted(unneeded)}"
     cached_bytes = sum(len(block) for blob in map(table.get, needed) if blob for block in blob.blocks.values())
     if cached_bytes > server.options.blobs.memory_bytes:

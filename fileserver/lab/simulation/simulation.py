@@ -30,7 +30,10 @@ from fileserver.lab.simulation.programs.requests import RequestingProgram
 from fileserver.lab.simulation.recovery import AnyClient, check_recovery
 from fileserver.lab.simulation.runs import settings
 from fileserver.lab.simulation.watcher import Watcher
+from fileserver.model.blobs import BLOCK_BYTES
+from fileserver.server.service import staging
 from fileserver.store import changes, staging_table
+from raftnode.node import entry_gate
 
 
 class Simulation:
@@ -106,6 +109,9 @@ class Simulation:
         with (
             patch.object(changes, "ABANDONED_SECONDS", ABANDONED_SECONDS),
             patch.object(staging_table, "IDLE_SECONDS", IDLE_SECONDS),
+            # Simulated files have only a few blobs.
+            patch.multiple(staging, RECHECKED_BLOBS=2, TRAVELLING_BYTES_MAX=3 * BLOCK_BYTES),
+            patch.object(entry_gate, "LOOKAHEAD", 2),
         ):
             self.start()
             self.faults.begin()

@@ -7,16 +7,17 @@ barrier (:mod:`fileserver.server.backend.pending_queries`). No request waits lon
 from __future__ import annotations
 
 import json
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from typing import Final, assert_never
 
 from fileserver.config import ClusterConfig, ConfigError
 from fileserver.model.admin import ChangeMembers, Compare, MoveLeader
-from fileserver.model.blobs import Extent
+from fileserver.model.blobs import BlobId, BlobIds, Extent
 from fileserver.model.errors import Busy, Error, Invalid, NotApplied, Reason, WrongVersion, invalid
 from fileserver.server.backend.clock_waiters import ClockWaiters
 from fileserver.server.backend.comparison import Comparison
 from fileserver.server.backend.members import parse_document
+from fileserver.server.backend.pending_blobs import PendingBlobs
 from fileserver.server.backend.pending_changes import PendingChanges
 from fileserver.server.backend.pending_queries import PendingQueries
 from fileserver.server.backend.request_clock import RequestClock
@@ -78,6 +79,7 @@ class ClusterBackend:
         self._applied_index_at_start: Final = node.replica.applied_index
         self._clock: Final = RequestClock(node, runtime.now_us, config.request_timeout_us)
         self._changes: Final = new_changes(node, store, self._clock, self.answer_times, date_us)
+        self._uploads: Final = PendingBlobs(node, blobs, self._clock)
         self._queries: Final = PendingQueries(node, store, self._clock, self.answer_times)
         self._clock_waiters: Final = ClockWaiters()
 
@@ -113,6 +115,7 @@ class ClusterBackend:
     def _give_up_late_requests(self) -> bool:
         """Fail the requests that have waited too long; return whether any request was waiting."""
         self._clock.check_availability()
+        self._uploads.check()
         if not (self._changes.gathering or self._changes.in_flight or self._queries.waiting or self._clock_waiters):
             return False
         self._changes.give_up_late()
@@ -134,6 +137,14 @@ class ClusterBackend:
     def submit_bulk(self, batch: ChangeBatch) -> None:
         """Submit a step of a staging in the session's bulk lane."""
         self._changes.submit(batch, Lane.BULK)
+
+    def keep(self, blob_id: BlobId, blocks: Sequence[bytes]) -> None:
+        """Save the bytes of a promised blob."""
+        self.blobs.keep(blob_id, blocks)
+
+    def replicate(self, ids: BlobIds, done: Callable[[Error | None], None]) -> None:
+        """Have this server and a majority flush blobs."""
+        self._uploads.add(ids, done)
 
     def submit_slow(self, batch: ChangeBatch) -> None:
         """Submit changes as an entry of their own, in the session's slow lane."""

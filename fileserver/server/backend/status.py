@@ -109,7 +109,7 @@ def _content_of(blobs: BlobStore) -> Mapping[str, int]:
         "disk_bytes": blobs.writer.saved_bytes,
         "cached_bytes": blobs.cache.size_bytes,
         "unsaved_bytes": blobs.writer.unsaved_bytes,
-        "missing_bytes": 0 if blobs.repairs.progress is None else blobs.repairs.progress.missing_bytes,
+        "missing_bytes": blobs.repairs.missing_bytes,
         "damaged_files": len(blobs.repairs.damaged),
     }
 

@@ -1,28 +1,32 @@
-"""A server's blobs: connects their cache, writer, reader, scrubber and repairs to the store and the node.
+"""A server's blobs: connects the parts that save, read, replicate and repair them to the store and the node.
 
 Invariants
-    Every blob of the store is in the log after the newest snapshot, or in a flushed file, unless it is damaged or a
-    committed change has freed it. A snapshot is published or installed only when that holds for it.
+    Every blob of the store is in a flushed file, or its bytes are in the log after the newest snapshot. A snapshot is
+    published or installed, and an entry enters the log, only when that holds for its blobs. The exceptions are blobs
+    that are only promised, damaged, freed by a committed change, or committed while the disk was full.
 """
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 from typing import Final
 
 from fileserver.model.blobs import Blob, BlobId, Extent
 from fileserver.server.blobs.cache import BlobCache
 from fileserver.server.blobs.directory import BlobDirectory
-from fileserver.server.blobs.exchange import BlobExchange
+from fileserver.server.blobs.distributor import BlobDistributor
+from fileserver.server.blobs.exchange import BlobExchange, Source
 from fileserver.server.blobs.fetcher import FETCHERS, BlobFetcher
-from fileserver.server.blobs.messages import BlobMessage, Kind
+from fileserver.server.blobs.messages import BlobList, Kind, decode
 from fileserver.server.blobs.options import BlobOptions
 from fileserver.server.blobs.reader import READERS, BlobReader, ReadCallback
+from fileserver.server.blobs.receiver import BlobReceiver
 from fileserver.server.blobs.repairs import Repairs
 from fileserver.server.blobs.scrubber import Scrubber
 from fileserver.server.blobs.sweeper import Sweeper
 from fileserver.server.blobs.writer import BlobWriter
+from fileserver.store.formats.batches import blobs_in
 from fileserver.store.formats.snapshot import StoreRestore
 from fileserver.store.store import Store
 from raftnode.attachments import ApplicationMessage
@@ -54,18 +58,22 @@ class BlobStore:
         self.reader: Final = BlobReader(directory, self.cache, self.writer, runtime, self._note_damage)
         self.exchange: Final = BlobExchange(store, node, self.reader, self.writer, gone, runtime)
         self.scrubber: Final = Scrubber(directory, store, node, self.cache, self.writer, self.reader, options, runtime)
-        new_fetcher = partial(BlobFetcher, self._table, self.exchange, self.reader, self.writer, runtime)
-        self.repairs: Final = Repairs(directory, self._table, node, self.writer, gone, new_fetcher, runtime, say)
+        new_fetcher = partial(BlobFetcher, store, self.exchange, self.reader, self.writer, runtime)
+        self.repairs: Final = Repairs(directory, store, node, self.writer, gone, new_fetcher, runtime, say)
+        self.receiver: Final = BlobReceiver(store, self.repairs.fetcher, self.writer, gone)
+        self.distributor: Final = BlobDistributor(node, self.receiver, runtime)
         self._sweeper: Final = Sweeper(node, self.writer, self.exchange, runtime, self._discard)
         self._table.on_sealed, self._table.on_freed = self._sealed, self._freed
+        self._table.on_promised, self.writer.on_done = self._promised, self.receiver.settle
+        self.repairs.expect(sorted(store.stagings.promised))
         node.attach(self)
-        self._replay_with_saved_history()
+        self._replay_with_saved_history(has_had_blobs=directory.exists())
 
-    def _replay_with_saved_history(self) -> None:
+    def _replay_with_saved_history(self, *, has_had_blobs: bool) -> None:
         """Raise the history's limit only after the log is applied, or it would keep blobs whose files were removed."""
         store, node = self._store, self._node
         saved_bytes, wanted_bytes = store.saved_history_bytes, store.history.limit_bytes
-        if saved_bytes is None or saved_bytes == wanted_bytes or not self._table.ids():
+        if saved_bytes is None or saved_bytes == wanted_bytes or not (self._table.ids() or has_had_blobs):
             return
 
         def adopt() -> None:
@@ -79,7 +87,7 @@ class BlobStore:
         """Return the tasks to run until cancelled. They raise DiskFailed."""
         workers = [self.reader.run] * READERS + [self.repairs.fetcher.run] * FETCHERS
         repair = partial(self.repairs.run, self._options.repair_pause_us)
-        return self.writer.run, self.scrubber.run, self._sweeper.run, repair, *workers
+        return self.writer.run, self.scrubber.run, self._sweeper.run, self.distributor.run, repair, *workers
 
     def turn(self) -> None:
         """Notice the blobs that have been freed, and the files that the log or a received snapshot has passed."""
@@ -101,6 +109,17 @@ class BlobStore:
         if self._store.is_migrating:
             self._node.request_snapshot()  # The last one has all this content.
             self.has_migrated.set()
+
+    def _promised(self, blob: Blob) -> None:
+        self.repairs.expect([blob.id])
+        if blob.id.number == 1 and self._node.raft.snapshot is None:
+            self._node.request_snapshot()  # The next start has to know with which limit the history frees blobs.
+
+    def keep(self, blob_id: BlobId, blocks: Sequence[bytes]) -> None:
+        """Take the bytes of a blob that this server has promised."""
+        if not self._store.sealer.has_freed(blob_id):
+            self.repairs.expected.pop(blob_id, None)
+            self.writer.add_blocks(blob_id, blocks)
 
     def _freed(self, blob_id: BlobId) -> None:
         self.repairs.forget(blob_id)
@@ -167,11 +186,22 @@ class BlobStore:
         """Get the blobs that a received snapshot names and this server lacks. Return False if that has failed."""
         return await self.repairs.fetch_for(restore)
 
+    def obtain(self, payload: bytes, sender: int, done: Callable[[bool], None]) -> None:
+        """Get the blobs that a batch names."""
+        try:
+            ids = blobs_in(payload)
+        except ValueError:
+            ids = ()  # Applying the batch reports that.
+        self.receiver.obtain(ids, Source(sender, has_vouched=True), done)
+
     def receive(self, sender: int, message: ApplicationMessage) -> None:
         """Handle a message from another server's blob store."""
         try:
-            decoded = BlobMessage.decode(message)
+            decoded = decode(message)
         except ValueError as error:
             self._say("unreadable message ignored", sender=sender, why=str(error))
+            return
+        if isinstance(decoded, BlobList):
+            self.distributor.receive(sender, decoded)
         else:
             self.exchange.receive(sender, decoded)

@@ -35,14 +35,21 @@ class BlobDirectory:
         """Return where a blob's file is."""
         return self.path / file_name(blob_id)
 
+    def exists(self) -> bool:
+        """Return whether the server has ever had a blob. Raises DiskFailed."""
+        return DIRECTORY_NAME in self._list(self.path.parent)
+
     def ids(self) -> set[BlobId]:
         """Return the blobs that have a file. Raises DiskFailed."""
+        return {*filter(None, map(id_in, self._list(self.path)))}
+
+    def _list(self, path: Path) -> list[str]:
         try:
-            return {*filter(None, map(id_in, self._filesystem.list_directory(self.path)))}
+            return self._filesystem.list_directory(path)
         except FileNotFoundError:
-            return set()
+            return []
         except OSError as error:
-            raise self._health.failed("listing", self.path, error) from error
+            raise self._health.failed("listing", path, error) from error
 
     def read(self, blob_id: BlobId, numbers: Iterable[int], mode: OpenMode = OpenMode.READ) -> dict[int, bytes]:
         """Read and check blocks, and return them by number.
@@ -102,12 +109,19 @@ class BlobDirectory:
         return self._filesystem.open(path, OpenMode.CREATE)
 
     def flush(self) -> None:
-        """Make the names of all files durable, and that of the directory. Raises DiskFailed."""
+        """Make the names of all files durable, and that of the directory.
+
+        Raises:
+            OSError: the process lacks resources. Try again later.
+            DiskFailed: nothing more can be written.
+        """
         try:
             with suppress(FileNotFoundError):
                 self._filesystem.flush_directory(self.path)
             self._filesystem.flush_directory(self.path.parent)
         except OSError as error:
+            if error.errno in TEMPORARY_ERRORS:
+                raise
             raise self._health.failed("flushing", self.path, error) from error
 
     def remove(self, ids: Iterable[BlobId]) -> None:

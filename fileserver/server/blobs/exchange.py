@@ -3,15 +3,16 @@
 from __future__ import annotations
 
 from collections import OrderedDict
-from collections.abc import Container
+from collections.abc import Container, Iterable
 from functools import partial
-from typing import Final
+from itertools import chain
+from typing import Final, NamedTuple
 
 import attrs
 
 from fileserver.model.blobs import BLOCK_BYTES, BlobId
 from fileserver.server.blobs.file_format import BlobDamaged, encode_footer
-from fileserver.server.blobs.messages import BlobMessage, Kind
+from fileserver.server.blobs.messages import REQUESTS, BlobMessage, Kind
 from fileserver.server.blobs.reader import BlobReader
 from fileserver.server.blobs.writer import BlobWriter
 from fileserver.store.store import Store
@@ -22,15 +23,30 @@ BLOCKS_PER_MESSAGE: Final = 4
 TIMEOUT_US_MIN: Final = 1_000_000
 TIMEOUT_US_MAX: Final = 60_000_000
 _TIMEOUT_FACTOR: Final = 4
-"""A request may take this many times as long as the last one that was answered."""
+"""An answer may take this many times as long as the last one."""
 _OVERDUE_MAX: Final = 256
+
+
+class Source(NamedTuple):
+    """The server to ask first."""
+
+    server: int
+    has_vouched: bool = False
+    """Whether it has sent an entry or a proposal that needs the blob, so that it must have had the blob."""
 
 
 @attrs.define(eq=False)
 class _Request:
+    """Questions about one blob to one server, which are all in flight at once."""
+
+    unanswered: set[int]
+    """The first blocks of the messages that are still expected."""
+    parts: dict[int, tuple[bytes, ...]]
     answered: Signal
-    sent_us: int
-    answer: BlobMessage | None = None
+    progress_us: int
+    """When the server last answered this request or an earlier one, which this one has to wait for."""
+    verdict: Kind | None = None
+    """An answer other than blocks."""
 
 
 class BlobExchange:
@@ -54,103 +70,124 @@ class BlobExchange:
         self._has: Final = writer.has
         self._gone: Final = gone
         self._runtime: Final = runtime
-        self._requests: Final[dict[tuple[int, BlobId, int], _Request]] = {}
-        """By server, blob and first block."""
-        self._overdue: Final[OrderedDict[tuple[int, BlobId, int], _Request]] = OrderedDict()
-        """The last requests that have timed out. Only a late answer shows that the network is slow, and not broken."""
+        self._requests: Final[dict[tuple[int, BlobId], _Request]] = {}
+        """By server and blob, oldest first."""
+        self._overdue: Final[OrderedDict[tuple[int, BlobId], int]] = OrderedDict()
+        """When the last requests that timed out made progress. Only a late answer shows that the network is slow."""
         self._timeouts_us: Final[dict[int, int]] = {}
         self._preferred = 0
         """The server that has last sent a blob."""
 
     def receive(self, sender: int, message: BlobMessage) -> None:
         """Handle a request or an answer."""
-        if message.kind in (Kind.REQUEST, Kind.PROBE):
+        if message.kind in REQUESTS:
             self._answer(sender, message)
             return
-        key = sender, message.blob_id, message.first
-        if request := self._requests.get(key) or self._overdue.pop(key, None):
-            request.answer = message
+        key, now_us = (sender, message.blob_id), self._runtime.now_us()
+        request = self._requests.get(key)
+        if (since_us := self._overdue.pop(key, request.progress_us if request else None)) is not None:
+            self._timeouts_us[sender] = min(max((now_us - since_us) * _TIMEOUT_FACTOR, TIMEOUT_US_MIN), TIMEOUT_US_MAX)
+        if request is None or message.first not in request.unanswered:
+            return
+        request.unanswered.remove(message.first)
+        if message.blocks:
+            request.parts[message.first] = message.blocks
+            self.fetched_bytes += sum(map(len, message.blocks))
+        else:
+            request.verdict = message.kind
+        if request.verdict or not request.unanswered:
             request.answered.set()
-            timeout_us = (self._runtime.now_us() - request.sent_us) * _TIMEOUT_FACTOR
-            self._timeouts_us[sender] = min(max(timeout_us, TIMEOUT_US_MIN), TIMEOUT_US_MAX)
+        for (server, _), later in reversed(self._requests.items()):
+            if server == sender:
+                later.progress_us = now_us
+            if later is request:
+                break
 
     # Answering
 
     def _answer(self, sender: int, request: BlobMessage) -> None:
         sealer, blob_id = self._store.sealer, request.blob_id
-        blob = sealer.table.get(blob_id)
-        if blob_id.number >= sealer.next_number:
-            self._send(sender, request._replace(kind=Kind.UNKNOWN))
-        elif blob is None or blob_id in self._gone:
+        is_created = blob_id.number < sealer.next_number
+        if sealer.has_freed(blob_id) or blob_id in self._gone:
             self._send(sender, request._replace(kind=Kind.GONE))
         elif request.kind is Kind.PROBE:
-            self._send(sender, request._replace(kind=Kind.NEEDED))
-        elif not self._has(blob_id):
-            # Reading it would report damage, but entries that are yet to be applied again may have freed it.
-            self._send(sender, request._replace(kind=Kind.DAMAGED))
-        else:
-            extent = blob.whole()[request.first * BLOCK_BYTES : (request.first + BLOCKS_PER_MESSAGE) * BLOCK_BYTES]
-            self._reader.read(extent, partial(self._send_blocks, sender, request), caches=False)
+            self._send(sender, request._replace(kind=Kind.NEEDED if is_created else Kind.UNKNOWN))
+        elif self._has(blob_id):
+            blob, start = sealer.table.open(blob_id), request.first * BLOCK_BYTES
+            extent = blob.whole()[start : start + BLOCKS_PER_MESSAGE * BLOCK_BYTES]
+            if blocks := extent.from_memory():
+                self._send_blocks(sender, request, blocks)
+            else:
+                self._reader.read(extent, partial(self._send_blocks, sender, request), caches=False)
+        else:  # Reading it would report damage, but entries that are yet to be applied again may have freed it.
+            is_owed = request.kind is Kind.CLAIM or (is_created and blob_id not in self._store.stagings.promised)
+            self._send(sender, request._replace(kind=Kind.DAMAGED if is_owed else Kind.UNKNOWN))
 
     def _send_blocks(self, to: int, request: BlobMessage, blocks: list[bytes] | None) -> None:
         self._send(to, request._replace(kind=Kind.BLOCKS if blocks else Kind.DAMAGED, blocks=tuple(blocks or ())))
 
     def _send(self, to: int, message: BlobMessage) -> bool:
-        return self._node.send(to, message.encode())
+        return self._node.send(to, message.encode(), is_background=bool(message.blocks))
 
     # Asking
 
-    async def fetch(self, blob_id: BlobId) -> list[bytes] | Kind:
+    async def fetch(self, blob_id: BlobId, source: Source | None = None) -> list[bytes] | Kind:
         """Ask each server once, until one has sent a blob, and return its blocks.
 
-        Otherwise return `GONE` if any server says so, or `DAMAGED` if even the leader says so, or else `UNKNOWN`.
+        Otherwise return `GONE` if any server says so, or `DAMAGED` if even the leader or the server that has vouched
+        says so, or else `UNKNOWN`.
         """
         raft, outcome = self._node.raft, Kind.UNKNOWN
-        others = {*raft.configuration.members, raft.leader_id or raft.server_id} - {raft.server_id}
-        for server in sorted(others, key=lambda each: (each != self._preferred, each == raft.leader_id, each)):
-            found = await self._fetch_from(server, blob_id)
+        first = self._preferred if source is None else source.server
+        voucher = source.server if source is not None and source.has_vouched else None
+        others = {*raft.configuration.members, raft.leader_id, source and first} - {None, raft.server_id}
+        for server in sorted(filter(None, others), key=lambda each: (each != first, each == raft.leader_id, each)):
+            found = await self._fetch_from(server, blob_id, Kind.CLAIM if server == voucher else Kind.REQUEST)
             if isinstance(found, list):
                 self._preferred = server
                 return found
             # A server with a longer history, or one that is behind, may still have what another has freed.
-            if found is Kind.GONE or (server == raft.leader_id and outcome is not Kind.GONE):
+            if found is Kind.GONE or (server == (voucher or raft.leader_id) and outcome is not Kind.GONE):
                 outcome = found
         return outcome
 
     async def probe(self, server: int, blob_id: BlobId) -> Kind | None:
         """Ask a server whether a blob is `GONE`, and return its answer; None if there is none."""
-        answer = await self._ask(server, BlobMessage(Kind.PROBE, blob_id, 0))
-        return None if answer is None else answer.kind
+        return await self._ask(server, Kind.PROBE, blob_id, [0], {})
 
-    async def _fetch_from(self, server: int, blob_id: BlobId) -> list[bytes] | Kind:
-        blocks: list[bytes] = []
-        while len(blocks) < len(blob_id.block_numbers):
-            answer = await self._ask(server, BlobMessage(Kind.REQUEST, blob_id, len(blocks)))
-            if answer is None or not answer.blocks:
-                return Kind.UNKNOWN if answer is None else answer.kind
-            blocks += answer.blocks
-            self.fetched_bytes += sum(map(len, answer.blocks))
+    async def _fetch_from(self, server: int, blob_id: BlobId, kind: Kind) -> list[bytes] | Kind:
+        firsts = blob_id.block_numbers[::BLOCKS_PER_MESSAGE]
+        parts: dict[int, tuple[bytes, ...]] = {}
+        while (count := len(parts)) < len(firsts):
+            verdict = await self._ask(server, kind, blob_id, [first for first in firsts if first not in parts], parts)
+            if verdict is not None or len(parts) == count:
+                return verdict or Kind.UNKNOWN
+        blocks = [*chain.from_iterable(map(parts.__getitem__, firsts))]
         try:
             encode_footer(blob_id, blocks)
         except BlobDamaged:
             return Kind.DAMAGED
         return blocks
 
-    async def _ask(self, server: int, message: BlobMessage) -> BlobMessage | None:
-        """Send a request and return the answer; None if there is none in time."""
-        key = server, message.blob_id, message.first
+    async def _ask(
+        self, server: int, kind: Kind, blob_id: BlobId, firsts: Iterable[int], parts: dict[int, tuple[bytes, ...]]
+    ) -> Kind | None:
+        """Send requests, and add the blocks that arrive in time to ``parts``. Return any other answer."""
+        key, runtime = (server, blob_id), self._runtime
         if key in self._requests:  # A probe and a request for the same blob would get each other's answers.
             return None
         self._overdue.pop(key, None)
-        if self._node.supported_version(server) is None or not self._send(server, message):
+        if self._node.supported_version(server) is None:
             return None
-        request = self._requests[key] = _Request(self._runtime.signal(), self._runtime.now_us())
-        await self._runtime.wait_until(
-            request.answered, request.sent_us + self._timeouts_us.get(server, TIMEOUT_US_MIN)
-        )
+        sent = {first for first in firsts if self._send(server, BlobMessage(kind, blob_id, first))}
+        request = self._requests[key] = _Request(sent, parts, runtime.signal(), runtime.now_us())
+        while request.unanswered and request.verdict is None:
+            deadline_us = request.progress_us + self._timeouts_us.get(server, TIMEOUT_US_MIN)
+            if runtime.now_us() >= deadline_us:
+                self._overdue[key] = request.progress_us
+                if len(self._overdue) > _OVERDUE_MAX:
+                    self._overdue.popitem(last=False)
+                break
+            await runtime.wait_until(request.answered, deadline_us)
         del self._requests[key]
-        if request.answer is None:
-            self._overdue[key] = request
-            if len(self._overdue) > _OVERDUE_MAX:
-                self._overdue.popitem(last=False)
-        return request.answer
+        return request.verdict

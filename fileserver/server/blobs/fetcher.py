@@ -9,14 +9,14 @@ from typing import Final, TypeAlias
 
 from fileserver.model.blobs import BlobId
 from fileserver.server.blobs.condition import Condition
-from fileserver.server.blobs.exchange import BlobExchange
+from fileserver.server.blobs.exchange import BlobExchange, Source
 from fileserver.server.blobs.messages import Kind
 from fileserver.server.blobs.reader import BlobReader
 from fileserver.server.blobs.writer import BlobWriter
-from fileserver.store.blob_table import BlobTable
+from fileserver.store.store import Store
 from raftnode.runtime import Runtime
 
-FETCHERS: Final = 4
+FETCHERS: Final = 8
 
 FetchCallback: TypeAlias = Callable[[Kind], None]
 """Gets `BLOCKS` if this server has the blob now, and otherwise why not (:meth:`BlobExchange.fetch`)."""
@@ -27,7 +27,7 @@ class BlobFetcher:
 
     def __init__(
         self,
-        table: BlobTable,
+        store: Store,
         exchange: BlobExchange,
         reader: BlobReader,
         writer: BlobWriter,
@@ -35,7 +35,7 @@ class BlobFetcher:
         on_outcome: Callable[[BlobId, Kind], None],
     ) -> None:
         """``on_outcome`` is called after each attempt."""
-        self._table: Final = table
+        self._store: Final = store
         self._exchange: Final = exchange
         self._reader: Final = reader
         self._writer: Final = writer
@@ -44,17 +44,24 @@ class BlobFetcher:
         self._queue: Final[OrderedDict[BlobId, None]] = OrderedDict()
         self._callbacks: Final[dict[BlobId, list[FetchCallback]]] = {}
         """For each blob that is queued or being fetched."""
+        self._sources: Final[dict[BlobId, Source]] = {}
         self._work: Final = Condition(runtime)
 
-    def add(self, blob_id: BlobId, done: FetchCallback | None = None) -> None:
-        """Make one attempt to fetch a blob. It goes first if a caller waits for the outcome."""
+    def add(self, blob_id: BlobId, done: FetchCallback | None = None, source: Source | None = None) -> None:
+        """Make one attempt to fetch a blob. It goes first if a caller waits for the outcome.
+
+        A blob with a ``source`` belongs to an upload. It keeps its place, and the store needn't know it yet.
+        """
         if blob_id not in self._callbacks:
             self._callbacks[blob_id], self._queue[blob_id] = [], None
             self._work.notify_all()
         if done is not None:
             self._callbacks[blob_id].append(done)
-            if blob_id in self._queue:
+        if source is None:
+            if done is not None and blob_id in self._queue:
                 self._queue.move_to_end(blob_id, last=False)
+        elif source.has_vouched or blob_id not in self._sources:
+            self._sources[blob_id] = source
 
     async def fetch_all(self, ids: Collection[BlobId]) -> bool:
         """Fetch blobs, a few at a time. Return False as soon as one is temporarily unavailable."""
@@ -83,26 +90,35 @@ class BlobFetcher:
             await self._attempt(self._queue.popitem(last=False)[0])
 
     async def _attempt(self, blob_id: BlobId) -> None:
-        outcome = await self._fetch(blob_id)
+        source = self._sources.get(blob_id)
+        outcome = await self._fetch(blob_id, source)
+        if (latest := self._sources.pop(blob_id, None)) != source and outcome is not Kind.BLOCKS:
+            outcome = await self._fetch(blob_id, latest)  # It may have been asked too early.
+            self._sources.pop(blob_id, None)
         self._on_outcome(blob_id, outcome)
         for done in self._callbacks.pop(blob_id):
             done(outcome)
 
-    async def _fetch(self, blob_id: BlobId) -> Kind:
+    async def _fetch(self, blob_id: BlobId, source: Source | None) -> Kind:
         writer = self._writer
         await writer.throttle()
-        blob = self._table.get(blob_id)
-        if blob is None:
+        if not self._is_wanted(blob_id, source):
             return Kind.GONE
         if writer.has(blob_id):
             return Kind.BLOCKS
         if writer.is_behind and writer.disk_full is not None:
             return Kind.UNKNOWN
-        found = await self._exchange.fetch(blob_id)
+        found = await self._exchange.fetch(blob_id, source)
         if isinstance(found, Kind):  # The read error may have passed, or an operator has put the file back.
             found = await self._reader.read_distrusted(blob_id) or found
         if isinstance(found, Kind):
             return found
-        blob.blocks = dict(enumerate(found))
-        writer.add(blob)
+        if not self._is_wanted(blob_id, source):
+            return Kind.GONE
+        # Clients read from the server that they have written to. Filling all caches would take a third of the time.
+        writer.add_blocks(blob_id, found, caches=source is None)
         return Kind.BLOCKS
+
+    def _is_wanted(self, blob_id: BlobId, source: Source | None) -> bool:
+        sealer = self._store.sealer
+        return sealer.table.get(blob_id) is not None if source is None else not sealer.has_freed(blob_id)

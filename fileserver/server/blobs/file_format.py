@@ -15,9 +15,7 @@ from collections.abc import Mapping, Sequence
 from itertools import accumulate
 from typing import Final
 
-from crc32c import crc32c
-
-from fileserver.model.blobs import BLOB_BYTES_MAX, BlobId
+from fileserver.model.blobs import BLOB_BYTES_MAX, BlobId, add_to_checksum
 
 _MAGIC: Final = b"QuintBl1"
 _HEAD: Final = struct.Struct("<8sQI")
@@ -49,7 +47,7 @@ def footer_bytes(blob_id: BlobId) -> int:
 
 def encode_footer(blob_id: BlobId, blocks: Sequence[bytes]) -> bytes:
     """Return the footer for a blob's blocks. Raises BlobDamaged unless they match its id."""
-    _, *checksums = accumulate(blocks, lambda checksum, block: crc32c(block, checksum), initial=0)
+    _, *checksums = accumulate(blocks, add_to_checksum, initial=0)
     if [*map(len, blocks)] != [*map(blob_id.block_bytes, blob_id.block_numbers)] or checksums[-1] != blob_id.checksum:
         raise BlobDamaged("its checksum is wrong")
     return _HEAD.pack(_MAGIC, blob_id.number, blob_id.size) + b"".join(map(_CHECKSUM.pack, checksums))
@@ -63,5 +61,5 @@ def check_blocks(blob_id: BlobId, footer: bytes, blocks: Mapping[int, bytes]) ->
     if _HEAD.unpack_from(footer) != (_MAGIC, blob_id.number, blob_id.size) or checksums[-1] != blob_id.checksum:
         raise BlobDamaged("its footer is damaged, or belongs to another file")
     for number, block in blocks.items():
-        if crc32c(block, checksums[number]) != checksums[number + 1]:
+        if add_to_checksum(checksums[number], block) != checksums[number + 1]:
             raise BlobDamaged(f"the checksum of block {number} is wrong")

@@ -1,7 +1,8 @@
 """What servers say to each other about blobs. Pure.
 
 The first string of an `ApplicationMessage` has a blob's number, size and checksum and the number of a block, in
-little-endian. In an answer of the kind `BLOCKS`, that block and the next ones follow.
+little-endian. In an answer of the kind `BLOCKS`, that block and the next ones follow. A `BlobList` has only one
+string, with ids.
 """
 
 from __future__ import annotations
@@ -10,7 +11,7 @@ import enum
 import struct
 from typing import Final, NamedTuple
 
-from fileserver.model.blobs import BLOB_BYTES_MAX, BlobId
+from fileserver.model.blobs import BLOB_BYTES_MAX, BlobId, BlobIds, pack_ids, unpack_ids
 from raftnode.attachments import ApplicationMessage
 
 _HEAD: Final = struct.Struct("<QIII")
@@ -26,11 +27,36 @@ class Kind(enum.IntEnum):
     DAMAGED = 4
     """The sender's state has the blob, and it can't read it."""
     UNKNOWN = 5
-    """The sender's log hasn't created the blob yet."""
+    """The sender's log hasn't created the blob yet, or has only promised it."""
     PROBE = 6
     """Asks only whether the blob is `GONE`."""
     NEEDED = 7
     """It isn't."""
+    CLAIM = 8
+    """A `REQUEST` to a server that has vouched for the blob. If it lacks the blob, its answer is `DAMAGED`."""
+
+
+REQUESTS: Final = (Kind.REQUEST, Kind.PROBE, Kind.CLAIM)
+
+
+class Step(enum.IntEnum):
+    """A step in replicating the blobs of an upload (:mod:`fileserver.server.blobs.distributor`)."""
+
+    SPREAD = 16
+    OFFER = 17
+    STORED = 18
+    REPLICATED = 19
+
+
+class BlobList(NamedTuple):
+    """A step, and the blobs that it is about."""
+
+    step: Step
+    ids: BlobIds
+
+    def encode(self) -> ApplicationMessage:
+        """Return the message for the node."""
+        return ApplicationMessage(self.step, (pack_ids(self.ids),))
 
 
 class BlobMessage(NamedTuple):
@@ -46,15 +72,17 @@ class BlobMessage(NamedTuple):
         """Return the message for the node."""
         return ApplicationMessage(self.kind, (_HEAD.pack(*self.blob_id, self.first), *self.blocks))
 
-    @classmethod
-    def decode(cls, message: ApplicationMessage) -> BlobMessage:
-        """Return what `encode` was given. Raises ValueError."""
-        if not message.strings or len(message.strings[0]) != _HEAD.size:
-            raise ValueError("a message about a blob has no valid head")
-        number, size, checksum, first = _HEAD.unpack(message.strings[0])
-        decoded = cls(Kind(message.kind), BlobId(number, size, checksum), first, message.strings[1:])
-        if size > BLOB_BYTES_MAX or first not in decoded.blob_id.block_numbers:
-            raise ValueError(f"a blob of {size} bytes has no block {first}")
-        if bool(decoded.blocks) != (decoded.kind is Kind.BLOCKS):
-            raise ValueError(f"a message of the kind {decoded.kind.name} has {len(decoded.blocks)} blocks")
-        return decoded
+
+def decode(message: ApplicationMessage) -> BlobMessage | BlobList:
+    """Return what was encoded. Raises ValueError."""
+    if message.kind >= Step.SPREAD:
+        return BlobList(Step(message.kind), unpack_ids(message.strings[0] if len(message.strings) == 1 else b""))
+    if not message.strings or len(message.strings[0]) != _HEAD.size:
+        raise ValueError("a message about a blob has no valid head")
+    number, size, checksum, first = _HEAD.unpack(message.strings[0])
+    decoded = BlobMessage(Kind(message.kind), BlobId(number, size, checksum), first, message.strings[1:])
+    if size > BLOB_BYTES_MAX or first not in decoded.blob_id.block_numbers:
+        raise ValueError(f"a blob of {size} bytes has no block {first}")
+    if bool(decoded.blocks) != (decoded.kind is Kind.BLOCKS):
+        raise ValueError(f"a message of the kind {decoded.kind.name} has {len(decoded.blocks)} blocks")
+    return decoded

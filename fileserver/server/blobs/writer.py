@@ -4,8 +4,8 @@ A file is removed even though snapshots still name it, as soon as the log is sav
 server that starts from such a snapshot applies that change before it answers a read, and applying never looks at a
 blob. So deleting files frees their space without a new snapshot, for which a full disk would have no room.
 
-A file whose blob the log has yet to create is kept. It was written before a restart, or fetched for a snapshot whose
-installation was interrupted.
+A file whose blob the log has yet to create is kept. It was written before a restart, or has arrived ahead of its
+entry or snapshot.
 """
 
 from __future__ import annotations
@@ -48,7 +48,11 @@ class BlobWriter:
         """List the directory. ``on_damage`` is called for a blob that was damaged in memory. Raises DiskFailed."""
         directory.remove_unfinished()
         self.saved: Final = directory.ids()
-        """The blobs that have a file which isn't known to be damaged."""
+        """The blobs that have a durable file which isn't known to be damaged."""
+        if self.saved:
+            directory.flush()  # The last run may have ended between a rename and its flush.
+        self.on_done: Callable[[BlobId], None] = lambda _id: None
+        """Called when a blob has been written or given up."""
         self.saved_bytes = sum(blob_id.size for blob_id in self.saved)
         self.unsaved: Final[OrderedDict[BlobId, None]] = OrderedDict()
         """The blobs that are only in memory, oldest first."""
@@ -69,6 +73,9 @@ class BlobWriter:
         self._garbage: Final[OrderedDict[BlobId, int]] = OrderedDict()
         """Blobs that won't be needed again, each with the index up to which the log has to be saved first."""
         self._discarded: Final[list[BlobId]] = []
+        self._early: Final[dict[BlobId, Blob]] = {}
+        """Keeps the unsaved blobs alive that the log has yet to create."""
+        self._uncached: Final[set[BlobId]] = set()
         self._work: Final = Condition(runtime)
         self._progress: Final = Condition(runtime)
 
@@ -85,6 +92,17 @@ class BlobWriter:
             self.unsaved[blob.id] = None
             self._count_unsaved(blob.id.size)
             self._work.notify_all()
+
+    def add_blocks(self, blob_id: BlobId, blocks: Sequence[bytes], *, caches: bool = True) -> None:
+        """Save a blob with these bytes, unless it has a file. Afterwards it stays in memory only if it ``caches``."""
+        blob = self._table.open(blob_id)
+        blob.blocks = dict(enumerate(blocks))
+        self.add(blob)
+        if blob_id in self.unsaved:
+            if blob_id.number >= self._store.sealer.next_number:
+                self._early[blob_id] = blob
+            if not caches:
+                self._uncached.add(blob_id)
 
     def distrust(self, blob_id: BlobId) -> None:
         """Note that a blob's file is damaged or missing."""
@@ -129,8 +147,6 @@ class BlobWriter:
         self._find_garbage()
         index = next(reversed(self._garbage.values()), 0)
         await self._progress.wait_for(lambda: next(iter(self._garbage.values()), index + 1) > index)
-        if self.saved:
-            await self._runtime.run_blocking(self._directory.flush)
 
     async def run(self) -> None:
         """Write and remove files until cancelled. Raises DiskFailed."""
@@ -145,6 +161,8 @@ class BlobWriter:
 
     def look_again(self) -> None:
         """Look for garbage, because the log may have passed the numbers of unused files."""
+        for blob_id in [each for each in self._early if each.number < self._store.sealer.next_number]:
+            del self._early[blob_id]
         if self._unused:
             self._work.notify_all()
 
@@ -158,7 +176,10 @@ class BlobWriter:
     def _dequeue(self, blob_id: BlobId) -> None:
         if blob_id in self.unsaved:
             del self.unsaved[blob_id]
+            self._early.pop(blob_id, None)
+            self._uncached.discard(blob_id)
             self._count_unsaved(-blob_id.size)
+            self.on_done(blob_id)
 
     async def _write_unsaved(self) -> bool:
         """Write a batch, and return whether that has worked."""
@@ -192,25 +213,33 @@ class BlobWriter:
 
     def _write(self, batch: _Batch, outcomes: list[str]) -> None:
         """Write blobs in a worker thread. Add an outcome for each: empty, or how its blocks are damaged."""
-        for blob_id, blocks in batch:
-            try:
-                self._directory.write(blob_id, blocks)
-                outcomes.append("")
-            except BlobDamaged as damage:
-                outcomes.append(f"in memory, {damage}")
+        written = []
+        try:
+            for blob_id, blocks in batch:
+                try:
+                    self._directory.write(blob_id, blocks)
+                    written.append("")
+                except BlobDamaged as damage:
+                    written.append(f"in memory, {damage}")
+        finally:
+            if written:
+                self._directory.flush()
+                outcomes += written
 
     def _written(self, blob_id: BlobId, damage: str) -> None:
-        self._dequeue(blob_id)
         if not damage and blob_id not in self.saved:
             self.saved.add(blob_id)
             self.saved_bytes += blob_id.size
+        is_dropped = damage or blob_id in self._uncached
+        self._dequeue(blob_id)
         if (blob := self._table.get(blob_id)) is None:
             return
-        if damage:
+        if is_dropped:
             blob.blocks = {}
-            self._on_damage(blob, damage)
         else:
             self._cache.add(blob)
+        if damage:
+            self._on_damage(blob, damage)
 
     # Removing
 

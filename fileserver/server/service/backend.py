@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from typing import Protocol, TypeAlias
 
 from fileserver.model.admin import ChangeMembers, Compare, MoveLeader
-from fileserver.model.blobs import Extent
+from fileserver.model.blobs import BlobId, BlobIds, Extent
 from fileserver.model.errors import Error
 from fileserver.server.service.answer_times import AnswerTimes
 from fileserver.server.service.batches import ChangeBatch, QueryBatch
@@ -40,6 +40,12 @@ class Backend(Protocol):
 
     def submit_bulk(self, batch: ChangeBatch) -> None:
         """Execute a step of a staging, after all earlier steps. Other batches may overtake it."""
+
+    def keep(self, blob_id: BlobId, blocks: Sequence[bytes]) -> None:
+        """Take the bytes of a blob that a step has just promised."""
+
+    def replicate(self, ids: BlobIds, done: Callable[[Error | None], None]) -> None:
+        """Call back, now or later, when a proposal may use these blobs, or with the reason why it can't."""
 
     def submit_slow(self, batch: ChangeBatch) -> None:
         """Execute proposals that may take long to apply, apart from any others. Other batches may overtake them."""

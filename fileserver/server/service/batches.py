@@ -9,20 +9,23 @@ from collections.abc import Callable, Iterator, Sequence
 from enum import Enum, auto
 from typing import Final
 
+from fileserver.model.blobs import BlobIds
 from fileserver.model.commands import Proposal, Result
 from fileserver.model.errors import Error
 from fileserver.server.service.caller import Caller, Recipient, guarded
-from fileserver.store.formats.batches import encode_batch
+from fileserver.store.formats.batches import encode_batch, with_blobs
 
 
 class ChangeBatch:
     """Proposals to execute in order."""
 
-    __slots__ = ("_groups", "_observe", "commands", "content_bytes", "proposals")
+    __slots__ = ("_groups", "_observe", "blobs", "commands", "content_bytes", "proposals")
 
     def __init__(self, observe: Callable[[ChangeBatch, Sequence[Result]], None]) -> None:
         """``observe`` sees the results before the recipients do."""
         self.proposals: list[Proposal] = []
+        self.blobs: BlobIds = ()
+        """The promised blobs that the proposals use."""
         self.commands = 0
         self.content_bytes = 0
         self._groups: list[tuple[Recipient, Sequence[Proposal]]] = []
@@ -53,7 +56,8 @@ class ChangeBatch:
         The parsers reject fields that the log can't hold. If a bug lets one through, only its client is affected.
         """
         try:
-            return encode_batch(self.proposals, cluster_version, date_us=date_us)
+            encoded = encode_batch(self.proposals, cluster_version, date_us=date_us)
+            return with_blobs(self.blobs, encoded) if self.blobs else encoded
         except ValueError:
             groups, self._groups, self.proposals = self._groups, [], []
         for recipient, proposals in groups:

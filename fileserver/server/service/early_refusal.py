@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+from collections import Counter
+
 from fileserver.model.commands import Cas, ImportFile, PutPart, Write
+from fileserver.model.files import Name
 from fileserver.model.users import Author
 from fileserver.server.service.piece_queue import FileCommand
 from fileserver.store.store import Store
@@ -14,17 +17,41 @@ def is_denied(store: Store, author: Author | None, command: FileCommand) -> bool
     return not (rights.has_all if isinstance(command, ImportFile) else command.name.startswith(rights.write))
 
 
-def exceeds_quota(store: Store, command: FileCommand, size: int, *, is_in_transaction: bool) -> bool:
+def exceeds_quota(
+    store: Store, command: FileCommand, size: int, *, is_in_transaction: bool, staging: tuple[int, int] | None = None
+) -> bool:
     """Return whether a command exceeds a quota if it has at least ``size`` bytes of content.
 
-    The rest of a transaction may still delete other files, so there only content counts that wouldn't fit even then.
+    Given the session and number of its ``staging``, count what other uploads have reserved too. The rest of a
+    transaction may still delete other files, so there only content counts that wouldn't fit even then.
     """
     if isinstance(command, ImportFile):
         return False
-    quotas = [each for each in store.table.quotas.applying_to(command.name) if each.bytes_max]
-    if is_in_transaction:
-        return any(size > max(each.bytes_max, each.used_bytes) for each in quotas)
-    return any(each.is_exceeded_by(size - _replaced_bytes(store, command), 0) for each in quotas)
+    for quota in store.table.quotas.applying_to(command.name):
+        needed = size + (0 if staging is None else _reserved_bytes(store, quota.prefix, command.name, staging))
+        if is_in_transaction:
+            if quota.bytes_max and needed > max(quota.bytes_max, quota.used_bytes + quota.unused_bytes):
+                return True
+        elif quota.is_exceeded_by(needed - _replaced_bytes(store, command), 0):
+            return True
+    return False
+
+
+def _reserved_bytes(store: Store, prefix: Name, own_name: Name, own: tuple[int, int]) -> int:
+    """Return how much the files with a prefix would grow by all other uploads in progress.
+
+    Uploads of one name through different servers count once: a client repeats its upload when its server dies, and the
+    first attempt stays for an hour.
+    """
+    by_server = Counter[tuple[int, Name]]()
+    for key, reserved in store.stagings.reservations.items():
+        for name, size in reserved.items():
+            if name.startswith(prefix) and (key, name) != (own, own_name):
+                by_server[key[0], name] += size
+    largest = {name: size for (_, name), size in reversed(by_server.most_common()) if name != own_name}
+    replaced = (file.size if (file := store.lookup(name)) else 0 for name in largest)
+    growth = sum(max(size - old, 0) for size, old in zip(largest.values(), replaced, strict=True))
+    return growth + by_server[own[0], own_name]
 
 
 def _replaced_bytes(store: Store, command: FileCommand) -> int:
@@ -32,4 +59,4 @@ def _replaced_bytes(store: Store, command: FileCommand) -> int:
         upload = store.multipart.get(command.name, command.upload)
         return upload.parts[command.number].size if upload and command.number in upload.parts else 0
     file = store.lookup(command.name)
-    return file.size if file and isinstance(command, Write | Cas) else 0
+    return file.size + store.table.unused.get(command.name, 0) if file and isinstance(command, Write | Cas) else 0

@@ -1,4 +1,4 @@
-"""Cuts the content of a proposal's commands into pieces, however it arrives, and follows them through the log."""
+"""Cuts the content of a proposal's commands into pieces, however it arrives, and follows them into the store."""
 
 from __future__ import annotations
 
@@ -6,6 +6,7 @@ from collections import deque
 from collections.abc import Sequence
 from typing import Final, NamedTuple, TypeAlias
 
+from fileserver.model.blobs import checksum_of
 from fileserver.model.commands import (
     Append,
     Cas,
@@ -16,6 +17,7 @@ from fileserver.model.commands import (
     Proposal,
     PutPart,
     SealStaging,
+    StageBlob,
     StagePiece,
     Write,
     content_in,
@@ -119,22 +121,37 @@ class PieceQueue:
         pieces.append(QueuedPiece(data))
 
 
-class PiecePipeline:
-    """The pieces of one staging. Each is queued, then in flight, then unsealed in the store, and at last in a blob.
+class Step(NamedTuple):
+    """A step of a staging that is in flight."""
 
-    A piece counts against the memory for stagings until the step that seals it has been applied.
+    piece: QueuedPiece
+    """Its last piece, without the data."""
+    freed_bytes: int = 0
+    """How much memory it frees by being applied."""
+    blocks: Sequence[bytes] = ()
+    """The bytes of the blob that it promises."""
+
+
+class PiecePipeline:
+    """The pieces of one staging. Those of large content are queued, then *unsealed*, and at last part of a blob.
+
+    From cluster version 3 on, unsealed pieces wait here, and their blob is *travelling* until a majority has it.
+    Before, they go through the log and wait in the store. Either way, they count as memory for stagings until then.
     """
 
-    def __init__(self, number: int, memory: StagingMemory) -> None:
+    def __init__(self, number: int, memory: StagingMemory, *, is_beside_log: bool) -> None:
         self.number: Final = number
         self.queue: Final = PieceQueue()
-        self.in_flight: Final[deque[tuple[QueuedPiece, int]]] = deque()
-        """Each piece without its data, and how much memory it frees by being applied."""
+        self.in_flight: Final[deque[Step]] = deque()
         self.unsealed_bytes = 0
+        self.travelling_bytes = 0
         self.held_bytes = 0
         self.are_in_store = False
         """Whether the store may have pieces, which have to be used or dropped."""
         self.is_discarded = False
+        self.is_beside_log: Final = is_beside_log
+        self.unsealed: list[QueuedPiece] = []
+        """The unsealed pieces that wait here."""
         self._memory: Final = memory
         self._streamed_bytes = self._freed_bytes = 0
 
@@ -146,10 +163,38 @@ class PiecePipeline:
         self._memory.take(held_bytes - self.held_bytes)
         self._streamed_bytes, self.held_bytes = streamed_bytes, held_bytes
 
-    def next_step(self, blob_bytes: int | None) -> tuple[list[Proposal], int]:
-        """Return the proposals for the next piece, and its size. With an empty queue, they only seal.
+    def has_blob(self, blob_bytes: int) -> bool:
+        """Return whether the unsealed pieces that wait here make a blob."""
+        return bool(self.unsealed) and (self.unsealed[-1].is_last or self.unsealed_bytes >= blob_bytes)
 
-        ``blob_bytes`` is None if the cluster version has no blobs.
+    def gather(self) -> int:
+        """Add the next piece to the next blob if it belongs there, and return its size; otherwise 0."""
+        if not self.is_beside_log or self.queue.pieces[0].command is None:
+            return 0
+        piece = self.queue.pieces.popleft()
+        self.unsealed.append(piece)
+        self.unsealed_bytes += len(piece.data)
+        return len(piece.data)
+
+    def promise(self, *, reserves: bool) -> Proposal:
+        """Return the proposal for the blob of the unsealed pieces."""
+        last, blocks, size = self.unsealed[-1], [piece.data for piece in self.unsealed], self.unsealed_bytes
+        assert last.command is not None, "only large content is gathered"
+        self.unsealed, self.unsealed_bytes, self.are_in_store = [], 0, True
+        self.travelling_bytes += size
+        self.in_flight.append(Step(last._replace(data=b""), blocks=blocks))
+        reserved_bytes = last.size if reserves else 0
+        return Proposal((StageBlob(self.number, size, checksum_of(blocks), last.command.name, reserved_bytes),))
+
+    def end_travel(self, size_bytes: int) -> None:
+        """Stop counting a blob that has been replicated or given up."""
+        self.travelling_bytes -= size_bytes
+        self._freed_bytes += size_bytes
+
+    def next_step(self, blob_bytes: int | None) -> tuple[list[Proposal], int]:
+        """Return the proposals that put the next piece into the log, and its size. With an empty queue, they only seal.
+
+        ``blob_bytes`` is None unless the log seals pieces.
         """
         piece = self.queue.pieces.popleft() if self.queue.pieces else QueuedPiece(b"", is_last=True)
         proposals = [Proposal((StagePiece(self.number, piece.data),))] if piece.data else []
@@ -161,17 +206,17 @@ class PiecePipeline:
                 freed_bytes, self.unsealed_bytes = self.unsealed_bytes, 0
                 proposals.append(Proposal((SealStaging(self.number, freed_bytes),)))
         self.are_in_store = True
-        self.in_flight.append((piece._replace(data=b""), freed_bytes))
+        self.in_flight.append(Step(piece._replace(data=b""), freed_bytes))
         return proposals, len(piece.data)
 
-    def complete_step(self) -> QueuedPiece:
-        """Return the oldest piece in flight, which has an outcome now."""
-        piece, freed_bytes = self.in_flight.popleft()
-        self._freed_bytes += freed_bytes
-        return piece
+    def complete_step(self) -> Step:
+        """Return the oldest step in flight, which has an outcome now."""
+        step = self.in_flight.popleft()
+        self._freed_bytes += step.freed_bytes
+        return step
 
     def discard(self) -> None:
-        """Drop what is queued, and stop counting the rest. Pieces in flight still get their outcomes."""
+        """Drop what is queued, and stop counting the rest. Steps in flight still get their outcomes."""
         self.is_discarded = True
         self.queue.clear()
-        self.unsealed_bytes = 0
+        self.unsealed, self.unsealed_bytes = [], 0

@@ -23,6 +23,7 @@ QUERY_COST: Final = 3
 ITEM_COST: Final = 2
 """For each file or event in a long reply."""
 REPLICATED_BYTES_PER_COST: Final = 40
+BLOB_BYTES_PER_COST: Final = 200
 SENT_BYTES_PER_COST: Final = 400
 
 BUDGET_MIN: Final = 600

@@ -1,10 +1,10 @@
-"""Proposals with large content, which travels through the log in pieces while it arrives.
+"""Proposals with large content, which goes ahead of them while it arrives.
 
-A large file in one log entry would hold up heartbeats and everyone else's changes. So its content goes ahead in
-`StagePiece` commands, which the store keeps aside (:mod:`fileserver.store.staging_table`), and other changes pass
-between them. The client is charged for each piece, and has to wait while several are queued. Every few MiB, a
-`SealStaging` lets all servers move the pieces out of memory. The proposal itself follows when all pieces have been
-applied; if anything fails, a `DropStaging` removes them, and the rest of the content is discarded.
+A large file in one log entry would hold up heartbeats and everyone else's changes. So its content is cut into blobs.
+A small `StageBlob` command promises each (:mod:`fileserver.store.staging_table`), and the backend then brings its bytes
+to a majority. Small content that comes with it goes through the log, in `StagePiece` commands. The client is charged
+for each piece, and has to wait while several are queued. The proposal itself follows when all of that is done, and
+names the blobs. If anything fails, a `DropStaging` frees them, and the rest of the content is discarded.
 
 So is content that lacks a permission or exceeds a quota. The refusal still comes from the log, since the request may
 repeat one that has succeeded, and a delayed copy of it must not succeed later.
@@ -14,12 +14,13 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from enum import Enum, auto
+from functools import partial
 from itertools import count
 from typing import Final
 
 import attrs
 
-from fileserver.model.blobs import BLOB_BYTES_MAX
+from fileserver.model.blobs import BLOB_BYTES_MAX, BlobId, BlobIds
 from fileserver.model.commands import (
     Command,
     CopyStaging,
@@ -27,23 +28,31 @@ from fileserver.model.commands import (
     Proposal,
     RefuseOverQuota,
     Result,
+    StageBlob,
     Staged,
 )
 from fileserver.model.contents import PIECE_BYTES
 from fileserver.model.errors import STAGING_LOST, Busy, Error, NotApplied, OutcomeUnknown, Reason
-from fileserver.model.versions import BLOBS_SINCE
+from fileserver.model.versions import BLOBS_BESIDE_LOG_SINCE, BLOBS_SINCE
 from fileserver.server.service.backend import Backend
 from fileserver.server.service.batches import ChangeBatch
 from fileserver.server.service.caller import Caller, guarded
 from fileserver.server.service.early_refusal import exceeds_quota, is_denied
-from fileserver.server.service.piece_queue import PiecePipeline, QueuedPiece, without_content
-from fileserver.server.service.scheduler import BUDGET_MIN, REPLICATED_BYTES_PER_COST, Scheduler
+from fileserver.server.service.piece_queue import PiecePipeline, QueuedPiece, Step, without_content
+from fileserver.server.service.scheduler import BLOB_BYTES_PER_COST, BUDGET_MIN, REPLICATED_BYTES_PER_COST, Scheduler
 from fileserver.server.service.staging_memory import StagingMemory
+from fileserver.store.staging_table import IDLE_SECONDS
 
 PIECES_IN_FLIGHT_MAX: Final = 16
 """For all stagings together, except that each may always have one."""
 PIECES_QUEUED_MAX: Final = 8
 """For each staging. Its client has to wait then."""
+TRAVELLING_BYTES_MAX: Final = 32 << 20
+"""For the blobs of all stagings together. It keeps distant servers busy, and is less than slows down the log."""
+RECHECKED_BLOBS: Final = 8
+"""A blob is replicated with the last few, so that one majority has them all. Longer stagings ask again at the end."""
+UNSEALED_US_MAX: Final = IDLE_SECONDS * 1_000_000 // 4
+"""The pieces of a slow client become a smaller blob after this long, so that the store sees progress."""
 UNCHECKED_BYTES_MAX: Final = BLOB_BYTES_MAX
 """Stagings up to this size are staged even if they are likely to be refused."""
 
@@ -61,13 +70,18 @@ class Stagings:
     blob_bytes: int
     """How much to seal at once while memory isn't short. It is rounded up to whole pieces."""
     pieces_in_flight: int = attrs.field(default=0, init=False)
+    travelling_bytes: int = attrs.field(default=0, init=False)
+    waiting: dict[Staging, int] = attrs.field(factory=dict, init=False)
+    """Those with a blob that may not travel yet, in order, and its size."""
     unfinished: dict[Staging, None] = attrs.field(factory=dict, init=False)
     """The unfinished ones, in the order in which they began."""
     numbers: count[int] = attrs.field(factory=lambda: count(1), init=False)
 
     def open(self, caller: Caller, *, is_transaction: bool = False, is_kept: bool = False) -> Staging:
         """Begin a staging. If it ``is_kept``, several proposals can use it in turn, which needs `has_blobs`."""
-        staging = Staging(self, caller, PiecePipeline(next(self.numbers), self.memory), is_transaction, is_kept)
+        is_beside_log = self.backend.store.cluster_version >= BLOBS_BESIDE_LOG_SINCE
+        pieces = PiecePipeline(next(self.numbers), self.memory, is_beside_log=is_beside_log)
+        staging = Staging(self, caller, pieces, is_transaction, is_kept)
         self.unfinished[staging] = None
         return staging
 
@@ -81,6 +95,15 @@ class Stagings:
         """How much each staging may leave unsealed now, and how much it may queue."""
         return max(self.memory.share_bytes(len(self.unfinished) or 1), PIECE_BYTES)
 
+    def end_travel(self, size_bytes: int) -> None:
+        """Stop counting a blob, and let as many others go as there is room for."""
+        self.travelling_bytes -= size_bytes
+        room_bytes = TRAVELLING_BYTES_MAX - self.travelling_bytes
+        while self.waiting and room_bytes > 0:
+            staging = next(iter(self.waiting))
+            room_bytes -= self.waiting.pop(staging)
+            staging.schedule()
+
     def tick(self) -> None:
         """Let stagings seal their pieces if their share has shrunk while they wait for their clients."""
         for staging in self.unfinished:
@@ -93,7 +116,11 @@ class _Phase(Enum):
     RECEIVING = auto()
     """The proposal hasn't arrived yet."""
     DRAINING = auto()
-    """The proposal waits until all pieces have been applied."""
+    """The proposal waits until all pieces have been applied, and all blobs replicated."""
+    RECHECKING = auto()
+    """The proposal waits until one majority has all blobs. Servers may have come and gone since the first."""
+    READY = auto()
+    """The proposal waits for its turn."""
     SUBMITTED = auto()
     """The proposal is in flight and no piece is, so the next outcome is the proposal's."""
 
@@ -118,11 +145,15 @@ class Staging:
     _proposal: Proposal | None = attrs.field(default=None, init=False)
     """Set while the client waits for its result."""
     _since_us: int = attrs.field(default=0, init=False)
+    """When the proposal arrived or, before that, the first unsealed piece."""
     _session: int = attrs.field(default=0, init=False)
     _error: Error | None = attrs.field(default=None, init=False)
     """Why no proposal can be submitted."""
     _over_quota: RefuseOverQuota | None = attrs.field(default=None, init=False)
     """Takes the place of the proposal in the log."""
+    _blobs: list[BlobId] = attrs.field(factory=list, init=False)
+    _reserved: tuple[bytes, int] | None = attrs.field(default=None, init=False)
+    """The name and size that were last checked against the reservations of other stagings."""
 
     # For the client
 
@@ -203,14 +234,30 @@ class Staging:
             self._stagings.scheduler.schedule(self._caller.account, self._take_turn)
 
     @property
+    def _blob_bytes(self) -> int:
+        is_slow = self._stagings.scheduler.now_us() - self._since_us >= UNSEALED_US_MAX
+        return 1 if is_slow else min(self._stagings.blob_bytes, self._stagings.share_bytes)
+
+    @property
     def _can_stage(self) -> bool:
-        if self._pieces.in_flight and self._stagings.pieces_in_flight >= PIECES_IN_FLIGHT_MAX:
+        stagings, pieces = self._stagings, self._pieces
+        if pieces.in_flight and stagings.pieces_in_flight >= PIECES_IN_FLIGHT_MAX:
             return False
-        return bool(self._pieces.queue.pieces) or self._pieces.unsealed_bytes >= self._stagings.share_bytes
+        if not pieces.is_beside_log:
+            return bool(pieces.queue.pieces) or pieces.unsealed_bytes >= stagings.share_bytes
+        if not pieces.has_blob(self._blob_bytes):
+            return bool(pieces.queue.pieces) and pieces.unsealed_bytes + pieces.travelling_bytes < stagings.share_bytes
+        if stagings.travelling_bytes >= TRAVELLING_BYTES_MAX:
+            stagings.waiting.setdefault(self, pieces.unsealed_bytes)
+            return False
+        return True
 
     @property
     def _can_propose(self) -> bool:
-        return self._phase is _Phase.DRAINING and not (self._pieces.in_flight or self._pieces.queue.pieces)
+        pieces = self._pieces
+        if self._phase not in (_Phase.DRAINING, _Phase.READY) or pieces.in_flight:
+            return False
+        return pieces.is_discarded or not (pieces.queue.pieces or pieces.unsealed or pieces.travelling_bytes)
 
     def _take_turn(self) -> None:
         guarded(self, self._advance)
@@ -226,18 +273,43 @@ class Staging:
         if refusal is not None:  # If this server was suspended, the file may be old.
             self.give_up(refusal)
         elif self._proposal is not None and self._can_propose:
-            self._phase = _Phase.SUBMITTED
-            self._submit(self._final_proposals(self._proposal), commands=len(self._proposal.commands))
+            self._propose(self._proposal)
         else:
             budget = scheduler.budget(account)
             while self._can_stage and account.cost < budget:
-                blob_bytes = min(stagings.blob_bytes, stagings.share_bytes) if stagings.has_blobs else None
-                proposals, size_bytes = self._pieces.next_step(blob_bytes)
-                account.cost += max(size_bytes // REPLICATED_BYTES_PER_COST, BUDGET_MIN)
-                stagings.pieces_in_flight += 1
-                self._submit(proposals, content_bytes=size_bytes)
+                account.cost += self._stage()
             scheduler.end_turn(account)
             self._update()
+
+    def _stage(self) -> int:
+        """Take the next step, and return its cost."""
+        stagings, pieces = self._stagings, self._pieces
+        if pieces.has_blob(self._blob_bytes):
+            stagings.waiting.pop(self, None)
+            stagings.travelling_bytes += pieces.unsealed_bytes
+            stagings.pieces_in_flight += 1
+            command = pieces.unsealed[-1].command  # Without permission, a client mustn't use up somebody's quota.
+            reserves = command is not None and not is_denied(stagings.backend.store, self._caller.author, command)
+            self._submit([pieces.promise(reserves=reserves)])
+            return BUDGET_MIN
+        if self._phase is _Phase.RECEIVING and not pieces.unsealed:
+            self._since_us = stagings.scheduler.now_us()
+        if pieces.queue.pieces and (size_bytes := pieces.gather()):
+            return size_bytes // BLOB_BYTES_PER_COST
+        is_sealed = stagings.has_blobs and not pieces.is_beside_log
+        proposals, size_bytes = pieces.next_step(self._blob_bytes if is_sealed else None)
+        stagings.pieces_in_flight += 1
+        self._submit(proposals, content_bytes=size_bytes)
+        return max(size_bytes // REPLICATED_BYTES_PER_COST, BUDGET_MIN)
+
+    def _propose(self, proposal: Proposal) -> None:
+        blobs = () if self._pieces.is_discarded else tuple(self._blobs)
+        if self._phase is _Phase.DRAINING and len(blobs) > RECHECKED_BLOBS:
+            self._phase = _Phase.RECHECKING
+            self._stagings.backend.replicate(blobs, partial(guarded, self, self._rechecked))
+        else:
+            self._phase = _Phase.SUBMITTED
+            self._submit(self._final_proposals(proposal), commands=len(proposal.commands), blobs=blobs)
 
     def _final_proposals(self, proposal: Proposal) -> list[Proposal]:
         if self._over_quota is not None:
@@ -250,9 +322,12 @@ class Staging:
             return [Proposal((copy,)), attrs.evolve(proposal, staged=Staged(copy.target, sizes))]
         return [attrs.evolve(proposal, staged=Staged(self._pieces.number, sizes))]
 
-    def _submit(self, proposals: Sequence[Proposal], *, commands: int = 0, content_bytes: int = 0) -> None:
+    def _submit(
+        self, proposals: Sequence[Proposal], *, commands: int = 0, content_bytes: int = 0, blobs: BlobIds = ()
+    ) -> None:
         batch = self._stagings.new_batch()
         batch.add(self, proposals, commands, content_bytes)
+        batch.blobs = blobs
         self._stagings.backend.submit_bulk(batch)
 
     # Outcomes
@@ -273,26 +348,57 @@ class Staging:
             if (proposal := self._take_proposal()) is not None:
                 self._caller.applied((proposal,), (results[-1],))
             return
-        piece = self._complete_piece()
+        step = self._complete_step()
         session = self._stagings.backend.session
         self._session = self._session or session
-        if self._pieces.is_discarded:
-            self.schedule()
-        elif self._session != session:  # Below cluster version 2, the store couldn't tell that pieces are missing.
+        # Below cluster version 2, the store couldn't tell that pieces are missing.
+        if not self._pieces.is_discarded and self._session != session:
             self.give_up(STAGING_LOST)
-        else:
-            self._refuse_early(piece)
-            self._update()
+        if not self._pieces.is_discarded:
+            self._refuse_early(step.piece)
+        if isinstance(command := proposals[0].commands[0], StageBlob):
+            self._send_blob(command, results[0], step.blocks)
+        self._update()
+
+    def _send_blob(self, command: StageBlob, number: Result, blocks: Sequence[bytes]) -> None:
+        backend = self._stagings.backend
+        if self._pieces.is_discarded:
+            self._end_travel(command.size)
+            return
+        assert isinstance(number, int), "the blob is valid"
+        self._blobs.append(BlobId(number, command.size, command.checksum))
+        backend.keep(self._blobs[-1], blocks)
+        backend.replicate(tuple(self._blobs[-RECHECKED_BLOBS:]), partial(guarded, self, self._replicated, command.size))
+
+    def _replicated(self, size_bytes: int, error: Error | None) -> None:
+        self._end_travel(size_bytes)
+        if error is not None and not self._pieces.is_discarded:
+            self.give_up(error)
+        self._update()
+
+    def _end_travel(self, size_bytes: int) -> None:
+        self._pieces.end_travel(size_bytes)
+        self._stagings.end_travel(size_bytes)
+
+    def _rechecked(self, error: Error | None) -> None:
+        if self._phase is _Phase.RECHECKING and error is not None:
+            self.give_up(error)
+        elif self._phase is _Phase.RECHECKING:
+            self._phase = _Phase.READY
+            self.schedule()
 
     def _refuse_early(self, piece: QueuedPiece) -> None:
         """Check a piece that has just been applied: the store has all changes from before its request began."""
         store, command = self._stagings.backend.store, piece.command
         if command is None or max(piece.size, self._pieces.queue.sealable_bytes) <= UNCHECKED_BYTES_MAX:
             return
+        # Other uploads count only when this one reserves more, or two could refuse each other.
+        has_grown = self._reserved != (command.name, piece.size)
+        own, self._reserved = (self._session, self._pieces.number) if has_grown else None, (command.name, piece.size)
         if is_denied(store, self._caller.author, command):
             self._end()
         elif self._stagings.has_blobs and exceeds_quota(
-            store, command, piece.size, is_in_transaction=self._is_transaction
+            store, command, piece.size, is_in_transaction=self._is_transaction, staging=own
         ):
             self._over_quota = RefuseOverQuota(command.name)
             self._end()
@@ -300,7 +406,7 @@ class Staging:
     def failed(self, error: Error) -> None:
         """Give up. Whatever became of a piece, the proposal wasn't applied if it was never submitted."""
         if self._phase is not _Phase.SUBMITTED:
-            self._complete_piece()
+            self._end_travel(sum(map(len, self._complete_step().blocks)))
             if isinstance(error, OutcomeUnknown):
                 error = NotApplied(error.reason, error.details, error.waited_seconds)
         self.give_up(error)
@@ -308,12 +414,12 @@ class Staging:
     def crashed(self, error: Exception) -> None:
         """Give up, and close the client's connection."""
         self._proposal = None
-        if self._phase is _Phase.DRAINING:  # Otherwise the outcome that is due still has to be recognized.
+        if self._phase is not _Phase.SUBMITTED:  # Otherwise the outcome that is due still has to be recognized.
             self._phase = _Phase.RECEIVING
         self._end()
         self._caller.crashed(error)
 
-    def _complete_piece(self) -> QueuedPiece:
+    def _complete_step(self) -> Step:
         self._stagings.pieces_in_flight -= 1
         return self._pieces.complete_step()
 
@@ -329,6 +435,7 @@ class Staging:
         stagings, pieces = self._stagings, self._pieces
         pieces.discard()
         stagings.unfinished.pop(self, None)
+        stagings.waiting.pop(self, None)
         self._update()
         if pieces.are_in_store:
             pieces.are_in_store = False

@@ -21,7 +21,7 @@ from zlib import crc32
 import attrs
 from sortedcontainers import SortedList
 
-from fileserver.model.contents import PIECE_BYTES, Content, memory_of
+from fileserver.model.contents import PIECE_BYTES, Content, memory_of, pieces_of, unused_bytes
 from fileserver.model.files import FLAGS_ATTRIBUTE, FLAGS_MAX, NAME_BYTES_MAX, Attributes, File, Name
 from fileserver.model.quotas import Quota
 from fileserver.store.files.path_index import PathIndex
@@ -93,6 +93,8 @@ class FileTable:
     """The part of ``content_bytes`` that is in large files."""
     rope_bytes: int = attrs.field(default=0, init=False)
     """The memory that large files take beside their blobs, above all for what was last appended."""
+    unused: dict[Name, int] = attrs.field(factory=dict, init=False)
+    """The :func:`~fileserver.model.contents.unused_bytes` of the few files that have any."""
     digest: int = attrs.field(default=0, init=False)
     _totals: dict[Name, int] = attrs.field(factory=dict, init=False)
     """The `_total_of` of each file with many attributes."""
@@ -160,12 +162,21 @@ class FileTable:
             self.large_bytes += _if_large(size) - _if_large(old_size)
         if type(content) is tuple or type(old_content) is tuple:
             self.rope_bytes += _memory_if_rope(content) - _memory_if_rope(old_content)
+            if name in self.unused and type(content) is bytes:
+                self.set_unused(name, 0)
         self.digest += version - old_version
         if attributes == old_attributes:
             attributes = old_attributes
         else:
             attributes = self._replace_attributes(name, old_attributes, attributes)
         self.files[name] = (version, deadline_us, size, content, attributes, modified_us)
+
+    def set_unused(self, name: Name, size: int) -> None:
+        """Note the unused bytes of a file's new content. Content without extents resets them by itself."""
+        growth = size - self.unused.pop(name, 0)
+        if size:
+            self.unused[name] = size
+        self.quotas.add_unused(name, growth)
 
     def _replace_attributes(self, name: Name, old: Attributes, new: Attributes) -> Attributes:
         """Update the digest, and return the new attributes in the form to store. Many old ones take no time."""
@@ -234,7 +245,9 @@ class FileTable:
             used_bytes = self.content_bytes
             if prefix:  # A million files take a tenth of a second.
                 used_bytes = sum(map(size_in, map(self.files.__getitem__, self.names_with(prefix))))
-            self.quotas.put(Quota(prefix, bytes_max, files_max, used_bytes, self.count(prefix)))
+            unused = (size for name, size in self.unused.items() if name.startswith(prefix))
+            extra_bytes = sum(unused) if self.quotas.counts_unused else 0
+            self.quotas.put(Quota(prefix, bytes_max, files_max, used_bytes, self.count(prefix), extra_bytes))
 
     def limits(self) -> list[tuple[Name, int, int]]:
         """Return the arguments of `set_quota` for each quota."""
@@ -302,6 +315,10 @@ class FileTable:
             self.may_expire = True
         self.by_path.load(names)
         self.files.update(zip(names, zip(versions, deadlines, sizes, contents, repeat(()), dates), strict=True))
+
+    def load_unused(self, name: Name, content: Content) -> None:
+        """Note the unused bytes of a file from a snapshot."""
+        self.set_unused(name, unused_bytes(pieces_of(content)))
 
     def load_attributes(self, name: Name, attributes: Attributes) -> None:
         """Add attributes from a snapshot. Raises KeyError if there is no such file."""

@@ -17,6 +17,8 @@ class QuotaTable:
 
     by_prefix: dict[Name, Quota] = attrs.field(factory=dict, init=False)
     """For reading only."""
+    counts_unused: bool = attrs.field(default=False, init=False)
+    """Whether content also counts with its :func:`~fileserver.model.contents.unused_bytes`."""
     _lengths: Counter[int] = attrs.field(factory=Counter, init=False)
 
     def put(self, quota: Quota) -> None:
@@ -41,6 +43,11 @@ class QuotaTable:
             if length <= len(name) and (quota := self.by_prefix.get(name[:length])):
                 quota.used_bytes += size
                 quota.used_files += files
+
+    def add_unused(self, name: Name, size: int) -> None:
+        """Count a change in the unused bytes of a file or an upload."""
+        for quota in self.applying_to(name) if size and self.counts_unused else ():
+            quota.unused_bytes += size
 
     def allows(self, growth: Iterable[Growth]) -> bool:
         """Return whether changes fit into all quotas together."""

@@ -26,6 +26,9 @@ Theory of operation
 
     Kind 129 is followed by the date of the batch, in microseconds since 1970; its count is 8.
 
+    A batch that uses promised blobs (:mod:`fileserver.store.staging_table`) has a prefix: the byte 4, the number of
+    these blobs (4 bytes), and their ids. Servers read the prefix before they save the entry, and ignore it afterwards.
+
     Before `TYPED_BATCHES_SINCE`, batches have the format of :mod:`fileserver.store.formats.legacy`.
 
 Invariants
@@ -43,18 +46,19 @@ from typing import Any, Final, TypeAlias
 import attrs
 import cbor2
 
+from fileserver.model.blobs import PACKED_ID, BlobIds, pack_ids, unpack_ids
 from fileserver.model.commands import DECLARATIONS, Cas, Command, Proposal, RequestId, Staged
 from fileserver.model.contents import PIECE_BYTES, as_content, loaded_pieces, size_of
 from fileserver.model.files import DATE_US_MAX, MAX_EXPTIME_SECONDS
 from fileserver.model.users import ANONYMOUS, Author
-from fileserver.model.versions import TYPED_BATCHES_SINCE
+from fileserver.model.versions import BLOBS_BESIDE_LOG_SINCE, TYPED_BATCHES_SINCE
 from fileserver.store.formats import legacy
 from fileserver.store.formats.columns import numbers_column, sizes_column
 from fileserver.store.formats.compression import CONTENT_BYTES_MIN, compress_block, decompress_block
 from fileserver.store.formats.fields import check_proposal
 from fileserver.store.writes import Writes, run_type
 
-__all__ = ["BadBatch", "Payload", "Writes", "decode_batch", "encode_batch"]
+__all__ = ["BadBatch", "Payload", "Writes", "blobs_in", "decode_batch", "encode_batch", "with_blobs"]
 
 Payload: TypeAlias = BytesIO
 """An encoded batch, from the current position of the stream to its end."""
@@ -62,6 +66,7 @@ _Read: TypeAlias = Callable[[int], bytes]
 
 _PLAIN: Final = b"\2"
 _COMPRESSED: Final = b"\3"
+WITH_BLOBS: Final = b"\4"
 _MARKS: Final = (_PLAIN, _COMPRESSED)
 _END: Final = b"\xff"
 _SIZE: Final = struct.Struct("<I")
@@ -118,6 +123,20 @@ def encode_batch(
     if compress and content_bytes >= CONTENT_BYTES_MIN and (packed := compress_block(memoryview(plain)[1:])):
         return b"".join((_COMPRESSED, _SIZE.pack(len(plain) - 1), packed))
     return plain
+
+
+def with_blobs(ids: BlobIds, batch: bytes) -> bytes:
+    """Prefix an encoded batch with the blobs that it needs."""
+    return b"".join((WITH_BLOBS, _SIZE.pack(len(ids)), pack_ids(ids), batch))
+
+
+def blobs_in(batch: bytes) -> BlobIds:
+    """Return the blobs in the prefix of an encoded batch, if any. Raises ValueError."""
+    return _read_blobs(BytesIO(batch[1:]).read) if batch.startswith(WITH_BLOBS) else ()
+
+
+def _read_blobs(read: _Read) -> BlobIds:
+    return unpack_ids(read(int.from_bytes(read(_SIZE.size), "little") * PACKED_ID.size))
 
 
 def _encode_run(proposals: Sequence[Proposal], buffers: list[bytes]) -> int:
@@ -198,6 +217,9 @@ def decode_batch(payload: Payload, cluster_version: int) -> Batch:
         if mark == legacy.BATCH_MARK:
             batch += legacy.decode_batch(payload)
             return batch
+        if mark == WITH_BLOBS and cluster_version >= BLOBS_BESIDE_LOG_SINCE:
+            _read_blobs(read)
+            mark = read(1)
         if mark not in _MARKS or cluster_version < TYPED_BATCHES_SINCE:
             raise ValueError(f"cluster version {cluster_version} has no batches that start with 0x{mark.hex()}")
         if mark == _COMPRESSED:

@@ -16,7 +16,7 @@ from functools import partial
 from itertools import chain, islice, repeat
 from typing import Any, Final
 
-from fileserver.model.blobs import BLOB_BYTES_MAX, Blob, BlobId, Extent
+from fileserver.model.blobs import Blob, BlobId, Extent, is_blob
 from fileserver.model.contents import PIECE_BYTES, Piece, Rope
 from fileserver.model.files import Attributes
 from fileserver.model.versions import BLOB_COLUMNS_SINCE, REAL_FILES_SINCE
@@ -30,7 +30,6 @@ SHARED_PIECES_MIN: Final = 4
 """A rope with fewer pieces takes about as much memory as the rest of a file."""
 _SHARED_EXTENTS_MIN: Final = 16
 """The first extents of each rope aren't worth looking up."""
-_CHECKSUM_MAX: Final = (1 << 32) - 1
 _as_blob_id: Final = partial(tuple.__new__, BlobId)
 
 
@@ -152,8 +151,7 @@ class PieceReader:
         if (
             min(chain(lengths, numbers, sizes)) <= 0
             or max(numbers) >= self._sealer.next_number
-            or max(sizes) > BLOB_BYTES_MAX
-            or max(checksums) > _CHECKSUM_MAX
+            or not is_blob(max(sizes), max(checksums))
         ):
             raise ValueError("the id of a blob is invalid")
         ids = [*map(_as_blob_id, zip(numbers, sizes, checksums, strict=True))]
@@ -173,8 +171,8 @@ class PieceReader:
         if (
             set(map(type, fields)) != {int}
             or not 0 < number < self._sealer.next_number
-            or not 0 <= start < end <= size <= BLOB_BYTES_MAX
-            or not 0 <= checksum <= _CHECKSUM_MAX
+            or not 0 <= start < end <= size
+            or not is_blob(size, checksum)
         ):
             raise ValueError(f"an extent is invalid: {fields!r:.80}")
         blob = self._sealer.table.open(BlobId(number, size, checksum))

@@ -22,7 +22,7 @@ from typing import Any, ClassVar, Final, NamedTuple
 import attrs
 import cbor2
 
-from fileserver.model.blobs import Blob
+from fileserver.model.blobs import Blob, BlobId
 from fileserver.model.contents import PIECE_BYTES, Content, content_of, pieces_of, size_of
 from fileserver.model.files import Attributes, File, with_flags
 from fileserver.model.multipart import MultipartUpload, UploadedPart
@@ -66,6 +66,7 @@ from fileserver.store.formats.snapshot_chunks import (
     PLAIN,
     QUOTAS,
     REPLACED,
+    RESERVED,
     ROPE,
     RUN,
     SPANS,
@@ -152,6 +153,8 @@ class StoreSnapshot:
             yield from piece_chunks(staged.pieces, self._writer)
             optional = (staged.deadline_us,) if staged.deadline_us else ()
             yield cbor2.dumps((STAGING, staged.session, staged.number, staged.size, *optional))
+            for name, size in staged.reserved.items():
+                yield cbor2.dumps((RESERVED, staged.session, staged.number, name, size))
         for upload in self._multipart:
             yield from multipart_chunks(upload, self._writer)
         clients = iter(self._clients.items())
@@ -228,8 +231,13 @@ class StoreRestore:
 
     @property
     def blobs(self) -> Collection[Blob]:
-        """The blobs that the chunks so far refer to. The snapshot doesn't have their bytes."""
+        """The blobs that the chunks so far need. The snapshot doesn't have their bytes."""
         return self._reader.blobs.values()
+
+    @property
+    def promised(self) -> Collection[BlobId]:
+        """The blobs of unfinished uploads, which may not have reached any server."""
+        return self._state.stagings.promised
 
     def feed(self, chunk: bytes) -> None:
         """Read the next chunk.
@@ -304,7 +312,16 @@ class StoreRestore:
         (session, staging, size, *deadline), pieces = fields, self._reader.take_rope()
         if set(map(type, fields)) != {int} or size_of(pieces) != size or self._state.table.files:
             raise BadSnapshot("a staging is incomplete or out of order")
-        self._state.stagings.restore(StagedContent(session, staging, pieces, *deadline))
+        (deadline_us,) = deadline or (0,)
+        self._state.stagings.restore(StagedContent(session, staging, pieces, deadline_us))
+
+    def _read_reserved(self, fields: list[Any]) -> None:
+        session, staging, name, size = fields
+        require_numbers(size)
+        if type(name) is not bytes or self._state.table.files or self._state.multipart.entries:
+            raise BadSnapshot("a reservation is invalid or out of order")
+        for blob_id in self._state.stagings.reserve(session, staging, name, size):
+            self._reader.blobs.pop(blob_id, None)
 
     def _read_multipart(self, fields: list[Any]) -> None:
         name, upload_id, began_us, deadline_us, self._parts_left, *pairs = fields
@@ -353,6 +370,7 @@ class StoreRestore:
             contents[0] = self._take_content()
             if isinstance(contents[0], bytes):
                 raise BadSnapshot("the pieces of a file are missing")
+            self._state.table.load_unused(names[0], contents[0])
         sizes = [*map(size_of if tuple in map(type, contents) else len, contents)]
         if self._reader.has_rope:
             raise BadSnapshot("there are pieces that belong to no file")
@@ -441,6 +459,7 @@ class StoreRestore:
         ROPE: _read_rope,
         BLOBS: _read_blobs,
         STAGING: _read_staging,
+        RESERVED: _read_reserved,
         MULTIPART: _read_multipart,
         PART: _read_part,
         CLIENTS: _read_clients,

@@ -13,6 +13,8 @@ Theory of operation
     ``BLOBS``       the number of the next blob, and the limit of the history in bytes; since cluster version 2
     ``STAGING``     session, staging number, size, and since cluster version 3 the deadline; the content is in the
                     pieces before it
+    ``RESERVED``    session and number of an earlier staging whose blobs are only promised, the name of a file, and how
+                    many bytes it needs for that file; since cluster version 3
     ``MULTIPART``   name, id, date, deadline and number of parts of a multipart upload, and its ``[key, value]`` pairs
     ``PART``        number, revision, size and date of its next part, and ``[key, value]`` pairs; the content is in the
                     pieces before it. The header counts both kinds together with the stagings
@@ -77,6 +79,7 @@ ROPE: Final = 21
 IN_RUNS: Final = 22
 PLAIN: Final = 23
 CURRENT_RUNS: Final = 24
+RESERVED: Final = 25
 IN_PIECES: Final = -1
 """Replaces the first content of a chunk if that is in the pieces before it."""
 IN_PLAIN: Final = -2

@@ -13,7 +13,7 @@ from fileserver.model.blobs import Blob
 from fileserver.server.blobs import directory
 from fileserver.server.blobs.blob_store import BlobStore
 from fileserver.server.blobs.directory import DIRECTORY_NAME, BlobDirectory
-from fileserver.server.blobs.messages import BlobMessage, Kind
+from fileserver.server.blobs.messages import Kind, decode
 from fileserver.server.blobs.scrubber import Scrubber
 from fileserver.server.blobs.writer import BlobWriter
 from fileserver.server.directory.new_cluster import NewCluster
@@ -30,6 +30,8 @@ _LARGE = (
     "scrub-rate=1073741824 scrub-bytes=1073741824 scrub-pause-us=2000000 repair-pause-us=300000"
 )
 _SNAPSHOTS = f"{_LARGE} snapshot-log-bytes=330 fault-pause-us=1000000 faults=kill"
+_APPENDS = "weights=1,0,0,0,1,8,0 files=2 think-us=100000"
+"""Only appends make blobs that are in the log before they are on disk."""
 _ROT = f"{_LARGE} faults=content-rot fault-pause-us=100000"
 _SLOW_DISKS = f"{_LARGE} snapshot-log-bytes=330 faults=slow-disk"
 
@@ -42,7 +44,7 @@ class _BlobBug(BuggyServer):
 class SnapshotBeforeItsBlobs(_BlobBug):
     """A snapshot replaces the log before its large files are on disk, so a power cut loses them."""
 
-    conditions = _SNAPSHOTS
+    conditions = f"{_SNAPSHOTS},slow-disk {_APPENDS}"
 
     def patched(self) -> AbstractContextManager[object]:
         """Don't wait for them."""
@@ -177,12 +179,12 @@ class UnsavedBlobEvicted(_BlobBug):
 class FutureBlobCalledGone(_BlobBug):
     """A server that is behind says that a large file was deleted, so another one gives up repairing it."""
 
-    conditions = f"{_SNAPSHOTS},kill,partition servers=5"
+    conditions = f"{_SNAPSHOTS},kill,partition servers=5 loss=0.05"
 
     def sends(self, message: PeerMessage) -> Iterable[PeerMessage]:
         """Say "gone" instead of "unknown"."""
         if isinstance(message, ApplicationMessage) and message.kind == Kind.UNKNOWN:
-            return (BlobMessage.decode(message)._replace(kind=Kind.GONE).encode(),)
+            return (decode(message)._replace(kind=Kind.GONE).encode(),)
         return (message,)
 
 
@@ -202,7 +204,7 @@ class NextBlobNumberForgotten(_BlobBug):
 class BlobsLostInRecovery(_BlobBug):
     """A recovered cluster lacks the large files that were only in the log."""
 
-    conditions = f"{_LARGE} faults=recovery,full-disk"
+    conditions = f"{_LARGE} faults=recovery,full-disk,slow-disk fault-pause-us=1000000 {_APPENDS}"
     crashes_with = ("BlobDamaged",)
 
     def make_new_cluster(self) -> NewCluster:

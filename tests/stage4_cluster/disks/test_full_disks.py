@@ -116,6 +116,9 @@ async def test_a_server_that_was_left_behind_notices_deletes(mount: Mount, make_
             others = await client.status()
             await client.ask(change("write", f"f/{others['version']}", content))  # It fails while server 3 hands over.
             status = await cluster.status(3)
+            if status is not None and status["disk_full"]:  # It keeps up without the blobs until its log is full too.
+                await client.send(change("write", "f/small", content[:100_000]) * 40)
+                await client.replies(40)
             is_left_behind = status is not None and "have gone on without it" in (status["failure"] or "")
             return is_left_behind and status["last_index"] < others["first_index"]
 

@@ -322,12 +322,15 @@ async def test_the_status_says_what_takes_the_space(make_cluster: MakeCluster) -
         await client.write("replaced", b"small")
         await client.ask(b"upload-begin unfinished id\r\n")
         await client.ask(b"upload-part unfinished id 1 %d\r\n%b\r\n" % (2 * MIB, noise(2, 2 * MIB)))
+        for _ in range(11):
+            await client.write("small", noise(3, 100_000))
+        await client.delete("small")
         status = await client.status()
     assert status["bytes"] == len(b"small")
     assert {key: size // MIB for key, size in status["space"].items()} == {
-        "history_bytes": 1,
+        "history_bytes": 2,
         "upload_bytes": 2,
-        "log_bytes": 3,
+        "log_bytes": 1,
     }
 
 
@@ -407,12 +410,15 @@ async def test_backups_and_copies_have_all_but_the_lost_files(make_cluster: Make
 
 
 async def test_content_that_is_still_in_the_log_needs_no_file(make_cluster: MakeCluster) -> None:
-    cluster = make_cluster(1, content_memory_bytes=0, **QUICK_ELECTIONS)
+    """Small appends go through the log, which then makes blobs of them."""
+    cluster, files = make_cluster(1, content_memory_bytes=0, **QUICK_ELECTIONS), {"a": noise(1, 200_000)}
+    files["b"] = files["a"][::-1]
     await cluster.start()
     async with connected(cluster.port(1)) as client:
-        for name, content in FILES.items():
-            await client.write(name, content)
-    await until_content(cluster, disk_bytes=FILES_BYTES)
+        for name, content in files.items():
+            await client.write(name, content[:100_000])
+            await client.ask(b"append %b 100000\r\n%b\r\n" % (name.encode(), content[100_000:]))
+    await until_content(cluster, disk_bytes=400_000)
     cluster.kill(1)
     damaged, removed, *_ = blobs_of(cluster, 1)
     removed.unlink()
@@ -423,7 +429,7 @@ async def test_content_that_is_still_in_the_log_needs_no_file(make_cluster: Make
     done = run_program("fileserver", "recover", "--yes", cluster.place(1))
     assert (done.returncode, "lost content" in done.stderr) == (0, False)
     await cluster.start()
-    await check_files(cluster, 1, FILES)
+    await check_files(cluster, 1, files)
 
 
 @pytest.mark.slow

@@ -80,19 +80,19 @@ async def test_the_leader_is_killed_while_a_large_file_is_written(make_cluster: 
     leader = await cluster.start()
     asked = await cluster.follower()
     content = noise(1, 24 * MIB)
-    async with connected(cluster.port(asked)) as client, trio.open_nursery() as nursery:
-        before = (await client.status())["last_index"]
+    request = change("write", "big", content)
+    async with connected(cluster.port(asked)) as client:
 
-        async def kill_the_leader() -> None:
-            async def pieces_arrive() -> bool:
-                status = await cluster.status(asked)
-                return status is not None and status["last_index"] > before + 10
+        async def blobs_arrive() -> bool:
+            status = await cluster.status(asked)
+            return status is not None and status["space"]["upload_bytes"] > 0
 
-            await eventually("the first pieces arrive", pieces_arrive, poll=0.002)
-            cluster.kill(leader)
-
-        nursery.start_soon(kill_the_leader)
-        version = await client.write("big", content)
+        await client.send(request[: len(request) // 2])
+        await eventually("the first blobs arrive", blobs_arrive, poll=0.002)
+        cluster.kill(leader)
+        word, number = (await client.ask(request[len(request) // 2 :])).split()
+        assert word == b"OK"
+        version = int(number)
     await cluster.mend()
     async with connected(cluster.port(leader)) as client:
         file = await client.read("big")

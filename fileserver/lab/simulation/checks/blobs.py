@@ -7,16 +7,26 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from itertools import chain
+from math import inf
 
 from fileserver.lab.simulation.checks.requests import Violation
-from fileserver.model.blobs import Blob, BlobId
-from fileserver.model.contents import Content, bytes_of, extents_of, pieces_of
+from fileserver.model.blobs import Blob, BlobId, BlobIds
+from fileserver.model.contents import Content, bytes_of, extents_of, pieces_of, size_of, unused_bytes
 from fileserver.model.files import File
 from fileserver.store.store import Store
 
 
 class BlobBytes(dict[BlobId, bytes]):
-    """The bytes of every blob of a run, as they were when it was sealed."""
+    """The bytes of every blob of a run, as they were when it was sealed or uploaded."""
+
+    def __init__(self) -> None:
+        """Begin without blobs."""
+        self.promised: dict[tuple[int, int], bytes] = {}
+        """Those that have travelled beside the log, by size and checksum."""
+
+    def uploaded(self, blob_id: BlobId, data: bytes) -> None:
+        """Learn the bytes of a promised blob."""
+        self[blob_id] = self.promised[blob_id.size, blob_id.checksum] = data
 
     def of(self, content: Content) -> bytes:
         """Return content in one piece, whether or not its server has it in memory."""
@@ -27,6 +37,19 @@ class BlobBytes(dict[BlobId, bytes]):
 def by_id(content: Content) -> object:
     """Return content in a form that is equal on all servers."""
     return tuple(it if isinstance(it, bytes) else (it.blob.id, it.start, it.end) for it in pieces_of(content))
+
+
+def check_quotas(server_id: int, store: Store) -> None:
+    """Check that quotas count at least the blobs that files and uploads hold, and as much as a recount does."""
+    for quota in store.quotas if store.cluster_version >= 3 else ():
+        files = filter(None, map(store.lookup, store.table.names_with(quota.prefix)))
+        ropes = [pieces_of(file.content) for file in files]
+        uploads = [upload.parts.values() for upload in store.multipart.copy() if upload.name.startswith(quota.prefix)]
+        ropes += [tuple(piece for part in parts for piece in pieces_of(part.content)) for parts in uploads]
+        held_bytes = sum(it.size for it in {extent.blob.id for rope in ropes for extent in extents_of(rope)})
+        counted_bytes = quota.used_bytes + quota.unused_bytes
+        if not held_bytes <= counted_bytes == sum(size_of(rope) + unused_bytes(rope) for rope in ropes):
+            raise Violation(f"server {server_id} has {quota}, whose content holds {held_bytes} bytes of blobs")
 
 
 class BlobChecker:
@@ -40,7 +63,8 @@ class BlobChecker:
         self._index = 0
         """The last entry that any server has applied."""
         self._by_number: dict[int, BlobId] = {}
-        self._sealed_at: dict[BlobId, int] = {}
+        self._sealed_at: dict[BlobId, float] = {}
+        """The entry that creates each blob. For a promised one, that which uses it; infinite until then."""
         self._needed_until: dict[BlobId, int] = {}
 
     def sealed(self, index: int, blob: Blob, known: BlobBytes) -> None:
@@ -50,11 +74,25 @@ class BlobChecker:
             raise Violation(f"entry {index}: blob {blob.id.number} has other bytes than before, or on another server")
         self._sealed_at.setdefault(blob.id, index)
 
+    def promised(self, blob_id: BlobId) -> None:
+        """Check a blob that a server has created without its bytes."""
+        if self._by_number.setdefault(blob_id.number, blob_id) != blob_id:
+            raise Violation(f"blob {blob_id.number} is another one than before, or on another server")
+        self._sealed_at.setdefault(blob_id, inf)
+
+    def uses(self, index: int, ids: BlobIds) -> None:
+        """Note the promised blobs that an entry names."""
+        self._sealed_at.update({blob_id: min(index, self._sealed_at.get(blob_id, inf)) for blob_id in ids})
+
     def applied(self, index: int, store: Store) -> None:
         """Note which blobs are needed after an entry."""
         if index > self._index:
             self._index = index
-            self._needed_until.update(dict.fromkeys(_needed_by(store), index))
+            needed = _needed_by(store)
+            self._needed_until.update(dict.fromkeys(needed, index))
+            for blob_id in {*needed} - store.stagings.promised:
+                if self._sealed_at.get(blob_id) == inf:
+                    raise Violation(f"entry {index} uses {blob_id} without naming it")
 
     def session_ended(self, index: int, store: Store) -> None:
         """Note that an entry has also dropped the uploads of a session."""

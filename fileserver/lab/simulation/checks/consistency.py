@@ -26,9 +26,17 @@ from itertools import takewhile
 import attrs
 
 from fileserver.lab.replies import Reply
-from fileserver.lab.simulation.checks.blobs import BlobBytes, by_id
+from fileserver.lab.simulation.checks.blobs import BlobBytes, by_id, check_quotas
 from fileserver.lab.simulation.checks.history import HistoryChecker, HistoryLimits
-from fileserver.lab.simulation.checks.model import NEVER_WAS, Applied, FilesModel, FileState, Outcome, UploadState
+from fileserver.lab.simulation.checks.model import (
+    NEVER_WAS,
+    Applied,
+    FilesModel,
+    FileState,
+    Outcome,
+    UploadState,
+    batch_in,
+)
 from fileserver.lab.simulation.checks.requests import (
     ANY_IDENTITY,
     CACHED,
@@ -41,7 +49,7 @@ from fileserver.lab.simulation.checks.requests import (
     in_one_piece,
     unescaped,
 )
-from fileserver.model.commands import Append, Cas, Command, Delete, RequestId, Result, Touch, Write, name_in
+from fileserver.model.commands import Append, Cas, Command, Delete, RequestId, Result, StageBlob, Touch, Write, name_in
 from fileserver.model.errors import DENIED, STAGING_LOST, TOO_LARGE, Error
 from fileserver.model.files import Attributes, File, with_flags, with_renamed_us
 from fileserver.model.queries import Info, ReadRange
@@ -76,13 +84,13 @@ class ConsistencyChecker:
         self._dropped_sizes: set[int] = set()
         """The sizes of the uploads that ended with their sessions. The next session may still propose them."""
         """That of a removed server has lost its uploads, and may still propose changes."""
-        self.model = FilesModel()
+        self.blob_bytes = BlobBytes()
+        self.model = FilesModel(self.blob_bytes.promised)
         self.models = [self.model]
         """One for each cluster, if a majority was lost."""
         self.past = HistoryChecker(self.model, clock_bound_us, self._history_limits)
         self.max_file_bytes: set[int] = set()
         """The limits that any server has had."""
-        self.blob_bytes = BlobBytes()
         self.applied_index = 0
         self.known_index = 0
         """The highest index that a client can know."""
@@ -113,6 +121,8 @@ class ConsistencyChecker:
     def applied(self, index: int, clock_us: int, session: int, payload: bytes, results: Sequence[Result]) -> None:
         """Check a batch that a server has applied with these results."""
         found = [each.version if isinstance(each, File) else each for each in results]
+        if len(found) == 1 and isinstance(found[0], int) and _promises_blob(payload):
+            found = [0]  # The model knows no blobs. Their numbers have a checker of their own.
         if index <= self.applied_index:
             if self._results.get(index) != found:
                 raise Violation(f"entry {index}: another server came to other results")
@@ -153,6 +163,7 @@ class ConsistencyChecker:
             raise Violation(f"entry {index}: version {store.version}, and it should be {self.model.version}")
         if index == self.applied_index:
             self._check_uploads(server_id, store)
+            check_quotas(server_id, store)
         # The server's own hash doesn't cover every byte of every file.
         view = store.view()
         files = tuple(
@@ -178,7 +189,7 @@ class ConsistencyChecker:
 
     def forget_log(self) -> None:
         """Begin again without entries, since a majority has lost them. What clients have asked for stays known."""
-        self.model = FilesModel()
+        self.model = FilesModel(self.blob_bytes.promised)
         self.models.append(self.model)
         earlier = self.past
         self.past = HistoryChecker(self.model, self._clock_bound_us, self._history_limits)
@@ -437,3 +448,7 @@ class ConsistencyChecker:
             if self.blob_bytes.of(record.content) != state.content:
                 raise Violation(f"server {server_id} has another content of {name!r}")
         self.past.check_contents(server_id, store.history, self.blob_bytes)
+
+
+def _promises_blob(payload: bytes) -> bool:
+    return any(isinstance(command, StageBlob) for each in batch_in(payload)[0] for command in each.commands)

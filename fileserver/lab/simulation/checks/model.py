@@ -157,8 +157,9 @@ class Applied:
 class FilesModel:
     """See the module's docstring."""
 
-    def __init__(self) -> None:
-        """Begin with no files at version 0."""
+    def __init__(self, promised: Mapping[tuple[int, int], bytes] = {}) -> None:
+        """Begin with no files at version 0. ``promised`` has the bytes that uploads have sent, by size and checksum."""
+        self._promised = promised
         self.version = 0
         self.first_version = 1
         """Earlier ones belong to an earlier cluster."""
@@ -200,7 +201,7 @@ class FilesModel:
         self._undo: dict[bytes, tuple[int, FileState]] = {}
         """How many states each file had before the present proposal changed it, and the last of them."""
         self._expiring: set[bytes] = set()
-        self._staged: dict[tuple[int, int], bytes] = {}
+        self._staged: dict[tuple[int, int], tuple[c.StagePiece | c.StageBlob, ...]] = {}
         self._staged_at_us: dict[tuple[int, int], int] = {}
         """When each staging got its last piece. Before cluster version 3, no time counts."""
         self.expired_stagings: set[tuple[int, int]] = set()
@@ -245,12 +246,15 @@ class FilesModel:
     def _with_upload(self, session: int, proposal: Proposal) -> Proposal:
         """Use up a proposal's staging, and replace it by its content if that is complete."""
         staged = proposal.staged
-        if staged is None or (content := self._staged.pop((session, staged.number), None)) is None:
+        if staged is None or (steps := self._staged.pop((session, staged.number), None)) is None:
             return proposal
-        sizes, read = staged.sizes or (len(content),), BytesIO(content).read
-        shares = zip(proposal.commands, sizes, strict=True)
+        sizes = staged.sizes or (_staged_bytes(steps),)
+        if sum(sizes) != _staged_bytes(steps):
+            return proposal
+        pieces = [self._promised[it.size, it.checksum] if isinstance(it, c.StageBlob) else bytes_in(it) for it in steps]
+        shares, read = zip(proposal.commands, sizes, strict=True), BytesIO(b"".join(pieces)).read
         commands = tuple(replace(command, content=read(size)) if size else command for command, size in shares)
-        return attrs.evolve(proposal, commands=commands, staged=None) if sum(sizes) == len(content) else proposal
+        return attrs.evolve(proposal, commands=commands, staged=None)
 
     def _execute(self, index: int, session: int, proposal: Proposal) -> Applied:
         author, once = proposal.author or ANONYMOUS, proposal.once
@@ -351,7 +355,7 @@ class FilesModel:
 
     def end_session(self, session: int) -> list[int]:
         """Drop the uploads of a session, and return their sizes."""
-        return [len(self._staged.pop(key)) for key in [*self._staged] if key[0] == session]
+        return [_staged_bytes(self._staged.pop(key)) for key in [*self._staged] if key[0] == session]
 
     def state_at(self, name: bytes, index: int) -> FileState:
         """Return the state of a file after an entry."""
@@ -386,9 +390,9 @@ class FilesModel:
                 self.last_forgotten = max(self.last_forgotten, min(command.last_version, self.version))
             case c.ForgetDeleted():
                 self.forgotten_deletes.update(range(command.first_version, command.last_version + 1))
-            case c.StagePiece():
+            case c.StagePiece() | c.StageBlob():
                 key = session, command.staging
-                self._staged[key] = self._staged.get(key, b"") + bytes_in(command)
+                self._staged[key] = (*self._staged.get(key, ()), command)
                 self._staged_at_us[key] = self.clock_us
             case c.DropStaging():
                 self._staged.pop((session, command.staging), None)
@@ -536,6 +540,10 @@ def batch_in(payload: bytes) -> tuple[list[Proposal], int]:
     batch = decode_batch(BytesIO(payload), SUPPORTED_VERSION)
     proposals = [each for item in batch for each in ([item] if isinstance(item, Proposal) else item.proposals())]
     return proposals, batch.date_us
+
+
+def _staged_bytes(steps: tuple[c.StagePiece | c.StageBlob, ...]) -> int:
+    return sum(step.size if isinstance(step, c.StageBlob) else len(bytes_in(step)) for step in steps)
 
 
 def _written_by(command: Command) -> tuple[bytes, ...]:

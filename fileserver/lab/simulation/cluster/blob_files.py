@@ -19,13 +19,16 @@ from fileserver.model.contents import cut
 from fileserver.server.blobs.blob_store import BlobStore
 from fileserver.server.blobs.directory import DIRECTORY_NAME, BlobDirectory
 from fileserver.server.blobs.file_format import encode_footer, file_name, footer_bytes, id_in
-from fileserver.server.blobs.messages import BlobMessage, Kind
+from fileserver.server.blobs.messages import BlobList, BlobMessage, Kind, Step
 from fileserver.server.blobs.reader import ReadCallback
+from fileserver.store.formats.batches import blobs_in
 from fileserver.store.store import Store
 from raftnode.node.node import Node
+from raftnode.sessions.entries import HEADER_BYTES, needs_attachments
 from raftnode.storage.errors import DiskHealth
 from raftnode.storage.simulated_disk import Call
 from raftnode.storage.storage import Storage
+from statemachine.interface.events import EntriesRun
 
 
 class Owner(Protocol):
@@ -76,6 +79,8 @@ class BlobFiles:
 
     def is_intact(self, blob_id: BlobId, *, after_power_cut: bool = False) -> bool:
         """Return whether a blob's file has all the right bytes."""
+        if blob_id not in self._known:  # It was promised, and its upload has ended at that.
+            return False
         disk, path, data = self._server.disk, self._path / file_name(blob_id), self._known[blob_id]
         try:
             found = disk.durable_content(path) if after_power_cut else disk.content(path)
@@ -141,6 +146,22 @@ class BlobFiles:
             if blob_id not in self.excused and not self.is_intact(blob_id, after_power_cut=True):
                 raise Violation(f"server {server.server_id} has a snapshot without a durable file for {blob_id}")
 
+    def check_entries(self, runs: Sequence[EntriesRun]) -> None:
+        """Check that a power cut would leave the blobs of entries that are in the log, or about to be saved."""
+        server, raft = self._server, self._server.node.raft
+        for run in runs:
+            for index, entry in enumerate(run.entries, run.first_index):
+                for blob_id in filter(self._lacks, blobs_in(entry[HEADER_BYTES:]) if needs_attachments(entry) else ()):
+                    is_voter = server.server_id in raft.configuration.voters
+                    if not (self.has_been_full and is_voter and index <= raft.known_commit_index):
+                        raise Violation(f"server {server.server_id} saves entry {index} before {blob_id}")
+                    self.note_harm(blob_id)
+
+    def _lacks(self, blob_id: BlobId) -> bool:
+        """Return whether a blob is needed, and the server has neither a durable file nor an excuse."""
+        is_owed = self._server.cluster.blobs.is_needed(blob_id) and blob_id not in self.excused
+        return is_owed and not self.is_intact(blob_id, after_power_cut=True)
+
     def check_removal(self, blob_id: BlobId) -> None:
         """Check that the server may remove a file. With no room for its log, it needn't wait until that is saved."""
         server = self._server
@@ -153,9 +174,14 @@ class BlobFiles:
         if server.environment.consistency.past.limits_vary:
             self.note_harm(blob_id)  # Replayed with a higher limit, the history refers to it again.
 
-    def check_sent(self, message: BlobMessage, receiver: BlobFiles) -> None:
+    def check_sent(self, message: BlobMessage | BlobList, receiver: BlobFiles) -> None:
         """Check a message to another server."""
-        blob_id, who = message.blob_id, f"server {self._server.server_id}"
+        who = f"server {self._server.server_id}"
+        if isinstance(message, BlobList):
+            if message.step in (Step.STORED, Step.REPLICATED) and (lacking := [*filter(self._lacks, message.ids)]):
+                raise Violation(f"{who} says that it has stored {lacking}")
+            return
+        blob_id = message.blob_id
         if message.kind is Kind.GONE and self._server.cluster.blobs.is_needed(blob_id):
             raise Violation(f"{who} says that {blob_id} is gone, and it is still needed")
         if message.kind is Kind.REQUEST and file_name(blob_id) in self.names_at_start and self.has_good_copy(blob_id):
@@ -212,6 +238,15 @@ class WatchedBlobs(BlobStore):
             self._node.replica.applied_index + 1, blob, server.environment.consistency.blob_bytes
         )
         super()._sealed(blob)
+
+    def _promised(self, blob: Blob) -> None:
+        self._server.cluster.blobs.promised(blob.id)
+        super()._promised(blob)
+
+    def keep(self, blob_id: BlobId, blocks: Sequence[bytes]) -> None:
+        """See BlobStore."""
+        self._server.environment.consistency.blob_bytes.uploaded(blob_id, b"".join(blocks))
+        super().keep(blob_id, blocks)
 
     def load(self, extent: Extent, done: ReadCallback) -> None:
         """See BlobStore."""

@@ -420,7 +420,7 @@ class FaultInjector:
         for server in servers:
             lost = [
                 blob_id
-                for blob_id in sorted(server.blob_files.excused)
+                for blob_id in sorted(server.blob_files.excused & server.environment.consistency.blob_bytes.keys())
                 # A server that is replaying its log may not have reached the blob yet.
                 if any(it.store.sealer.table.get(blob_id) or it.cluster.blobs.is_needed(blob_id) for it in servers)
                 and not any(other.blob_files.is_intact(blob_id) and not other.has_rot for other in servers)

@@ -176,7 +176,9 @@ class RequestSource:
         self._count += 1
         content = b"%d.%d;" % (self._client, self._count)
         if rng.random() < load.big:
-            content += _noise(rng.randrange(140_000, 300_000))
+            size_bytes = rng.randrange(140_000, 300_000)
+            # A smaller append goes through the log, which then makes the blob.
+            content += _noise(size_bytes // 3 if kind is Append and size_bytes % 2 else size_bytes)
         exptime = rng.randint(1, 8) if rng.random() < load.expires else 0
         if kind is Append:
             return Append(name, content, 0, exptime or KEEP_EXPTIME)

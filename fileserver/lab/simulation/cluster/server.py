@@ -33,7 +33,7 @@ from fileserver.server.backend.machine import EARLIER, SUPPORTED, StoreMachine
 from fileserver.server.backend.members import configuration_of
 from fileserver.server.backend.pending_changes import PendingChanges
 from fileserver.server.blobs.blob_store import BlobStore
-from fileserver.server.blobs.messages import BlobMessage
+from fileserver.server.blobs.messages import decode
 from fileserver.server.directory.new_cluster import NewCluster, make_new_cluster
 from fileserver.server.frontends.conversation import Conversation
 from fileserver.server.frontends.line import LineConversation
@@ -43,7 +43,7 @@ from fileserver.server.service.access import AccessControl
 from fileserver.server.service.batches import ChangeBatch
 from fileserver.server.service.service import Service
 from fileserver.store.files.history import History
-from fileserver.store.formats.batches import Payload
+from fileserver.store.formats.batches import Payload, blobs_in
 from fileserver.store.store import Store
 from raftnode.attachments import ApplicationMessage
 from raftnode.network import codec
@@ -67,6 +67,7 @@ from raftnode.storage.storage import (
     StorageIdentity,
 )
 from raftnode.versions import FIRST_VERSION, ClusterVersion
+from statemachine.interface.events import EntriesRun
 
 DIRECTORY = Path("/data")
 REPLY_LATENCY_US = 200
@@ -130,7 +131,12 @@ class WatchedNode(Node):
     def __init__(self, cluster: Cluster, *arguments: Any, **named_arguments: Any) -> None:
         """Take the arguments of a node, too."""
         self._cluster = cluster
+        self.check_saving: Callable[[Sequence[EntriesRun]], None] = lambda _runs: None
         super().__init__(*arguments, **named_arguments)
+
+    def _carry_out(self) -> None:
+        self.check_saving(self.raft.output.runs)
+        super()._carry_out()
 
     def _apply(self) -> bool:
         # Once entries are applied, they may be dropped from memory, and can't be checked any more.
@@ -168,6 +174,7 @@ class WatchedMachine:
         index = server.node.replica.applied_index + 1
         self._consistency.model.cluster_version = self._store.cluster_version
         self._consistency.applied(index, clock_us, session, batch, results)
+        server.cluster.blobs.uses(index, blobs_in(batch))
         self._check_state(index)
         checkpoint = self._store.checkpoint
         if checkpoint is not None and checkpoint.name == server.checkpoint_to_damage:
@@ -577,6 +584,8 @@ class SimulatedServer:
                 if error.path in distrusted:
                     raise
                 distrusted.append(error.path)
+        self.blob_files.check_entries(recovered.runs)
+        self.node.check_saving = self.blob_files.check_entries
         self.blobs = WatchedBlobs(self, self._log)
         self.backend = ClusterBackend(
             config_of(self.options),
@@ -694,7 +703,7 @@ class SimulatedServer:
         environment = self.environment
         decoded = codec.decode(message).message
         if isinstance(decoded, ApplicationMessage):
-            self.blob_files.check_sent(BlobMessage.decode(decoded), self._servers[to].blob_files)
+            self.blob_files.check_sent(decode(decoded), self._servers[to].blob_files)
         elif not isinstance(decoded, Proposals):
             self.cluster.raft_checker.sent(self.server_id, to, decoded)
             self.cluster.durability.sent(self.server_id, to, decoded)
@@ -702,6 +711,10 @@ class SimulatedServer:
         leaves_us = environment.loop.now_us + self.disk.spent_us + self.work_us
         environment.network.send(self.server_id, to, message, leaves_us)
         return True
+
+    def send_in_background(self, to: int, message: bytes) -> bool:
+        """See Sender."""
+        return self.send(to, message)
 
     def set_peers(self, addresses: Mapping[int, str], members_index: int) -> None:
         """See Sender. The simulated network connects all servers."""

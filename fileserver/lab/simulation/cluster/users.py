@@ -160,10 +160,16 @@ class Operator(ConnectedClient):
                 _set(b"change-user", user, permission),
                 _set(b"change-user", user, _TOKEN_SETTING),
                 b"remove-user %b\r\n" % user,
-                b"set-quota %d %d %b\r\n" % self._rng.choice(_QUOTAS),
-                b"set-quota %d %d %b\r\n" % self._rng.choice(_QUOTAS),
+                b"set-quota %d %d %b\r\n" % self._any_quota(),
+                b"set-quota %d %d %b\r\n" % self._any_quota(),
             )
         )
+
+    def _any_quota(self) -> tuple[int, int, bytes]:
+        """Draw a quota. Ranges of large files count with their blobs, which only `check_quotas` knows."""
+        bytes_max, files_max, prefix = self._rng.choice(_QUOTAS)
+        load = self._environment.load
+        return 0 if load.big and load.uploaders and prefix.startswith(b"file-") else bytes_max, files_max, prefix
 
     def _lose_connection(self) -> None:
         self._awaits = 0

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from fileserver.model.blobs import BLOB_BYTES_MAX, BLOCK_BYTES, BlobId
-from fileserver.server.blobs.messages import BlobMessage, Kind
+from fileserver.server.blobs.messages import BlobList, BlobMessage, Kind, Step, decode
 from raftnode.attachments import ApplicationMessage
 from raftnode.network import codec
 
@@ -15,15 +15,25 @@ ID = BlobId(2**63, BLOCK_BYTES + 1, 2**32 - 1)
 @pytest.mark.parametrize("kind", Kind)
 def test_a_message_arrives_as_it_was_sent(kind: Kind) -> None:
     message = BlobMessage(kind, ID, 1, (b"x",) if kind is Kind.BLOCKS else ())
-    assert BlobMessage.decode(codec.decode(codec.encode(message.encode(), 0, 0)).message) == message
+    assert decode(codec.decode(codec.encode(message.encode(), 0, 0)).message) == message
+
+
+@pytest.mark.parametrize("step", Step)
+def test_a_list_arrives_as_it_was_sent(step: Step) -> None:
+    message = BlobList(step, (ID, ID._replace(number=1)))
+    assert decode(codec.decode(codec.encode(message.encode(), 0, 0)).message) == message
 
 
 @pytest.mark.parametrize(
     ("message", "why"),
     [
+        (ApplicationMessage(Step.OFFER, ()), "empty or invalid"),
+        (ApplicationMessage(Step.OFFER, (b"short",)), "empty or invalid"),
+        (BlobList(Step.OFFER, (ID._replace(size=BLOB_BYTES_MAX + 1),)).encode(), "empty or invalid"),
         (ApplicationMessage(1, ()), "head"),
         (ApplicationMessage(1, (b"short",)), "head"),
         (BlobMessage(99, ID, 0).encode(), "99"),
+        (BlobMessage(15, ID, 0).encode(), "15"),
         (BlobMessage(Kind.REQUEST, ID, 2).encode(), "no block 2"),
         (BlobMessage(Kind.REQUEST, ID._replace(size=BLOB_BYTES_MAX + 1), 0).encode(), "no block 0"),
         (BlobMessage(Kind.BLOCKS, ID, 0).encode(), "0 blocks"),
@@ -32,4 +42,4 @@ def test_a_message_arrives_as_it_was_sent(kind: Kind) -> None:
 )
 def test_a_bad_message_is_refused(message: ApplicationMessage, why: str) -> None:
     with pytest.raises(ValueError, match=why):
-        BlobMessage.decode(message)
+        decode(message)

@@ -13,6 +13,7 @@ from contextlib import ExitStack
 from random import Random
 from typing import Any
 
+import attrs
 import pytest
 import trio
 import trio.testing
@@ -26,7 +27,6 @@ from fileserver.server.frontends import client_loop
 from fileserver.server.frontends.limits import Limits, raise_open_files_limit
 from fileserver.server.frontends.line import LineConversation
 from fileserver.server.service import scheduler
-from fileserver.server.service.staging import PIECES_IN_FLIGHT_MAX
 from raftnode.eventloop import loop
 from raftnode.eventloop.polling import Poller, SelectorPoller
 from tests.stage1_fileserver.server.frontends.loop_server import STOPPING, Server
@@ -441,13 +441,13 @@ async def test_input_stops_while_the_backend_is_slow(nursery: trio.Nursery, manu
 async def test_a_client_that_waits_for_the_cluster_is_held_back_but_has_not_stalled(
     nursery: trio.Nursery, manual: ManualBackend, clock: trio.testing.MockClock
 ) -> None:
-    server = Server(LIMITS, manual)
+    server = Server(attrs.evolve(LIMITS, staging_memory_bytes=2**22), manual)
     server.limit_buffers(65_536, socket.SO_RCVBUF)
     client = await (await server.start(nursery)).connect()
     client.stream.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 65_536)
     content = Random(0).randbytes(2**23)
     nursery.start_soon(client.send, b"write x %d\r\n%b\r\n" % (len(content), content))
-    await server.until(lambda: len(manual.bulk) == PIECES_IN_FLIGHT_MAX)
+    await server.until(lambda: bool(manual.bulk))
     (staging,) = server.loop.service.stagings.unfinished
     await server.until(lambda: staging.is_full)
     await let_a_client_stall(server, clock)
@@ -478,7 +478,7 @@ async def test_clients_that_announce_large_contents_and_send_nothing_hold_up_nob
 async def test_an_abandoned_upload_leaves_nothing_behind(nursery: trio.Nursery, end: str) -> None:
     server = await start_alone(nursery, QUICK if end == "stall" else LIMITS)
     client, uploads = await server.connect(), server.backend.store.stagings
-    await client.send(b"write x %d\r\n%b" % (2**21, bytes(2**20)))
+    await client.send(b"write x %d\r\n%b" % (2**23, bytes(5 << 20)))
     if end == "stall":
         assert (await client.reply()).startswith(b"ERR_CMD_ERR the request is incomplete")
     else:

@@ -134,7 +134,7 @@ def test_a_large_content_goes_alone(client: Client) -> None:
     client.backend.complete_changes()
     client.server.settle()
     assert client.backend.batches == []
-    assert [batch.content_bytes for batch in client.backend.bulk] == [PIECE_BYTES, 5]
+    assert [each.commands[0].size for batch in client.backend.bulk for each in batch.proposals] == [len(content)]
     assert client.takes_all() == b"OK 1\r\nOK 2\r\nOK 3\r\n"
 
 

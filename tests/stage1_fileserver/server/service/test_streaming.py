@@ -8,14 +8,22 @@ from random import Random
 import pytest
 
 from fileserver.model.blobs import Extent
-from fileserver.model.commands import Delete, SealStaging, SetQuota, StagePiece, Write
+from fileserver.model.commands import Delete, DropStaging, SealStaging, SetQuota, StageBlob, StagePiece, Write
 from fileserver.model.contents import PIECE_BYTES, bytes_of, pieces_of, size_of
-from fileserver.model.errors import DENIED, OVER_QUOTA, STAGING_LOST, Busy, NotApplied, OutcomeUnknown, Reason
+from fileserver.model.errors import DENIED, OVER_QUOTA, STAGING_LOST, Busy, Error, NotApplied, OutcomeUnknown, Reason
 from fileserver.model.users import hash_token
 from fileserver.protocol.replies import encode_error
 from fileserver.server.frontends.memcached.conversation import MemcachedConversation
-from fileserver.server.service.staging import PIECES_IN_FLIGHT_MAX, PIECES_QUEUED_MAX, UNCHECKED_BYTES_MAX
+from fileserver.server.service import staging
+from fileserver.server.service.staging import (
+    PIECES_IN_FLIGHT_MAX,
+    PIECES_QUEUED_MAX,
+    RECHECKED_BLOBS,
+    UNCHECKED_BYTES_MAX,
+)
 from fileserver.server.service.staging_memory import MEMORY_FULL, STAGING_MEMORY_BYTES
+from fileserver.store.formats.batches import blobs_in
+from fileserver.store.staging_table import IDLE_SECONDS
 from tests.support.fake_backend import SESSION, Client, Server
 
 BLOB_BYTES = 4 * PIECE_BYTES
@@ -25,18 +33,24 @@ HUGE = bytes(2 * UNCHECKED_BYTES_MAX)
 OK = b"OK\r\n"
 QUEUED = b"QUEUED\r\n"
 
-both_versions = pytest.mark.parametrize("server", [1, 2], ids="cluster version {}".format, indirect=True)
+
+def versions(*numbers: int):
+    return pytest.mark.parametrize("server", numbers, ids="cluster version {}".format, indirect=True)
 
 
-@pytest.fixture
+all_versions = versions(1, 2, 3)
+
+
+@pytest.fixture(params=[2, 3], ids="cluster version {}".format)
 def server(request: pytest.FixtureRequest) -> Iterator[Server]:
     """A server that must have released everything at the end of the test."""
-    server = Server(cluster_version=getattr(request, "param", 2), blob_bytes=BLOB_BYTES)
+    server = Server(cluster_version=request.param, blob_bytes=BLOB_BYTES)
     yield server
     server.complete_all()
     assert server.service.stagings.memory.used_bytes == 0
     assert server.backend.store.stagings.staged() == []
     assert not server.service.stagings.unfinished
+    assert server.service.stagings.travelling_bytes == 0
 
 
 @pytest.fixture
@@ -63,15 +77,22 @@ def stored(server: Server, name: bytes = b"x") -> bytes | None:
     return None if file is None else bytes_of(file.content)
 
 
-def staged_bytes(server: Server) -> int:
+def gathered_bytes(server: Server) -> int:
+    """Return how much waits in this server for the next blob. In cluster version 2, it waits in the store."""
     server.complete_all()
-    return sum(each.size for each in server.backend.store.stagings.staged())
+    stagings = server.service.stagings
+    if server.backend.store.cluster_version < 3:
+        return 0
+    return stagings.memory.streamed_bytes - stagings.travelling_bytes
+
+
+def staged_bytes(server: Server) -> int:
+    return gathered_bytes(server) + sum(each.size for each in server.backend.store.stagings.staged())
 
 
 def loose_bytes(server: Server) -> int:
-    server.complete_all()
-    uploads = server.backend.store.stagings.staged()
-    return sum(len(piece) for each in uploads for piece in each.pieces if isinstance(piece, bytes))
+    gathered, uploads = gathered_bytes(server), server.backend.store.stagings.staged()
+    return gathered + sum(len(piece) for each in uploads for piece in each.pieces if isinstance(piece, bytes))
 
 
 def blob_sizes(server: Server, name: bytes = b"x") -> list[int | None]:
@@ -83,7 +104,7 @@ def blob_sizes(server: Server, name: bytes = b"x") -> list[int | None]:
 # While content arrives
 
 
-@both_versions
+@all_versions
 @pytest.mark.parametrize("line", [b"write x", b"cas x 0", b"append x", b"once anna 1 write x"])
 def test_content_is_staged_before_its_end_and_appears_at_once(server: Server, client: Client, line: bytes) -> None:
     client.streams(request(line)[:-1])
@@ -104,6 +125,7 @@ def test_parts_and_imported_files_are_streamed(server: Server, client: Client) -
     assert stored(server) == stored(server, b"y") == CONTENT
 
 
+@versions(2)
 @pytest.mark.parametrize("chunk_bytes", [1000, 70_001, PIECE_BYTES, 3 * PIECE_BYTES, 2 * len(CONTENT)])
 def test_pieces_are_whole_blocks_and_seals_share_their_batches(client: Client, chunk_bytes: int) -> None:
     client.streams(request(b"write x"), chunk_bytes)
@@ -119,6 +141,16 @@ def test_pieces_are_whole_blocks_and_seals_share_their_batches(client: Client, c
     assert steps == [*blob, *blob, [PIECE_BYTES], [7, SealStaging(1, PIECE_BYTES + 7)]]
 
 
+@versions(3)
+def test_a_whole_piece_is_not_copied_into_its_blob(server: Server, client: Client) -> None:
+    piece = CONTENT[:PIECE_BYTES]
+    for data in (b"write x %d\r\n" % (PIECE_BYTES + 1), piece, b"x\r\n"):
+        client.sends(data)
+    assert client.takes_all() == b"OK 1\r\n"
+    assert server.backend.store.lookup(b"x").content[0].blob.blocks[0] is piece
+
+
+@versions(2)
 def test_a_whole_piece_is_not_copied(client: Client) -> None:
     piece = CONTENT[:PIECE_BYTES]
     for data in (b"write x %d\r\n" % len(CONTENT), piece, b"x"):
@@ -128,7 +160,7 @@ def test_a_whole_piece_is_not_copied(client: Client) -> None:
     client.conversation.lose()
 
 
-@both_versions
+@versions(1, 2)
 def test_a_client_waits_while_the_cluster_is_behind(server: Server, client: Client) -> None:
     client.sends(b"write x %d\r\n" % MAX_FILE_BYTES)
     for _ in range(3):
@@ -184,10 +216,101 @@ def test_the_cluster_version_may_rise_meanwhile() -> None:
     assert None not in blob_sizes(server)
 
 
+# Blobs beside the log
+
+
+def replicate(server: Server, error: Error | None = None) -> list[int]:
+    """Complete the oldest request to replicate blobs, and return their numbers."""
+    ids, done = server.backend.replicating.pop(0)
+    done(error)
+    server.complete_all()
+    return [blob_id.number for blob_id in ids]
+
+
+@versions(3)
+def test_the_log_has_only_the_ids_and_the_proposal_waits_for_the_blobs(server: Server, client: Client) -> None:
+    backend = server.backend
+    backend.replicating = []
+    client.streams(request(b"write x"))
+    assert sum(len(batch.encode(3)) for batch in backend.bulk) < 200
+    server.complete_all()
+    assert [replicate(server), replicate(server)] == [[1], [1, 2]]
+    assert (client.takes_all(), stored(server)) == (b"", None)
+    ids, done = backend.replicating.pop()
+    done(None)
+    server.settle()
+    assert blobs_in(backend.bulk[0].encode(3)) == ids
+    assert (client.takes_all(), stored(server)) == (b"OK 1\r\n", CONTENT)
+
+
+@versions(3)
+@pytest.mark.parametrize("error", [None, NotApplied(Reason.NO_MAJORITY)])
+def test_a_long_upload_makes_sure_that_one_majority_has_all_blobs(server: Server, client: Client, error) -> None:
+    """Servers that were restarted in turn each lack some, and all changes would wait for them."""
+    count = RECHECKED_BLOBS + 1
+    server.backend.replicating = []
+    streamed(client, request(b"write x", bytes(count * BLOB_BYTES)))
+    assert max(len(replicate(server)) for _ in range(count)) == RECHECKED_BLOBS
+    assert client.takes_all() == b""
+    assert len(replicate(server, error)) == count
+    assert client.takes_all() == (encode_error(error) if error else b"OK 1\r\n")
+
+
+@versions(3)
+def test_an_upload_whose_blobs_find_no_majority_is_not_applied(server: Server, client: Client) -> None:
+    server.backend.replicating = []
+    streamed(client, request(b"write x"))
+    replicate(server, NotApplied(Reason.DISK_FULL))
+    assert client.takes_all() == encode_error(NotApplied(Reason.DISK_FULL))
+    assert server.backend.store.stagings.staged() == []
+    while server.backend.replicating:
+        replicate(server)
+    assert (client.takes_all(), stored(server)) == (b"", None)
+
+
+@versions(3)
+def test_uploads_share_a_window_and_take_turns(server: Server, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(staging, "TRAVELLING_BYTES_MAX", 2 * BLOB_BYTES)
+    server.backend.replicating = []
+    long, short = (Client(server, max_file_bytes=MAX_FILE_BYTES) for _ in range(2))
+    long.sends(request(b"write long", bytes(8 * BLOB_BYTES)))
+    server.complete_all()
+    short.sends(request(b"write short", bytes(BLOB_BYTES)))
+    server.complete_all()
+    while not short.takes_all():
+        assert len(server.backend.replicating) == 2
+        replicate(server)
+    assert stored(server, b"long") is None
+    while server.backend.replicating:
+        replicate(server)
+    assert long.takes_all() == b"OK 2\r\n"
+
+
+@versions(3)
+def test_the_store_sees_the_progress_of_a_very_slow_client(server: Server, client: Client) -> None:
+    data = request(b"write x")
+    for start in range(0, len(data), PIECE_BYTES):
+        client.streams(data[start : start + PIECE_BYTES])
+        for _ in range(4):
+            server.now_us = server.backend.now_us = server.now_us + IDLE_SECONDS * 1_000_000 // 8
+            server.service.tick()
+            server.complete_all()
+    assert (client.takes_all(), stored(server)) == (b"OK 1\r\n", CONTENT)
+
+
+def test_an_upload_that_began_before_the_upgrade_stays_in_the_log() -> None:
+    server = Server(cluster_version=2, blob_bytes=BLOB_BYTES)
+    server.backend.replicating = []
+    client, data = Client(server, max_file_bytes=MAX_FILE_BYTES), request(b"write x")
+    streamed(client, data[:700_000])
+    server.backend.store.upgrade(3)
+    assert (streamed(client, data[700_000:]), stored(server)) == (b"OK 1\r\n", CONTENT)
+
+
 # Uploads that fail
 
 
-@both_versions
+@all_versions
 @pytest.mark.parametrize("end", ["lost", "end of input", "stall", "wrong numbytes"])
 def test_an_unfinished_upload_is_dropped(server: Server, client: Client, end: str) -> None:
     client.streams(request(b"write x")[:-2])
@@ -204,11 +327,11 @@ def test_an_unfinished_upload_is_dropped(server: Server, client: Client, end: st
     assert stored(server) is None
 
 
-@both_versions
+@all_versions
 @pytest.mark.parametrize("cause", ["full disk", "timeout", "lost session"])
 def test_after_a_failure_the_rest_is_discarded(server: Server, client: Client, cause: str) -> None:
     data, backend = request(b"write x"), server.backend
-    client.streams(data[:300_000])
+    client.streams(data[:600_000])
     error = STAGING_LOST
     if cause == "full disk":
         error = backend.refused = NotApplied(Reason.DISK_FULL)
@@ -219,9 +342,9 @@ def test_after_a_failure_the_rest_is_discarded(server: Server, client: Client, c
         server.complete_all()
         backend.store.end_session(SESSION)
         backend.session += 1
-    assert streamed(client, data[300_000:600_000]) == b""
+    assert streamed(client, data[600_000:1_100_000]) == b""
     backend.refused = None
-    assert streamed(client, data[600_000:-1]) == b""
+    assert streamed(client, data[1_100_000:-1]) == b""
     assert staged_bytes(server) == server.service.stagings.memory.used_bytes == 0
     assert streamed(client, b"\n") == encode_error(error)
     assert streamed(client, data) == b"OK 1\r\n"
@@ -278,7 +401,7 @@ def without_staging(client: Client, data: bytes) -> bytes:
     return streamed(client, data[-100:])
 
 
-@both_versions
+@all_versions
 def test_content_without_permission_is_discarded(server: Server, client: Client) -> None:
     restrict(server)
     assert without_staging(client, request(b"write x", HUGE)) == encode_error(DENIED)
@@ -305,6 +428,59 @@ def test_content_that_exceeds_a_quota_is_discarded(server: Server, client: Clien
     assert streamed(client, request(line, HUGE)).startswith(b"OK ")
     is_replaced = not line.startswith(b"append")
     assert streamed(client, request(line, HUGE)).startswith(b"OK ") == is_replaced
+
+
+def stalled(server: Server, line: bytes) -> Client:
+    """Return a client that has sent all of a `HUGE` request but its last byte."""
+    client = Client(server, max_file_bytes=MAX_FILE_BYTES)
+    streamed(client, request(line, HUGE)[:-1])
+    return client
+
+
+@versions(3)
+@pytest.mark.parametrize("names", [b"abcd", b"aaaa"])
+def test_uploads_in_progress_count_for_quotas(server: Server, names: bytes) -> None:
+    server.backend.apply(SetQuota(b"", 5 * len(HUGE) // 2, 0))
+    clients = [stalled(server, b"write %c" % name) for name in names]
+    assert staged_bytes(server) <= 2 * len(HUGE)
+    refused = encode_error(OVER_QUOTA)
+    assert [streamed(each, b"\n") for each in clients] == [b"OK 1\r\n", b"OK 2\r\n", refused, refused]
+
+
+@versions(3)
+def test_transactions_in_progress_count_for_quotas(server: Server) -> None:
+    server.backend.apply(SetQuota(b"", 3 * len(HUGE) // 2, 0))
+    clients = [stalled(server, b"begin\r\nwrite " + name) for name in (b"a", b"b")]
+    assert staged_bytes(server) <= len(HUGE)
+    assert [streamed(each, b"\ncommit\r\n") for each in clients] == [
+        QUEUED + b"OK 1\r\n",
+        QUEUED + encode_error(OVER_QUOTA),
+    ]
+
+
+@versions(3)
+def test_files_that_fill_their_quota_can_be_replaced_at_once(server: Server, client: Client) -> None:
+    server.backend.apply(SetQuota(b"", 2 * len(HUGE), 0))
+    assert streamed(client, request(b"write a", HUGE) + request(b"write b", HUGE)) == b"OK 1\r\nOK 2\r\n"
+    clients = [stalled(server, b"write " + name) for name in (b"a", b"b")]
+    assert [streamed(each, b"\n") for each in clients] == [b"OK 3\r\n", b"OK 4\r\n"]
+
+
+@versions(3)
+def test_an_upload_can_be_repeated_although_its_first_server_has_died(server: Server, client: Client) -> None:
+    backend = server.backend
+    backend.apply(SetQuota(b"", len(HUGE), 0), StageBlob(1, BLOB_BYTES, 0, b"x", len(HUGE)))
+    assert streamed(client, request(b"write y", HUGE)) == encode_error(OVER_QUOTA)
+    assert streamed(client, request(b"write x", HUGE)) == b"OK 1\r\n"
+    backend.apply(DropStaging(1))
+
+
+@versions(3)
+def test_a_client_without_permission_reserves_nothing(server: Server, client: Client) -> None:
+    restrict(server)
+    streamed(client, b"begin\r\n" + request(b"write x"))
+    assert [*server.backend.store.stagings.reservations.values()] == [{b"x": 0}]
+    client.conversation.lose()
 
 
 def test_quotas_do_not_apply_to_imports(server: Server, client: Client) -> None:
@@ -339,14 +515,14 @@ def test_a_transaction_can_make_room_after_its_content(server: Server, client: C
 # Transactions
 
 
-@both_versions
+@all_versions
 def test_a_transaction_seals_only_its_large_content(server: Server, client: Client) -> None:
     files = {b"a": b"a", b"b": CONTENT, b"c": CONTENT[:PIECE_BYTES], b"d": b"", b"e": CONTENT[:BLOB_BYTES], b"f": b"f"}
     client.streams(b"begin\r\n" + b"".join(request(b"write " + name, each) for name, each in files.items()))
     assert staged_bytes(server) >= len(CONTENT) + BLOB_BYTES
     assert streamed(client, b"check g 0\r\ncommit\r\n") == OK + QUEUED * 7 + b"OK 6\r\n"
     assert {name: stored(server, name) for name in files} == files
-    if server.backend.store.cluster_version == 2:
+    if server.backend.store.cluster_version >= 2:
         blobs = [[None], [BLOB_BYTES, BLOB_BYTES, PIECE_BYTES + 7], [None], [None], [BLOB_BYTES], [None]]
         assert [blob_sizes(server, name) for name in files] == blobs
 
@@ -362,7 +538,7 @@ def test_content_of_unknown_size_is_streamed_into_whole_blobs(server: Server, cl
     assert server.backend.store.lookup(b"x").attributes == (("a", "b"),)
 
 
-@both_versions
+@all_versions
 @pytest.mark.parametrize("end", [b"abort\r\n", b"quit\r\n", b"trailer 1\r\n{\r\n", b"more 1\r\nxy\r\n"])
 def test_a_transaction_that_cannot_be_committed_drops_its_upload(server: Server, client: Client, end: bytes) -> None:
     client.streams(b"begin\r\n" + request(b"write x"))
@@ -391,7 +567,7 @@ def test_a_transaction_may_need_a_higher_version_after_its_content(client: Clien
 # memcached
 
 
-@both_versions
+@all_versions
 def test_memcached_streams_its_values(server: Server, memcached: Client) -> None:
     memcached.streams(request(b"set x 5 0")[:-1])
     assert staged_bytes(server) == 9 * PIECE_BYTES
@@ -402,7 +578,7 @@ def test_memcached_streams_its_values(server: Server, memcached: Client) -> None
     assert stored(server) is None
 
 
-@both_versions
+@all_versions
 @pytest.mark.parametrize("exptime", [b"0", b"-1"])
 def test_a_meta_command_can_use_its_value_in_a_later_step(server: Server, memcached: Client, exptime: bytes) -> None:
     server.backend.apply(Write(b"x", b"1"), Write(b"x", b"2"))
@@ -410,7 +586,7 @@ def test_a_meta_command_can_use_its_value_in_a_later_step(server: Server, memcac
     assert stored(server) == CONTENT
 
 
-@both_versions
+@all_versions
 def test_a_meta_command_retries_with_its_value(server: Server, memcached: Client) -> None:
     other = Client(server, MemcachedConversation, MAX_FILE_BYTES)
     data = request(b"ms x", CONTENT, b" MA N0")

@@ -1,0 +1,156 @@
+"""Brings the blobs of an upload to a majority, before the entry that completes the upload is proposed.
+
+1. The server with the upload asks the leader to `SPREAD` some blobs, again and again until it has an answer.
+2. The leader fetches them, and makes an `OFFER` to all members.
+3. Each member fetches them from the leader, flushes them, and answers `STORED`.
+4. When the leader and a majority have them, it answers `REPLICATED`.
+
+So blobs need only the connections that entries need. Safety rests on :mod:`raftnode.node.entry_gate` alone. These steps
+make sure that a majority never has to wait there, with everybody's changes behind it.
+
+The clients of any other member would wait too. So the leader gives the others a moment to keep up, but not those that
+were too late for that the last time.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+from typing import Final
+
+import attrs
+
+from fileserver.model.blobs import BlobIds
+from fileserver.server.blobs.condition import Condition
+from fileserver.server.blobs.exchange import Source
+from fileserver.server.blobs.messages import BlobList, Step
+from fileserver.server.blobs.receiver import BlobReceiver
+from raftnode.node.node import Node
+from raftnode.runtime import Runtime
+
+GRACE_US_MAX: Final = 50_000
+"""After a majority, the others get as much time again as the majority has taken, up to this much."""
+FORGOTTEN_US: Final = 5_000_000
+"""An upload that hasn't asked for this long has ended, or asks another leader."""
+
+
+@attrs.define(eq=False)
+class _Spread:
+    """Blobs that the leader is bringing to a majority."""
+
+    origin: int
+    begun_us: int
+    ends_us: int
+    """When to forget them or, once a majority has them, to answer."""
+    holders: set[int] = attrs.field(factory=set)
+    has_arrived: bool = False
+    has_majority: bool = False
+
+
+class BlobDistributor:
+    """The parts of the leader and the members. :mod:`fileserver.server.backend.pending_blobs` has the upload's."""
+
+    def __init__(self, node: Node, receiver: BlobReceiver, runtime: Runtime) -> None:
+        self.on_replicated: Callable[[BlobIds], None] = lambda _ids: None
+        self._node: Final = node
+        self._receiver: Final = receiver
+        self._now_us: Final = runtime.now_us
+        self._spreads: Final[dict[BlobIds, _Spread]] = {}
+        self._storing: Final[set[tuple[int, BlobIds]]] = set()
+        """The offers that this server is working on, with their senders."""
+        self._late: Final[set[int]] = set()
+        self._ends_changed: Final = Condition(runtime)
+
+    def spread(self, ids: BlobIds) -> None:
+        """Ask the leader to bring blobs of this server to a majority. The request may be lost."""
+        if self._node.raft.leader_id is not None:
+            self._send(self._node.raft.leader_id, Step.SPREAD, ids)
+
+    def receive(self, sender: int, message: BlobList) -> None:
+        """Handle a step."""
+        match message.step:
+            case Step.SPREAD:
+                self._spread(sender, message.ids)
+            case Step.OFFER:
+                self._store(sender, message.ids)
+            case Step.STORED:
+                self._stored(sender, message.ids)
+            case Step.REPLICATED:
+                self.on_replicated(message.ids)
+
+    async def run(self) -> None:
+        """End each spread when its time has come, until cancelled."""
+        while True:
+            now_us = self._now_us()
+            for ids in [ids for ids, spread in self._spreads.items() if spread.ends_us <= now_us]:
+                self._end(ids)
+            next_us = min((spread.ends_us for spread in self._spreads.values()), default=now_us + FORGOTTEN_US)
+            await self._ends_changed.wait(next_us - now_us)
+
+    def _send(self, to: int, step: Step, ids: BlobIds) -> None:
+        if to == self._node.raft.server_id:
+            self.receive(to, BlobList(step, ids))
+        else:
+            self._node.send(to, BlobList(step, ids).encode())
+
+    # A member
+
+    def _store(self, leader: int, ids: BlobIds) -> None:
+        def done(has_succeeded: bool) -> None:
+            self._storing.remove((leader, ids))
+            if has_succeeded:
+                self._send(leader, Step.STORED, ids)
+
+        if (leader, ids) not in self._storing:
+            self._storing.add((leader, ids))
+            self._receiver.obtain(ids, Source(leader), done)
+
+    # The leader
+
+    def _spread(self, origin: int, ids: BlobIds) -> None:
+        if not self._node.raft.is_leader:
+            return
+        now_us = self._now_us()
+        spread = self._spreads.get(ids)
+        if spread is None:
+            spread = self._spreads[ids] = _Spread(origin, now_us, now_us + FORGOTTEN_US)
+            self._receiver.obtain(ids, Source(origin), partial(self._obtained, ids), partial(self._offer, ids))
+        elif not spread.has_majority:
+            spread.ends_us = now_us + FORGOTTEN_US
+            if spread.has_arrived:
+                self._offer(ids)
+
+    def _obtained(self, ids: BlobIds, has_succeeded: bool) -> None:
+        if has_succeeded:
+            self._stored(self._node.raft.server_id, ids)
+        else:
+            self._spreads.pop(ids, None)
+
+    def _offer(self, ids: BlobIds) -> None:
+        raft = self._node.raft
+        if spread := self._spreads.get(ids):
+            spread.has_arrived = True
+            for member in sorted(raft.configuration.members - spread.holders - {raft.server_id}):
+                self._send(member, Step.OFFER, ids)
+
+    def _stored(self, member: int, ids: BlobIds) -> None:
+        raft, spread = self._node.raft, self._spreads.get(ids)
+        if spread is None:
+            return
+        spread.holders.add(member)
+        if raft.server_id not in spread.holders or not raft.configuration.is_quorum(spread.holders):
+            return
+        was_in_grace, spread.has_majority = spread.has_majority, True
+        if {*raft.answering} <= spread.holders | self._late:
+            self._end(ids)
+        elif not was_in_grace:
+            now_us = self._now_us()
+            spread.ends_us = now_us + min(now_us - spread.begun_us, GRACE_US_MAX)
+            self._ends_changed.notify_all()
+
+    def _end(self, ids: BlobIds) -> None:
+        spread = self._spreads.pop(ids, None)
+        if spread is not None and spread.has_majority:
+            self._late.clear()
+            self._late.update(self._node.raft.configuration.members - spread.holders)
+            self._send(spread.origin, Step.REPLICATED, ids)
