@@ -22,6 +22,7 @@ from tests.simulation.planted import (
     permissions,
     proposals,
     replies,
+    uploads,
 )
 from tests.simulation.planted.buggy_server import BuggyServer, name_of
 
@@ -43,6 +44,7 @@ BUGS: Final[dict[str, type[BuggyServer]]] = {
         folders,
         multipart,
         blobs,
+        uploads,
         proposals,
         client,
     )

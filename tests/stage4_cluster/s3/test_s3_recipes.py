@@ -13,7 +13,7 @@ import pytest
 
 from fileserver.client import Client, NoSuchFileError
 from fileserver.testing import cluster
-from tests.support.clusters import ROOT, program_command, program_environment
+from tests.support.clusters import ROOT, noise, program_command, program_environment
 from tests.support.processes import Process
 from tests.support.programs import awaited
 
@@ -122,6 +122,23 @@ def test_restic(reader, client):
     reader.follow("restic init")
     assert (reader.home / "restored" / "docs" / "s3.md").read_bytes() == PAGE
     assert len(client.list("backups/snapshots/")) == 1
+
+
+@pytest.mark.slow
+@needs("restic")
+def test_a_restic_backup_outlasts_the_leader(tmp_path):
+    with cluster(3) as own, Client(own.servers) as client:
+        leader = own.leader()
+        reader = Reader(own, tmp_path, server=leader % 3 + 1)
+        (tmp_path / "docs" / "large").write_bytes(noise(0, 150 << 20))
+        settings = reader.block("restic init").splitlines()[0]
+        reader.run(f"{settings}\nrestic init")
+        with reader.start(f"{settings}\nrestic backup docs", stdout=subprocess.DEVNULL) as backup:
+            awaited(lambda: client.list("backups/data/"), backup)
+            own.kill(leader)
+            assert backup.poll() is None
+            assert backup.wait() == 0
+        assert "no errors were found" in reader.run(f"{settings}\nrestic check --read-data")
 
 
 @needs("rclone")

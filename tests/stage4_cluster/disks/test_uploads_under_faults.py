@@ -1,0 +1,93 @@
+"""Large files go on arriving while servers are replaced or upgraded."""
+
+from __future__ import annotations
+
+import shutil
+from itertools import count
+from pathlib import Path
+
+import pytest
+import trio
+
+from fileserver.client import AsyncClient
+from tests.support.clusters import QUICK_ELECTIONS, ROOT, Cluster, MakeCluster, eventually, noise
+from tests.support.line_client import change, connected
+
+MIB = 1 << 20
+SIZES = (200_000, 4 * MIB + 1, 600_000)
+
+
+def content_of(number: int) -> bytes:
+    return noise(number, SIZES[number % len(SIZES)])
+
+
+@pytest.mark.slow
+async def test_erasing_one_disk_after_the_other_loses_nothing(make_cluster: MakeCluster) -> None:
+    """The next disk is erased as soon as the last server is ready, and the log alone would be copied in a moment."""
+    cluster = make_cluster(3, history_bytes=0, content_memory_bytes=0, **QUICK_ELECTIONS)
+    await cluster.start()
+    written: list[int] = []
+
+    async def upload() -> None:
+        async with AsyncClient(
+            [f"127.0.0.1:{cluster.port(each)}" for each in cluster.ids], timeout_seconds=60
+        ) as client:
+            for number in count():
+                await client.write(f"f/{number}", content_of(number))
+                written.append(number)
+
+    async def has_written(files: int) -> bool:
+        return len(written) >= files
+
+    async def is_ready(server: int) -> bool:
+        async with connected(cluster.port(server)) as client:
+            return (await client.ask(b"stat f/0\r\n")).startswith(b"STAT ")
+
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(upload)
+        for server in cluster.ids:
+            await eventually("uploads go on", lambda files=len(written) + 3: has_written(files))  # noqa: B008
+            cluster.kill(server)
+            shutil.rmtree(cluster.place(server))
+            cluster.launch(server)
+            await eventually("it listens", lambda server=server: cluster.status(server))
+            await eventually("it has caught up", lambda server=server: is_ready(server))
+        nursery.cancel_scope.cancel()
+    await cluster.same_everywhere()
+    for server in cluster.ids:
+        async with connected(cluster.port(server)) as client:
+            for number in written:
+                assert (await client.read(f"f/{number}")).content == content_of(number)
+        assert "content is damaged" not in cluster.log(server)
+
+
+async def has_version(cluster: Cluster, server: int, version: int) -> bool:
+    status = await cluster.status(server)
+    return status is not None and status["cluster_version"] == version
+
+
+@pytest.mark.slow
+async def test_an_upload_outlasts_the_upgrade_of_other_servers(make_cluster: MakeCluster, release_0_3: Path) -> None:
+    cluster = make_cluster(3, **QUICK_ELECTIONS)
+    cluster.checkout = release_0_3
+    await cluster.start()
+    await eventually("version 2 is in use", lambda: has_version(cluster, 1, 2))
+    cluster.checkout = ROOT
+    await cluster.stop(1)
+    await cluster.start(1)
+    content = noise(0, 15 * MIB)
+    request = change("write", "across", content)
+    async with connected(cluster.port(1)) as client:
+        for server in (2, 3):
+            await client.send(request[: 5 * MIB])
+            request = request[5 * MIB :]
+            await cluster.stop(server)
+            await cluster.start(server)
+        await eventually("the version rises", lambda: has_version(cluster, 1, 3))
+        assert await client.ask(request) == b"OK 1\r\n"
+        await client.write("after", content[::-1])
+    cluster.kill(*cluster.ids)
+    await cluster.start()
+    for server in cluster.ids:
+        async with connected(cluster.port(server)) as client:
+            assert [(await client.read(name)).content for name in ("across", "after")] == [content, content[::-1]]
