@@ -14,11 +14,11 @@ from unittest.mock import patch
 
 from crc32c import crc32c
 
+from fileserver.host.blob_format import BlobDamaged, file_name, footer_bytes
 from fileserver.model.blobs import BLOCK_BYTES, BlobId
 from fileserver.model.contents import cut
 from fileserver.server.blobs import directory as directory_module
 from fileserver.server.blobs.directory import BlobDirectory
-from fileserver.server.blobs.file_format import BlobDamaged, file_name, footer_bytes
 from raftnode.storage.errors import DiskFull, DiskHealth
 from raftnode.storage.filesystem import FileSystem
 from raftnode.storage.simulated_disk import SimulatedCrash, SimulatedDisk

@@ -8,10 +8,11 @@ from typing import Final
 
 from crc32c import crc32c
 
+from fileserver.host import blob_format as blob_format
+from fileserver.host.blob_format import BlobDamaged, encode_footer
 from fileserver.model.blobs import BlobId
-from fileserver.server.blobs import directory, file_format, messages
+from fileserver.server.blobs import directory, messages
 from fileserver.server.blobs.directory import BlobDirectory
-from fileserver.server.blobs.file_format import BlobDamaged, encode_footer
 from fileserver.server.blobs.messages import BlobList, BlobMessage, Kind, Step, decode
 from raftnode.attachments import ApplicationMessage
 from raftnode.storage.errors import DiskHealth
@@ -48,6 +49,6 @@ def message_examples() -> list[bytes]:
 
 
 BLOB_FILE = Target(
-    "blob-file", (directory, file_format), run_file, (BlobDamaged,), lambda: [CONTENT + encode_footer(ID, [CONTENT])]
+    "blob-file", (directory, blob_format), run_file, (BlobDamaged,), lambda: [CONTENT + encode_footer(ID, [CONTENT])]
 )
 BLOB_MESSAGE = Target("blob-message", (messages,), run_message, (ValueError,), message_examples, tokens=(b"|",))

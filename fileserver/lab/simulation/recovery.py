@@ -14,6 +14,7 @@ from typing import TypeAlias
 
 import cbor2
 
+from fileserver.host.blob_format import file_name
 from fileserver.lab.simulation.checks.requests import Violation
 from fileserver.lab.simulation.cluster.clients import Probe, SimulatedClient
 from fileserver.lab.simulation.cluster.scripted_client import ScriptedClient
@@ -24,7 +25,6 @@ from fileserver.lab.simulation.environment import Environment
 from fileserver.lab.simulation.programs.program import Program
 from fileserver.model.blobs import BlobId
 from fileserver.model.files import attributes_bytes
-from fileserver.server.blobs.file_format import file_name
 from fileserver.store.files.history import CHANGE_BYTES
 from fileserver.store.files.stored_file import StoredFile, as_file
 from fileserver.store.formats.snapshot_chunks import CLIENTS, QUOTAS, USERS

@@ -11,8 +11,8 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
+from fileserver.host.blob_format import BlobDamaged, check_blocks, encode_footer, file_name, footer_bytes, id_in
 from fileserver.model.blobs import BLOCK_BYTES, BlobId
-from fileserver.server.blobs.file_format import BlobDamaged, check_blocks, encode_footer, file_name, footer_bytes, id_in
 from raftnode.storage.errors import DiskFailed, DiskHealth
 from raftnode.storage.filesystem import FileSystem, OpenMode, write_all
 

@@ -10,8 +10,8 @@ from typing import Final, NamedTuple
 
 import attrs
 
+from fileserver.host.blob_format import BlobDamaged, encode_footer
 from fileserver.model.blobs import BLOCK_BYTES, BlobId
-from fileserver.server.blobs.file_format import BlobDamaged, encode_footer
 from fileserver.server.blobs.messages import REQUESTS, BlobMessage, Kind
 from fileserver.server.blobs.reader import BlobReader
 from fileserver.server.blobs.writer import BlobWriter

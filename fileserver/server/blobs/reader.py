@@ -6,11 +6,11 @@ from collections import deque
 from collections.abc import Callable
 from typing import Final, TypeAlias
 
+from fileserver.host.blob_format import BlobDamaged
 from fileserver.model.blobs import Blob, BlobId, Extent
 from fileserver.server.blobs.cache import BlobCache
 from fileserver.server.blobs.condition import Condition
 from fileserver.server.blobs.directory import BlobDirectory
-from fileserver.server.blobs.file_format import BlobDamaged
 from fileserver.server.blobs.writer import RETRY_US, BlobWriter
 from raftnode.runtime import Runtime
 from raftnode.storage.filesystem import OpenMode

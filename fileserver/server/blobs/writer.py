@@ -15,11 +15,11 @@ from collections.abc import Callable, Sequence
 from heapq import heappop, heappush
 from typing import Final, TypeAlias
 
+from fileserver.host.blob_format import BlobDamaged
 from fileserver.model.blobs import Blob, BlobId
 from fileserver.server.blobs.cache import BlobCache
 from fileserver.server.blobs.condition import Condition
 from fileserver.server.blobs.directory import BlobDirectory
-from fileserver.server.blobs.file_format import BlobDamaged
 from fileserver.server.blobs.options import BlobOptions
 from fileserver.store.store import Store
 from raftnode.node.node import Node

@@ -7,11 +7,11 @@ from pathlib import Path
 
 import attrs
 
+from fileserver.host.blob_format import BlobDamaged
 from fileserver.model.blobs import Blob, BlobId
 from fileserver.model.contents import Content, extents_of
 from fileserver.model.names import path_of
 from fileserver.server.blobs.directory import BlobDirectory
-from fileserver.server.blobs.file_format import BlobDamaged
 from fileserver.store.store import Store
 
 _FILES_AT_ONCE = 1000

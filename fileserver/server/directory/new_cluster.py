@@ -17,11 +17,11 @@ from typing import Final
 import attrs
 
 from fileserver.config import ServerConfig
+from fileserver.host.blob_format import BlobDamaged
 from fileserver.model.blobs import Blob, BlobId
 from fileserver.model.contents import loaded_pieces
 from fileserver.server.backend.members import configuration_of
 from fileserver.server.blobs.directory import BlobDirectory
-from fileserver.server.blobs.file_format import BlobDamaged
 from fileserver.server.directory import identity, members_file
 from fileserver.server.directory.members_file import Members
 from fileserver.server.directory.replay import replay

@@ -9,6 +9,7 @@ from pathlib import Path
 from random import Random
 from typing import Protocol
 
+from fileserver.host.blob_format import encode_footer, file_name, footer_bytes, id_in
 from fileserver.lab.simulation.checks.requests import Violation
 from fileserver.lab.simulation.cluster.disks import TimedDisk
 from fileserver.lab.simulation.cluster.runtime import SimulatedRuntime
@@ -18,7 +19,6 @@ from fileserver.model.blobs import Blob, BlobId, Extent
 from fileserver.model.contents import cut
 from fileserver.server.blobs.blob_store import BlobStore
 from fileserver.server.blobs.directory import DIRECTORY_NAME, BlobDirectory
-from fileserver.server.blobs.file_format import encode_footer, file_name, footer_bytes, id_in
 from fileserver.server.blobs.messages import BlobList, BlobMessage, Kind, Step
 from fileserver.server.blobs.reader import ReadCallback
 from fileserver.store.formats.batches import blobs_in

@@ -10,9 +10,9 @@ from random import Random
 import pytest
 from crc32c import crc32c
 
+from fileserver.host.blob_format import BlobDamaged, footer_bytes
 from fileserver.model.blobs import BLOCK_BYTES, BlobId, as_blocks
 from fileserver.server.blobs.directory import BlobDirectory
-from fileserver.server.blobs.file_format import BlobDamaged, footer_bytes
 from raftnode.storage.errors import DiskFailed, DiskFull, DiskHealth
 from raftnode.storage.filesystem import OsFileSystem
 from raftnode.storage.simulated_disk import Call, SimulatedCrash, SimulatedDisk
