@@ -40,7 +40,7 @@ async def serve(server_id: int, channel: socket.socket) -> None:
         channel.sendall(b"\n")
         _, descriptors, *_ = socket.recv_fds(channel, 1, _LISTENERS_MAX)
         reader, writer = await asyncio.open_unix_connection(sock=channel, limit=_ANSWER_BYTES_MAX)
-        text, directory, certificates, ports = json.loads(await reader.readuntil(b"\n"))
+        text, directory, blobs, certificates, ports = json.loads(await reader.readuntil(b"\n"))
     except (ConnectionError, asyncio.IncompleteReadError):
         return  # The server process has ended.
     listeners: dict[str, list[socket.socket]] = {"http": [], "s3": []}
@@ -51,14 +51,14 @@ async def serve(server_id: int, channel: socket.socket) -> None:
     probes = Probes(reader, writer, partial(text_of, metrics))
     encryption = follow_certificates(config, server_id, certificates) if certificates else None
     connect = partial(connect_privately, channel, writer)
-    sessions = rest_sessions(config, connect)
+    sessions = rest_sessions(config, connect, Path(blobs))
     guard = Guard(Origins(config), sessions.status)
     rest = RestApi(
         config, server_id, sessions, guard, probes.answer, encryption.dialling("client") if encryption else None
     )
     limits, tls = ConnectionLimits.of(config), encryption.ports if encryption else {}
     http_port = Port(rest, limits, metrics.http, tls.get("http"))
-    s3_port = Port(S3Api(config, s3_sessions(config, connect), guard), limits, metrics.s3, tls.get("s3"))
+    s3_port = Port(S3Api(config, s3_sessions(config, connect, Path(blobs)), guard), limits, metrics.s3, tls.get("s3"))
 
     async def follow_server() -> None:
         with suppress(ConnectionError):  # The server was killed before it had read everything.

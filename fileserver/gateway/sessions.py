@@ -11,6 +11,7 @@ import asyncio
 import time
 from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence
 from functools import partial
+from pathlib import Path
 from typing import Any, Final, NamedTuple, Self, TypeAlias, TypeVar
 
 from fileserver.client.errors import ClientError, NoSuchFileError
@@ -82,9 +83,10 @@ class _Sender:
 class RequestSession:
     """The client's `Session` as one HTTP request sees it. Its methods raise ClientError. Close it at the end."""
 
-    __slots__ = ("_download", "_next", "_sender", "author")
+    __slots__ = ("_download", "_next", "_sender", "author", "blob_directory")
 
-    def __init__(self, sender: _Sender) -> None:
+    def __init__(self, sender: _Sender, blob_directory: Path | None) -> None:
+        self.blob_directory: Final = blob_directory
         self.author: Author | None = None
         """The author of the changes, if the sender has named one. The name of a user takes precedence."""
         self._sender: Final = sender
@@ -152,7 +154,11 @@ async def content_of(download: Download, beginning: bytes = b"") -> AsyncGenerat
 class Sessions:
     """Keeps the sessions of an API's recent senders."""
 
-    def __init__(self, config: ClusterConfig, connect: Connect, timeout_seconds: float, retry: Retry) -> None:
+    def __init__(
+        self, config: ClusterConfig, connect: Connect, timeout_seconds: float, retry: Retry, blob_directory: Path | None
+    ) -> None:
+        """``blob_directory`` has the server's large content; None if it has no disk."""
+        self._blob_directory: Final = blob_directory
         self._new_sender: Final = partial(_Sender, connect, timeout_seconds=timeout_seconds, retry=retry)
         self._senders: Final[dict[Identity, _Sender]] = {}
         # The server must not close an idle connection at the moment when a request is sent on it.
@@ -170,7 +176,7 @@ class Sessions:
         if len(self._senders) > _SENDERS_MAX:
             self._senders.pop(next(iter(self._senders))).retire()
         self._timer = self._timer or asyncio.get_running_loop().call_later(_UNUSED_SECONDS, self._retire_unused)
-        return RequestSession(sender)
+        return RequestSession(sender, self._blob_directory)
 
     async def status(self) -> dict[str, Any] | None:
         """Return the server's status; None if it doesn't send one soon."""

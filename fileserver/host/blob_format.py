@@ -53,7 +53,7 @@ def encode_footer(blob_id: BlobId, blocks: Sequence[bytes]) -> bytes:
     return _HEAD.pack(_MAGIC, blob_id.number, blob_id.size) + b"".join(map(_CHECKSUM.pack, checksums))
 
 
-def check_blocks(blob_id: BlobId, footer: bytes, blocks: Mapping[int, bytes]) -> None:
+def check_blocks(blob_id: BlobId, footer: bytes, blocks: Mapping[int, bytes | memoryview]) -> None:
     """Raise BlobDamaged unless these blocks, by number, and this footer belong to a blob."""
     if len(footer) != footer_bytes(blob_id):
         raise BlobDamaged("it is truncated")

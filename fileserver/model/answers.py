@@ -7,10 +7,11 @@ times also has the ``clock_us`` that they are relative to.
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from typing import Final, TypeAlias
+from typing import Final, NamedTuple, TypeAlias
 
 import attrs
 
+from fileserver.model.blobs import BlobId
 from fileserver.model.contents import Content
 from fileserver.model.events import Event
 from fileserver.model.files import DATE_US_MAX, File, Name
@@ -107,6 +108,23 @@ class Users:
     users: Sequence[User]
 
 
+class Location(NamedTuple):
+    """An extent of a file."""
+
+    offset: int
+    """Where it begins in the file."""
+    blob_id: BlobId
+    start: int
+    end: int
+
+
+@value
+class Locations:
+    """Where a range of a file is on the server's disk, in order. Small content is left out, and the end may be."""
+
+    extents: Sequence[Location]
+
+
 @value
 class Key:
     """A user's secret key for S3, and the credential of its owner."""
@@ -154,6 +172,7 @@ Answer: TypeAlias = (
     | UploadList
     | PartList
     | Users
+    | Locations
     | Key
     | Quotas
     | Status

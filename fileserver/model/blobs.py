@@ -56,7 +56,7 @@ def checksum_of(blocks: Iterable[bytes]) -> int:
     return reduce(add_to_checksum, blocks, 0)
 
 
-def add_to_checksum(checksum: int, block: bytes) -> int:
+def add_to_checksum(checksum: int, block: bytes | memoryview) -> int:
     """Continue a checksum. This keeps the interpreter's lock, since getting it back takes longer than a block."""
     return crc32c(block, checksum, gil_release_mode=0)
 

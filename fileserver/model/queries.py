@@ -32,6 +32,16 @@ class ReadRange:
 
 
 @value
+class Locate:
+    """Ask for the `Locations` of a range of a file. Only the server's own gateway may ask."""
+
+    name: Name
+    start: int
+    length: int
+    version: int
+
+
+@value
 class Stat:
     """Ask for the `Metadata` of a file."""
 
@@ -193,6 +203,7 @@ SimpleQuery: TypeAlias = (
     | ListParts
     | SignIn
     | ListUsers
+    | Locate
     | GetKey
     | MayWrite
     | ListQuotas

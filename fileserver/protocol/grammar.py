@@ -273,6 +273,8 @@ RULES: Final = {rule.word: rule for rule in (
     Rule("set-key <name> <numbytes>", commands.SetKey,
          name=CLIENT, content=NUMBYTES, content_bytes_max=KEY_BYTES_MAX, once=True),
     Rule("may-write <name> [<is-prefix>]", queries.MayWrite, name=NAME, is_prefix=SWITCH),
+    Rule("locate <name> <first> <count> <version>", queries.Locate,
+         name=NAME, start=COUNT, length=COUNT, version=VERSION),
     Rule("get-key <name>", queries.GetKey, name=CLIENT),
     Rule("act-as <name> <credential>", requests.ActAs, name=CLIENT, credential=VERSION, fixed={"is_counted": True}),
     Rule("continue-as <name> <credential>", requests.ActAs,

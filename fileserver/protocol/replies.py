@@ -22,6 +22,7 @@ from fileserver.model.answers import (
     FilePage,
     Files,
     Key,
+    Locations,
     LostFile,
     Metadata,
     PartList,
@@ -163,6 +164,8 @@ def _encode_other_answer(answer: Answer) -> bytes | Sequence[Piece]:  # noqa: C9
             return _sized(b"PARTS", [b"".join(lines)])
         case Users(users):
             return _sized(b"USERS", [*map(_user_lines, users)])
+        case Locations(extents):
+            return _sized(b"BLOBS", [b"%d %d %d %d %d %d\n" % (it.offset, *it.blob_id, *it[2:]) for it in extents])
         case Key(credential, secret):
             return b"KEY %d %b\r\n" % (credential, secret)
         case Quotas(quotas):

@@ -40,6 +40,8 @@ from fileserver.model.answers import (
     Excerpt,
     FilePage,
     Key,
+    Location,
+    Locations,
     LostFile,
     Metadata,
     PartList,
@@ -51,6 +53,7 @@ from fileserver.model.answers import (
     Users,
     Watching,
 )
+from fileserver.model.blobs import BlobId
 from fileserver.model.contents import PIECE_BYTES
 from fileserver.model.errors import Error
 from fileserver.model.events import Event
@@ -357,6 +360,11 @@ def _status(_size: bytes, content: bytes) -> Status:
     return Status(values)
 
 
+def _locations(_size: bytes, content: bytes) -> Locations:
+    rows = (map(int, row) for row in (_LOCATION.rows(content.removesuffix(b"\n")) if content else []))
+    return Locations([Location(offset, BlobId(*blob), start, end) for offset, *blob, start, end in rows])
+
+
 def _quotas(_size: bytes, content: bytes) -> Quotas:
     rows = _QUOTA.rows(content.removesuffix(b"\n")) if content else []
     return Quotas([Quota(prefix, *map(int, numbers)) for *numbers, prefix in rows])
@@ -409,6 +417,7 @@ _FORMS: Final = {
     b"COMMIT": _form(b"COMMIT <n>", lambda version: EventPage([], 0, (int(version),))),
     b"STATUS": _form(b"STATUS <size>", _status),
     b"USERS": _form(b"USERS <size>", _users),
+    b"BLOBS": _form(b"BLOBS <size>", _locations),
     b"KEY": _form(b"KEY <n> <word>", lambda credential, secret: Key(int(credential), secret)),
     b"QUOTAS": _form(b"QUOTAS <size>", _quotas),
     b"UPLOADS": _form(b"UPLOADS <size>", _uploads),
@@ -434,5 +443,6 @@ _LISTED_FILE: Final = _form(b"<word> <n> <n> <n>")
 _LOGGED_EVENT: Final = _form(b"<n> <kind> <word> <n> <n> <word>")
 _UPLOAD: Final = _form(b"<word> <word> <n> <n> <n> @<n>[ <json>]")
 _PART: Final = _form(b"<n> <n> <n> @<n> <json>")
+_LOCATION: Final = _form(b"<n> <n> <n> <n> <n> <n>")
 _QUOTA: Final = _form(b"<n> <n> <n> <n> <prefix>")
 _SETTING: Final = _form(b"<word> (?:(%b)[ <word>]|%b <n>|(%b)|%b)" % (b"|".join(LEVELS), REQUESTS, TOKEN, NO_SETTINGS))

@@ -19,7 +19,6 @@ import trio
 from fileserver.build import build_id
 from fileserver.config import PORTS, Address, ClusterConfig, ServerConfig
 from fileserver.host.ports import listen
-from fileserver.host.server_log import LOG_NAME
 from fileserver.host.shutdown import ANSWER_SECONDS, stop_in_order
 from fileserver.host.tls import Encryption
 from fileserver.model.errors import Error
@@ -150,7 +149,7 @@ async def serve(
             config,
             server_id,
             {port: listeners[port] for port in ("http", "s3")},
-            directory / LOG_NAME,
+            directory,
             backend.status,
             Metrics(backend, node, storage, transport, clients, encryption, node.raft.current_term).text,
             clients.serve,

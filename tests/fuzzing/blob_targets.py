@@ -8,7 +8,7 @@ from typing import Final
 
 from crc32c import crc32c
 
-from fileserver.host import blob_format as blob_format
+from fileserver.host import blob_format
 from fileserver.host.blob_format import BlobDamaged, encode_footer
 from fileserver.model.blobs import BlobId
 from fileserver.server.blobs import directory, messages

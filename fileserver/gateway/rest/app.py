@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 from functools import partial
 from http import HTTPStatus
+from pathlib import Path
 from ssl import SSLContext
 from typing import Final, TypeAlias
 
@@ -30,9 +31,11 @@ _EXTRA_SECONDS: Final = 5.0
 """How much longer than `request_timeout` a reply may take. Normally the server says itself that time is up."""
 
 
-def rest_sessions(config: ClusterConfig, connect: Connect) -> Sessions:
+def rest_sessions(config: ClusterConfig, connect: Connect, blob_directory: Path | None = None) -> Sessions:
     """Return sessions that never repeat a request: an HTTP client gets 503 or 504, and decides that itself."""
-    return Sessions(config, connect, config.request_timeout_us / 1e6 + _EXTRA_SECONDS, retry=False)
+    return Sessions(
+        config, connect, config.request_timeout_us / 1e6 + _EXTRA_SECONDS, retry=False, blob_directory=blob_directory
+    )
 
 
 class RestApi:

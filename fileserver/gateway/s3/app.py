@@ -6,6 +6,7 @@ import logging
 import re
 from collections.abc import Awaitable, Callable
 from functools import partial
+from pathlib import Path
 from typing import Final
 
 from fileserver.client.errors import ClientError, DeniedError, NotAppliedError
@@ -27,9 +28,9 @@ _BAD_BUCKET: Final = "A bucket in the host name can have only letters, digits, d
 _is_bucket: Final = re.compile(r"[-\w.]+", re.ASCII).fullmatch
 
 
-def s3_sessions(config: ClusterConfig, connect: Connect) -> Sessions:
+def s3_sessions(config: ClusterConfig, connect: Connect, blob_directory: Path | None = None) -> Sessions:
     """Return sessions that repeat requests, with ``once``. An SDK that repeats a conditional put would fail it."""
-    return Sessions(config, connect, config.request_timeout_us / 1e6, retry=_is_worth_retrying)
+    return Sessions(config, connect, config.request_timeout_us / 1e6, _is_worth_retrying, blob_directory)
 
 
 def _is_worth_retrying(error: Error) -> bool:

@@ -19,6 +19,7 @@ from fileserver.model.queries import (
     GetStatus,
     Info,
     ListFiles,
+    Locate,
     Log,
     Query,
     Read,
@@ -176,7 +177,7 @@ class LineConversation(Conversation[Request]):
                 if self.author is None or not self.author.credential:
                     self.author = Author(request.name)
                 self._reply_at_once(OK)
-            case ActAs() | ReportSignature() | GetKey() if not self.is_relayed:
+            case ActAs() | ReportSignature() | GetKey() | Locate() if not self.is_relayed:
                 self._reply_at_once(encode_error(self._service.access.deny(self, "key", request.name)))
             case ActAs():
                 self._service.access.act_as(self, Author(request.name, request.credential))

@@ -46,7 +46,9 @@ from fileserver.host.probes import RETRY_SECONDS, Metrics, Status, respond, resp
 from fileserver.host.problems import Problem
 from fileserver.host.programs import how_it_ended, module_command
 from fileserver.host.responses import Response
+from fileserver.host.server_log import LOG_NAME
 from fileserver.host.tls import Encryption
+from fileserver.server.blobs.directory import DIRECTORY_NAME
 from fileserver.server.http.fallback import serve_http
 
 SILENCE_SECONDS: Final = 2.0
@@ -74,7 +76,7 @@ class GatewayProcess:
         config: ClusterConfig,
         server_id: int,
         listeners: Mapping[str, Sequence[socket.socket]],
-        log_file: Path,
+        directory: Path,
         status: Status,
         metrics: Metrics,
         serve_client: Callable[[socket.socket, str, bytes], None],
@@ -87,7 +89,7 @@ class GatewayProcess:
         self._config: Final = config
         self._server_id: Final = server_id
         self._listeners: Final = {each: port for port, sockets in listeners.items() for each in sockets}
-        self._log_file: Final = log_file
+        self._directory: Final = directory
         self._status: Final = status
         self._metrics: Final = metrics
         self._serve_client: Final = serve_client
@@ -153,7 +155,7 @@ class GatewayProcess:
                 "the web process has ended and is started again", extra={"why": why, "pause_seconds": pause_seconds}
             )
             if pause_seconds:
-                async with self._standing_in(f"the gateway {why}: see {self._log_file.name}", connections):
+                async with self._standing_in(f"the gateway {why}: see {LOG_NAME}", connections):
                     await trio.sleep(pause_seconds)
 
     async def _run_once(self, connections: trio.Nursery) -> str:
@@ -193,7 +195,7 @@ class GatewayProcess:
         command = [*module_command("fileserver.gateway"), str(self._server_id)]
         ours, theirs = socket.socketpair()
         try:
-            with theirs, self._log_file.open("ab") as log:
+            with theirs, (self._directory / LOG_NAME).open("ab") as log:
                 # A session of its own keeps ^C from it. The server decides when it stops.
                 process = subprocess.Popen(
                     command, stdin=theirs.fileno(), stdout=log, stderr=log, start_new_session=True
@@ -251,7 +253,8 @@ class GatewayProcess:
                     descriptors = array("i", [each.fileno() for each in self._listeners])
                     await channel.socket.sendmsg([b"\n"], [(socket.SOL_SOCKET, socket.SCM_RIGHTS, descriptors)])
                     ports = list(self._listeners.values())
-                    settings = [self._config.to_json(), str(self._config.directory), self._encryption.in_use, ports]
+                    directories = self._config.directory, self._directory.absolute() / DIRECTORY_NAME
+                    settings = [self._config.to_json(), *map(str, directories), self._encryption.in_use, ports]
                     await channel.send_all(json.dumps(settings).encode() + b"\n")
                     has_listeners = True
                 *lines, unread = (unread + received).split(b"\n")

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from functools import partial
-from itertools import islice
+from itertools import accumulate, islice
 from typing import Final, assert_never
 
 from fileserver.model.admin import AdminRequest, ChangeMembers, Compare, MoveLeader, Stop
@@ -17,6 +17,8 @@ from fileserver.model.answers import (
     Excerpt,
     Files,
     Key,
+    Location,
+    Locations,
     Metadata,
     PartList,
     Quotas,
@@ -24,6 +26,7 @@ from fileserver.model.answers import (
     UploadList,
     Users,
 )
+from fileserver.model.blobs import Extent
 from fileserver.model.contents import pieces_of, slice_of
 from fileserver.model.errors import IMPORTING, NO_UPLOAD, NOT_FOUND, Error, Gone, Invalid, Reason
 from fileserver.model.events import Event
@@ -37,6 +40,7 @@ from fileserver.model.queries import (
     ListQuotas,
     ListUploads,
     ListUsers,
+    Locate,
     MayWrite,
     Read,
     ReadEntry,
@@ -54,6 +58,8 @@ _TITLES: Final = {Stop: "stop", ChangeMembers: "members", MoveLeader: "leader", 
 _NAMES_SEARCHED_PER_COST: Final = 12
 _VERSIONS_SEARCHED_PER_COST: Final = 250
 _PIECES_SEARCHED_PER_COST: Final = 6
+_LOCATED_MAX: Final = 5000
+"""More than the largest file has whole blobs. Listing that many takes about 10 ms."""
 
 
 class Reader:
@@ -92,6 +98,8 @@ class Reader:
                 is_current = current is not None and current.version == found.file.version
                 file = self._store.dated(found.file) if is_current else found.file
                 return Excerpt(file, found.clock_us, content, query.with_details)
+            case Locate():
+                return self._locate(caller, query)
             case ReadEntry():
                 return self._read_entry(caller, query.version)
             case ListUploads():
@@ -122,7 +130,7 @@ class Reader:
         changes = history.next_version - history.first_with_content
         if isinstance(query, Info) and query.is_replaced:
             return changes // _NAMES_SEARCHED_PER_COST
-        if not isinstance(query, Read | ReadRange):
+        if not isinstance(query, Read | ReadRange | Locate):
             return 0
         file = self._store.lookup(query.name)
         cost = 0 if file is None else len(pieces_of(file.content)) // _PIECES_SEARCHED_PER_COST
@@ -160,6 +168,14 @@ class Reader:
         if not isinstance(found, Contents):
             return found
         return Details(name, self._store.dated(found.file), found.clock_us, renamed_us_of(found.file.attributes))
+
+    def _locate(self, caller: Caller, query: Locate) -> Locations | Error | None:
+        found = self._read(caller, query.name, query.version, "read")
+        if not isinstance(found, Contents):
+            return found
+        pieces = pieces_of(slice_of(found.file.content, query.start, query.start + query.length))[:_LOCATED_MAX]
+        placed = zip(accumulate(map(len, pieces), initial=query.start), pieces, strict=False)
+        return Locations([Location(at, it.blob.id, it.start, it.end) for at, it in placed if isinstance(it, Extent)])
 
     def _read_many(self, caller: Caller, names: tuple[Name, ...]) -> Files | Error | None:
         store = self._store

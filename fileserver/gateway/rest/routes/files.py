@@ -16,7 +16,7 @@ from fileserver.gateway.http.messages import Request, Response
 from fileserver.gateway.rest import bodies, kept_attributes
 from fileserver.gateway.rest.arguments import author, expires_in, file_and_parameters, number
 from fileserver.gateway.rest.preconditions import check_unchanged, conditions_in, has_conditions, required_version
-from fileserver.gateway.rest.responses import add_type, content_response, headers_of
+from fileserver.gateway.rest.responses import add_type, file_response, headers_of
 from fileserver.gateway.sessions import RequestSession
 from fileserver.host.problems import Problem
 from fileserver.model.answers import Details, Excerpt, Status
@@ -46,9 +46,8 @@ async def _read_whole(session: RequestSession, name: bytes, version: int | None)
     answer = await session.ask(ReadRange(name, 0, PIECE_BYTES, version, with_details=True), Excerpt)
     if len(content := bytes_of(answer.content)) == answer.file.size:
         return Response(HTTPStatus.OK, add_type(_headers(answer, version), content, answer.file.attributes), content)
-    download = await session.download(ReadRange(name, 0, VERSION_MAX, version, with_details=True))
-    answer = expect(Excerpt, download.item)
-    return await content_response(download, _headers(answer, version), answer.file.attributes)
+    whole = ReadRange(name, 0, VERSION_MAX, version, with_details=True)
+    return await file_response(session, whole, lambda found: _headers(found, version))
 
 
 def _headers(answer: Excerpt, wanted_version: int | None) -> dict[str, str]:
@@ -75,7 +74,7 @@ async def _read_conditionally(request: Request, session: RequestSession, name: b
         return Response(HTTPStatus.OK, {**headers, "Content-Length": str(file.size)})
     span = requested_range(request.headers, file, headers["ETag"])
     first, length = span or (0, file.size)
-    response = await content_response(await session.download(ReadRange(name, first, length, file.version)), headers)
+    response = await file_response(session, ReadRange(name, first, length, file.version), lambda _found: headers)
     if span is not None:
         response.status = HTTPStatus.PARTIAL_CONTENT
         response.headers["Content-Range"] = f"bytes {first}-{first + length - 1}/{file.size}"

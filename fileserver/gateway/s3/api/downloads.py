@@ -7,6 +7,7 @@ from typing import Final
 
 from fileserver.client.errors import GoneError, NoSuchFileError
 from fileserver.client.session import expect
+from fileserver.gateway.direct_reads import file_content
 from fileserver.gateway.http import content_types
 from fileserver.gateway.http.conditions import match_range, requested_range
 from fileserver.gateway.http.messages import Response
@@ -14,7 +15,6 @@ from fileserver.gateway.s3.api import metadata
 from fileserver.gateway.s3.api.call import S3Call, number
 from fileserver.gateway.s3.api.conditions import Conditions, attempts, failed
 from fileserver.gateway.s3.errors import S3Error
-from fileserver.gateway.sessions import content_of
 from fileserver.host.problems import Problem
 from fileserver.host.responses import http_date
 from fileserver.model.answers import Excerpt
@@ -65,7 +65,9 @@ async def _get(call: S3Call) -> Response:
         beginning = bytes_of(excerpt.content)[:size] if first == start else b""
         rest = ReadRange(target.name, first + len(beginning), size - len(beginning), file.version)
         # Once the download has begun, the server keeps the content, even if the file is replaced.
-        response.body = content_of(await call.sender.session.download(rest), beginning) if rest.length else beginning
+        response.body, session = beginning, call.sender.session
+        if rest.length:
+            response.body = file_content(session, await session.download(rest), rest.name, rest.start, beginning)
     return response
 
 

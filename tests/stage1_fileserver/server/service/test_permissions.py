@@ -126,6 +126,7 @@ WITH_UPLOAD = {
 
 FOR_THE_GATEWAY = {
     b"get-key": b"get-key root",
+    b"locate": b"locate other 0 1 1",
     b"act-as": b"act-as root 1",
     b"continue-as": b"continue-as root 1",
     b"wrong-signature": b"wrong-signature root 127.0.0.1",

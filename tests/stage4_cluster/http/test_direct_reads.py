@@ -1,0 +1,68 @@
+"""The gateway reads large content from the server's files, and asks the server for whatever isn't there."""
+
+from __future__ import annotations
+
+import json
+from http.client import HTTPConnection, HTTPResponse
+
+import pytest
+
+from tests.support.clusters import Cluster, MakeCluster, eventually, noise
+from tests.support.line_client import change, connected
+from tests.support.scraping import scrape
+
+MIB = 1 << 20
+HEAD, BODY, TAIL = noise(1, 1000), noise(2, 13 * MIB + 5), noise(3, 70_000)
+CONTENT = HEAD + BODY + TAIL
+HTTP, S3 = (100, "/files/shop/x"), (300, "/shop/x")
+
+
+async def with_file(make_cluster: MakeCluster, servers: int = 1) -> Cluster:
+    """Return a cluster with a file that has small content at both ends, and caches nothing."""
+    cluster = make_cluster(servers, content_memory_bytes=0, history_bytes=0)
+    config = json.loads(cluster.config_file.read_text())
+    config["servers"][0]["s3"] = f"127.0.0.1:{cluster.port(1) + S3[0]}"
+    cluster.config_file.write_text(json.dumps(config))
+    await cluster.start()
+    async with connected(cluster.port(1)) as client:
+        for part in (HEAD, BODY, TAIL):
+            assert (await client.ask(change("append", "shop/x", part))).startswith(b"OK")
+    return cluster
+
+
+def get(cluster: Cluster, api: tuple[int, str], **headers: str) -> HTTPResponse:
+    connection = HTTPConnection("127.0.0.1", cluster.port(1) + api[0], timeout=30)
+    connection.request("GET", api[1], headers=headers | {"Connection": "close"})
+    return connection.getresponse()
+
+
+async def test_whole_files_and_ranges_bypass_the_server(make_cluster: MakeCluster) -> None:
+    cluster = await with_file(make_cluster)
+    for api in (HTTP, S3):
+        before = (await scrape(cluster, 1)).value("quintet_content_read_bytes_total")
+        assert get(cluster, api).read() == CONTENT
+        assert (await scrape(cluster, 1)).value("quintet_content_read_bytes_total") - before < len(CONTENT) // 2
+        for first, last in ((1, 3 * MIB), (999, 4 * MIB + 999), (4 * MIB + 1000, len(CONTENT) - 2), (200_001, 9 * MIB)):
+            assert get(cluster, api, Range=f"bytes={first}-{last}").read() == CONTENT[first : last + 1]
+
+
+@pytest.mark.parametrize("is_deleted", [False, True], ids=["", "deleted meanwhile"])
+async def test_damage_is_never_served_and_gets_repaired(make_cluster: MakeCluster, *, is_deleted: bool) -> None:
+    """Without a history, only the open download can still name a deleted file."""
+    cluster = await with_file(make_cluster, 1 if is_deleted else 3)
+    *_, third, last = sorted((cluster.place(1) / "content").glob("*.blob"))
+    intact = third.read_bytes()
+    if not is_deleted:
+        third.write_bytes(intact[:3_000_000] + b"damaged!" + intact[3_000_008:])
+        last.unlink()
+    response = get(cluster, S3)
+    beginning = response.read(MIB)
+    if is_deleted:
+        async with connected(cluster.port(1)) as client:
+            await client.delete("shop/x")
+    assert beginning + response.read() == CONTENT
+
+    async def has_settled() -> bool:
+        return not third.exists() if is_deleted else last.exists() and third.read_bytes() == intact
+
+    await eventually("the files are repaired or removed", has_settled)
