@@ -15,7 +15,7 @@ import gc
 import weakref
 from collections import deque
 from collections.abc import Callable, Iterator, Sequence
-from itertools import groupby
+from itertools import chain, groupby
 from typing import Final
 
 import attrs
@@ -25,6 +25,8 @@ from fileserver.model.contents import PIECE_BYTES, Content, Piece, group_up_to, 
 
 ENCLOSED_BYTES_MAX: Final = 4096
 """Loose bytes between two extents never grow, so they are sealed unless a file of their own would be mostly empty."""
+SLICES: Final = 150
+"""The table is divided by the numbers of the blobs. Copying or enlarging one of a million would stall the server."""
 FROZEN_AT_ONCE: Final = 10_000
 """Collecting garbage among the objects of this many blobs takes about 10 ms."""
 
@@ -47,40 +49,55 @@ class BlobTable:
         self.freed: Final[deque[_Reference]] = deque()
         """Not empty if it is time to call `forget_freed`. Any thread may drop the last reference to a blob."""
         self._note_freed: Final = self.freed.append
-        self._references: Final[dict[BlobId, _Reference]] = {}
+        self._slices: Final[list[dict[BlobId, _Reference]]] = [{} for _ in range(SLICES)]
         self._unfrozen = 0
+
+    @property
+    def count(self) -> int:
+        """How many `ids` there are."""
+        return sum(map(len, self._slices))
 
     def get(self, blob_id: BlobId) -> Blob | None:
         """Return a blob; None if nothing refers to it."""
-        reference = self._references.get(blob_id)
+        reference = self._slices[blob_id.number % SLICES].get(blob_id)
         return None if reference is None else reference()
 
     def ids(self) -> list[BlobId]:
-        """Return the ids of all blobs, and possibly of some that have just been freed."""
-        return [*self._references]
+        """Return the ids of all blobs in order, and possibly of some that have just been freed."""
+        return sorted(chain.from_iterable(self._slices))
+
+    def ids_in(self, number: int) -> list[BlobId]:
+        """Return those in one of the `SLICES`."""
+        return [*self._slices[number]]
 
     def open(self, blob_id: BlobId) -> Blob:
         """Return a blob, and add it without any blocks if it doesn't exist."""
-        blob = self.get(blob_id) if blob_id in self._references else None  # Loading a snapshot saves two calls.
+        references = self._slices[blob_id.number % SLICES]
+        blob = self.get(blob_id) if blob_id in references else None  # Loading a snapshot saves two calls.
         if blob is None:
             if self.freed:
                 self.forget_freed()
             blob = Blob(blob_id)
-            reference = self._references[blob_id] = _Reference(blob, self._note_freed)
+            reference = references[blob_id] = _Reference(blob, self._note_freed)
             reference.id = blob_id
             self._unfrozen += 1
-            if self._unfrozen >= FROZEN_AT_ONCE <= len(self._references):
-                self._unfrozen = 0
-                gc.collect()  # Otherwise the present garbage would be frozen too.
-                gc.freeze()
+            if self._unfrozen >= FROZEN_AT_ONCE:
+                self._freeze_if_large()
         return blob
+
+    def _freeze_if_large(self) -> None:
+        self._unfrozen = 0
+        if self.count >= FROZEN_AT_ONCE:
+            gc.collect()  # Otherwise the present garbage would be frozen too.
+            gc.freeze()
 
     def forget_freed(self) -> None:
         """Report the blobs that nothing refers to any more."""
         while self.freed:
             reference = self.freed.popleft()
-            if self._references.get(reference.id) is reference:
-                del self._references[reference.id]
+            references = self._slices[reference.id.number % SLICES]
+            if references.get(reference.id) is reference:
+                del references[reference.id]
                 self.on_freed(reference.id)
 
 

@@ -73,7 +73,7 @@ class BlobStore:
         """Raise the history's limit only after the log is applied, or it would keep blobs whose files were removed."""
         store, node = self._store, self._node
         saved_bytes, wanted_bytes = store.saved_history_bytes, store.history.limit_bytes
-        if saved_bytes is None or saved_bytes == wanted_bytes or not (self._table.ids() or has_had_blobs):
+        if saved_bytes is None or saved_bytes == wanted_bytes or not (self._table.count or has_had_blobs):
             return
 
         def adopt() -> None:

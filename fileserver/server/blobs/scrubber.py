@@ -7,6 +7,7 @@ restart continues the pass, since a server that restarts every day would otherwi
 
 from __future__ import annotations
 
+from itertools import filterfalse
 from typing import Final
 
 import attrs
@@ -17,13 +18,13 @@ from fileserver.server.blobs.directory import BlobDirectory
 from fileserver.server.blobs.options import BlobOptions
 from fileserver.server.blobs.reader import BlobReader
 from fileserver.server.blobs.writer import BlobWriter
+from fileserver.store.blob_table import SLICES
 from fileserver.store.store import Store
 from raftnode.node.node import Node
 from raftnode.runtime import Runtime
 from raftnode.storage.filesystem import OpenMode
 
-SLICES: Final = 150
-_LOOKED_AT_ONCE: Final = 1000
+_REPORTED_AT_ONCE: Final = 100
 
 
 @attrs.define(eq=False)
@@ -47,9 +48,10 @@ class Scrubber:
         first = await run_blocking(self._directory.read_scrub_position) % SLICES if self._writer.saved else 0
         while True:
             end = SLICES
-            if table.ids() or self._writer.saved:
+            if table.count or self._writer.saved:
                 await self._catch_up()
-                end = await self._check_slices(await self._check_presence(table.ids()), first)
+                await self._check_presence()
+                end = await self._check_slices(first)
             self.passes += end == SLICES
             if end % SLICES != first:
                 first = end % SLICES
@@ -62,28 +64,27 @@ class Scrubber:
         self._node.read_barrier(is_recent.set)
         await is_recent.wait()
 
-    async def _check_presence(self, ids: list[BlobId]) -> list[list[BlobId]]:
-        """Report the missing files of all slices, which needs no disk. Return the blobs of each slice."""
-        slices: list[list[BlobId]] = [[] for _ in range(SLICES)]
-        has_waited = False
-        for count, blob_id in enumerate(ids, 1):
-            slices[blob_id.number % SLICES].append(blob_id)
-            if not (has_waited or self._writer.has(blob_id)):
-                has_waited = True
-                await self._catch_up()  # The last wait may have begun long before a snapshot brought this blob.
-            if not self._writer.has(blob_id):
-                await self._check(blob_id)
-            if count % _LOOKED_AT_ONCE == 0:
+    async def _check_presence(self) -> None:
+        """Report the missing files of all slices, which needs no disk."""
+        for number in range(SLICES):
+            ids = self._store.sealer.table.ids_in(number)
+            if missing := [*filterfalse(self._writer.has, ids)]:
+                await self._catch_up()  # The last wait may have begun long before a snapshot brought these blobs.
+            for count, blob_id in enumerate(missing, 1):
+                if not self._writer.has(blob_id):
+                    await self._check(blob_id)
+                if count % _REPORTED_AT_ONCE == 0:
+                    await self._runtime.sleep(0)
+            if ids:
                 await self._runtime.sleep(0)
-        return slices
 
-    async def _check_slices(self, slices: list[list[BlobId]], first: int) -> int:
+    async def _check_slices(self, first: int) -> int:
         """Read the files of one round, and return the number of the slice that follows them."""
         read_bytes = 0
         for number in range(first, SLICES):
             if read_bytes >= self._options.scrubbed_at_once_bytes:
                 return number
-            for blob_id in slices[number]:
+            for blob_id in self._store.sealer.table.ids_in(number):
                 if blob_id in self._writer.saved:
                     await self._check(blob_id)
                     read_bytes += blob_id.size

@@ -112,7 +112,7 @@ class BlobChecker:
 
 
 def _needed_by(store: Store) -> list[BlobId]:
-    if not store.sealer.table.ids():
+    if not store.sealer.table.count:
         return []
     place = File._fields.index("content")
     ropes: Iterator[Content] = chain(
