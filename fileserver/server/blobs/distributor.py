@@ -84,8 +84,8 @@ class BlobDistributor:
             now_us = self._now_us()
             for ids in [ids for ids, spread in self._spreads.items() if spread.ends_us <= now_us]:
                 self._end(ids)
-            next_us = min((spread.ends_us for spread in self._spreads.values()), default=now_us + FORGOTTEN_US)
-            await self._ends_changed.wait(next_us - now_us)
+            ends_us = [spread.ends_us for spread in self._spreads.values()]
+            await self._ends_changed.wait(min(ends_us) - now_us if ends_us else None)
 
     def _send(self, to: int, step: Step, ids: BlobIds) -> None:
         if to == self._node.raft.server_id:
@@ -113,6 +113,8 @@ class BlobDistributor:
         now_us = self._now_us()
         spread = self._spreads.get(ids)
         if spread is None:
+            if not self._spreads:
+                self._ends_changed.notify_all()
             spread = self._spreads[ids] = _Spread(origin, now_us, now_us + FORGOTTEN_US)
             self._receiver.obtain(ids, Source(origin), partial(self._obtained, ids), partial(self._offer, ids))
         elif not spread.has_majority:
