@@ -188,6 +188,7 @@ class BlobExchange:
                 if len(self._overdue) > _OVERDUE_MAX:
                     self._overdue.popitem(last=False)
                 break
-            await runtime.wait_until(request.answered, deadline_us)
+            # Answers to other requests may shorten the timeout meanwhile.
+            await runtime.wait_until(request.answered, min(deadline_us, runtime.now_us() + TIMEOUT_US_MIN))
         del self._requests[key]
         return request.verdict
