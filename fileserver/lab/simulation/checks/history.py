@@ -118,7 +118,9 @@ class HistoryChecker:
             needed_bytes += CHANGE_BYTES + max(len(change.name) - 250, 0)
             if version not in self._model.links or self._loss_of(version, kept):
                 content = change.left.content if change.what is EventKind.APPEND else change.written
-                needed_bytes += self._charge_for(content, version, kept)
+                # A small file that doesn't fit as a whole still costs what was appended.
+                own_bytes = self._charge_for(change.written, version, kept) if len(content) <= PIECE_BYTES else 0
+                needed_bytes += max(self._charge_for(content, version, kept), own_bytes)
         if needed_bytes > self._limits.content_bytes:
             return
         replaced_bytes = sum(
