@@ -101,6 +101,10 @@ class BlobChecker:
             for blob_id in self._needed_until.keys() - _needed_by(store):
                 self._needed_until[blob_id] = min(self._needed_until[blob_id], index - 1)
 
+    def has_created(self, blob_id: BlobId) -> bool:
+        """Return whether a blob is one of this cluster's log."""
+        return self._by_number.get(blob_id.number) == blob_id
+
     def is_needed(self, blob_id: BlobId, saved_index: int | None = None) -> bool:
         """Return whether a blob is needed now, or by a server whose log is saved only up to an index."""
         return self._needed_until.get(blob_id, -1) >= min(self._index, saved_index or self._index)

@@ -18,6 +18,7 @@ from fileserver.lab.simulation.cluster.server import SimulatedServer
 from fileserver.lab.simulation.environment import Environment
 from fileserver.lab.simulation.options import FaultKind, RunOptions
 from fileserver.lab.torture.network.shapes import Links, Shape, stages
+from fileserver.model.blobs import BlobId
 from fileserver.server.backend.machine import SUPPORTED
 from fileserver.server.backend.members import configuration_of
 from raftnode.storage.simulated_disk import Call
@@ -421,8 +422,7 @@ class FaultInjector:
             lost = [
                 blob_id
                 for blob_id in sorted(server.blob_files.excused & server.environment.consistency.blob_bytes.keys())
-                # A server that is replaying its log may not have reached the blob yet.
-                if any(it.store.sealer.table.get(blob_id) or it.cluster.blobs.is_needed(blob_id) for it in servers)
+                if any(_may_use(it, blob_id) for it in servers)
                 and not any(other.blob_files.is_intact(blob_id) and not other.has_rot for other in servers)
             ]
             if lost:
@@ -467,3 +467,10 @@ class FaultInjector:
         unsure = {other.server_id for other in others if not other.up or self._is_unsure(other)}
         is_any_paused = any(other.ready_us > self._environment.loop.now_us for other in others)
         return server.retired is None and not is_any_paused and self._can_lose(server, unsure)
+
+
+def _may_use(server: SimulatedServer, blob_id: BlobId) -> bool:
+    """Return whether a server refers to a blob, or may do so once it has replayed its log."""
+    sealer, blobs = server.store.sealer, server.cluster.blobs
+    is_ahead = blob_id.number >= sealer.next_number and blobs.has_created(blob_id)
+    return sealer.table.get(blob_id) is not None or blobs.is_needed(blob_id) or is_ahead
