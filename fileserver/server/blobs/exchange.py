@@ -146,6 +146,8 @@ class BlobExchange:
             if isinstance(found, list):
                 self._preferred = server
                 return found
+            if found is Kind.GONE and source is not None:
+                return found  # Entries are waiting, and the next server may not answer at all.
             # A server with a longer history, or one that is behind, may still have what another has freed.
             if found is Kind.GONE or (server == (voucher or raft.leader_id) and outcome is not Kind.GONE):
                 outcome = found

@@ -50,18 +50,18 @@ class BlobFetcher:
     def add(self, blob_id: BlobId, done: FetchCallback | None = None, source: Source | None = None) -> None:
         """Make one attempt to fetch a blob. It goes first if a caller waits for the outcome.
 
-        A blob with a ``source`` belongs to an upload. It keeps its place, and the store needn't know it yet.
+        A blob with a ``source`` belongs to an upload, and the store needn't know it yet. It keeps its place, unless an
+        entry is waiting for it.
         """
         if blob_id not in self._callbacks:
             self._callbacks[blob_id], self._queue[blob_id] = [], None
             self._work.notify_all()
         if done is not None:
             self._callbacks[blob_id].append(done)
-        if source is None:
-            if done is not None and blob_id in self._queue:
-                self._queue.move_to_end(blob_id, last=False)
-        elif source.has_vouched or blob_id not in self._sources:
+        if source is not None and (source.has_vouched or blob_id not in self._sources):
             self._sources[blob_id] = source
+        if done is not None and (source is None or source.has_vouched) and blob_id in self._queue:
+            self._queue.move_to_end(blob_id, last=False)
 
     async def fetch_all(self, ids: Collection[BlobId]) -> bool:
         """Fetch blobs, a few at a time. Return False as soon as one is temporarily unavailable."""

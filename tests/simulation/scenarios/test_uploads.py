@@ -189,3 +189,16 @@ def test_a_snapshot_does_not_wait_for_a_blob_that_died_with_its_server(cluster: 
     cluster.run_for(25 * SECOND_US)
     assert cluster.store(behind).stagings.promised
     assert [cluster.server(each).blobs.repairs.damage_count for each in (leader, behind)] == [0, 0]
+
+
+@scenario(NEAR)
+def test_a_server_that_hangs_does_not_slow_down_another_that_catches_up(cluster: Cluster) -> None:
+    """Most of the blobs that the entries name have been freed, and all changes wait for this server."""
+    leader, behind, hanging = roles(cluster)
+    cluster.disconnect(behind)
+    for _ in range(20):
+        cluster.change(leader, upload(cluster))
+    cluster.run_for(10 * SECOND_US)
+    cluster.network.lets_pass = lambda sender, *_: sender != hanging
+    cluster.connect(behind)
+    cluster.wait_until_equal([leader, behind], within_us=1500 * MILLISECOND_US)
