@@ -141,7 +141,11 @@ class BlobStore:
 
     def _fetch_unless_read(self, extent: Extent, done: ReadCallback, pieces: list[bytes] | None) -> None:
         if pieces is None:
-            self.repairs.fetcher.add(extent.blob.id, partial(self._read_if_fetched, extent, done))
+            self.repairs.fetcher.add_for_read(
+                extent.blob.id,
+                partial(self._read_if_fetched, extent, done),
+                lambda blocks: done(extent.from_blocks(dict(enumerate(blocks)))),
+            )
         else:
             done(pieces)
 

@@ -45,6 +45,7 @@ class BlobFetcher:
         self._callbacks: Final[dict[BlobId, list[FetchCallback]]] = {}
         """For each blob that is queued or being fetched."""
         self._sources: Final[dict[BlobId, Source]] = {}
+        self._borrowers: Final[dict[BlobId, list[Callable[[list[bytes]], None]]]] = {}
         self._work: Final = Condition(runtime)
 
     def add(self, blob_id: BlobId, done: FetchCallback | None = None, source: Source | None = None) -> None:
@@ -62,6 +63,16 @@ class BlobFetcher:
             self._sources[blob_id] = source
         if done is not None and (source is None or source.has_vouched) and blob_id in self._queue:
             self._queue.move_to_end(blob_id, last=False)
+
+    def add_for_read(self, blob_id: BlobId, done: FetchCallback, lend: Callable[[list[bytes]], None]) -> None:
+        """Fetch a blob as `add` does. If there is no room to save it, pass its blocks to ``lend`` instead."""
+
+        def lent(blocks: list[bytes]) -> None:
+            self._callbacks[blob_id].remove(done)
+            lend(blocks)
+
+        self.add(blob_id, done)
+        self._borrowers.setdefault(blob_id, []).append(lent)
 
     async def fetch_all(self, ids: Collection[BlobId]) -> bool:
         """Fetch blobs, a few at a time. Return False as soon as one is temporarily unavailable."""
@@ -95,6 +106,7 @@ class BlobFetcher:
         if (latest := self._sources.pop(blob_id, None)) != source and outcome is not Kind.BLOCKS:
             outcome = await self._fetch(blob_id, latest)  # It may have been asked too early.
             self._sources.pop(blob_id, None)
+        self._borrowers.pop(blob_id, None)
         self._on_outcome(blob_id, outcome)
         for done in self._callbacks.pop(blob_id):
             done(outcome)
@@ -106,7 +118,8 @@ class BlobFetcher:
             return Kind.GONE
         if writer.has(blob_id):
             return Kind.BLOCKS
-        if writer.is_behind and writer.disk_full is not None:
+        lacks_room = writer.is_behind and writer.disk_full is not None
+        if lacks_room and blob_id not in self._borrowers:
             return Kind.UNKNOWN
         found = await self._exchange.fetch(blob_id, source)
         if isinstance(found, Kind):  # The read error may have passed, or an operator has put the file back.
@@ -115,6 +128,11 @@ class BlobFetcher:
             return found
         if not self._is_wanted(blob_id, source):
             return Kind.GONE
+        if lacks_room:
+            while borrowers := self._borrowers.pop(blob_id, None):
+                for lend in borrowers:
+                    lend(found)
+            return Kind.UNKNOWN
         # Clients read from the server that they have written to. Filling all caches would take a third of the time.
         writer.add_blocks(blob_id, found, caches=source is None)
         return Kind.BLOCKS

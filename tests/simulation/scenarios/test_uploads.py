@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import attrs
+
 from fileserver.server.blobs.messages import Kind, Step
 from raftnode.attachments import NEEDS_ATTACHMENTS, ApplicationMessage
 from raftnode.network.proposals import Proposals
@@ -202,3 +204,24 @@ def test_a_server_that_hangs_does_not_slow_down_another_that_catches_up(cluster:
     cluster.network.lets_pass = lambda sender, *_: sender != hanging
     cluster.connect(behind)
     cluster.wait_until_equal([leader, behind], within_us=1500 * MILLISECOND_US)
+
+
+def fill_disk(cluster: Cluster, full: int) -> None:
+    """Leave a server room for its log, but not for a blob. It keeps only one such blob in memory."""
+    server = cluster.server(full)
+    cluster.crash(full)
+    server.options = attrs.evolve(server.options, blobs=attrs.evolve(server.options.blobs, unsaved_bytes_max=100_000))
+    cluster.restart(full)
+    cluster.change(full)
+    server.disk.space_bytes, server.blob_files.has_been_full = server.disk.used_bytes() + 1_000, True
+
+
+@scenario(NEAR)
+def test_a_full_server_reads_more_than_it_can_keep_in_memory(cluster: Cluster) -> None:
+    leader, full, _ = roles(cluster)
+    fill_disk(cluster, full)
+    contents = {b"%d" % number: cluster.rng.randbytes(SIZE) for number in range(3)}
+    for name, content in contents.items():
+        cluster.change(leader, write(name, content))
+        cluster.run_for(SECOND_US)
+    assert {name: cluster.get(full, read(name))[0].content for name in contents} == contents
