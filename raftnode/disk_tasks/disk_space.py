@@ -8,13 +8,13 @@ to a server with room. The server keeps looking for room, so it recovers by itse
 Deletes are how clients make room. They are accepted as long as the leader and a majority have a reserve for elections.
 
 The same messages say whose memory is nearly full. Every server applies all changes, so a single one is enough to refuse
-those that need more memory.
+those that need more memory. And they say who lacks attachments, so that the last complete server isn't removed.
 """
 
 from __future__ import annotations
 
 import enum
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Set
 
 from raftnode.runtime import Runtime, Say
 from raftnode.storage.storage import Storage
@@ -42,6 +42,8 @@ class Flag(enum.IntFlag):
     """The sender's disk is full, but its log has room for deletes. Release 0.2.0 never says so."""
     TAKES_DELETES = 32
     """The sender leads and refuses changes, except for deletes."""
+    INCOMPLETE = 64
+    """The sender lacks attachments of entries that it has, for example because its disk was full."""
 
 
 KNOWN_FLAGS = ~Flag(0)
@@ -75,6 +77,8 @@ class DiskSpace:
         self._hand_over_at_us = 0
         self.is_memory_full = False
         """Whether this server's memory is nearly full. The application sets this."""
+        self.is_incomplete = False
+        """Whether this server lacks attachments. The application sets this too."""
 
     def check(self) -> None:
         """Prepare the log's next segment if necessary. Call this when the log has grown."""
@@ -99,7 +103,7 @@ class DiskSpace:
     def own_flags(self) -> int:
         """Return the flags to send to other servers."""
         is_full = self._storage.disk_full
-        if not (is_full or self.is_memory_full or self._has_flags):
+        if not (is_full or self.is_memory_full or self.is_incomplete or self._has_flags):
             return 0
         leads = self._raft.is_leader
         refuses_changes = leads and self.is_short()
@@ -109,8 +113,18 @@ class DiskSpace:
             | (refuses_changes and Flag.REFUSES_CHANGES.value)
             | (refuses_changes and self.takes_deletes and Flag.TAKES_DELETES.value)
             | (self.is_memory_full and Flag.MEMORY_FULL.value)
+            | (self.is_incomplete and Flag.INCOMPLETE.value)
             | (leads and self.refuses_growth and Flag.REFUSES_GROWTH.value)
         )
+
+    def why_attachments_would_be_lost(self, remaining: Set[int]) -> str | None:
+        """Return why the cluster can't do with only these voters yet, if so."""
+        incomplete = {server for server, flags in self._flags_of.items() if Flag.INCOMPLETE in flags}
+        if self.is_incomplete:
+            incomplete.add(self._raft.server_id)
+        if remaining - incomplete or self._raft.configuration.voters <= incomplete:
+            return None
+        return "only the servers that would be removed have all large files: make room on the others, and wait for them"
 
     @property
     def refuses_changes(self) -> bool:

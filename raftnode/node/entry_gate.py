@@ -7,9 +7,10 @@ able to elect another leader if the attachments have died with the last one.
 * A follower *holds* the leader's messages from the first such entry on. The leader's window limits their size.
 * A leader drops another server's proposals from the first such batch on. That server sends them again.
 
-A voter whose disk is full lets committed entries pass, because a majority has their attachments. Otherwise it could
-neither renew locks nor apply the deletes that make room. A new server has no such excuse, since it may be about to
-replace the last one that has the attachments.
+A voter whose disk is full lets entries pass, since a majority has flushed their attachments before they were proposed.
+Otherwise one more failure would end all locks, and the deletes that make room. It says that it lacks attachments until
+it has fetched them, which keeps the others from being removed (:mod:`raftnode.disk_tasks.disk_space`). A new server has
+no such excuse, since it may be about to replace the last one that has the attachments.
 """
 
 from __future__ import annotations
@@ -64,9 +65,9 @@ class EntryGate:
         self._enter(self._raft.current_term)
         for count, item in enumerate(proposals.items):
             if item.payload.startswith(NEEDS_ATTACHMENTS):
-                if not (self._raft.is_leader and self._obtain(item.payload, sender)):
+                if not (self._raft.is_leader and (self._is_exempt or self._obtain(item.payload, sender))):
                     return Proposals(proposals.items[:count])
-                del self._attempts[item.payload]
+                self._attempts.pop(item.payload, None)
         return proposals
 
     def admit(self, message: AppendEntries, reading_us: int) -> AppendEntries:
@@ -114,9 +115,9 @@ class EntryGate:
         """Return how many entries of the first held message may pass."""
         for count, entry in enumerate(message.entries):
             if needs_attachments(entry):
-                index, payload = message.prev_log_index + count + 1, entry[HEADER_BYTES:]
-                if not (self._is_exempt(index) or self._obtain(payload, message.leader_id)):
-                    if count or len(self._attempts) == 1:  # Otherwise this was done when the entry became the first.
+                is_known, payload = message.prev_log_index + count < self._raft.commit_index, entry[HEADER_BYTES:]
+                if not (is_known or self._is_exempt or self._obtain(payload, message.leader_id)):
+                    if count or len(self._attempts) == 1:  # Once is enough, although each turn looks at this entry.
                         self._look_ahead(count)
                     return count
                 self._attempts.pop(payload, None)
@@ -127,12 +128,10 @@ class EntryGate:
         for entry in islice(filter(needs_attachments, entries), LOOKAHEAD):
             self._obtain(entry[HEADER_BYTES:], self.held[0].leader_id)
 
-    def _is_exempt(self, index: int) -> bool:
+    @property
+    def _is_exempt(self) -> bool:
         raft = self._raft
-        if index <= raft.commit_index:
-            return True  # The log has it already.
-        is_established = raft.server_id in raft.configuration.voters and not raft.may_have_forgotten
-        return self._disk_space.is_full and is_established and index <= raft.known_commit_index
+        return self._disk_space.is_full and raft.server_id in raft.configuration.voters and not raft.may_have_forgotten
 
     def _obtain(self, payload: bytes, sender: int) -> bool:
         """Return whether a batch has its attachments, and keep trying to get them."""

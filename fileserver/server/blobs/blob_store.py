@@ -3,13 +3,14 @@
 Invariants
     Every blob of the store is in a flushed file, or its bytes are in the log after the newest snapshot. A snapshot is
     published or installed, and an entry enters the log, only when that holds for its blobs. The exceptions are blobs
-    that are only promised, damaged, freed by a committed change, or committed while the disk was full.
+    that are only promised, damaged, freed by a committed change, or replicated while this disk was full.
 """
 
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
+from itertools import chain
 from typing import Final
 
 from fileserver.model.blobs import Blob, BlobId, Extent
@@ -96,6 +97,14 @@ class BlobStore:
         if self._store.sealer.next_number != self._next_number:
             self._next_number = self._store.sealer.next_number
             self.writer.look_again()
+        if self.repairs.expected or self.repairs.damaged or self.writer.unsaved or self._node.disk_space.is_incomplete:
+            self._node.disk_space.is_incomplete = self._is_incomplete()
+
+    def _is_incomplete(self) -> bool:
+        """Return whether this server lacks content of the store. Blobs that are about to be written don't count."""
+        disk_space, promised = self._node.disk_space, self._store.stagings.promised
+        unsaved = self.writer.unsaved if disk_space.is_full or disk_space.is_incomplete else ()
+        return bool(self.repairs.damaged) or any(each not in promised for each in chain(self.repairs.expected, unsaved))
 
     def _cache_limit_bytes(self) -> int:
         uncached_bytes = self._store.table.resident_bytes + self.writer.unsaved_bytes

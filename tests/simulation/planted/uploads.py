@@ -108,17 +108,6 @@ class PromiseOutlastsItsUpload(_UploadBug):
         return patch.object(StagingTable, "take", keeping)
 
 
-class FullDiskExcusesUncommittedEntry(_UploadBug):
-    """Servers with full disks commit a large file that they have no room for."""
-
-    conditions = f"{_USUAL} faults=full-disk fault-pause-us=500000"
-
-    def patched(self) -> AbstractContextManager[object]:
-        """Let every entry pass while the disk is full."""
-        is_exempt = EntryGate._is_exempt
-        return patch.object(EntryGate, "_is_exempt", lambda it, index: it._disk_space.is_full or is_exempt(it, index))
-
-
 class UploadWindowLeaks(_UploadBug):
     """After some uploads, a server accepts no more."""
 

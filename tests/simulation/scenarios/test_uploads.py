@@ -225,3 +225,29 @@ def test_a_full_server_reads_more_than_it_can_keep_in_memory(cluster: Cluster) -
         cluster.change(leader, write(name, content))
         cluster.run_for(SECOND_US)
     assert {name: cluster.get(full, read(name))[0].content for name in contents} == contents
+
+
+@scenario(NEAR)
+def test_a_full_follower_and_a_death_during_an_upload_stop_no_other_change(cluster: Cluster) -> None:
+    leader, full, dying = roles(cluster)
+    fill_disk(cluster, full)
+    cluster.network.lets_pass = lambda _sender, to, message: to != dying or not completes_upload(message)
+    ask = cluster.ask(leader, upload(cluster))
+    cluster.run_for(100 * MILLISECOND_US)
+    cluster.crash(dying)
+    assert cluster.get(full, delete(b"file"), within_us=2 * SECOND_US)[0].ok
+    assert ask.ok
+
+
+@scenario(NEAR)
+def test_the_last_server_with_all_content_is_not_removed(cluster: Cluster) -> None:
+    leader, full, _ = roles(cluster)
+    fill_disk(cluster, full)
+    for number in range(3):
+        cluster.change(leader, upload(cluster, b"%d" % number))
+    cluster.run_for(SECOND_US)
+    why_not = cluster.server(leader).node.disk_space.why_attachments_would_be_lost
+    assert why_not({leader, full}) is None
+    cluster.server(full).disk.space_bytes = None
+    cluster.wait(lambda: why_not({full}) is None, 25 * SECOND_US, "the server has everything")
+    assert blobs_of(cluster, full) == blobs_of(cluster, leader)

@@ -236,3 +236,24 @@ async def test_deletes_leave_room_for_elections(mount: Mount, make_cluster: Make
         async with connected(cluster.port(await cluster.leader())) as client:
             assert await client.read("kept")
         leader = await cluster.start(leader)
+
+
+@pytest.mark.slow
+async def test_servers_are_not_removed_in_favour_of_one_without_room(mount: Mount, make_cluster: MakeCluster) -> None:
+    cluster = make_cluster(3, **QUICK_ELECTIONS)
+    cluster.place(3).mkdir()
+    mount(cluster.place(3), 56 * MIB)
+    await cluster.start()
+    take_the_rest(cluster.place(3))
+    async with connected(cluster.port(1)) as client:
+
+        async def is_written() -> bool:  # It fails while server 3 hands over.
+            return (await client.ask(change("write", "large", noise(0, MIB)))).startswith(b"OK ")
+
+        await eventually("a large file is written", is_written)
+    async with connected(cluster.port(3)) as client:
+        assert (await client.read("large")).content == noise(0, MIB)
+    await cluster.same_everywhere()
+    done = run_program("fs", "--servers", f"127.0.0.1:{cluster.port(1)}", "members", "remove", "1", "2")
+    assert done.returncode != 0
+    assert "only the servers that would be removed have all large files" in done.stderr

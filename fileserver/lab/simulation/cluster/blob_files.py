@@ -152,8 +152,7 @@ class BlobFiles:
         for run in runs:
             for index, entry in enumerate(run.entries, run.first_index):
                 for blob_id in filter(self._lacks, blobs_in(entry[HEADER_BYTES:]) if needs_attachments(entry) else ()):
-                    is_voter = server.server_id in raft.configuration.voters
-                    if not (self.has_been_full and is_voter and index <= raft.known_commit_index):
+                    if not (self.has_been_full and server.server_id in raft.configuration.voters):
                         raise Violation(f"server {server.server_id} saves entry {index} before {blob_id}")
                     self.note_harm(blob_id)
 
