@@ -47,6 +47,7 @@ class BlobStore:
         self.has_migrated: Final = runtime.signal()
         """Set when large files from before an upgrade get blobs."""
         self._next_number = store.sealer.next_number
+        self._has_promised = False
         self._store: Final = store
         self._table: Final = store.sealer.table
         self._node: Final = node
@@ -121,8 +122,11 @@ class BlobStore:
 
     def _promised(self, blob: Blob) -> None:
         self.repairs.expect([blob.id])
-        if blob.id.number == 1 and self._node.raft.snapshot is None:
-            self._node.request_snapshot()  # The next start has to know with which limit the history frees blobs.
+        if not self._has_promised:
+            self._has_promised = True
+            is_outdated = self._store.saved_history_bytes not in (None, self._store.history.limit_bytes)
+            if is_outdated or self._node.raft.snapshot is None:
+                self._node.request_snapshot()  # The next start has to know with which limit the history frees blobs.
 
     def keep(self, blob_id: BlobId, blocks: Sequence[bytes]) -> None:
         """Take the bytes of a blob that this server has promised."""

@@ -10,7 +10,7 @@ from raftnode.network.proposals import Proposals
 from raftnode.sessions.entries import needs_attachments
 from statemachine.interface.messages import AppendEntries
 from tests.simulation.scenarios.cluster import MILLISECOND_US, SECOND_US, Cluster, LetsPass, Settings, near
-from tests.simulation.scenarios.requests import delete, read, write
+from tests.simulation.scenarios.requests import append, delete, read, write
 from tests.simulation.scenarios.seeds import scenario
 
 SIZE = 140_000
@@ -251,3 +251,19 @@ def test_the_last_server_with_all_content_is_not_removed(cluster: Cluster) -> No
     cluster.server(full).disk.space_bytes = None
     cluster.wait(lambda: why_not({full}) is None, 25 * SECOND_US, "the server has everything")
     assert blobs_of(cluster, full) == blobs_of(cluster, leader)
+
+
+@scenario(Settings(servers=1, history_bytes=300_000))
+def test_a_longer_history_does_not_miss_what_the_shorter_one_has_freed(cluster: Cluster) -> None:
+    server = cluster.server(only := cluster.wait_for_leader())
+    for _ in range(2):  # The first blob comes from the log.
+        cluster.change(only, append(b"log", cluster.rng.randbytes(100_000)))
+    for _ in range(6):
+        cluster.change(only, upload(cluster))
+    cluster.run_for(10 * SECOND_US)
+    cluster.crash(only)
+    cluster.simulation.consistency.past.limits_vary = True
+    server.options = attrs.evolve(server.options, history_bytes=64 << 20)
+    cluster.restart(only)
+    cluster.run_for(30 * SECOND_US)
+    assert server.blobs.repairs.damage_count == 0
