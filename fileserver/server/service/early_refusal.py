@@ -37,6 +37,12 @@ def exceeds_quota(
     return False
 
 
+def competing_bytes(store: Store, name: Name, staging: tuple[int, int]) -> int:
+    """Return the most that other uploads have reserved of any of a name's quotas."""
+    quotas = store.table.quotas.applying_to(name)
+    return max((_reserved_bytes(store, quota.prefix, name, staging) for quota in quotas if quota.bytes_max), default=0)
+
+
 def _reserved_bytes(store: Store, prefix: Name, own_name: Name, own: tuple[int, int]) -> int:
     """Return how much the files with a prefix would grow by all other uploads in progress.
 

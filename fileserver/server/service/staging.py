@@ -37,7 +37,7 @@ from fileserver.model.versions import BLOBS_BESIDE_LOG_SINCE, BLOBS_SINCE
 from fileserver.server.service.backend import Backend
 from fileserver.server.service.batches import ChangeBatch
 from fileserver.server.service.caller import Caller, guarded
-from fileserver.server.service.early_refusal import exceeds_quota, is_denied
+from fileserver.server.service.early_refusal import competing_bytes, exceeds_quota, is_denied
 from fileserver.server.service.piece_queue import PiecePipeline, QueuedPiece, Step, without_content
 from fileserver.server.service.scheduler import BLOB_BYTES_PER_COST, BUDGET_MIN, REPLICATED_BYTES_PER_COST, Scheduler
 from fileserver.server.service.staging_memory import StagingMemory
@@ -54,7 +54,7 @@ RECHECKED_BLOBS: Final = 8
 UNSEALED_US_MAX: Final = IDLE_SECONDS * 1_000_000 // 4
 """The pieces of a slow client become a smaller blob after this long, so that the store sees progress."""
 UNCHECKED_BYTES_MAX: Final = BLOB_BYTES_MAX
-"""Stagings up to this size are staged even if they are likely to be refused."""
+"""Stagings up to this size are staged even if they are likely to be refused, unless many share a quota."""
 
 NO_ROOM: Final = NotApplied(Reason.DISK_FULL)
 
@@ -288,9 +288,8 @@ class Staging:
             stagings.waiting.pop(self, None)
             stagings.travelling_bytes += pieces.unsealed_bytes
             stagings.pieces_in_flight += 1
-            command = pieces.unsealed[-1].command  # Without permission, a client mustn't use up somebody's quota.
-            reserves = command is not None and not is_denied(stagings.backend.store, self._caller.author, command)
-            self._submit([pieces.promise(reserves=reserves)])
+            # An upload that is going to be refused anyway mustn't use up somebody's quota meanwhile.
+            self._submit([pieces.promise(reserves=not self._is_hopeless(pieces.unsealed[-1]))])
             return BUDGET_MIN
         if self._phase is _Phase.RECEIVING and not pieces.unsealed:
             self._since_us = stagings.scheduler.now_us()
@@ -387,14 +386,24 @@ class Staging:
             self._phase = _Phase.READY
             self.schedule()
 
+    def _is_hopeless(self, piece: QueuedPiece) -> bool:
+        store, command = self._stagings.backend.store, piece.command
+        assert command is not None, "it belongs to a blob"
+        is_too_large = exceeds_quota(store, command, piece.size, is_in_transaction=self._is_transaction)
+        return is_too_large or is_denied(store, self._caller.author, command)
+
     def _refuse_early(self, piece: QueuedPiece) -> None:
         """Check a piece that has just been applied: the store has all changes from before its request began."""
         store, command = self._stagings.backend.store, piece.command
-        if command is None or max(piece.size, self._pieces.queue.sealable_bytes) <= UNCHECKED_BYTES_MAX:
+        if command is None:
             return
         # Other uploads count only when this one reserves more, or two could refuse each other.
         has_grown = self._reserved != (command.name, piece.size)
         own, self._reserved = (self._session, self._pieces.number) if has_grown else None, (command.name, piece.size)
+        if max(piece.size, self._pieces.queue.sealable_bytes) <= UNCHECKED_BYTES_MAX:
+            # Only transactions can stay open with so little content, and many of them add up.
+            if not (self._is_transaction and own and competing_bytes(store, command.name, own) > UNCHECKED_BYTES_MAX):
+                return
         if is_denied(store, self._caller.author, command):
             self._end()
         elif self._stagings.has_blobs and exceeds_quota(

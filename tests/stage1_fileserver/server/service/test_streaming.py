@@ -459,6 +459,27 @@ def test_transactions_in_progress_count_for_quotas(server: Server) -> None:
 
 
 @versions(3)
+def test_many_small_transactions_in_progress_count_for_quotas(server: Server) -> None:
+    server.backend.apply(SetQuota(b"", UNCHECKED_BYTES_MAX, 0))
+    clients = [Client(server, max_file_bytes=MAX_FILE_BYTES) for _ in range(12)]
+    for number, each in enumerate(clients):
+        streamed(each, b"begin\r\n" + request(b"write %d" % number) + b"write small 1\r\nx\r\n")
+    assert staged_bytes(server) < 2 * UNCHECKED_BYTES_MAX
+    for each in clients:
+        each.conversation.lose()
+
+
+@versions(3)
+def test_an_upload_that_can_never_fit_refuses_no_other(server: Server, client: Client) -> None:
+    server.backend.apply(SetQuota(b"", len(HUGE), 0))
+    hopeless = Client(server, max_file_bytes=MAX_FILE_BYTES)
+    hopeless.streams(request(b"write y", HUGE * 2)[: 2 * BLOB_BYTES])
+    client.streams(request(b"write x", HUGE)[: 2 * BLOB_BYTES])
+    assert streamed(client, request(b"write x", HUGE)[2 * BLOB_BYTES :]) == b"OK 1\r\n"
+    hopeless.conversation.lose()
+
+
+@versions(3)
 def test_files_that_fill_their_quota_can_be_replaced_at_once(server: Server, client: Client) -> None:
     server.backend.apply(SetQuota(b"", 2 * len(HUGE), 0))
     assert streamed(client, request(b"write a", HUGE) + request(b"write b", HUGE)) == b"OK 1\r\nOK 2\r\n"
