@@ -11,6 +11,7 @@ from typing import TypeAlias
 import attrs
 from sortedcontainers import SortedDict, SortedList
 
+from fileserver.model.blobs import Extent
 from fileserver.model.contents import pieces_of, unused_bytes
 from fileserver.model.files import Name
 from fileserver.model.multipart import MultipartUpload
@@ -30,6 +31,11 @@ def growth_of(change: UploadChange) -> list[Growth]:
 
 def unused_growth_of(change: UploadChange, quotas: QuotaTable) -> list[tuple[Name, int]]:
     """Return what a change adds to the unused bytes of quotas."""
+    old, new = change
+    if old and new and len(new.parts) > len(old.parts):  # Going through all parts for each new one would be quadratic.
+        pieces = pieces_of([*new.parts.values()][-1].content)
+        if not any(type(piece) is Extent and len(piece) < piece.blob.id.size for piece in pieces):
+            return []
     return [
         (upload.name, sign * unused_bytes(chain.from_iterable(pieces_of(it.content) for it in upload.parts.values())))
         for upload, sign in zip(change, (-1, 1), strict=True)

@@ -10,7 +10,15 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from fileserver.model.blobs import BLOB_BYTES_MAX, BlobId, checksum_of
-from fileserver.model.commands import AbortUpload, BeginUpload, CompleteUpload, CopyPart, CopyStaging, StageBlob
+from fileserver.model.commands import (
+    AbortUpload,
+    BeginUpload,
+    CompleteUpload,
+    CopyPart,
+    CopyStaging,
+    PutPart,
+    StageBlob,
+)
 from fileserver.model.contents import PIECE_BYTES, extents_of, pieces_of, size_of, unused_bytes
 from fileserver.model.errors import OVER_QUOTA, STAGING_LOST
 from fileserver.store.formats.batches import BadBatch, blobs_in, with_blobs
@@ -179,6 +187,7 @@ class TestQuotasCountWholeBlobs:
         CHANGES.map(lambda change: [change]),
         st.builds(lambda name, ranges: assemble(name, *ranges), NAMES, st.lists(RANGES, min_size=1, max_size=2)),
         st.builds(lambda name, each: assemble(name, each)[:2], NAMES, RANGES),
+        NAMES.map(lambda name: [propose(PutPart(name, b"id", 3, b"part", MAX_FILE_BYTES))]),
         NAMES.map(lambda name: [propose(AbortUpload(name, b"id"))]),
         st.just([quota(b"q/", 1 << 40)]),
     )
