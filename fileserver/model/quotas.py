@@ -26,7 +26,7 @@ class Quota:
     used_bytes: int = 0
     used_files: int = 0
     unused_bytes: int = attrs.field(default=0, eq=False)
-    """What copied ranges keep of their blobs besides. It counts towards the limit, but only servers know it."""
+    """The rest of the blobs that copied ranges keep on disk. It counts towards the limit, but only servers know it."""
 
     def is_exceeded_by(self, added_bytes: int, added_files: int) -> bool:
         """Return whether a change that adds this much has to be refused."""

@@ -5,11 +5,11 @@
 3. Each member fetches them from the leader, flushes them, and answers `STORED`.
 4. When the leader and a majority have them, it answers `REPLICATED`.
 
-So blobs need only the connections that entries need. Safety rests on :mod:`raftnode.node.entry_gate` alone. These steps
-make sure that a majority never has to wait there, with everybody's changes behind it.
+So blobs need only the connections that entries need. After these steps, a majority never has to wait at
+:mod:`raftnode.node.entry_gate`, with everybody's changes behind it.
 
-The clients of any other member would wait too. So the leader gives the others a moment to keep up, but not those that
-were too late for that the last time.
+The clients of any other member would wait too. So the leader gives the others a moment to keep up, unless they
+missed the last one.
 """
 
 from __future__ import annotations

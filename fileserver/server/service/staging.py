@@ -6,8 +6,8 @@ to a majority. Small content that comes with it goes through the log, in `StageP
 for each piece, and has to wait while several are queued. The proposal itself follows when all of that is done, and
 names the blobs. If anything fails, a `DropStaging` frees them, and the rest of the content is discarded.
 
-So is content that lacks a permission or exceeds a quota. The refusal still comes from the log, since the request may
-repeat one that has succeeded, and a delayed copy of it must not succeed later.
+Content is also discarded if it lacks a permission or exceeds a quota. The refusal still comes from the log, since the
+request may repeat one that has succeeded, and a delayed copy of it must not succeed later.
 """
 
 from __future__ import annotations
@@ -48,7 +48,7 @@ PIECES_IN_FLIGHT_MAX: Final = 16
 PIECES_QUEUED_MAX: Final = 8
 """For each staging. Its client has to wait then."""
 TRAVELLING_BYTES_MAX: Final = 32 << 20
-"""For the blobs of all stagings together. It keeps distant servers busy, and is less than slows down the log."""
+"""For all stagings together: enough to keep distant servers busy, and too little to throttle the log."""
 RECHECKED_BLOBS: Final = 8
 """A blob is replicated with the last few, so that one majority has them all. Longer stagings ask again at the end."""
 UNSEALED_US_MAX: Final = IDLE_SECONDS * 1_000_000 // 4

@@ -408,7 +408,7 @@ class Replication:
             self.is_due = True
 
     def committed(self, by: ServerId) -> None:
-        """Note that the commit index has grown, and with whose disk. Prefer that follower to a slower one."""
+        """Note that a server's save has raised the commit index. Serve that server at once, instead of a slower one."""
         if by not in self._prompt and by != self._raft.server_id:
             self._prefer_furthest()
             self.is_due = True
