@@ -287,7 +287,7 @@ class Node:
 
     def change_members(self, target: Configuration) -> str | None:
         """Begin to change the members; return why that isn't possible now, if so. Only the leader can do it."""
-        why = self.raft.why_no_change(target) or self.disk_space.why_attachments_would_be_lost(target.wanted)
+        why = self.raft.why_no_change(target) or self.disk_space.why_attachments_would_be_lost(target.voters)
         if why is None:
             self._step(ChangeMembers(target))
         return why

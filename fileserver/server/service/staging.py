@@ -400,10 +400,10 @@ class Staging:
         # Other uploads count only when this one reserves more, or two could refuse each other.
         has_grown = self._reserved != (command.name, piece.size)
         own, self._reserved = (self._session, self._pieces.number) if has_grown else None, (command.name, piece.size)
-        if max(piece.size, self._pieces.queue.sealable_bytes) <= UNCHECKED_BYTES_MAX:
-            # Only transactions can stay open with so little content, and many of them add up.
-            if not (self._is_transaction and own and competing_bytes(store, command.name, own) > UNCHECKED_BYTES_MAX):
-                return
+        # Only transactions can stay open with little content, and many of them add up.
+        competing = competing_bytes(store, command.name, own) if own and self._is_transaction else 0
+        if max(piece.size, self._pieces.queue.sealable_bytes, competing) <= UNCHECKED_BYTES_MAX:
+            return
         if is_denied(store, self._caller.author, command):
             self._end()
         elif self._stagings.has_blobs and exceeds_quota(
