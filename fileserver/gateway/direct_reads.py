@@ -17,8 +17,8 @@ from fileserver.client.errors import ClientError
 from fileserver.client.session import Download
 from fileserver.gateway.sessions import RequestSession, content_of
 from fileserver.host.blob_format import BlobDamaged, check_blocks, file_name, footer_bytes
-from fileserver.model.answers import Excerpt, Location, Locations
-from fileserver.model.blobs import BLOCK_BYTES, BlobId
+from fileserver.model.answers import Excerpt, Locations
+from fileserver.model.blobs import BLOCK_BYTES, BlobId, Location
 from fileserver.model.contents import bytes_of
 from fileserver.model.files import Name
 from fileserver.model.queries import Locate, ReadRange

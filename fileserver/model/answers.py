@@ -7,11 +7,11 @@ times also has the ``clock_us`` that they are relative to.
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from typing import Final, NamedTuple, TypeAlias
+from typing import Final, TypeAlias
 
 import attrs
 
-from fileserver.model.blobs import BlobId
+from fileserver.model.blobs import Location
 from fileserver.model.contents import Content
 from fileserver.model.events import Event
 from fileserver.model.files import DATE_US_MAX, File, Name
@@ -106,16 +106,6 @@ class Users:
     """Users, sorted by name. Their keys and the hashes of their tokens must not reach clients."""
 
     users: Sequence[User]
-
-
-class Location(NamedTuple):
-    """An extent of a file."""
-
-    offset: int
-    """Where it begins in the file."""
-    blob_id: BlobId
-    start: int
-    end: int
 
 
 @value

@@ -46,6 +46,16 @@ class BlobId(NamedTuple):
 BlobIds: TypeAlias = tuple[BlobId, ...]
 
 
+class Location(NamedTuple):
+    """Where a part of a file is on disk."""
+
+    offset: int
+    """Where it begins in the file."""
+    blob_id: BlobId
+    start: int
+    end: int
+
+
 def is_blob(size: int, checksum: int) -> bool:
     """Return whether a blob can have this size and checksum."""
     return 0 < size <= BLOB_BYTES_MAX and 0 <= checksum < 1 << 32

@@ -40,7 +40,6 @@ from fileserver.model.answers import (
     Excerpt,
     FilePage,
     Key,
-    Location,
     Locations,
     LostFile,
     Metadata,
@@ -53,7 +52,7 @@ from fileserver.model.answers import (
     Users,
     Watching,
 )
-from fileserver.model.blobs import BlobId
+from fileserver.model.blobs import BlobId, Location
 from fileserver.model.contents import PIECE_BYTES
 from fileserver.model.errors import Error
 from fileserver.model.events import Event

@@ -17,7 +17,6 @@ from fileserver.model.answers import (
     Excerpt,
     Files,
     Key,
-    Location,
     Locations,
     Metadata,
     PartList,
@@ -26,7 +25,7 @@ from fileserver.model.answers import (
     UploadList,
     Users,
 )
-from fileserver.model.blobs import Extent
+from fileserver.model.blobs import Extent, Location
 from fileserver.model.contents import pieces_of, slice_of
 from fileserver.model.errors import IMPORTING, NO_UPLOAD, NOT_FOUND, Error, Gone, Invalid, Reason
 from fileserver.model.events import Event

@@ -6,6 +6,7 @@ import pytest
 
 from fileserver.model import answers, errors
 from fileserver.model.answers import Answer, Contents, DumpHead, EventPage, FilePage
+from fileserver.model.blobs import Location
 from fileserver.model.commands import Aborted, Delete, Proposal, Result
 from fileserver.model.errors import Reason
 from fileserver.model.events import Event, EventKind
@@ -94,7 +95,7 @@ def test_a_reused_number_can_get_the_result_of_any_other_request() -> None:
         (answers.Status({"id": 1}), b'STATUS 9\r\n{"id": 1}\r\n'),
         (answers.Watching(4), b"WATCH 4\r\n"),
         (answers.Progress(4), b"PROGRESS 4\r\n"),
-        (answers.Locations([answers.Location(9, (1, 20, 3), 4, 15)]), b"BLOBS 14\r\n9 1 20 3 4 15\n\r\n"),
+        (answers.Locations([Location(9, (1, 20, 3), 4, 15)]), b"BLOBS 14\r\n9 1 20 3 4 15\n\r\n"),
         (answers.Locations([]), b"BLOBS 0\r\n\r\n"),
         (answers.Key(3, b"secret"), b"KEY 3 secret\r\n"),
         (answers.Quotas([Quota(b"p", 1, 2, 3, 4)]), b"QUOTAS 10\r\n1 2 3 4 p\n\r\n"),

@@ -14,7 +14,7 @@ from hypothesis import strategies as st
 
 from fileserver.model import answers, errors
 from fileserver.model.answers import Contents, DumpHead, EventPage, FilePage
-from fileserver.model.blobs import BlobId
+from fileserver.model.blobs import BlobId, Location
 from fileserver.model.commands import Aborted, Delete, Proposal
 from fileserver.model.contents import PIECE_BYTES
 from fileserver.model.errors import Reason
@@ -76,7 +76,7 @@ EVENTS = CONTENT.flatmap(
 PAST_EVENTS = st.builds(lambda event, age_us: event._replace(clock_us=-age_us, content=None), EVENTS, TIMES)
 PERMISSIONS = st.lists(st.tuples(st.sampled_from(LEVELS), OPTIONAL_NAMES), max_size=3).map(tuple)
 USERS = st.builds(User, NAMES, ZERO, st.sampled_from([b"", HIDDEN_TOKEN]), PERMISSIONS, st.integers(0, 9))
-LOCATIONS = st.builds(answers.Location, NUMBERS, st.builds(BlobId, NUMBERS, NUMBERS, NUMBERS), NUMBERS, NUMBERS)
+LOCATIONS = st.builds(Location, NUMBERS, st.builds(BlobId, NUMBERS, NUMBERS, NUMBERS), NUMBERS, NUMBERS)
 ANSWERS = st.one_of(
     st.just(answers.DONE),
     st.builds(Contents, FILES, ZERO),
