@@ -334,6 +334,13 @@ def test_many_blobs_are_hidden_from_the_garbage_collector_and_still_freed() -> N
         gc.unfreeze()
 
 
+def test_blobs_that_come_and_go_freeze_nothing() -> None:
+    table, frozen = BlobTable(), gc.get_freeze_count()
+    for number in range(FROZEN_AT_ONCE + 1):
+        table.open(BlobId(number, 1, 0))
+    assert gc.get_freeze_count() <= frozen
+
+
 def test_a_state_that_a_snapshot_replaces_is_freed_without_the_garbage_collector() -> None:
     store, empty = own_store(1 << 30, 3), [*own_store(1 << 30, 3).snapshot()]
     gc.disable()

@@ -31,6 +31,7 @@ class FakeRaft:
     now_us: int = 0
     log: Log = attrs.Factory(Log)
     commit_index: int = 0
+    progress: dict[int, None] = attrs.Factory(lambda: dict.fromkeys((2, 3)))
     submitted: list[Submit] = attrs.Factory(list)
 
     @property

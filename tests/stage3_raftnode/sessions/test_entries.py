@@ -6,6 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from raftnode.attachments import NEEDS_ATTACHMENTS
 from raftnode.sessions.entries import (
     HEADER_BYTES,
     BadEntry,
@@ -14,6 +15,7 @@ from raftnode.sessions.entries import (
     encode_batch,
     encode_open_session,
     encode_tick,
+    needs_attachments,
     stamp_of,
 )
 
@@ -84,3 +86,9 @@ def test_any_bytes_are_an_entry_or_bad(encoded: bytes) -> None:
     except BadEntry:
         return
     assert encoded == encoded[:1] + encode_batch(stamp_us, session, sequence, acknowledged, payload)[1:]
+
+
+def test_only_a_batch_can_need_attachments() -> None:
+    marked, plain = (encode_batch(1, 2, 3, 0, payload) for payload in (NEEDS_ATTACHMENTS, b"\2" + NEEDS_ATTACHMENTS))
+    members = bytes([EntryKind.CONFIGURATION]) + marked[1:]
+    assert [*map(needs_attachments, (marked, plain, members, b""))] == [True, False, False, False]

@@ -7,6 +7,7 @@ from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
 
+from raftnode.attachments import NEEDS_ATTACHMENTS
 from raftnode.network.proposals import OPENS_SESSION, Proposals, Propose
 from raftnode.sessions import entries
 from raftnode.sessions.entries import EntryKind
@@ -77,6 +78,13 @@ def test_a_session_is_asked_for_again_in_time() -> None:
     server.proposer.connected_to_leader()
     server.propose()
     assert len(server.take_sent()) == 1
+
+
+def test_all_followers_get_a_batch_with_attachments_at_once() -> None:
+    server = leader()
+    server.submit(NEEDS_ATTACHMENTS + b"own")
+    server.propose()
+    assert [submit.waiting for submit in server.raft.submitted] == [{2, 3}]
 
 
 def test_a_leader_puts_its_own_and_what_others_forward_into_the_log() -> None:
