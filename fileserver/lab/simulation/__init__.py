@@ -6,7 +6,7 @@ simulated: bytes between clients and servers, messages between servers, the file
 * ``simulation``: one run; puts together all that follows.
 * ``environment``: what servers, clients and faults share.
 * ``server``: a server whose disk and clock outlive its process.
-* ``clients``, ``watching_client``, ``users``: clients of the line protocol; ``request_source`` draws what they ask for.
+* ``line_client``, ``watching_client``, ``users``: clients of the line protocol; ``request_source`` draws requests.
 * ``memcached_client``, ``uploading_client``, ``verifying_client``, ``careless_client``: one feature each, as scripts.
 * ``programs``: the product's own client on a simulated ``driver``: requests, locks, watches and mirrors.
 * ``network``, ``disks``, ``simulated_time``, ``runtime``: what a server finds around it.

@@ -16,11 +16,11 @@ import cbor2
 
 from fileserver.host.blob_format import file_name
 from fileserver.lab.simulation.checks.requests import Violation
-from fileserver.lab.simulation.cluster.clients import Probe, SimulatedClient
-from fileserver.lab.simulation.cluster.scripted_client import ScriptedClient
+from fileserver.lab.simulation.clients.line_client import Probe, SimulatedClient
+from fileserver.lab.simulation.clients.scripted_client import ScriptedClient
+from fileserver.lab.simulation.clients.users import Operator
+from fileserver.lab.simulation.clients.watching_client import WatchingClient
 from fileserver.lab.simulation.cluster.server import SimulatedServer
-from fileserver.lab.simulation.cluster.users import Operator
-from fileserver.lab.simulation.cluster.watching_client import WatchingClient
 from fileserver.lab.simulation.environment import Environment
 from fileserver.lab.simulation.programs.program import Program
 from fileserver.model.blobs import BlobId

@@ -11,16 +11,16 @@ from typing import ClassVar
 from unittest.mock import patch
 
 from fileserver.lab.simulation.checks.model import ABANDONED_SECONDS, IDLE_SECONDS
-from fileserver.lab.simulation.cluster.careless_client import CarelessClient
-from fileserver.lab.simulation.cluster.clients import SimulatedClient
+from fileserver.lab.simulation.clients.careless_client import CarelessClient
+from fileserver.lab.simulation.clients.line_client import SimulatedClient
+from fileserver.lab.simulation.clients.memcached_client import MemcachedClient
+from fileserver.lab.simulation.clients.uploading_client import UploadingClient
+from fileserver.lab.simulation.clients.users import Operator, UserClient
+from fileserver.lab.simulation.clients.verifying_client import VerifyingClient
+from fileserver.lab.simulation.clients.watching_client import WatchingClient
 from fileserver.lab.simulation.cluster.faults import FaultInjector
-from fileserver.lab.simulation.cluster.memcached_client import MemcachedClient
 from fileserver.lab.simulation.cluster.network import SimulatedNetwork
 from fileserver.lab.simulation.cluster.server import SimulatedServer
-from fileserver.lab.simulation.cluster.uploading_client import UploadingClient
-from fileserver.lab.simulation.cluster.users import Operator, UserClient
-from fileserver.lab.simulation.cluster.verifying_client import VerifyingClient
-from fileserver.lab.simulation.cluster.watching_client import WatchingClient
 from fileserver.lab.simulation.environment import Environment
 from fileserver.lab.simulation.options import Load, RunOptions
 from fileserver.lab.simulation.programs.followers import MirroringProgram, ObservingProgram, WatchingProgram

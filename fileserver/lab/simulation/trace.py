@@ -11,7 +11,7 @@ from functools import singledispatch
 from typing import Any
 
 from fileserver.lab.simulation.checks.requests import Request, bytes_in
-from fileserver.lab.simulation.cluster.line_protocol import encode
+from fileserver.lab.simulation.clients.line_protocol import encode
 from fileserver.lab.simulation.watcher import Watcher
 from fileserver.lab.torture.network.shapes import Links
 from fileserver.model.commands import ANY_VERSION, KEEP_EXPTIME

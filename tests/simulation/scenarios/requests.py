@@ -13,7 +13,7 @@ import attrs
 
 from fileserver.lab import replies
 from fileserver.lab.simulation.checks.requests import Operation, Request
-from fileserver.lab.simulation.cluster.clients import SimulatedClient
+from fileserver.lab.simulation.clients.line_client import SimulatedClient
 from fileserver.lab.simulation.cluster.server import SimulatedServer
 from fileserver.lab.simulation.environment import Environment
 from fileserver.model.commands import ANY_VERSION, Append, Cas, Delete, Touch, Write

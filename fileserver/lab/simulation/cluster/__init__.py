@@ -1,1 +1,1 @@
-"""The simulated cluster: servers that run the real code, their disks, network and clocks, their clients, and faults."""
+"""The simulated cluster: servers that run the real code, their disks, network and clocks, and faults."""

@@ -18,7 +18,7 @@ from typing import Final, TypeVar
 
 from fileserver.client.session import NoConnectionError
 from fileserver.config import Address
-from fileserver.lab.simulation.cluster.connected_client import LATENCY_US
+from fileserver.lab.simulation.clients.connected_client import LATENCY_US
 from fileserver.lab.simulation.cluster.server import SimulatedServer
 from fileserver.lab.simulation.cluster.simulated_time import Action
 from fileserver.lab.simulation.environment import Environment

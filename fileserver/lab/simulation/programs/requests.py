@@ -20,8 +20,8 @@ from fileserver.client.errors import (
 from fileserver.client.session import Reply, expect
 from fileserver.lab import replies
 from fileserver.lab.simulation.checks.requests import ANY_IDENTITY, Request
-from fileserver.lab.simulation.cluster.clients import judge
-from fileserver.lab.simulation.cluster.request_source import RequestSource
+from fileserver.lab.simulation.clients.line_client import judge
+from fileserver.lab.simulation.clients.request_source import RequestSource
 from fileserver.lab.simulation.cluster.server import SimulatedServer
 from fileserver.lab.simulation.environment import Environment
 from fileserver.lab.simulation.programs.program import Program

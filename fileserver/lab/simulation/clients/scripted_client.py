@@ -8,7 +8,7 @@ from typing import TypeAlias, TypeVar
 
 from fileserver.lab.replies import Reply
 from fileserver.lab.simulation.checks.requests import Violation
-from fileserver.lab.simulation.cluster.connected_client import ConnectedClient
+from fileserver.lab.simulation.clients.connected_client import ConnectedClient
 from fileserver.lab.simulation.cluster.server import SimulatedServer
 from fileserver.lab.simulation.environment import Environment
 

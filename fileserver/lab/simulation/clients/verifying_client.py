@@ -7,7 +7,7 @@ or not; :class:`~fileserver.lab.simulation.cluster.server.SimulatedServer` check
 from __future__ import annotations
 
 from fileserver.lab.simulation.checks.requests import Violation
-from fileserver.lab.simulation.cluster.scripted_client import Script, ScriptedClient
+from fileserver.lab.simulation.clients.scripted_client import Script, ScriptedClient
 from fileserver.lab.simulation.cluster.server import AS_OPERATOR
 
 HASHING_US = 1_000_000

@@ -17,9 +17,9 @@ from fileserver.lab.replies import Reply
 from fileserver.lab.simulation.checks.consistency import Listed
 from fileserver.lab.simulation.checks.model import PATH_TOO_LONG
 from fileserver.lab.simulation.checks.requests import Request, Violation, needs_upgrade, unescaped
-from fileserver.lab.simulation.cluster.connected_client import ConnectedClient
-from fileserver.lab.simulation.cluster.line_protocol import encode, queued_requests
-from fileserver.lab.simulation.cluster.request_source import RequestSource
+from fileserver.lab.simulation.clients.connected_client import ConnectedClient
+from fileserver.lab.simulation.clients.line_protocol import encode, queued_requests
+from fileserver.lab.simulation.clients.request_source import RequestSource
 from fileserver.lab.simulation.cluster.server import SimulatedServer
 from fileserver.lab.simulation.environment import Environment
 from fileserver.model.commands import DeleteAll, RenameAll, Write

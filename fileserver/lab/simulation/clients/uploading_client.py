@@ -5,8 +5,8 @@ from __future__ import annotations
 from fileserver.lab.replies import Reply
 from fileserver.lab.simulation.checks.model import UploadState
 from fileserver.lab.simulation.checks.requests import Violation, bytes_in
-from fileserver.lab.simulation.cluster.clients import gives_reason
-from fileserver.lab.simulation.cluster.scripted_client import Script, ScriptedClient
+from fileserver.lab.simulation.clients.line_client import gives_reason
+from fileserver.lab.simulation.clients.scripted_client import Script, ScriptedClient
 from fileserver.model.commands import RequestId
 from fileserver.model.errors import Denied, Invalid, NotFound, Reason, WrongVersion
 

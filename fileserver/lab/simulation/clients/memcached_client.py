@@ -6,7 +6,7 @@ from collections.abc import Callable
 
 from fileserver.lab.simulation.checks.memcached import VERBS, Command, check_reply
 from fileserver.lab.simulation.checks.requests import CACHED
-from fileserver.lab.simulation.cluster.scripted_client import Script, ScriptedClient
+from fileserver.lab.simulation.clients.scripted_client import Script, ScriptedClient
 from fileserver.lab.simulation.cluster.server import AnyConnection, SimulatedServer
 
 KEYS = 2

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from fileserver.lab.simulation.checks.requests import CACHED, Violation
-from fileserver.lab.simulation.cluster.scripted_client import Script, ScriptedClient
+from fileserver.lab.simulation.clients.scripted_client import Script, ScriptedClient
 from fileserver.lab.simulation.cluster.server import AS_OPERATOR, SimulatedServer
 
 _WRITE = b"write %bcareless 1\r\nx\r\n" % CACHED

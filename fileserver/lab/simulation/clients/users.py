@@ -8,9 +8,9 @@ from typing import Final
 
 from fileserver.lab.replies import Reply
 from fileserver.lab.simulation.checks.requests import Request, Violation
-from fileserver.lab.simulation.cluster.clients import SimulatedClient, gives_reason
-from fileserver.lab.simulation.cluster.connected_client import ConnectedClient
-from fileserver.lab.simulation.cluster.request_source import RequestSource
+from fileserver.lab.simulation.clients.connected_client import ConnectedClient
+from fileserver.lab.simulation.clients.line_client import SimulatedClient, gives_reason
+from fileserver.lab.simulation.clients.request_source import RequestSource
 from fileserver.lab.simulation.cluster.server import AS_OPERATOR, SimulatedServer
 from fileserver.lab.simulation.environment import Environment
 from fileserver.model.commands import RequestId

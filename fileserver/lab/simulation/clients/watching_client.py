@@ -12,7 +12,7 @@ from random import Random
 from fileserver.lab.replies import Reply
 from fileserver.lab.simulation.checks.history import HistoryChecker
 from fileserver.lab.simulation.checks.requests import Violation
-from fileserver.lab.simulation.cluster.connected_client import ConnectedClient
+from fileserver.lab.simulation.clients.connected_client import ConnectedClient
 from fileserver.lab.simulation.cluster.server import SimulatedServer
 from fileserver.lab.simulation.environment import Environment
 
