@@ -139,7 +139,7 @@ class SnapshotIgnored(ApplicationBug):
 
         class _Restore:
             def __init__(self, restore: Restore) -> None:
-                self.feed, self.blobs = restore.feed, restore.blobs
+                self.feed, self.blobs, self.promised = restore.feed, restore.blobs, restore.promised
 
             def finish(self) -> None:
                 """Do nothing."""

@@ -104,7 +104,8 @@ class UploadProposedWithoutAPiece(BuggyServer):
             if not self._pieces.in_flight:
                 failed(self, error)
             else:
-                self.applied((), ())
+                self._end_travel(sum(map(len, self._complete_step().blocks)))
+                self._update()
 
         return patch.object(staging.Staging, "failed", go_on)
 
