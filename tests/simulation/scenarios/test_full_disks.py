@@ -5,12 +5,14 @@ from __future__ import annotations
 from random import Random
 
 from fileserver.host.probes import why_unhealthy
+from fileserver.model.contents import PIECE_BYTES
 from tests.simulation.scenarios.cluster import SECOND_US, Cluster, Settings
 from tests.simulation.scenarios.requests import read, write
 from tests.simulation.scenarios.seeds import scenario
 
-CONTENTS = 24
-CONTENT_BYTES = 1 << 20
+CONTENTS = 192
+CONTENT_BYTES = PIECE_BYTES
+"""Content that goes through the log: a full voter keeps up without the blobs of larger files."""
 
 
 @scenario(Settings(request_timeout_us=15 * SECOND_US))
@@ -20,7 +22,7 @@ def test_a_server_that_was_left_behind_says_so_at_once(cluster: Cluster) -> None
     full = cluster.rng.choice(cluster.others(leader))
     cluster.change(full, write(b"f"))
     disk = cluster.server(full).disk
-    disk.space_bytes = disk.used_bytes()
+    disk.space_bytes, cluster.server(full).blob_files.has_been_full = disk.used_bytes(), True
     for number in range(CONTENTS):
         cluster.change(leader, write(b"%d" % (number % 4), Random(number).randbytes(CONTENT_BYTES)))
     cluster.get(full, read(b"f"), within_us=SECOND_US)
