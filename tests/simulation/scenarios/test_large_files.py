@@ -82,11 +82,11 @@ def test_a_single_request_hardly_delays_a_large_file(cluster: Cluster) -> None:
 
 @scenario(Settings(link_quality=lambda _rng: LinkQuality(delay_us_min=DISTANCE_US, delay_us_max=DISTANCE_US)))
 def test_pieces_for_a_distant_leader_do_not_wait_for_each_other(cluster: Cluster) -> None:
-    """Applying one piece takes two round trips."""
+    """A promise and the proposal take two round trips each, and bringing a blob to a majority takes four."""
     server = cluster.others(cluster.wait_for_leader())[0]
     cluster.change(server)
     alone_us = upload_us(cluster, server)
-    assert alone_us < 10 * DISTANCE_US
+    assert alone_us < 16 * DISTANCE_US
     others = Steady(cluster, [server] * 5, write(b"small"), MILLISECOND_US)
     cluster.wait(lambda: others.replies > 5, SECOND_US, "the others are served")
     next_to_others_us = upload_us(cluster, server)
