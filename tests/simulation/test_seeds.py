@@ -53,7 +53,7 @@ LARGE_CONTENT = (
     "servers=3 clients=3 think-us=500000 files=3 initial-files=0 big=0.3 content-memory-bytes=0 history-bytes=2000 "
     "snapshot-log-bytes=330 old-servers=0 loss=0 faults=content-rot fault-pause-us=500000 "
     "weights=6,0,4,0,1,1,0 past=0 pass-us=0 heartbeat-us=60000 election-us-min=300000 election-us-max=600000 "
-    "users=0 lockers=0 memcached=0 programs=0 followers=0 watchers=0 uploaders=0 greedy=0 scrub-pause-us=1000000"
+    "users=0 lockers=0 memcached=0 programs=0 followers=0 watchers=0 uploaders=0 greedy=0 scrub-pause-us=100000"
 )
 
 
