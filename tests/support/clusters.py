@@ -23,7 +23,7 @@ from typing import Any, Final, TypeVar
 import trio
 
 from fileserver.local_cluster.processes import Process, Processes, spawn
-from fileserver.local_cluster.readiness import why_no_running_leader
+from fileserver.local_cluster.readiness import awaiting_upgrade, why_no_running_leader
 from tests.support import ports
 from tests.support.line_client import connected
 
@@ -160,9 +160,21 @@ class Cluster(Processes):
             return spawn([*self.prefix, *program_command("fileserver", *arguments)], output, env=environment)
 
     async def start(self, *server_ids: int) -> int:
-        """Start servers, all by default. Wait until all running servers agree on a leader, and return its ID."""
+        """Start servers, all by default. Wait until all running servers agree on a leader, and return its ID.
+
+        For a whole new cluster, also wait for its cluster version, as ``bin/start_cluster`` does.
+        """
+
+        async def has_risen() -> bool:
+            statuses = await self.statuses()
+            return bool(statuses) and not awaiting_upgrade(statuses)
+
+        is_new = not server_ids and not any(map(self.segments, self.ids))
         self.launch(*(server_ids or self.ids))
-        return await self.leader()
+        leader = await self.leader()
+        if is_new:
+            await eventually("the cluster version rises", has_risen)
+        return leader
 
     def ask_to_stop(self, server_id: int) -> None:
         """Send SIGTERM. Use `exit_status` to wait for the end of the process."""
