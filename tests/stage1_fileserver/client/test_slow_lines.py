@@ -138,9 +138,17 @@ def test_a_server_that_freezes_before_it_replies_is_left() -> None:
         frozen.is_frozen = True
         is_over.wait()
 
-    with Server(freeze) as frozen, Server(receive_slowly) as other, client_of(frozen, other) as client:
-        assert client.write("a", LARGE) == 8
-        is_over.set()
+    with (
+        Server(freeze) as frozen,
+        Server(receive_slowly) as other,
+        Client([frozen.address, other.address], timeout_seconds=30) as client,
+    ):
+        started_at = time.monotonic()
+        try:
+            assert client.write("a", LARGE) == 8
+        finally:
+            is_over.set()
+        assert time.monotonic() - started_at < 10, "long before the timeout"
 
 
 @pytest.mark.parametrize("copies", [1, 10], ids=["in the system's buffers", "still being sent"])
