@@ -1,7 +1,7 @@
 """Keeps entries out of the log until their attachments (:mod:`raftnode.attachments`) are on this server's disk.
 
 The gate stands in front of Raft, which only sees a network that has delayed or lost some messages. So Raft's guarantees
-hold as they are, and whoever has an entry also has its attachments. Heartbeats and votes never wait: a server must be
+hold as they are, and a node with an entry also has its attachments. Heartbeats and votes never wait: a server must be
 able to elect another leader if the attachments have died with the last one.
 
 * A follower *holds* the leader's messages from the first such entry on. The leader's window limits their size.
@@ -55,7 +55,7 @@ class EntryGate:
     held: deque[AppendEntries] = attrs.field(factory=deque, init=False)
     """Messages of the current leader with consecutive entries. For reading only."""
     reading_us: int = attrs.field(default=0, init=False)
-    """That leader's latest reading of the cluster clock. The readings of held messages are outdated."""
+    """The leader's latest reading of the cluster clock. The readings of held messages are outdated."""
     _attempts: dict[bytes, _Attempt] = attrs.field(factory=dict, init=False)
     """By payload."""
     _term: int = attrs.field(default=0, init=False)

@@ -184,7 +184,7 @@ class Connection:
     def encode(self, call: Call, position: int, pieces: list[bytes], streamed_bytes: int | None = None) -> int:
         """Add the bytes of a request to ``pieces``, and return how many replies it gets. The last one counts.
 
-        With ``streamed_bytes``, stop in front of a content of this size.
+        With ``streamed_bytes``, stop in front of content of this size.
         """
         request = call.request
         if type(request) is not Proposal:

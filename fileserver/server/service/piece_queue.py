@@ -125,7 +125,7 @@ class Step(NamedTuple):
     """A step of a staging that is in flight."""
 
     piece: QueuedPiece
-    """Its last piece, without the data."""
+    """The step's last piece, without the data."""
     freed_bytes: int = 0
     """How much memory it frees by being applied."""
     blocks: Sequence[bytes] = ()

@@ -72,7 +72,7 @@ class Stagings:
     pieces_in_flight: int = attrs.field(default=0, init=False)
     travelling_bytes: int = attrs.field(default=0, init=False)
     waiting: dict[Staging, int] = attrs.field(factory=dict, init=False)
-    """Those with a blob that may not travel yet, in order, and its size."""
+    """The stagings with a blob that may not travel yet, in order, and the blob's size."""
     unfinished: dict[Staging, None] = attrs.field(factory=dict, init=False)
     """The unfinished ones, in the order in which they began."""
     numbers: count[int] = attrs.field(factory=lambda: count(1), init=False)

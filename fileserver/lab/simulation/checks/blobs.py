@@ -22,7 +22,7 @@ class BlobBytes(dict[BlobId, bytes]):
     def __init__(self) -> None:
         """Begin without blobs."""
         self.promised: dict[tuple[int, int], bytes] = {}
-        """Those that have travelled beside the log, by size and checksum."""
+        """The blobs that have travelled beside the log, by size and checksum."""
 
     def uploaded(self, blob_id: BlobId, data: bytes) -> None:
         """Learn the bytes of a promised blob."""

@@ -40,7 +40,7 @@ class ConnectedClient:
         self._arrival_us = 0
         """When the last data arrives at the server: what is sent later can't overtake it."""
         self._abandoned_link: int | None = None
-        """It ends in the middle of a request. A server may refuse that early, but nothing can follow it."""
+        """The link that ends within a request. A server may refuse the request early, but nothing can follow."""
         self._thinks = False
         self.stopped = False
 
