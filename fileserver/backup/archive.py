@@ -1,7 +1,7 @@
 """The format of backup files.
 
-A backup is the reply to ``backup`` (format 1) or to ``export-all`` (format 2, which adds dates and attributes), cut
-into blocks that are protected by checksums::
+A backup is the reply to ``backup`` (format 1), to ``export-all`` (format 2, which adds dates and attributes) or to
+``salvage-all`` (format 3, which adds rules and kept versions), cut into blocks that are protected by checksums::
 
     quintet backup FORMAT (LF)
     size of the data (4 bytes, big-endian) | data | SHA-256 of the whole file up to here
@@ -23,6 +23,7 @@ from typing import Any, BinaryIO, Final
 _FIRST_WORDS: Final = b"quintet backup "
 _FORMAT_1: Final = _FIRST_WORDS + b"1\n"
 _FORMAT_2: Final = _FIRST_WORDS + b"2\n"
+_FORMAT_3: Final = _FIRST_WORDS + b"3\n"
 _BLOCK_BYTES: Final = 1024 * 1024
 _BLOCK_BYTES_MAX: Final = 4 * 1024 * 1024
 _SIZE_BYTES: Final = 4
@@ -35,12 +36,12 @@ class BadBackup(Exception):
 class ArchiveWriter:
     """Writes a backup file."""
 
-    def __init__(self, file: BinaryIO, *, has_details: bool = False) -> None:
+    def __init__(self, file: BinaryIO, *, has_details: bool = False, has_rules: bool = False) -> None:
         self._file: Final = file
         self._digest: Final = sha256()
         self._pieces: list[bytes] = []
         self._size_bytes = 0
-        self._write_through(_FORMAT_2 if has_details else _FORMAT_1)
+        self._write_through(_FORMAT_3 if has_rules else _FORMAT_2 if has_details else _FORMAT_1)
 
     def write(self, data: bytes) -> None:
         """Add data to the current block."""
@@ -83,10 +84,10 @@ class ArchiveReader(io.RawIOBase):
         first_line = file.read(len(_FORMAT_1))
         if not first_line.startswith(_FIRST_WORDS):
             raise BadBackup("it isn't a backup made by fs backup")
-        if first_line not in (_FORMAT_1, _FORMAT_2):
+        if first_line not in (_FORMAT_1, _FORMAT_2, _FORMAT_3):
             raise BadBackup("it was made by a newer version of this program, which is needed to read it")
         self._digest.update(first_line)
-        self.has_details: Final = first_line == _FORMAT_2
+        self.has_details: Final = first_line != _FORMAT_1
         """Whether the files have dates and attributes."""
 
     def readable(self) -> bool:

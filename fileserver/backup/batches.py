@@ -12,7 +12,7 @@ from fileserver.backup.progress import Progress
 from fileserver.client import BadRequestError, Client, NotAppliedError, OutcomeUnknownError
 from fileserver.client.session import expect, run
 from fileserver.model.answers import Status
-from fileserver.model.commands import ImportFile, Write
+from fileserver.model.commands import ImportFile, ImportVersion, Write
 from fileserver.model.contents import size_of
 from fileserver.model.files import attributes_bytes
 from fileserver.model.queries import GetStatus
@@ -22,7 +22,8 @@ BATCH_BYTES: Final = 1024 * 1024
 _UPGRADE_SECONDS: Final = 10.0
 _POLL_SECONDS: Final = 0.05
 
-Change: TypeAlias = tuple[Write | ImportFile, int]
+_Command: TypeAlias = Write | ImportFile | ImportVersion
+Change: TypeAlias = tuple[_Command, int]
 """A command and the size of its content, which it may lack if that is very large."""
 
 
@@ -40,7 +41,7 @@ class Sender:
 
         ``pieces`` yields the content that the latest change lacks. Raises Interrupted if a server fails during that.
         """
-        batch: list[Write | ImportFile] = []
+        batch: list[_Command] = []
         batch_bytes = 0
         for command, size_bytes in changes:
             if size_of(command.content) < size_bytes:
@@ -57,7 +58,7 @@ class Sender:
                 batch_bytes = 0
         self._flush(batch)
 
-    def _flush(self, batch: list[Write | ImportFile]) -> None:
+    def _flush(self, batch: list[_Command]) -> None:
         if batch:
             with naming():
                 run(self._session.call_idempotent(batch))
@@ -65,7 +66,7 @@ class Sender:
             self._add(size_of(command.content))
         batch.clear()
 
-    def _stream(self, command: Write | ImportFile, size_bytes: int, pieces: Iterable[bytes]) -> None:
+    def _stream(self, command: _Command, size_bytes: int, pieces: Iterable[bytes]) -> None:
         with naming(command.name.decode()), run(self._session.upload((command,), size_bytes)) as upload:
             try:
                 for piece in pieces:

@@ -19,6 +19,7 @@ from fileserver.model.names import path_of
 from fileserver.model.values import replace
 from fileserver.protocol.reply_buffer import MalformedReplyError
 from fileserver.protocol.reply_parser import End, Item, ReplyParser, Streamed
+from fileserver.store.kept.dump_view import SEPARATOR
 
 COLLECTED_BYTES_MAX: Final = 64 << 20
 """Content up to this size is held in memory, so that it can be sent again if a server fails."""
@@ -35,6 +36,8 @@ class Dump:
         self.head: Final = expect(DumpHead, next(items))
         self.lost: Final[list[Name]] = []
         """The files so far that are left out because no server could read them. The head counts them."""
+        self.lost_versions: Final[list[Name]] = []
+        """The same for kept versions, with their details."""
         self._items: Final = items
         self._left_bytes = 0
 
@@ -42,7 +45,7 @@ class Dump:
         """Yield the files in order of name. A large one has a page of its own, without its content; see `pieces`."""
         while not isinstance(item := next(self._items), End):
             if isinstance(item, LostFile):
-                self.lost.append(item.name)
+                (self.lost_versions if SEPARATOR in item.name else self.lost).append(item.name)
                 continue
             item, self._left_bytes = (item.item, item.size_bytes) if isinstance(item, Streamed) else (item, 0)
             if (page := expect(FilePage, item)).files:  # An empty one only shows that the server is alive.
@@ -85,7 +88,7 @@ def _received(download: Download) -> Iterator[Item]:
     except NotAppliedError as error:
         why = str(error)
         if download.streamed_bytes:  # In the middle of content, closing the connection is all that a server can do.
-            path = path_of(expect(FilePage, download.item).files[0][0]).decode(errors="replace")
+            path = path_of(expect(FilePage, download.item).files[0][0].partition(SEPARATOR)[0]).decode(errors="replace")
             why += f" while sending {path}; bin/fs verify shows whether that is damaged"
         raise Interrupted(why) from error
 

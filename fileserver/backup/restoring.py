@@ -26,11 +26,12 @@ from fileserver.backup.dumps import Dump, Interrupted, dump_in
 from fileserver.backup.progress import Progress
 from fileserver.client import Client, DeniedError, NoSuchFileError, OutcomeUnknownError, ProtocolError, VersionError
 from fileserver.client.session import run
-from fileserver.model.commands import BeginImport, EndImport, ImportFile, Proposal
+from fileserver.model.commands import BeginImport, EndImport, ImportFile, ImportVersion, Proposal
 from fileserver.model.files import File, Name
 from fileserver.model.settings import ClusterSettings
-from fileserver.model.versions import REAL_FILES_SINCE, RECENT_IMPORTS_SINCE
+from fileserver.model.versions import KEPT_VERSIONS_SINCE, REAL_FILES_SINCE, RECENT_IMPORTS_SINCE
 from fileserver.store.imports import SKIPPED_VERSIONS, last_skipped_version
+from fileserver.store.kept.dump_view import SEPARATOR, gap_without
 
 _BUFFER_BYTES: Final = 1024 * 1024
 _ATTEMPTS: Final = 3
@@ -42,7 +43,11 @@ class NotEmpty(Exception):
 
 
 class ClusterTooOld(Exception):
-    """The cluster can't store the attributes or long names in the backup."""
+    """The cluster can't store the attributes, long names or rules in the backup."""
+
+    def __init__(self, *, has_rules: bool = False) -> None:
+        super().__init__()
+        self.has_rules: Final = has_rules
 
 
 @attrs.frozen
@@ -59,6 +64,8 @@ class Backup:
     """Whether its files have dates and attributes."""
     lost: tuple[Name, ...] = ()
     """The files that it lacks, because their content was lost when it was made. They aren't counted in `files`."""
+    lost_versions: tuple[Name, ...] = ()
+    """The names of the kept versions that it lacks for the same reason."""
     has_lost_dates: bool = False
     """Whether it was restored into a cluster whose version has no dates."""
 
@@ -81,8 +88,16 @@ def check(file: BinaryIO) -> Backup:
         raise BadBackup("its files are malformed") from error
     while archive.read(_BUFFER_BYTES):
         pass
-    files, checksum = dump.head.files - len(dump.lost), archive.checksum.hex()
-    return Backup(dump.head.version, files, settings, checksum, archive.has_details, tuple(dump.lost))
+    try:
+        gaps = [*map(gap_without, dump.lost_versions)]
+    except ValueError as error:
+        raise BadBackup("its kept versions are malformed") from error
+    settings = attrs.evolve(
+        settings, retention=attrs.evolve(settings.retention, gaps=[*settings.retention.gaps, *gaps])
+    )
+    files, checksum = dump.head.files - settings.rows - len(dump.lost), archive.checksum.hex()
+    lost = tuple(dump.lost), tuple(name for name, _ in gaps)
+    return Backup(dump.head.version, files, settings, checksum, archive.has_details, *lost)
 
 
 def restore(client: Client, file: BinaryIO, progress: Progress) -> Backup:
@@ -100,6 +115,8 @@ def restore(client: Client, file: BinaryIO, progress: Progress) -> Backup:
     backup = check(file)
     file.seek(start)
     cluster_version = cache(partial(cluster_version_of, client))
+    if backup.settings.retention and cluster_version() < KEPT_VERSIONS_SINCE:
+        raise ClusterTooOld(has_rules=True)
     if backup.has_details and cluster_version() < REAL_FILES_SINCE:
         # A new cluster keeps version 1 while a server is missing. After a disaster, dates aren't worth waiting for.
         imports = _imports(dump_in(ArchiveReader(file)), with_dates=False)
@@ -114,7 +131,7 @@ def restore(client: Client, file: BinaryIO, progress: Progress) -> Backup:
     try:
         with naming("restore"):
             run(client.session.call_idempotent([BeginImport(name, base)]))
-        progress.start(backup.files)
+        progress.start(backup.files + backup.settings.rows)
         _send_files(Sender(client, progress), file, with_dates=not backup.has_lost_dates)
         _end(client, name, backup.settings)
     except (NoSuchFileError, VersionError) as error:
@@ -165,6 +182,9 @@ def _spooled(pipe: BinaryIO) -> Iterator[BinaryIO]:
 def _imports(dump: Dump, *, with_dates: bool) -> Iterator[Change]:
     def command(name: Name, file: File) -> Change:
         modified_us = file.modified_us if with_dates else 0
+        name, _, details = name.partition(SEPARATOR)
+        if details:
+            return ImportVersion(name, file.content, file.version, details, file.attributes, modified_us), file.size
         return ImportFile(name, file.content, file.version, file.exptime(0), file.attributes, modified_us), file.size
 
     return starmap(command, dump)

@@ -1,4 +1,4 @@
-"""Save all files of a running cluster, with its users and quotas."""
+"""Save all files of a running cluster, with its users, quotas, rules and kept versions."""
 
 from __future__ import annotations
 
@@ -11,6 +11,7 @@ from fileserver.backup.progress import Progress
 from fileserver.client import Client
 from fileserver.model import queries
 from fileserver.model.contents import loaded_pieces
+from fileserver.model.settings import ClusterSettings
 from fileserver.protocol.replies import END, encode_dump_head, encode_dumped_files, encode_lost_file
 
 ATTEMPTS: Final = 3
@@ -25,7 +26,7 @@ def save(client: Client, file: BinaryIO, progress: Progress, *, is_stream: bool 
     attempts_left = 1 if is_stream else ATTEMPTS
     while True:
         try:
-            with dump_of(client, queries.Dump(with_settings=True)) as dump:
+            with dump_of(client, queries.Dump(with_settings=True, with_kept=True)) as dump:
                 progress.start(dump.head.files)
                 _write(dump, file, progress)
         except Interrupted:
@@ -43,7 +44,9 @@ def _write(dump: Dump, output: BinaryIO, progress: Progress) -> None:
     pages = dump.pages()
     first = [*islice(pages, 1)]
     has_details = any(file.modified_us for page in first for _, file in page.files)
-    archive = ArchiveWriter(output, has_details=has_details)
+    archive = ArchiveWriter(
+        output, has_details=has_details, has_rules=bool(ClusterSettings.parse(dump.head.settings).retention)
+    )
     write = archive.write
     for piece in encode_dump_head(dump.head):
         write(piece)
@@ -54,7 +57,7 @@ def _write(dump: Dump, output: BinaryIO, progress: Progress) -> None:
         write(last_piece)
         for _, file in page.files:
             progress.add(file.size)
-    for name in dump.lost:
+    for name in (*dump.lost, *dump.lost_versions):
         write(encode_lost_file(name))
     write(END)
     archive.finish()

@@ -24,6 +24,8 @@ async def download_newest(session: Session, query: queries.Dump | queries.ListFi
     try:
         return await session.download(query)
     except UnsupportedError:
+        if isinstance(query, queries.Dump) and query.with_kept:
+            return await download_newest(session, replace(query, with_kept=False))
         if isinstance(query, queries.Dump) and query.skips_lost:
             return await download_newest(session, replace(query, skips_lost=False))
         return await session.download(replace(query, with_details=False))  # No file has a date or attributes yet.

@@ -15,8 +15,10 @@ from fileserver.model.blobs import Location
 from fileserver.model.contents import Content
 from fileserver.model.events import Event
 from fileserver.model.files import DATE_US_MAX, File, Name
+from fileserver.model.kept import Instant, Version
 from fileserver.model.multipart import MultipartUpload
 from fileserver.model.quotas import Quota
+from fileserver.model.retention import Retention
 from fileserver.model.users import User
 from fileserver.model.values import value
 
@@ -68,6 +70,14 @@ class Details:
     def renamed_us_of(self, earlier: File) -> int:
         """Return `renamed_us` for a file that was read a moment ago. If it is outdated, no date is recent enough."""
         return self.renamed_us if earlier.version == self.file.version else DATE_US_MAX
+
+
+@value
+class FoundVersion:
+    """A version or a marker, whose content the client doesn't want."""
+
+    version: Version
+    clock_us: int
 
 
 @value
@@ -157,6 +167,7 @@ Answer: TypeAlias = (
     | Excerpt
     | Metadata
     | Details
+    | FoundVersion
     | Files
     | Entry
     | UploadList
@@ -186,7 +197,7 @@ class DumpHead:
     version: int
     files: int
     settings: bytes = b""
-    """The users and quotas, if the query asks for them (:mod:`fileserver.model.settings`)."""
+    """The users, quotas and rules, if the query asks for them (:mod:`fileserver.model.settings`)."""
 
 
 @value
@@ -206,5 +217,27 @@ class EventPage:
     """For a watch ``with_commits``: the last versions of the transactions that are complete with this page."""
 
 
-StreamItem: TypeAlias = FilePage | DumpHead | LostFile | EventPage
+@value
+class VersionPage:
+    """The next versions of a list. It may be empty, since a search takes time without finding anything."""
+
+    versions: Sequence[Version]
+    clock_us: int
+
+
+@value
+class RulePage:
+    """The next rules of a list. The lifecycle rules of a bucket can continue on the next page."""
+
+    retention: Retention
+
+
+@value
+class FoundInstant:
+    """The last change of some files up to a version or a date, or else the instant from which on they are known."""
+
+    instant: Instant
+
+
+StreamItem: TypeAlias = FilePage | DumpHead | LostFile | EventPage | VersionPage | RulePage | FoundInstant
 """The answer to a stream is a sequence of these."""

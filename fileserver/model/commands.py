@@ -26,6 +26,8 @@ KEEP_EXPTIME: Final = -1
 """As an exptime: leave the expiry as it is."""
 EXPIRE_NOW: Final = -2
 """As the exptime of a `Fetch`: delete the file."""
+SAME_LIMIT: Final = -1
+"""As a limit of a rule: leave it as it is."""
 FLUSHED_AT_ONCE: Final = 1000
 """The most files that one `Flush` deletes, which takes a few milliseconds."""
 TRANSACTION_COMMANDS_MAX: Final = 1000
@@ -173,6 +175,83 @@ class DeleteAll:
     """Delete all files with a prefix. The result is their number."""
 
     name: Name
+
+
+# Kept versions (:mod:`fileserver.model.kept`)
+
+
+@command(41, "keep", since=3, needs_memory=False, needs_disk=False)
+class SetRule:
+    """Add, change or end the rule for a prefix. Only an admin of the prefix may."""
+
+    name: Name
+    state: int
+    """A `RuleState`."""
+    age_us: int = SAME_LIMIT
+    versions: int = SAME_LIMIT
+
+
+@command(42, "lifecycle", since=3, needs_memory=False, needs_disk=False)
+class SetLifecycle:
+    """Replace the lifecycle rules of a bucket, whose name ends in a slash here. Only an admin of the bucket may."""
+
+    name: Name
+    content: Content
+    """As :func:`fileserver.model.lifecycle.encode_lifecycle` returns them."""
+
+
+@command(43, "revert", since=3)
+class Revert:
+    """Give a file the content and attributes of a kept version. Its expiry stays. The result is its new version."""
+
+    name: Name
+    version: int
+
+
+@command(44, "revert-all", since=3)
+class RevertAll:
+    """Make the files with a prefix what they were at a version. The result is the number of files that change."""
+
+    name: Name
+    at: int
+
+
+@command(45, "copy", since=3)
+class CopyVersion:
+    """Do what `Copy` does with a current or kept version."""
+
+    name: Name
+    version: int
+    target: Name
+    attributes: Attributes = ()
+    keeps_attributes: bool = True
+
+
+@command(46, "delete", since=3)
+class MarkDeleted:
+    """Add the marker of a deletion for a file that doesn't exist, as S3 does. The result is the marker's version.
+
+    It is refused with `WrongVersion` if the file exists, and with `NotFound` if no rule keeps its versions.
+    """
+
+    name: Name
+
+
+@command(47, "purge", since=3, needs_memory=False, needs_disk=False)
+class Purge:
+    """Remove kept versions and markers. The result is their number; if that is `PURGED_AT_ONCE`, more may be left."""
+
+    name: Name
+    version: int = ANY_VERSION
+    is_prefix: bool = False
+
+
+@command(48, "delete-version", since=3, needs_memory=False, needs_disk=False)
+class DeleteVersion:
+    """Remove a version or marker by its id, as S3 does. If it is the latest, the one before it takes its place."""
+
+    name: Name
+    id: int
 
 
 # Multipart uploads (:mod:`fileserver.model.multipart`)
@@ -353,13 +432,25 @@ class ImportFile:
     """0 if the backup has no dates."""
 
 
+@command(49, "import", since=3)
+class ImportVersion:
+    """Add a kept version or a marker from a backup, after all files (:mod:`fileserver.store.kept.dump_view`)."""
+
+    name: Name
+    content: Content
+    version: int
+    details: bytes
+    attributes: Attributes = ()
+    modified_us: int = 0
+
+
 @command(17, "import")
 class EndImport:
     """Finish loading a backup."""
 
     name: Name
     content: Content
-    """Its users and quotas (:mod:`fileserver.model.settings`)."""
+    """Its users, quotas and rules (:mod:`fileserver.model.settings`)."""
 
 
 @command(18, "checkpoint")
@@ -397,6 +488,18 @@ class ForgetDeleted:
 
     first_version: int
     last_version: int
+
+
+@command(50, "remove what is due", since=3)
+class RemoveDue:
+    """Remove a version, a marker or an upload if the rules say so (:mod:`fileserver.store.kept.due`).
+
+    With neither a version nor an upload, remove the ended rule with this prefix.
+    """
+
+    name: Name
+    version: int
+    upload: bytes = b""
 
 
 @command(20, "upload")
@@ -466,6 +569,9 @@ TransactionCommand: TypeAlias = (
     | Rename
     | RenameAll
     | DeleteAll
+    | Revert
+    | CopyVersion
+    | MarkDeleted
     | BeginUpload
     | PutPart
     | CompleteUpload
@@ -473,6 +579,11 @@ TransactionCommand: TypeAlias = (
 """The commands that clients can combine in a transaction."""
 Command: TypeAlias = (
     TransactionCommand
+    | SetRule
+    | SetLifecycle
+    | RevertAll
+    | Purge
+    | DeleteVersion
     | CopyPart
     | AbortUpload
     | Extend
@@ -486,11 +597,13 @@ Command: TypeAlias = (
     | SetQuota
     | BeginImport
     | ImportFile
+    | ImportVersion
     | EndImport
     | Checkpoint
     | ReportDigest
     | ForgetContent
     | ForgetDeleted
+    | RemoveDue
     | StagePiece
     | StageBlob
     | SealStaging

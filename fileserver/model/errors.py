@@ -27,6 +27,10 @@ class Reason(Enum):
     # The store has refused a proposal
     TOO_LARGE = "the file would become larger than the limit"
     OVER_QUOTA = "the quota for such files is used up; delete some, or ask an admin for more"
+    OVER_QUOTA_KEPT = (
+        "the quota for such files is used up, and their kept versions count towards it: "
+        "an admin can remove some with bin/fs purge, shorten the rule with bin/fs keep, or raise the quota"
+    )
     TOO_MANY_FILES = "more than {} files would be renamed or deleted at once: do it in parts, with longer prefixes"
     TOO_MANY_PREFIXES = "a transaction can rename or delete at most {} prefixes"
     TOO_MUCH_WORK = "this would hold up the servers for too long: do it in parts"
@@ -46,6 +50,13 @@ class Reason(Enum):
     CONTENT_DAMAGED = "the content is damaged on this server's disk, and no other server has sent it; see its log"
     CONTENT_GONE = "this server fell behind, and the file has changed since"
     IMPORTING = "a backup is being restored; if that was interrupted, restore it again"
+    BAD_RULE = "a limit or the state of this rule is out of range, or its prefix contains white space"
+    TOO_MANY_RULES = "a cluster can have {} rules of this kind: use shorter prefixes, which cover more files"
+    BAD_LIFECYCLE = "these aren't valid lifecycle rules, or the prefix isn't that of a bucket"
+    BAD_VERSION = "this isn't a kept version as a backup has it"
+    IS_CURRENT = "this is the current version, which can't be purged: replace or delete the file first"
+    TOO_MANY_CHANGED = "more than {} files have changed since then: revert in parts, as bin/fs revert -r does"
+    FUTURE_VERSION = "there is no such version yet; the last one is {}"
     BAD_KEY = "a key has 16 to 128 printable ASCII characters, and the user anyone can't have one"
     BAD_USER = "these aren't the settings of a user, or the name is reserved"
     USER_EXISTS = "there is a user with this name"
@@ -122,7 +133,7 @@ class WrongVersion:
 
 @value
 class Gone:
-    """The history no longer has that version."""
+    """That version, or the state at that version, is no longer known."""
 
     oldest: int
 
@@ -203,6 +214,7 @@ NOT_FOUND: Final = NotFound()
 DENIED: Final = Denied(Reason.NO_PERMISSION)
 TOO_LARGE: Final = Invalid(Reason.TOO_LARGE)
 OVER_QUOTA: Final = Invalid(Reason.OVER_QUOTA)
+OVER_QUOTA_KEPT: Final = Invalid(Reason.OVER_QUOTA_KEPT)
 NO_UPLOAD: Final = Invalid(Reason.NO_UPLOAD)
 STAGING_LOST: Final = NotApplied(Reason.STAGING_LOST)
 OVERLOADED: Final = Busy(Reason.OVERLOADED)

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from typing import TypeAlias
 
-from fileserver.model.files import Name
+from fileserver.model.files import VERSION_MAX, Name
+from fileserver.model.kept import At
 from fileserver.model.values import value
 
 # Files
@@ -15,7 +16,7 @@ class Read:
     """Ask for the `Contents` of a file."""
 
     name: Name
-    version: int | None = None
+    version: int | At | None = None
     """None for the current one."""
 
 
@@ -26,7 +27,7 @@ class ReadRange:
     name: Name
     start: int
     length: int
-    version: int | None = None
+    version: int | At | None = None
     with_details: bool = False
     """Whether the answer has the date and the attributes."""
 
@@ -55,6 +56,16 @@ class Info:
     name: Name
     is_replaced: bool = False
     """Whether to describe the version that the history keeps only because a change has replaced it."""
+    version: int | At | None = None
+
+
+@value
+class FindVersion:
+    """Ask for the `FoundVersion` with an id or a version: the current one, a kept one or a marker."""
+
+    name: Name
+    id: int
+    """Or `NULL_ID` or `LATEST_ID`."""
 
 
 @value
@@ -148,6 +159,50 @@ class ListFiles:
     """Whether the files have their dates and attributes."""
     with_folders: bool = False
     """Whether `FOLDER` stands for all files that have the same name up to the next ``/`` after the prefix."""
+    at: int | None = None
+    """The version at which to show the files; None for now. This needs ``with_details``."""
+
+
+@value
+class ListVersions:
+    """Ask for `VersionPage` items with the versions of a file that can be read, and its deletions, newest first."""
+
+    name: Name
+    limit: int | None = None
+    before: int = VERSION_MAX
+
+
+@value
+class ListAllVersions:
+    """Ask for `VersionPage` items with current and kept versions and markers, by path and then newest first."""
+
+    limit: int
+    with_folders: bool = False
+    """As for `ListFiles`. A folder is listed if it has any file, kept version or marker."""
+    only_deleted: bool = False
+    """Whether to list only the newest kept version of each file that doesn't exist, besides the folders."""
+    prefix: Name = b""
+    start: Name = b""
+    before: int = VERSION_MAX
+    """Of the file with the name `start`, only lower ids are listed."""
+
+
+@value
+class FindInstant:
+    """Ask for the `FoundInstant` that stands for a version or a date, if the files are completely known then."""
+
+    when: int
+    is_date: bool = False
+    """Whether `when` is in microseconds since 1970."""
+    is_prefix: bool = True
+    name: Name = b""
+
+
+@value
+class ListRules:
+    """Ask for `RulePage` items with the rules that apply to any name with a prefix that the client may read."""
+
+    prefix: Name = b""
 
 
 @value
@@ -161,6 +216,8 @@ class Dump:
     """Whether the files have their dates and attributes."""
     skips_lost: bool = False
     """Whether a `LostFile` takes the place of a file that can't be read. An empty page is then a sign of life."""
+    with_kept: bool = False
+    """Whether to include the rules, and the kept versions as files (:mod:`fileserver.store.kept.dump_view`)."""
 
 
 @value
@@ -191,12 +248,13 @@ class GetProgress:
     """Ask for the `Progress` of the client's watch."""
 
 
-StreamQuery: TypeAlias = ListFiles | Dump | Log
+StreamQuery: TypeAlias = ListFiles | Dump | Log | ListVersions | ListAllVersions | FindInstant | ListRules
 SimpleQuery: TypeAlias = (
     Read
     | ReadRange
     | Stat
     | Info
+    | FindVersion
     | ReadMany
     | ReadEntry
     | ListUploads

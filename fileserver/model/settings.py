@@ -1,7 +1,8 @@
-"""Users and quotas as text, as backups have them.
+"""Users, quotas and rules as text, as backups have them.
 
 Each line is ``user <name> <setting>``, where the setting is one that :class:`~fileserver.model.users.Settings` reads,
-or ``quota <bytes> <files> <prefix>``.
+``quota <bytes> <files> <prefix>``, or one of :mod:`fileserver.model.retention`. A line ``rows <count>`` says how many
+of the backup's files stand for kept versions and markers.
 """
 
 from __future__ import annotations
@@ -13,6 +14,7 @@ import attrs
 
 from fileserver.model.files import MAX_EXPTIME_SECONDS, QUOTA_PREFIX_BYTES_MAX, Name
 from fileserver.model.quotas import Quota
+from fileserver.model.retention import RETENTION_WORDS, Retention
 from fileserver.model.users import REQUESTS, SETTINGS_BYTES_MAX, USER_BYTES_MAX, User
 
 _NO_SETTING: Final = REQUESTS + b" 0"
@@ -21,10 +23,12 @@ _NO_SETTING: Final = REQUESTS + b" 0"
 
 @attrs.frozen
 class ClusterSettings:
-    """All users with their settings, which include the hashes of their tokens, and all quotas."""
+    """All users with their settings, which include the hashes of their tokens, all quotas and all rules."""
 
     users: Mapping[Name, bytes]
     quotas: Collection[Quota]
+    retention: Retention = attrs.field(factory=Retention)
+    rows: int = 0
 
     @classmethod
     def of(cls, users: Mapping[Name, User], quotas: Collection[Quota]) -> ClusterSettings:
@@ -35,17 +39,22 @@ class ClusterSettings:
     def parse(cls, text: bytes) -> ClusterSettings:
         """Read what `encode` returned. Raises ValueError."""
         users: dict[Name, list[bytes]] = {}
-        quotas = []
+        quotas, rules, rows = [], [], 0
         for line in text.splitlines():
-            word, name, value = line.split(b" ", 2)
-            if word == b"user":
-                users.setdefault(name, []).append(value + b"\n")
-            elif word == b"quota":
-                files, prefix = value.split(b" ")
+            word, name, *value = line.split(b" ", 2)
+            if word == b"user" and value:
+                users.setdefault(name, []).append(value[0] + b"\n")
+            elif word == b"quota" and value:
+                files, prefix = value[0].split(b" ")
                 quotas.append(Quota(prefix, int(name), int(files)))
+            elif word in RETENTION_WORDS:
+                rules.append(line)
+            elif word == b"rows":
+                rows = int(name)
             else:
                 raise ValueError("a line is about neither a user nor a quota")
-        return cls({name: b"".join(lines) for name, lines in users.items()}, quotas)
+        joined = {name: b"".join(lines) for name, lines in users.items()}
+        return cls(joined, quotas, Retention.parse(b"\n".join(rules)), rows)
 
     def encode(self) -> bytes:
         """Return a line for each setting."""
@@ -55,6 +64,7 @@ class ClusterSettings:
             for line in text.splitlines() or [b""]
         ]
         lines += [b"quota %d %d %b\n" % (each.bytes_max, each.files_max, each.prefix) for each in self.quotas]
+        lines += [*self.retention.lines(), b"rows %d\n" % self.rows if self.rows else b""]
         return b"".join(lines)
 
 

@@ -15,7 +15,7 @@ version  what is new
 3        the history has a budget for large content, to which `ForgetContent` is limited; `ForgetDeleted`; limits for
          the pieces of a file and the work of a proposal; renamed files have the date of the rename as well;
          snapshots have large files in columns; stagings have deadlines; `StageBlob`, and batches that name blobs;
-         quotas count whole blobs
+         quotas count whole blobs; rules that keep versions, and lifecycle rules
 =======  ==========================================================================================================
 """
 
@@ -43,5 +43,6 @@ RENAME_DATES_SINCE: Final = 3
 BLOB_COLUMNS_SINCE: Final = 3
 STAGING_DEADLINES_SINCE: Final = 3
 BLOBS_BESIDE_LOG_SINCE: Final = 3
+KEPT_VERSIONS_SINCE: Final = 3
 UNUSED_BYTES_COUNT_SINCE: Final = 3
 """Quotas count whole blobs, also if a file or an upload has only a range of one."""

@@ -19,6 +19,7 @@ from fileserver.model.files import (
     Name,
     attributes_bytes,
 )
+from fileserver.model.kept import Version, VersionKind
 from fileserver.model.names import path_of
 
 JSON_BYTES_MAX: Final = 100_000
@@ -26,6 +27,14 @@ JSON_BYTES_MAX: Final = 100_000
 _HIDDEN: Final = frozenset((FLAGS_ATTRIBUTE, RENAMED_ATTRIBUTE))
 _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 _MICROSECOND: Final = timedelta(microseconds=1)
+_MALFORMED: Final = (KeyError, TypeError, AttributeError, OverflowError, RecursionError)
+_KINDS: Final = {
+    (True, False): VersionKind.KEPT,
+    (True, True): VersionKind.MARKER,
+    (False, False): VersionKind.RECENT,
+    (False, True): VersionKind.RECENT_DELETION,
+}
+"""By the keys ``kept`` and ``deleted``."""
 _encode_json: Final = json.JSONEncoder(ensure_ascii=False).encode
 
 
@@ -99,16 +108,19 @@ def encode_entry(name: Name, file: File, clock_us: int, renamed_us: int = 0) -> 
 def parse_entry(line: bytes) -> tuple[Name, File]:
     """Return what `encode_entry` was given, without content and for the clock 0. Raises ValueError."""
     try:
-        values = json.loads(line.decode())
-        name = values["name"].encode()
-        if values.get("folder"):
-            return name, FOLDER
-        modified_us = _microseconds(values["modified"]) if values["modified"] else 0
-        deadline_us = int(values["expires_in"] or 0) * MICROSECONDS
-        attributes = attributes_of(values["attributes"]) if values["attributes"] else ()
-        return name, File(int(values["version"]), deadline_us, int(values["size"]), b"", attributes, modified_us)
-    except (KeyError, TypeError, AttributeError, OverflowError, RecursionError) as error:
+        return _entry_in(json.loads(line.decode()))
+    except _MALFORMED as error:
         raise ValueError(f"not the description of a file: {error}") from error
+
+
+def _entry_in(values: Any) -> tuple[Name, File]:
+    name = values["name"].encode()
+    if values.get("folder"):
+        return name, FOLDER
+    modified_us = _microseconds(values["modified"]) if values["modified"] else 0
+    deadline_us = int(values["expires_in"] or 0) * MICROSECONDS
+    attributes = attributes_of(values["attributes"]) if values["attributes"] else ()
+    return name, File(int(values["version"]), deadline_us, int(values["size"]), b"", attributes, modified_us)
 
 
 def parse_renamed_us(line: bytes) -> int:
@@ -117,6 +129,55 @@ def parse_renamed_us(line: bytes) -> int:
         return _microseconds(date) if b'"renamed"' in line and (date := json.loads(line).get("renamed")) else 0
     except (TypeError, OverflowError) as error:
         raise ValueError(f"not the date of a rename: {error}") from error
+
+
+def encode_version(version: Version, clock_us: int) -> bytes:
+    """Return a version as `encode_entry` does, with more keys. Those that would be false or unknown are left out."""
+    entry, kind = encode_entry(version.name, version.file, clock_us, version.renamed_us), version.kind
+    if kind is VersionKind.FOLDER:
+        return entry
+    optional = {
+        "deleted": version.is_deletion,
+        "kept": kind in (VersionKind.KEPT, VersionKind.MARKER),
+        "latest": version.is_latest,
+        "replaced": format_date(version.replaced_us),
+        "null": version.is_null,
+        "id": version.id != version.file.version and version.id,
+    }
+    more = {"client": version.client.decode("utf-8", "replace") or None} | {
+        key: it for key, it in optional.items() if it
+    }
+    if version.clock_us:
+        more["age"] = max(clock_us - version.clock_us, 0) // MICROSECONDS
+    return b"%b, %b" % (entry[:-1], _to_json(more).encode()[1:])
+
+
+def parse_version(line: bytes) -> Version:
+    """Return what `encode_version` was given, for the clock 0. Raises ValueError."""
+    try:
+        values = json.loads(line.decode())
+        name, file = _entry_in(values)
+        if not file.version:
+            return Version(name, VersionKind.FOLDER, file, 0)
+        is_latest = bool(values.get("latest"))
+        kind = _KINDS[bool(values.get("kept")), bool(values.get("deleted"))]
+        replaced_us, renamed_us = (
+            _microseconds(values[key]) if key in values else 0 for key in ("replaced", "renamed")
+        )
+        return Version(
+            name,
+            VersionKind.CURRENT if is_latest and kind is VersionKind.RECENT else kind,
+            file,
+            int(values.get("id", file.version)),
+            (values["client"] or "").encode(),
+            bool(values.get("null")),
+            is_latest,
+            replaced_us,
+            -int(values["age"]) * MICROSECONDS - 1 if "age" in values else 0,
+            renamed_us,
+        )
+    except _MALFORMED as error:
+        raise ValueError(f"not the description of a version: {error}") from error
 
 
 @lru_cache(maxsize=256)

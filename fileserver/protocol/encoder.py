@@ -12,7 +12,7 @@ from typing import Any, Final
 from fileserver.model.commands import Command, ImportFile, Proposal, RequestId, Write
 from fileserver.model.contents import loaded_pieces
 from fileserver.model.files import VERSION_MAX, flags_of
-from fileserver.model.queries import ListFiles, Read
+from fileserver.model.queries import ListAllVersions, ListFiles, ListVersions, Read
 from fileserver.model.values import replace
 from fileserver.protocol.details import encode_attributes
 from fileserver.protocol.fields import NUMBYTES
@@ -78,11 +78,18 @@ def _plain_write(write: Command, once: RequestId | None) -> list[bytes] | None:
 
 def _encode(request: Any, once: RequestId | None) -> list[bytes]:
     if type(request) is ListFiles and (
-        request.start or request.limit is not None or request.with_details != request.with_folders
+        request.start
+        or request.limit is not None
+        or request.with_details != request.with_folders
+        or request.at is not None
     ):
         # A page needs a count, and a start in front of its prefix.
         limit = VERSION_MAX if request.limit is None else request.limit
         request = replace(request, start=request.start or request.prefix, limit=limit)
+    elif type(request) is ListAllVersions and not request.start and request.prefix:
+        request = replace(request, start=request.prefix, before=VERSION_MAX)
+    elif type(request) is ListVersions and request.limit is None and request.before != VERSION_MAX:
+        request = replace(request, limit=VERSION_MAX)
     rule = _rule_for(request)
     if not rule.content_attribute:
         return [_line(rule, request, once, 0)]
@@ -93,6 +100,8 @@ def _encode(request: Any, once: RequestId | None) -> list[bytes]:
 
 
 def _rule_for(request: object) -> Rule:
+    if type(request) is ListFiles and request.at is not None:
+        return RULES[b"past"]
     for rule in _RULES_OF.get(type(request), ()):
         if not rule.fixed or all(getattr(request, name) == value for name, value in rule.fixed.items()):
             return rule
@@ -101,9 +110,11 @@ def _rule_for(request: object) -> Rule:
 
 def _line(rule: Rule, request: Any, once: RequestId | None, content_bytes: int) -> bytes:
     words: list[bytes] = []
+    number = len(rule.fields)
     for name, parse, encode, default in reversed(rule.fields):
+        number -= 1
         value = content_bytes if parse is NUMBYTES.parse else getattr(request, name)
-        if words or value != default:  # Defaults at the end are left out.
+        if words or value != default or number < rule.required:  # Defaults at the end are left out.
             words.append(encode(value))
     words.append(rule.word)
     words.reverse()

@@ -6,7 +6,7 @@ import re
 from collections.abc import Callable
 from typing import Any, Final, NamedTuple
 
-from fileserver.model.commands import ANY_VERSION
+from fileserver.model.commands import ANY_VERSION, SAME_LIMIT
 from fileserver.model.files import (
     DATE_US_MAX,
     FLAGS_MAX,
@@ -15,6 +15,7 @@ from fileserver.model.files import (
     QUOTA_PREFIX_BYTES_MAX,
     VERSION_MAX,
 )
+from fileserver.model.kept import LATEST_ID, At, RuleState
 from fileserver.model.names import is_forbidden, is_too_long
 from fileserver.model.users import USER_BYTES_MAX
 
@@ -111,6 +112,10 @@ def _number_between(least: int, most: int, complaint: str) -> Field:
     return Field(parse)
 
 
+def _version_or_instant(word: bytes) -> int | At:
+    return At(VERSION.parse(word[1:])) if word.startswith(b"@") else int(VERSION.parse(word))
+
+
 def _or_star(field: Field, meaning: object) -> Field:
     """Return a field that also accepts ``*``."""
     return Field(
@@ -128,6 +133,12 @@ USER_OR_ALL: Final = _or_star(CLIENT, b"")
 VERSION: Final = _number("the version")
 VERSION_OR_ANY: Final = _or_star(VERSION, ANY_VERSION)
 VERSION_OR_NOW: Final = _or_star(VERSION, None)
+VERSION_OR_INSTANT: Final = Field(
+    _version_or_instant, lambda value: b"@%d" % value.version if isinstance(value, At) else b"%d" % value
+)
+ID_OR_LATEST: Final = _or_star(VERSION, LATEST_ID)
+LIMIT_OR_SAME: Final = _or_star(_number("the limit"), SAME_LIMIT)
+RULE_STATE: Final = _number_between(0, int(max(RuleState)), "the state is not a whole number")
 COUNT: Final = _number("the first byte or the count")
 UPLOAD: Final = Field(_upload_id, _same)
 PART: Final = _number("the number of the part")
@@ -136,6 +147,7 @@ SERVER_ID: Final = _number("the id of the server")
 EXPTIME: Final = _number_between(0, MAX_EXPTIME_SECONDS, "the exptime is not a whole number of seconds")
 REQUEST_NUMBER: Final = _number_between(1, VERSION_MAX, "the number of the change is not a whole number")
 SWITCH: Final = _number_between(0, 1, "the switch is not a whole number")
+BOOLEAN: Final = Field(lambda word: bool(SWITCH.parse(word)))
 FLAGS: Final = _number_between(0, FLAGS_MAX, "the flags are not a whole number")
 DATE: Final = _number_between(0, DATE_US_MAX, "the date is not a whole number of microseconds")
 QUOTA_LIMIT: Final = Field(_quota_limit)

@@ -16,6 +16,7 @@ For example, type the first two lines, and the server answers with the third:
   OK 1
 
 <name>      a file's path, with %20 for a space; a folder ends in /
+<version>   in read, range and info, @7 means: as the file was at version 7
 <target>    the new name or prefix; a file that is there is replaced
 <numbytes>  size of the content in bytes, without the line end after it
 <exptime>   seconds until the file expires; 0 means never. Without it a file
@@ -28,7 +29,7 @@ The same request again gets the same reply, and the change is made once.
 
 Replies:
   OK [<version>]                           the change was made
-  OK <number of files>                     for rename-all and delete-all
+  OK <number of files>                     for the requests that end in -all
   CONTENTS <version> <numbytes> <exptime>  the content is on the next line
   STAT <version> <numbytes> <exptime>
   LIST <numbytes>                          a line for each file follows:

@@ -20,7 +20,9 @@ from fileserver.model.commands import (
     CompleteUpload,
     Copy,
     CopyPart,
+    CopyVersion,
     ImportFile,
+    ImportVersion,
     Proposal,
     PutPart,
     RequestId,
@@ -42,7 +44,9 @@ _CR: Final = b"\r"
 _CRLF: Final = b"\r\n"
 _LINE_BYTES_SEARCHED: Final = LINE_BYTES_MAX + len(_CRLF)
 _NO_CHANGE_FOLLOWS: Final = "attributes must be followed by write, cas or copy"
-_TakesAttributes: TypeAlias = Write | Cas | Copy | ImportFile | BeginUpload | PutPart | CopyPart | CompleteUpload
+_TakesAttributes: TypeAlias = (
+    Write | Cas | Copy | CopyVersion | ImportFile | ImportVersion | BeginUpload | PutPart | CopyPart | CompleteUpload
+)
 _match_plain: Final = re.compile(
     rb"""(?:
         read[ ]([!-~]{1,1024})
@@ -262,10 +266,10 @@ def _with_details(request: Request, details: SetDetails | BadRequest) -> Request
         attributes = with_flags(flags_of(command.attributes), parse_attributes(bytes_of(details.content)))
     except ValueError as error:
         return BadRequest(str(error), False)
-    if isinstance(command, ImportFile):
+    if isinstance(command, ImportFile | ImportVersion):
         command = replace(command, modified_us=details.modified_us)
     elif details.modified_us:
         return BadRequest("only an import can set the date of a file; use the attribute mtime", False)
-    elif isinstance(command, Copy):
+    elif isinstance(command, Copy | CopyVersion):
         command = replace(command, keeps_attributes=False)
     return Proposal((replace(command, attributes=attributes) if attributes else command,), request.once)

@@ -21,6 +21,8 @@ from fileserver.model.answers import (
     Excerpt,
     FilePage,
     Files,
+    FoundInstant,
+    FoundVersion,
     Key,
     Locations,
     LostFile,
@@ -28,16 +30,19 @@ from fileserver.model.answers import (
     PartList,
     Progress,
     Quotas,
+    RulePage,
     Status,
     StreamItem,
     UploadList,
     Users,
+    VersionPage,
     Watching,
 )
-from fileserver.model.commands import Aborted, DeleteAll, Proposal, RenameAll, Result
+from fileserver.model.commands import Aborted, DeleteAll, Proposal, Purge, RenameAll, Result, RevertAll
 from fileserver.model.contents import Content, Piece, pieces_of, size_of
 from fileserver.model.errors import (
     OVER_QUOTA,
+    OVER_QUOTA_KEPT,
     Busy,
     Denied,
     Error,
@@ -54,9 +59,9 @@ from fileserver.model.errors import (
 from fileserver.model.events import Event, EventKind
 from fileserver.model.files import MICROSECONDS, File, Name, flags_of, remaining_seconds
 from fileserver.model.multipart import MultipartUpload
-from fileserver.model.queries import Dump, Log, StreamQuery
+from fileserver.model.queries import Dump, ListAllVersions, ListFiles, ListRules, ListVersions, Log, StreamQuery
 from fileserver.model.users import TOKEN, User
-from fileserver.protocol.details import encode_attributes, encode_entry
+from fileserver.protocol.details import encode_attributes, encode_entry, encode_version
 from fileserver.protocol.help import help_text
 
 DIR_BYTES_MAX: Final = 512 << 20
@@ -72,6 +77,9 @@ NO_SETTINGS: Final = b"none"
 """The placeholder line for a user without any settings."""
 JOINED_BYTES_MAX: Final = 16 * 1024
 """Content up to this size is copied into the reply, which is cheaper than sending pieces."""
+_COUNTING: Final = (RenameAll, DeleteAll, RevertAll, Purge)
+"""The commands whose result is a count, which may be 0."""
+_WORDS: Final = {Log: b"LOG", ListVersions: b"VERSIONS", ListAllVersions: b"VERSIONS", ListRules: b"RULES"}
 _WATCH_RETRY_SECONDS: Final = 1
 _COMMIT: Final = b"COMMIT %d\r\n"
 
@@ -115,7 +123,7 @@ def encode_results(results: Sequence[Result], proposals: Sequence[Proposal]) -> 
 
 def _encode_result(result: Result, proposal: Proposal) -> bytes:
     if isinstance(result, int):
-        has_number = result or proposal.is_transaction or isinstance(proposal.commands[0], RenameAll | DeleteAll)
+        has_number = result or proposal.is_transaction or isinstance(proposal.commands[0], _COUNTING)
         return b"OK %d\r\n" % result if has_number else OK
     if isinstance(result, File):  # The client has reused the number of a request that had such a result.
         return b"OK %d\r\n" % result.version
@@ -123,7 +131,8 @@ def _encode_result(result: Result, proposal: Proposal) -> bytes:
         return encode_error(result)
     reply = encode_error(result.error)
     # All commands together exceed a quota, not one of them.
-    name = result.name_among(proposal.commands) if proposal.is_transaction and result.error != OVER_QUOTA else b""
+    has_name = proposal.is_transaction and result.error not in (OVER_QUOTA, OVER_QUOTA_KEPT)
+    name = result.name_among(proposal.commands) if has_name else b""
     return b"%b %b\r\n" % (reply[:-2], name) if name else reply
 
 
@@ -144,6 +153,8 @@ def _encode_other_answer(answer: Answer) -> bytes | Sequence[Piece]:  # noqa: C9
             return b"STAT %d %d %d\r\n" % (file.version, file.size, file.exptime(clock_us))
         case Details(name, file, clock_us, renamed_us):
             return b"".join(_sized(b"INFO", [encode_entry(name, file, clock_us, renamed_us)]))
+        case FoundVersion(version, clock_us):
+            return b"".join(_sized(b"VERSION", [encode_version(version, clock_us)]))
         case Excerpt(file, clock_us, content, with_details):
             numbers = file.version, size_of(content), file.exptime(clock_us), file.size
             details = _details(file) if with_details else b""
@@ -209,7 +220,7 @@ def encode_stream(
     A list or log begins with its size, so all of it comes at the end. An error ends the reply in place of that.
     """
     is_dump = isinstance(query, Dump)
-    with_details = not isinstance(query, Log) and query.with_details
+    with_details = isinstance(query, ListFiles | Dump) and query.with_details
     collected: list[bytes] = []
     collected_bytes = 0
     for item in items:
@@ -220,26 +231,36 @@ def encode_stream(
                 yield encode_dump_head(item)
             case LostFile():
                 yield (encode_lost_file(item.name),)
-            case FilePage():
-                if isinstance(query, Dump):
-                    is_checking = query.skips_lost and not item.files
-                    yield (CHECKING,) if is_checking else encode_dumped_files(item, with_details=with_details)
-                else:
-                    collected.append(_entry_lines(item) if with_details else encode_listed_files(item))
-                    collected_bytes += len(collected[-1])
-                    if with_details and collected_bytes > DIR_BYTES_MAX:
-                        why = f"the listing is larger than {DIR_BYTES_MAX} bytes; get it in parts with dir-page"
-                        yield (encode_error(invalid(why)),)
-                        return
-                    yield ()
-            case EventPage(events, clock_us):
-                collected.append(b"".join([_log_line(event, clock_us) for event in events]))
+            case FilePage() if isinstance(query, Dump):
+                is_checking = query.skips_lost and not item.files
+                yield (CHECKING,) if is_checking else encode_dumped_files(item, with_details=with_details)
+            case FilePage() | EventPage() | VersionPage() | RulePage():
+                collected.append(_lines_of(item, with_details=with_details))
+                collected_bytes += len(collected[-1])
+                if collected_bytes > DIR_BYTES_MAX and (with_details or isinstance(item, VersionPage)):
+                    why = f"the listing is larger than {DIR_BYTES_MAX} bytes; get it in parts with "
+                    yield (encode_error(invalid(why + ("dir-page" if with_details else "a count"))),)
+                    return
                 yield ()
+            case FoundInstant(instant):
+                yield (b"INSTANT %d @%d\r\n" % instant,)
+                return
             case _:
                 yield (encode_error(item),)
                 return
-    word = b"LOG" if isinstance(query, Log) else b"DIR" if with_details else b"LIST"
-    yield (END,) if is_dump else _sized(word, collected)
+    yield (END,) if is_dump else _sized(_WORDS.get(type(query), b"DIR" if with_details else b"LIST"), collected)
+
+
+def _lines_of(page: FilePage | EventPage | VersionPage | RulePage, *, with_details: bool) -> bytes:
+    match page:
+        case FilePage():
+            return _entry_lines(page) if with_details else encode_listed_files(page)
+        case EventPage(events, clock_us):
+            return b"".join([_log_line(event, clock_us) for event in events])
+        case VersionPage(versions, clock_us):
+            return b"".join([encode_version(version, clock_us) + b"\n" for version in versions])
+        case _:
+            return b"".join(page.retention.lines())
 
 
 def encode_dump_head(head: DumpHead) -> Sequence[bytes]:

@@ -8,6 +8,7 @@ reply                                 items
 ``OK``, ``OK <version>``, ``QUEUED``  `Done`, the version, `Queued`
 an error                              an `Error`; `AbortedAt` if it names the file at which a transaction was refused
 ``LIST``, ``DIR``, ``LOG``            a `FilePage` or `EventPage` for the lines that have arrived, and so on; then `End`
+``VERSIONS``, ``RULES``               a `VersionPage` or `RulePage` in the same way
 ``DUMP``                              `DumpHead`, `FilePage` and `LostFile` items, and `End`; an error may cut it short
 ``EVENT``, ``CHANGE``                 an `EventPage` with one event
 ``COMMIT``                            an `EventPage` with one commit and no event
@@ -39,6 +40,8 @@ from fileserver.model.answers import (
     EventPage,
     Excerpt,
     FilePage,
+    FoundInstant,
+    FoundVersion,
     Key,
     Locations,
     LostFile,
@@ -46,10 +49,12 @@ from fileserver.model.answers import (
     PartList,
     Progress,
     Quotas,
+    RulePage,
     Status,
     StreamItem,
     UploadList,
     Users,
+    VersionPage,
     Watching,
 )
 from fileserver.model.blobs import BlobId, Location
@@ -57,11 +62,13 @@ from fileserver.model.contents import PIECE_BYTES
 from fileserver.model.errors import Error
 from fileserver.model.events import Event
 from fileserver.model.files import MICROSECONDS, File, Name, with_flags
+from fileserver.model.kept import Instant
 from fileserver.model.multipart import MultipartUpload, UploadedPart
 from fileserver.model.quotas import Quota
+from fileserver.model.retention import Retention
 from fileserver.model.users import LEVELS, REQUESTS, TOKEN, User
 from fileserver.model.values import value
-from fileserver.protocol.details import parse_attributes, parse_entry, parse_renamed_us
+from fileserver.protocol.details import parse_attributes, parse_entry, parse_renamed_us, parse_version
 from fileserver.protocol.error_parser import AbortedAt, parse_error
 from fileserver.protocol.replies import EVENT_WORDS, NO_SETTINGS, NOBODY
 from fileserver.protocol.reply_buffer import LINE_BYTES_MAX, MalformedReplyError, ReplyBuffer, malformed
@@ -408,6 +415,8 @@ _FORMS: Final = {
     b"CONTENTS": _form(b"CONTENTS <n> <size> <n>[ <n>][ @<n> <json>]", _contents, is_file=True),
     b"STAT": _form(b"STAT <n> <n> <n>", _metadata),
     b"INFO": _form(b"INFO <size>", lambda _size, line: Details(*parse_entry(line), 0, parse_renamed_us(line))),
+    b"VERSION": _form(b"VERSION <size>", lambda _size, line: FoundVersion(parse_version(line), 0)),
+    b"INSTANT": _form(b"INSTANT <n> @<n>", lambda *numbers: FoundInstant(Instant(*map(int, numbers)))),
     b"ENTRY": _form(b"ENTRY <n> <kind> <size> <word>", _entry, is_file=True),
     b"WATCH": _form(b"WATCH <n>", lambda after: Watching(int(after))),
     b"PROGRESS": _form(b"PROGRESS <n>", lambda version: Progress(int(version))),
@@ -427,6 +436,8 @@ _LISTINGS: Final[dict[bytes, Callable[[bytes], StreamItem]]] = {
     b"LIST": _file_page,
     b"DIR": lambda lines: FilePage([*map(parse_entry, lines.split(b"\n"))], 0),
     b"LOG": _event_page,
+    b"VERSIONS": lambda lines: VersionPage([*map(parse_version, lines.split(b"\n"))], 0),
+    b"RULES": lambda lines: RulePage(Retention.parse(lines)),
 }
 _SIZED: Final = _form(rb"\w+ <size>")
 _DUMP: Final = _form(b"DUMP <n> <n>")

@@ -5,7 +5,7 @@ from __future__ import annotations
 import logging
 import time
 from collections import deque
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import closing
 from io import BytesIO
 from typing import Final
@@ -24,6 +24,7 @@ from fileserver.server.backend.status import versions_of
 from fileserver.server.frontends.client_loop import ClientLoop
 from fileserver.server.frontends.limits import Limits, raise_open_files_limit
 from fileserver.server.resources.memory_watch import MemoryWatch
+from fileserver.server.resources.pruner import Pruner
 from fileserver.server.service.answer_times import AnswerTimes
 from fileserver.server.service.backend import ClockCallback
 from fileserver.server.service.batches import ChangeBatch, QueryBatch
@@ -74,6 +75,18 @@ class AloneBackend:
             payload = batch.encode(SUPPORTED_VERSION, time.time_ns() // 1000)
             batch.applied(store.apply(clock_us, self.session, BytesIO(payload)))
         self._clock_waiters.tell(clock_us)
+
+    def pruner(self, sleep: Callable[[int], Awaitable[None]]) -> Pruner:
+        """Return the task that removes what is due."""
+
+        async def execute(payload: bytes) -> None:
+            while not self.store.begin_to_advance(clock_us := self.clock_us()):
+                await sleep(0)
+            self.store.apply(clock_us, self.session, BytesIO(payload))
+            self._wake()
+            await sleep(0)
+
+        return Pruner(self.store, execute, sleep, lambda: True, self.clock_us, lambda: time.time_ns() // 1000)
 
     def deadline_us(self) -> int:
         """Return when the next file expires."""
@@ -162,6 +175,10 @@ class AloneBackend:
         }
 
 
+async def _sleep(pause_us: int) -> None:
+    await trio.sleep(pause_us / MICROSECONDS)
+
+
 async def serve_alone(
     host: str = "127.0.0.1",
     port: int = 8080,
@@ -191,6 +208,7 @@ async def serve_alone(
     with closing(loop):
         async with stop_in_order() as stop_requested, trio.open_nursery() as nursery:
             nursery.start_soon(backend.memory.watch, backend.store)
+            nursery.start_soon(backend.pruner(_sleep).run)
             await nursery.start(clients.run)
             nursery.start_soon(clients.run_loop, backend.turn, backend.deadline_us)
             _log.info("serving alone", extra={"host": host, "port": port})

@@ -44,6 +44,7 @@ from fileserver.server.frontends.memcached.conversation import MemcachedConversa
 from fileserver.server.http.gateway_process import GatewayProcess
 from fileserver.server.monitoring.metrics import Metrics
 from fileserver.server.resources.free_memory import usable_bytes
+from fileserver.server.resources.pruner import pruner_for
 from fileserver.server.resources.reclaimer import Reclaimer
 from fileserver.server.service.access import AccessControl
 from fileserver.server.service.service import Service
@@ -125,7 +126,7 @@ async def serve(
         access = AccessControl(store, await trio.to_thread.run_sync(write_operator_token, directory), record)
         blob_directory = BlobDirectory(storage.filesystem, directory, storage.health)
         blobs = BlobStore(blob_directory, store, node, _blob_options(config), runtime, _log_event)
-        backend = ClusterBackend(config, node, store, blobs, runtime, lambda: time.time_ns() // 1000)
+        backend = ClusterBackend(config, node, store, blobs, runtime, _date_us)
         service = Service(backend, runtime.now_us, loop.wake, access, may_stop=config.allow_stop)
         listeners = {port: await _listen(listening.addresses.get(port)) for port in PORTS if port != "peer"}
 
@@ -168,6 +169,7 @@ async def serve(
                 *blobs.tasks(),
                 backend.watch,
                 *Reclaimer(store, node, runtime, _log_event, blobs.has_migrated).tasks(),
+                pruner_for(store, node, runtime, backend.clock_us, _date_us).run,
                 gateway.run,
                 encryption.follow_files,
             ):
@@ -307,3 +309,7 @@ def _limits(config: ClusterConfig) -> Limits:
 def _log_event(event: str, **details: object) -> None:
     """Log what the node reports: as a warning if it says why something is wrong."""
     (_log.warning if "why" in details else _log.info)(event, extra=details)
+
+
+def _date_us() -> int:
+    return time.time_ns() // 1000

@@ -5,8 +5,8 @@ Theory of operation
     author's permissions. Changes of files go into an overlay, which later commands of the proposal see and nobody else.
     `Changes.commit` checks the quotas against their net effect, and then updates the table and the history.
 
-    So permissions, quotas and history follow from what a command does, and a refused proposal has nothing to undo.
-    The same goes for dropping outdated checksums, and for the limit on the work of a proposal.
+    So permissions, quotas, the history and kept versions follow from what a command does, and a refused proposal has
+    nothing to undo. The same goes for dropping outdated checksums, and for the limit on the work of a proposal.
 """
 
 from __future__ import annotations
@@ -19,14 +19,27 @@ from typing import Final, NamedTuple, TypeAlias
 from fileserver.model.blobs import is_blob
 from fileserver.model.commands import BY_PREFIX_FILES_MAX, PREFIXES_MAX, STEPS_MAX, StageBlob
 from fileserver.model.contents import Content, join_contents, pieces_of, size_of, unused_bytes
-from fileserver.model.errors import DENIED, IMPORTING, NO_UPLOAD, OVER_QUOTA, OVERLOADED, STAGING_LOST, Invalid, Reason
+from fileserver.model.errors import (
+    DENIED,
+    IMPORTING,
+    NO_UPLOAD,
+    NOT_FOUND,
+    OVERLOADED,
+    STAGING_LOST,
+    Error,
+    Invalid,
+    Reason,
+)
 from fileserver.model.events import EventKind
 from fileserver.model.files import Attributes, Exptime, File, Name, after_edit, deadline_after, with_renamed_us
+from fileserver.model.kept import RuleState
 from fileserver.model.multipart import ABANDONED_SECONDS, MultipartUpload, UploadedPart, pieces_max
 from fileserver.model.users import Rights
 from fileserver.model.versions import BOUNDED_WORK_SINCE, RENAME_DATES_SINCE
 from fileserver.store.checkpoint import CheckpointState
 from fileserver.store.files.file_table import FEW_ATTRIBUTES
+from fileserver.store.kept.past import Past
+from fileserver.store.kept.version_table import Change
 from fileserver.store.multipart_table import UploadChange, growth_of, unused_growth_of
 from fileserver.store.refused import Refused
 from fileserver.store.staging_table import StagingTable
@@ -58,6 +71,7 @@ class Changes:
         "_effects",
         "_is_staging_lost",
         "_overlay",
+        "_reverted",
         "_selected",
         "_selections",
         "_sources",
@@ -81,6 +95,7 @@ class Changes:
         self._selections = self._selected = self._steps = 0
         self._sources: dict[int, _Source] = {}  # By the new version.
         self._unused: dict[int, int] = {}  # The unused bytes of new versions that have extents.
+        self._reverted: set[int] = set()  # The new versions that quotas don't limit.
         self._effects: list[_Effect] = []
         self._upload_change: UploadChange | None = None
 
@@ -199,6 +214,84 @@ class Changes:
         assert old is not None, "the handler has checked this"
         self._add(EventKind.DELETE, name, old, None)
 
+    # Kept versions
+
+    def read_version(self, name: Name, version: int) -> File | None:
+        """Return a current or kept version of a file that the author may read."""
+        file = self.read(name)
+        return file if file is not None and file.version == version else Past(self._state).version(name, version)
+
+    def differences(self, prefix: Name, at: int) -> list[tuple[Name, File | None]]:
+        """Return the files with a prefix that were different at a version, as they were then."""
+        self._authorize(prefix, self.rights.write)
+        past = Past(self._state)
+        if at > self._state.version:
+            raise Refused(Invalid(Reason.FUTURE_VERSION, (self._state.version,)))
+        if gone := past.unknown((prefix,), at):
+            raise Refused(gone)
+        if (files := past.differences(prefix, at, BY_PREFIX_FILES_MAX)) is None:
+            raise Refused(Invalid(Reason.TOO_MANY_CHANGED, (BY_PREFIX_FILES_MAX,)))
+        return files
+
+    def copy_version(self, name: Name, file: File, target: Name, attributes: Attributes, deadline_us: int = 0) -> File:
+        """Do what `copy` does with a version that may be a kept one."""
+        new = File(
+            self._version + 1, deadline_us, file.size, file.content, with_renamed_us(0, attributes), self.date_us
+        )
+        self._link(_Source(name, file, is_moved=False), target, new)
+        if type(new.content) is tuple:
+            self._spend(len(new.content))
+            self._unused[new.version] = unused_bytes(new.content)
+        return new
+
+    def revert(self, name: Name, file: File) -> File:
+        """Bring back a kept version. That takes no room, so it works even if the mistake has used up the quota."""
+        current = self.open(name)
+        new = self.copy_version(name, file, name, file.attributes, current.deadline_us if current else 0)
+        self._reverted.add(new.version)
+        return new
+
+    def mark_deleted(self, name: Name) -> int:
+        """Add a deletion of a file that doesn't exist, and return its version."""
+        rule = self._state.kept.rules.in_force(name)
+        if rule is None or rule.state is RuleState.ENDED:
+            raise Refused(NOT_FOUND)
+        self._add(EventKind.DELETE, name, None, None)
+        return self._version
+
+    def replace_unkept(self, name: Name, file: File | None) -> int:
+        """Replace or delete a file at once, without any row, and return the version. Call `administer_prefix` first.
+
+        The file keeps its date. Conditions on dates have to notice the change all the same, as after a rename.
+        """
+        state = self._state
+        if file is None:
+            self._record((EventKind.DELETE, name, state.table.get(name), None))
+        else:
+            attributes = with_renamed_us(state.date_us, file.attributes)
+            new = file._replace(version=state.version + 1, attributes=attributes)
+            self._unused[new.version] = unused_bytes(pieces_of(new.content))
+            self._record((EventKind.WRITE, name, state.table.get(name), new), 0, 0)
+        self._version = state.version
+        return state.version
+
+    def _changes(self) -> Iterator[Change]:
+        """Yield the effects that take a version. Call this before the table changes."""
+        state = self._state
+        version = state.version
+        for kind, name, old, new in self._effects:
+            if kind is not None:
+                version += 1
+                place = version, state.version + 1, state.date_us, state.clock_us
+                yield Change(name, old, new, *place, self._client, kind is EventKind.APPEND, self._unused_in(name, old))
+
+    # The overlay
+
+    @property
+    def date_us(self) -> int:
+        """The date of the batch."""
+        return self._state.date_us
+
     @property
     def clock_us(self) -> int:
         """The time of the batch."""
@@ -253,20 +346,12 @@ class Changes:
     def commit(self) -> None:
         """Make the changes of files visible, unless they exceed a quota together."""
         state = self._state
-        table, history = state.table, state.history
-        if table.quotas.by_prefix:
-            growth = [
-                (name, (new.size if new else 0) - (old.size if old else 0), bool(new) - bool(old))
-                for _, name, old, new in self._effects
-            ]
-            if table.quotas.counts_unused and (self._unused or table.unused):
-                unused = self._unused_in
-                growth += [(name, unused(name, new) - unused(name, old), 0) for _, name, old, new in self._effects]
-            if self._upload_change is not None:
-                growth += growth_of(self._upload_change)
-                growth += [(name, size, 0) for name, size in unused_growth_of(self._upload_change, table.quotas)]
-            if not table.quotas.allows(growth):
-                raise Refused(OVER_QUOTA)
+        history = state.history
+        if state.table.quotas.by_prefix:
+            self._check_quotas()
+        if state.kept.rules.by_prefix:
+            for change in self._changes():
+                state.kept.record(change)
         if self._upload_change is not None:
             state.change_upload(self._upload_change)
         if self._version > state.version + 1 and history.transactions is not None:
@@ -276,6 +361,30 @@ class Changes:
         else:
             for effect in self._effects:
                 self._record(effect)
+
+    def _check_quotas(self) -> None:
+        state, reverted = self._state, self._reverted
+        quotas, effects = state.table.quotas, self._effects
+        if reverted:
+            effects = [each for each in effects if each[3] is None or each[3].version not in reverted]
+        growth = [
+            (name, (new.size if new else 0) - (old.size if old else 0), bool(new) - bool(old))
+            for _, name, old, new in effects
+        ]
+        if quotas.counts_unused and (self._unused or state.table.unused):
+            unused = self._unused_in
+            growth += [(name, unused(name, new) - unused(name, old), 0) for _, name, old, new in effects]
+        if state.kept.rules.by_prefix:
+            growth += state.kept.growth(each for each in self._changes() if each.version not in reverted)
+        if self._upload_change is not None:
+            growth += growth_of(self._upload_change)
+            growth += [(name, size, 0) for name, size in unused_growth_of(self._upload_change, quotas)]
+        if exceeded := quotas.exceeded_by(growth):
+            raise Refused(state.quota_error(exceeded))
+
+    def quota_error(self, name: Name) -> Error:
+        """Return the error for a file that doesn't fit into its quotas."""
+        return self._state.quota_error(quota.prefix for quota in self._state.table.quotas.applying_to(name))
 
     def _record_with_links(self) -> None:
         """Apply the effects, and let the history know which content they only share or move."""
@@ -306,7 +415,8 @@ class Changes:
         if old is not None and kind is not None and kind is not EventKind.APPEND:
             history.add_replaced(name, old, old_run)
         if new is None:
-            state.table.remove(name)
+            if old is not None:
+                state.table.remove(name)
             history.add_removal(EventKind.DELETE, name, state.clock_us, self._client)
         else:
             state.table.put(name, new)
@@ -370,6 +480,11 @@ class Changes:
             raise Refused(DENIED)
         if self._is_staging_lost:
             raise Refused(STAGING_LOST)
+        return self._state
+
+    def administer_prefix(self, prefix: Name) -> State:
+        """Return the whole state to an admin of a prefix, for changing only rules and kept versions within it."""
+        self._authorize(prefix, self.rights.admin)
         return self._state
 
     def forget_content(self, last_version: int) -> None:

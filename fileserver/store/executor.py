@@ -20,12 +20,13 @@ from itertools import accumulate, repeat
 from fileserver.model.commands import Aborted, Command, Proposal, Result, Staged
 from fileserver.model.contents import Content, pieces_of, size_of, slice_of
 from fileserver.model.errors import DENIED, IMPORTING, OVERLOADED, STAGING_LOST
-from fileserver.model.files import File, deadline_after
+from fileserver.model.files import File, Name, deadline_after
 from fileserver.model.users import ANONYMOUS, NO_RIGHTS, NOT_SIGNED_IN, Author, Rights
 from fileserver.model.values import replace
 from fileserver.model.versions import EMPTY_TRANSACTIONS_CHECKED_SINCE, TYPED_BATCHES_SINCE
 from fileserver.store.changes import Changes
 from fileserver.store.handlers import handle
+from fileserver.store.kept.version_table import Change
 from fileserver.store.refused import Refused
 from fileserver.store.state import State
 from fileserver.store.writes import Writes
@@ -164,10 +165,25 @@ def _write_all(state: State, writes: Writes) -> range | None:
         if not state.clients.record_all(keys, writes.numbers, versions, clock_us):
             return None
     deadlines = tuple(map(deadline_after, writes.exptimes, repeat(clock_us))) if writes.exptimes else ()
+    if state.kept.rules.by_prefix:
+        _keep_replaced(state, writes, authors)
     replaced = state.table.put_all(names, last_version, deadlines, writes.contents, state.date_us)
     state.version += len(names)
     state.history.add_writes((names, writes.contents, writes.sizes, clock_us, deadlines, authors), *replaced)
     return versions
+
+
+def _keep_replaced(state: State, writes: Writes, authors: Sequence[bytes]) -> None:
+    """Record the writes that have a rule, before the table changes. The others of the run keep their shortcut."""
+    written: dict[Name, File] = {}
+    for at in state.kept.rules.covered(writes.names):
+        name, version, date_us = writes.names[at], state.version + 1 + at, state.date_us
+        old, unused = (
+            (written[name], 0) if name in written else (state.table.get(name), state.table.unused.get(name, 0))
+        )
+        new = written[name] = File(version, 0, writes.sizes[at], writes.contents[at], (), date_us)
+        client = authors[at] if authors else b""
+        state.kept.record(Change(name, old, new, version, version, date_us, state.clock_us, client, False, unused))
 
 
 def _are_permitted(state: State, writes: Writes) -> bool:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from itertools import islice, pairwise
-from typing import Final, assert_never
+from typing import Final
 
 from fileserver.model.commands import (
     ANY_VERSION,
@@ -55,7 +55,6 @@ from fileserver.model.contents import Content, bytes_of, is_loose, join_all, joi
 from fileserver.model.errors import (
     IMPORTING,
     NOT_FOUND,
-    OVER_QUOTA,
     STAGING_LOST,
     TOO_LARGE,
     Invalid,
@@ -80,6 +79,8 @@ from fileserver.model.versions import REAL_FILES_SINCE, RECENT_IMPORTS_SINCE
 from fileserver.store.changes import Changes
 from fileserver.store.checkpoint import CheckpointState
 from fileserver.store.imports import IMPORTED_VERSION_MAX, SKIPPED_VERSIONS, Import
+from fileserver.store.kept.dump_view import DumpView
+from fileserver.store.kept_handlers import handle_kept
 from fileserver.store.refused import Refused
 from fileserver.store.state import State
 
@@ -142,7 +143,7 @@ def handle(command: Command, changes: Changes) -> int | File:  # noqa: C901, PLR
             changes.stagings.copy(changes.session, command.staging, command.target, changes.clock_us)
         case RefuseOverQuota():
             changes.open(command.name)
-            raise Refused(OVER_QUOTA)
+            raise Refused(changes.quota_error(command.name))
         case Extend():
             return _extend(command, changes)
         case Prepend():
@@ -177,7 +178,7 @@ def handle(command: Command, changes: Changes) -> int | File:  # noqa: C901, PLR
         case ForgetDeleted():
             changes.forget_deleted(command.first_version, command.last_version)
         case _:
-            assert_never(command)
+            return handle_kept(command, changes)
     return 0
 
 
@@ -279,7 +280,10 @@ def _put_part(command: PutPart | CopyPart, upload: MultipartUpload, content: Con
 
 
 def _copy_part(command: CopyPart, changes: Changes) -> int:
-    source = changes.read(command.name)
+    source = changes.read_version(command.name, command.if_version)
+    if source is not None:  # A kept version that was made current again is found by its id as well.
+        source = source._replace(version=command.if_version)
+    source = source or changes.read(command.name)
     upload = changes.open_upload(command.target, command.upload)
     content = _require_version(source, command.if_version).content
     return _put_part(command, upload, slice_of(content, command.start, command.start + command.length), changes)
@@ -392,7 +396,7 @@ def _import_file(command: ImportFile, state: State) -> int:
 
 
 def _end_import(command: EndImport, state: State) -> None:
-    """Accept other changes again. The backup's users and quotas take effect at the same instant."""
+    """Accept other changes again. The backup's users, quotas and rules take effect at the same instant."""
     if state.unfinished_import is None:
         return
     if state.unfinished_import.backup != command.name:
@@ -405,18 +409,23 @@ def _end_import(command: EndImport, state: State) -> None:
         state.users.replace_all(settings.users)
     for quota in settings.quotas:
         state.set_quota(quota.prefix, quota.bytes_max, quota.files_max)
+    state.kept.rules.load(settings.retention)
+    state.dated_clock_us = state.clock_us
     state.unfinished_import = None
+    state.on_rules_changed()
 
 
 def _checkpoint(command: Checkpoint, state: State) -> None:
     if state.checkpoint is not None:
-        state.checkpoint.view.close()
+        state.checkpoint.close()
     table = state.table
     summary = f"{state.version} {state.clock_us} {table.digest:x} {state.users.digest:x} {sorted(table.limits())}"
     covers_details = state.cluster_version >= REAL_FILES_SINCE
     if covers_details:
         summary += f" {state.first_date_us} {state.date_us} {state.multipart.digest:x}"
-    state.checkpoint = CheckpointState(command.name, summary.encode(), table.view((b"",), b""), covers_details)
+    text = summary.encode() + b"".join(state.kept.rules.retention().lines())
+    views = table.view((b"",), b""), DumpView(state.kept.index, state.clock_us)
+    state.checkpoint = CheckpointState(command.name, text, *views, covers_details)
 
 
 def _report_digest(command: ReportDigest, checkpoint: CheckpointState | None) -> None:

@@ -2,8 +2,12 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable, Iterable
+from itertools import chain
+
 import attrs
 
+from fileserver.model.errors import OVER_QUOTA, OVER_QUOTA_KEPT, Error
 from fileserver.model.files import Name
 from fileserver.store.blob_table import Sealer
 from fileserver.store.checkpoint import CheckpointState
@@ -11,6 +15,7 @@ from fileserver.store.clients import ClientTable
 from fileserver.store.files.file_table import FileTable
 from fileserver.store.files.history import History
 from fileserver.store.imports import Import
+from fileserver.store.kept.version_table import VersionTable
 from fileserver.store.multipart_table import MultipartTable, UploadChange, growth_of, unused_growth_of
 from fileserver.store.staging_table import StagingTable
 from fileserver.store.users import UserTable
@@ -30,7 +35,14 @@ class State:
     """The date of the last batch that had one. A server that hasn't applied the upgrade yet proposes without dates."""
     first_date_us: int = attrs.field(default=0, init=False)
     """The first date that a batch had. It stands for the dates of older files."""
+    dated_clock_us: int = attrs.field(default=0, init=False)
+    """The clock at `date_us`, from which the date of an expiry follows. Snapshots have it only if there are rules."""
     table: FileTable = attrs.field(factory=FileTable, init=False, repr=False)
+    kept: VersionTable = attrs.field(
+        default=attrs.Factory(lambda self: VersionTable(self.table.quotas), takes_self=True), init=False, repr=False
+    )
+    on_rules_changed: Callable[[], None] = attrs.field(default=lambda: None, init=False, repr=False)
+    """Called whenever a rule may have been added, changed or removed, before any client can see that."""
     stagings: StagingTable = attrs.field(factory=StagingTable, init=False, repr=False)
     multipart: MultipartTable = attrs.field(factory=MultipartTable, init=False, repr=False)
     clients: ClientTable = attrs.field(factory=ClientTable, init=False, repr=False)
@@ -47,13 +59,22 @@ class State:
     """The limit of the history when the snapshot that this was restored from was made; None if that isn't known."""
 
     def set_quota(self, prefix: Name, bytes_max: int, files_max: int) -> None:
-        """Replace the limits for the files and multipart uploads with a prefix; without any, remove the quota."""
+        """Replace the limits for the files, kept versions and uploads with a prefix; without any, remove the quota."""
         self.table.set_quota(prefix, bytes_max, files_max)
         if quota := self.table.quotas.by_prefix.get(prefix):
+            versions, charged_bytes = self.kept.usage(prefix)
+            quota.used_bytes += charged_bytes
+            quota.used_files += versions
             for upload in self.multipart.scan((prefix,)):
                 quota.used_bytes += upload.size
                 quota.used_files += upload.files
                 quota.unused_bytes += sum(size for _, size in unused_growth_of((None, upload), self.table.quotas))
+
+    def quota_error(self, prefixes: Iterable[Name]) -> Error:
+        """Return the error for a change that exceeds these quotas."""
+        rules = self.kept.rules
+        has_rules = any(next(chain(rules.covering(each), rules.within(each)), None) for each in prefixes)
+        return OVER_QUOTA_KEPT if has_rules else OVER_QUOTA
 
     def change_upload(self, change: UploadChange) -> None:
         """Add, replace or remove a multipart upload, and count that for the quotas."""

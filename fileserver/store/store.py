@@ -17,7 +17,8 @@ Theory of operation
     :class:`~fileserver.store.clients.ClientTable`. Recent changes are in a
     :class:`~fileserver.store.files.history.History`. A :class:`~fileserver.store.users.UserTable` says who may do what,
     and a :class:`~fileserver.store.multipart_table.MultipartTable` has the parts of files that clients are still
-    uploading. Large content is in blobs (:mod:`fileserver.store.blob_table`).
+    uploading. Large content is in blobs (:mod:`fileserver.store.blob_table`). The versions that rules keep are in
+    :mod:`fileserver.store.kept`.
 
 Invariants
     Each write, cas, append, delete and expiry takes the next version, without gaps; nothing else takes one. No file has
@@ -35,7 +36,7 @@ import attrs
 from fileserver.model.commands import Result
 from fileserver.model.contents import PIECE_BYTES
 from fileserver.model.events import EventKind
-from fileserver.model.files import File, Name
+from fileserver.model.files import DATE_US_MAX, File, Name
 from fileserver.model.quotas import Quota
 from fileserver.model.versions import (
     BLOBS_SINCE,
@@ -53,6 +54,7 @@ from fileserver.store.files.views import StoreView
 from fileserver.store.formats.batches import Payload, decode_batch
 from fileserver.store.formats.snapshot import StoreRestore, StoreSnapshot
 from fileserver.store.imports import last_skipped_version
+from fileserver.store.kept.version_table import Change
 from fileserver.store.state import State
 
 EXPIRED_AT_ONCE: Final = 250
@@ -84,8 +86,9 @@ class Store(State):
         """
         batch = decode_batch(payload, self.cluster_version)
         self.advance(clock_us)
-        self.date_us = batch.date_us or self.date_us
-        self.first_date_us = self.first_date_us or batch.date_us
+        if batch.date_us:
+            self.date_us, self.dated_clock_us = batch.date_us, self.clock_us
+            self.first_date_us = self.first_date_us or batch.date_us
         results = execute_batch(self, session, batch)
         self.history.trim(self.clock_us)
         return results
@@ -124,11 +127,19 @@ class Store(State):
         return False
 
     def _expire(self, files: int) -> None:
+        if self.kept.rules.by_prefix:
+            self._keep_expiring(files)
         for name, file in self.table.expire(files):
             self.history.add_replaced(name, file)
             self.history.add_removal(EventKind.EXPIRE, name, file.deadline_us)
         self.version += files
         self.history.trim(self.clock_us)
+
+    def _keep_expiring(self, files: int) -> None:
+        for version, (deadline_us, _, name) in enumerate(self.table.deadlines[:files], self.version + 1):
+            date_us = min(self.date_us + deadline_us - self.dated_clock_us, DATE_US_MAX)
+            change = Change(name, self.table.get(name), None, version, version, date_us, deadline_us)
+            self.kept.record(change._replace(old_unused_bytes=self.table.unused.get(name, 0)))
 
     def upgrade(self, cluster_version: int) -> None:
         """Use a higher cluster version from now on. Snapshots of the store neither contain nor change it."""
@@ -263,7 +274,9 @@ class Store(State):
         return blake2b(text.encode(), digest_size=16).hexdigest()
 
     def _totals(self) -> str:
-        return f"{self.version} {self.clock_us} {self.files} {self.bytes} {self.table.digest:x}"
+        totals, kept = f"{self.version} {self.clock_us} {self.files} {self.bytes} {self.table.digest:x}", self.kept
+        rules = len(kept.rules.by_prefix), len(kept.rules.lifecycles)
+        return f"{totals} {rules} {kept.charged_bytes} {kept.digest:x}" if any(rules) else totals
 
     # Snapshots
 
@@ -283,10 +296,12 @@ class Store(State):
     def _replace(self, state: State) -> None:
         """Switch to the state of a snapshot. Open views keep the old table, which doesn't change any more."""
         state.cluster_version, state.checkpoint = self.cluster_version, self.checkpoint
+        state.on_rules_changed = self.on_rules_changed
         for field in attrs.fields(State):
             setattr(self, field.name, getattr(state, field.name))
         self._totals_before_expiry = self._migration = None
         self.upgrade(self.cluster_version)
+        self.on_rules_changed()
 
     # This is the last method, because it hides the built-in `bytes` in the rest of the class.
     @property

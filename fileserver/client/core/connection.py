@@ -40,7 +40,7 @@ from fileserver.client.errors import (
     VersionError,
 )
 from fileserver.config import Address
-from fileserver.model.answers import DumpHead, EventPage, FilePage, Status
+from fileserver.model.answers import DumpHead, EventPage, FilePage, RulePage, Status, VersionPage
 from fileserver.model.commands import Proposal
 from fileserver.model.queries import GetStatus
 from fileserver.protocol.encoder import encode_line
@@ -56,7 +56,7 @@ _REFUSAL_SECONDS: Final = 0.05
 """How long to wait for the reason if the server closes the connection while a request is being sent."""
 _ELECTION_SECONDS: Final = 3.0
 """A server that knows no leader for longer is cut off from the others."""
-_LISTING_ITEMS: Final = frozenset((DumpHead, FilePage, EventPage, End))
+_LISTING_ITEMS: Final = frozenset((DumpHead, FilePage, EventPage, VersionPage, RulePage, End))
 _CLOSING: Final = (BadRequestError, DamagedContentError)
 _KEEPING_CONNECTION: Final = (NoSuchFileError, VersionError, GoneError)
 """After other errors the server may close the connection."""

@@ -9,7 +9,18 @@ from fileserver.client.core.connection import Connection
 from fileserver.client.core.failures import AttemptError
 from fileserver.client.core.messages import encode, expect, successful
 from fileserver.client.errors import ClientError
-from fileserver.model.answers import Contents, Done, DumpHead, Entry, EventPage, Excerpt, FilePage, Watching
+from fileserver.model.answers import (
+    Contents,
+    Done,
+    DumpHead,
+    Entry,
+    EventPage,
+    Excerpt,
+    FilePage,
+    RulePage,
+    VersionPage,
+    Watching,
+)
 from fileserver.model.contents import bytes_of
 from fileserver.protocol.reply_parser import End, Item, Streamed
 from fileserver.protocol.requests import Request
@@ -17,7 +28,7 @@ from fileserver.protocol.requests import Request
 T = TypeVar("T")
 Release: TypeAlias = Callable[[Connection, AttemptError | None], None]
 """Returns a connection to its session, with the failure that has ended its transfer, if any."""
-_BEGINNINGS: Final = (DumpHead, FilePage, EventPage, Watching)
+_BEGINNINGS: Final = (DumpHead, FilePage, EventPage, VersionPage, RulePage, Watching)
 """The first items of replies that have several."""
 
 

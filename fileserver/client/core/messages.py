@@ -17,12 +17,14 @@ from fileserver.client.errors import (
 )
 from fileserver.config import Address
 from fileserver.model import errors
-from fileserver.model.answers import FilePage
+from fileserver.model.answers import FilePage, RulePage, VersionPage
 from fileserver.model.commands import DECLARATIONS, Checkpoint, Proposal, content_in
 from fileserver.model.contents import size_of
 from fileserver.model.errors import Reason
 from fileserver.model.files import File, Name
+from fileserver.model.kept import Version
 from fileserver.model.queries import Dump, ListFiles
+from fileserver.model.retention import Retention
 from fileserver.protocol.encoder import encode_request
 from fileserver.protocol.error_parser import AbortedAt
 from fileserver.protocol.reply_parser import Item
@@ -30,7 +32,7 @@ from fileserver.protocol.requests import Request
 
 T = TypeVar("T")
 Reply: TypeAlias = Item | list[Item]
-"""A successful reply. For `ListFiles`, `Log` and `Dump`, this is a list of the reply's items."""
+"""A successful reply. For listings, logs and dumps, this is a list of the reply's items."""
 
 _Received = TypeVar("_Received", bound=Reply)
 
@@ -93,6 +95,17 @@ def expect(kind: type[T], reply: Reply) -> T:
 def files_in(listing: Reply) -> list[tuple[Name, File]]:
     """Return the files on all pages of a reply. Raises ProtocolError."""
     return [each for page in expect(list, listing) for each in expect(FilePage, page).files]
+
+
+def versions_in(listing: Reply) -> list[Version]:
+    """Return the versions on all pages of a reply. Raises ProtocolError."""
+    return [each for page in expect(list, listing) for each in expect(VersionPage, page).versions]
+
+
+def retention_in(listing: Reply) -> Retention:
+    """Return the rules on all pages of a reply. Raises ProtocolError."""
+    pages = (expect(RulePage, page).retention for page in expect(list, listing))
+    return Retention.parse(b"".join(line for page in pages for line in page.lines()))
 
 
 def successful(item: _Received, server: Address) -> _Received:

@@ -27,7 +27,7 @@ from fileserver.client.core.uploads import Upload
 from fileserver.client.errors import ClientError, DeniedError, NoSuchFileError
 from fileserver.config import Address
 from fileserver.model.answers import DONE
-from fileserver.model.commands import Command, ImportFile, Proposal, name_in
+from fileserver.model.commands import Command, ImportFile, ImportVersion, Proposal, name_in
 from fileserver.model.errors import Error
 from fileserver.model.queries import Query, Stat
 from fileserver.model.users import Author
@@ -295,6 +295,6 @@ async def _send_all(call: Call, commands: Sequence[Command], author: bytes, conn
 
 async def _look_first(connection: Connection, command: Command, seconds: float) -> None:
     """Ask for a file's metadata, so that a redirect to the leader doesn't come after the content."""
-    if not isinstance(command, ImportFile):  # Nothing can be read during an import.
+    if not isinstance(command, ImportFile | ImportVersion):  # Nothing can be read during an import.
         with suppress(NoSuchFileError):
             await connection.request(Stat(name_in(command)), seconds, 0)

@@ -45,6 +45,7 @@ _CODE_OF_STATUS: Final[dict[int, str]] = {
 }
 _CODE_OF_REASON: Final[dict[Reason | None, str]] = {
     Reason.OVER_QUOTA: "QuotaExceeded",
+    Reason.OVER_QUOTA_KEPT: "QuotaExceeded",
     Reason.TOO_LARGE: "EntityTooLarge",
     Reason.CONTENT_TOO_LARGE: "EntityTooLarge",
     Reason.NEEDS_UPGRADE: "NotImplemented",

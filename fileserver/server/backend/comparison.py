@@ -21,6 +21,7 @@ from fileserver.server.backend.unavailability import upgrade_needed
 from fileserver.server.blobs.blob_store import BlobStore
 from fileserver.store.checkpoint import CheckpointState
 from fileserver.store.formats.batches import encode_batch
+from fileserver.store.kept.dump_view import SEPARATOR
 from fileserver.store.store import Store
 from raftnode.node.node import Node
 from raftnode.runtime import Runtime
@@ -98,7 +99,7 @@ class Comparison:
             self._is_replaying = node.replica.applied_index < min(self._last_index_at_start, node.raft.log.last_index)
             self._noticed = checkpoint
             if checkpoint is not None:
-                checkpoint.view.close()
+                checkpoint.close()
         elif checkpoint is not self._noticed:
             self._noticed = checkpoint
             self._has_checkpoint.set()
@@ -115,9 +116,9 @@ class Comparison:
         self.checkpoint, self.digest, self.files = checkpoint.name, None, 0
         self.large_bytes, self.unreadable = 0, None
         digest = blake2b(checkpoint.summary, digest_size=DIGEST_BYTES)
-        while files := checkpoint.view.next_slice(SLICE_FILES, SLICE_BYTES):
+        while files := checkpoint.next_slice(SLICE_FILES, SLICE_BYTES):
             if not await self._add(digest, files, checkpoint):
-                checkpoint.view.close()
+                checkpoint.close()
                 return
             self.files += len(files)
         if self._store.checkpoint is checkpoint:  # Otherwise a later one has ended the view.
@@ -154,7 +155,7 @@ class Comparison:
             if extent.blob.id in self._blobs.repairs.gone:  # The file has been deleted since the checkpoint.
                 self.unreadable = None
                 break
-            self.unreadable = name
+            self.unreadable = name.partition(SEPARATOR)[0]
             await self._runtime.sleep(UNREADABLE_PAUSE_US)
         return None
 

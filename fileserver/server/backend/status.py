@@ -98,6 +98,8 @@ def _space_of(store: Store, node: Node) -> Mapping[str, int]:
     """Return what takes space besides the files. Content that is shared counts wherever it is used."""
     return {
         "history_bytes": store.history.size_bytes,
+        "kept_versions": store.kept.versions,
+        "kept_bytes": store.kept.charged_bytes,
         "upload_bytes": store.multipart.content_bytes + sum(staged.size for staged in store.stagings.staged()),
         "log_bytes": node.log_bytes,
     }

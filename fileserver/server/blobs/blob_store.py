@@ -108,7 +108,7 @@ class BlobStore:
         return bool(self.repairs.damaged) or any(each not in promised for each in chain(self.repairs.expected, unsaved))
 
     def _cache_limit_bytes(self) -> int:
-        uncached_bytes = self._store.table.resident_bytes + self.writer.unsaved_bytes
+        uncached_bytes = self._store.table.resident_bytes + self._store.kept.resident_bytes + self.writer.unsaved_bytes
         return self._options.memory_bytes - uncached_bytes
 
     def _sealed(self, blob: Blob) -> None:

@@ -12,6 +12,7 @@ from fileserver.model.blobs import Blob, BlobId
 from fileserver.model.contents import Content, extents_of
 from fileserver.model.names import path_of
 from fileserver.server.blobs.directory import BlobDirectory
+from fileserver.store.kept.row import KEPT
 from fileserver.store.store import Store
 
 _FILES_AT_ONCE = 1000
@@ -30,7 +31,7 @@ class Damage:
 
 
 def find_damage(directory: BlobDirectory, store: Store, in_log: Container[BlobId]) -> list[Damage]:
-    """Read every blob that the files and multipart uploads of a replayed store need. Raises OSError, DiskFailed.
+    """Read every blob that the files, kept versions and uploads of a replayed store need. Raises OSError, DiskFailed.
 
     Those that only the history has are left out: a server with a shorter history has rightly removed them.
     """
@@ -53,6 +54,9 @@ def _contents(store: Store) -> Iterator[tuple[bytes, str, Content]]:
     while files := view.next_slice(_FILES_AT_ONCE):
         for name, file in files:
             yield name, "", file.content
+    for row in store.kept.index.all_rows():
+        if row.flags & KEPT:
+            yield row.name, f" (kept version {row.version})", row.content
     for upload in store.multipart.copy():
         for part in upload.parts.values():
             yield upload.name, " (unfinished upload)", part.content

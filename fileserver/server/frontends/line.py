@@ -11,14 +11,19 @@ from fileserver.model.admin import AdminRequest, Stop
 from fileserver.model.answers import Answer, Details, Done, EventPage, StreamItem, Watching
 from fileserver.model.commands import Check, Proposal, Result
 from fileserver.model.contents import PIECE_BYTES
-from fileserver.model.errors import IMPORTING, Error, WatchTooSlow, invalid
+from fileserver.model.errors import IMPORTING, NOT_FOUND, Error, WatchTooSlow, invalid
 from fileserver.model.queries import (
     Dump,
+    FindInstant,
+    FindVersion,
     GetKey,
     GetProgress,
     GetStatus,
     Info,
+    ListAllVersions,
     ListFiles,
+    ListRules,
+    ListVersions,
     Locate,
     Log,
     Query,
@@ -66,7 +71,9 @@ from fileserver.server.service.service import Service
 from fileserver.server.service.staging import NO_ROOM
 from fileserver.server.service.watches import Subscription
 
-_READS: Final = frozenset({Read, Stat, Info, ReadRange, ReadEntry, ListFiles, Log})
+_READS: Final = frozenset(
+    {Read, Stat, Info, ReadRange, ReadEntry, ListFiles, Log, FindVersion, ListVersions, ListAllVersions}
+)
 """The queries that share a group. The others are rare, or change how later requests are treated."""
 _WATCHING: Final = encode_error(invalid("this connection is watching; send unwatch first"))
 _NOT_WATCHING: Final = encode_error(invalid("this connection isn't watching"))
@@ -325,7 +332,7 @@ class LineConversation(Conversation[Request]):
         query: Query | AdminRequest = request  # type: ignore[assignment]  # only queries get here, and `cast` would cost a call
         if type(query) is not Read:  # The most frequent query skips these comparisons.
             match query:
-                case ListFiles() | Log() | Dump():
+                case ListFiles() | Log() | Dump() | ListVersions() | ListAllVersions() | ListRules() | FindInstant():
                     self._was_collected = not isinstance(query, Dump)
                     self._long_reply = self._stream(query)
                     return b""
@@ -349,7 +356,7 @@ class LineConversation(Conversation[Request]):
             yield from encode_stream(query, map(self._inspect_item, items))
 
     def _inspect_item(self, item: StreamItem | Error | None) -> StreamItem | Error | None:
-        if isinstance(item, Error) and item != IMPORTING:  # As for a read, that is an answer and not a failure.
+        if isinstance(item, Error) and item not in (IMPORTING, NOT_FOUND):  # As for a read, these are answers.
             self._note_failure(item, 1)
         return item
 

@@ -36,6 +36,8 @@ RESERVE_BYTES_MAX: Final = 1 << 30
 arrive before the next check, and the log that the next start has to read."""
 FILE_BYTES: Final = 500
 """The approximate overhead of a file."""
+ROW_BYTES: Final = 130
+"""That of a kept version or a marker."""
 REUSABLE_FRACTION: Final = 15 / 16
 """The part of the most memory that files have taken which can surely be used again."""
 TOLERATED_FRACTION: Final = 7 / 8
@@ -142,10 +144,10 @@ def cache_bytes_max(memory: Memory, cached_bytes: int) -> int:
 
 
 def resident_bytes(store: Store, *, has_disk: bool) -> int:
-    """Estimate the memory that files and multipart uploads take, apart from blobs on disk."""
+    """Estimate the memory that files, kept versions and multipart uploads take, apart from blobs on disk."""
     multipart = store.multipart
-    overhead_bytes = (store.files + multipart.entries) * FILE_BYTES
+    overhead_bytes = (store.files + multipart.entries) * FILE_BYTES + store.kept.rows * ROW_BYTES
     if not has_disk or store.cluster_version < BLOBS_SINCE:
-        return overhead_bytes + store.bytes + multipart.content_bytes
+        return overhead_bytes + store.bytes + multipart.content_bytes + store.kept.charged_bytes
     small_parts_bytes = min(multipart.content_bytes, multipart.entries * PIECE_BYTES)
-    return overhead_bytes + store.table.resident_bytes + small_parts_bytes
+    return overhead_bytes + store.table.resident_bytes + store.kept.resident_bytes + small_parts_bytes

@@ -1,8 +1,9 @@
 """Frees the space of deleted files while disks are full, and that of old snapshots after an upgrade.
 
 The history, the log and the snapshots keep deleted content until later changes push it out, and a cluster with full
-disks makes none. So after a delete, the history forgets its large content, and the log is shortened. Earlier versions
-of small files stay. Only where small files themselves are deleted to make room does the history forget those files too.
+disks makes none. So after a delete or a purge, the history forgets its large content, and the log is shortened. Earlier
+versions of small files stay. Only where small files themselves are deleted to make room does the history forget those
+files too. Kept versions are never touched.
 """
 
 from __future__ import annotations
@@ -58,13 +59,18 @@ class Reclaimer:
 
     async def _after_deletes(self) -> None:
         """Free space whenever this server's disk keeps the cluster from accepting changes, until cancelled."""
-        reclaimed_version = 0
+        reclaimed_version = reclaimed_rows = 0
         while True:
             await self._runtime.sleep(LOOK_US)
             version = self._store.version
-            if version != reclaimed_version and self._is_needed and self._may_have_deleted(version):
+            if not self._is_needed:
+                reclaimed_rows = self._store.kept.removed
+            elif self._store.kept.removed != reclaimed_rows or (
+                version != reclaimed_version and self._may_have_deleted(version)
+            ):
                 reclaimed_version = await self._version_after_deletes()
                 await self._runtime.sleep(GRACE_US)  # Watchers get the changes meanwhile.
+                reclaimed_rows = self._store.kept.removed
                 # Even if changes are accepted again by now, there may be little room, or none on another server.
                 await self._reclaim(reclaimed_version)
 

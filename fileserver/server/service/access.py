@@ -16,18 +16,24 @@ from fileserver.model.commands import (
     Aborted,
     Command,
     Copy,
+    CopyVersion,
+    DeleteVersion,
     EndImport,
     Proposal,
+    Purge,
     RemoveUser,
     Rename,
     RenameAll,
     Result,
     SetKey,
+    SetLifecycle,
+    SetRule,
     SetUser,
     name_in,
 )
 from fileserver.model.errors import DENIED, Busy, Denied, Reason
 from fileserver.model.files import MICROSECONDS, Name
+from fileserver.model.kept import RuleState
 from fileserver.model.queries import SignIn
 from fileserver.model.users import ANYONE, BY_SERVER, NO_RIGHTS, OPERATOR, WITHOUT_USERS, Author, Rights
 from fileserver.server.service.caller import Caller, Recipient, guarded
@@ -45,7 +51,7 @@ def is_operator(caller: Caller) -> bool:
 
 
 def _names_in(command: Command) -> dict[str, Name]:
-    if isinstance(command, Copy | Rename | RenameAll):
+    if isinstance(command, Copy | CopyVersion | Rename | RenameAll):
         return {"name": command.name, "target": command.target}
     return {"name": name_in(command)}
 
@@ -158,7 +164,7 @@ class AccessControl:
         return DENIED
 
     def audit(self, recipient: Recipient, proposals: Sequence[Proposal], results: Sequence[Result]) -> None:
-        """Record denied proposals, and changes to users."""
+        """Record denied proposals, changes to users and rules, and the removal of kept versions."""
         for proposal, result in zip(proposals, results, strict=True):
             author, commands = proposal.author, proposal.commands
             if isinstance(result.error if isinstance(result, Aborted) else result, Denied):
@@ -174,6 +180,14 @@ class AccessControl:
                     self._record(event, recipient, author, name=command.name or b"*")
                 elif isinstance(command, SetKey):
                     self._record("key set" if command.content else "key removed", recipient, author, name=command.name)
+                elif isinstance(command, SetRule):
+                    limits = b"%d %d" % (command.age_us, command.versions)
+                    state = RuleState(command.state).name.lower().encode()
+                    self._record("rule set", recipient, author, name=command.name, state=state, limits=limits)
+                elif isinstance(command, SetLifecycle):
+                    self._record("lifecycle set", recipient, author, name=command.name)
+                elif isinstance(command, Purge | DeleteVersion):
+                    self._record("versions removed", recipient, author, name=command.name)
                 elif isinstance(command, EndImport) and (command.content or proposal.staged):
                     self._record("users restored", recipient, author)
 

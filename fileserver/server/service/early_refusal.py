@@ -4,17 +4,20 @@ from __future__ import annotations
 
 from collections import Counter
 
-from fileserver.model.commands import Cas, ImportFile, PutPart, Write
+from fileserver.model.commands import Cas, ImportFile, ImportVersion, PutPart, Write
 from fileserver.model.files import Name
 from fileserver.model.users import Author
 from fileserver.server.service.piece_queue import FileCommand
+from fileserver.store.kept.version_table import Change
 from fileserver.store.store import Store
 
 
 def is_denied(store: Store, author: Author | None, command: FileCommand) -> bool:
     """Return whether an author lacks the permission for a command."""
     rights = store.users.rights(author)
-    return not (rights.has_all if isinstance(command, ImportFile) else command.name.startswith(rights.write))
+    return not (
+        rights.has_all if isinstance(command, ImportFile | ImportVersion) else command.name.startswith(rights.write)
+    )
 
 
 def exceeds_quota(
@@ -25,7 +28,7 @@ def exceeds_quota(
     Given the session and number of its ``staging``, count what other uploads have reserved too. The rest of a
     transaction may still delete other files, so there only content counts that wouldn't fit even then.
     """
-    if isinstance(command, ImportFile):
+    if isinstance(command, ImportFile | ImportVersion):
         return False
     for quota in store.table.quotas.applying_to(command.name):
         needed = size + (0 if staging is None else _reserved_bytes(store, quota.prefix, command.name, staging))
@@ -55,7 +58,7 @@ def _reserved_bytes(store: Store, prefix: Name, own_name: Name, own: tuple[int, 
             if name.startswith(prefix) and (key, name) != (own, own_name):
                 by_server[key[0], name] += size
     largest = {name: size for (_, name), size in reversed(by_server.most_common()) if name != own_name}
-    replaced = (file.size if (file := store.lookup(name)) else 0 for name in largest)
+    replaced = (_freed_bytes(store, name) for name in largest)
     growth = sum(max(size - old, 0) for size, old in zip(largest.values(), replaced, strict=True))
     return growth + by_server[own[0], own_name]
 
@@ -64,5 +67,13 @@ def _replaced_bytes(store: Store, command: FileCommand) -> int:
     if isinstance(command, PutPart):
         upload = store.multipart.get(command.name, command.upload)
         return upload.parts[command.number].size if upload and command.number in upload.parts else 0
-    file = store.lookup(command.name)
-    return file.size + store.table.unused.get(command.name, 0) if file and isinstance(command, Write | Cas) else 0
+    return _freed_bytes(store, command.name) if isinstance(command, Write | Cas) else 0
+
+
+def _freed_bytes(store: Store, name: Name) -> int:
+    """Return what replacing a file takes off its quotas."""
+    if (file := store.lookup(name)) is None:
+        return 0
+    unused_bytes = store.table.unused.get(name, 0)
+    growth = store.kept.growth([Change(name, file, file, 0, 0, 0, 0, old_unused_bytes=unused_bytes)])
+    return file.size + unused_bytes - sum(size for _, size, _ in growth)

@@ -16,6 +16,7 @@ from fileserver.model.answers import (
     Entry,
     Excerpt,
     Files,
+    FoundVersion,
     Key,
     Locations,
     Metadata,
@@ -29,9 +30,11 @@ from fileserver.model.blobs import Extent, Location
 from fileserver.model.contents import pieces_of, slice_of
 from fileserver.model.errors import IMPORTING, NO_UPLOAD, NOT_FOUND, Error, Gone, Invalid, Reason
 from fileserver.model.events import Event
-from fileserver.model.files import Name, renamed_us_of
+from fileserver.model.files import File, Name, renamed_us_of
+from fileserver.model.kept import At
 from fileserver.model.multipart import LISTED_MAX
 from fileserver.model.queries import (
+    FindVersion,
     GetKey,
     GetStatus,
     Info,
@@ -52,6 +55,8 @@ from fileserver.model.queries import (
 from fileserver.server.service.access import AccessControl
 from fileserver.server.service.backend import Backend
 from fileserver.server.service.caller import Caller, guarded
+from fileserver.store.kept.listings import find_version
+from fileserver.store.kept.past import Past
 
 _TITLES: Final = {Stop: "stop", ChangeMembers: "members", MoveLeader: "leader", Compare: "compare"}
 _NAMES_SEARCHED_PER_COST: Final = 12
@@ -68,6 +73,7 @@ class Reader:
         """``may_stop`` says whether clients can stop the server."""
         self._backend: Final = backend
         self._store: Final = backend.store
+        self._past: Final = Past(backend.store)
         self._access: Final = access
         self.may_stop: Final = may_stop
         self._status: Status | None = None
@@ -84,7 +90,11 @@ class Reader:
                 found = self._read(caller, query.name, None, "stat")
                 return Metadata(found.file, found.clock_us) if isinstance(found, Contents) else found
             case Info():
-                return (self._describe_replaced if query.is_replaced else self._describe)(caller, query.name)
+                if query.is_replaced:
+                    return self._describe_replaced(caller, query.name)
+                return self._describe(caller, query.name, query.version)
+            case FindVersion():
+                return self._find_version(caller, query)
             case ReadMany():
                 return self._read_many(caller, query.names)
             case ReadRange():
@@ -92,11 +102,7 @@ class Reader:
                 if not isinstance(found, Contents):
                     return found
                 content = slice_of(found.file.content, query.start, query.start + query.length)
-                # The history doesn't know the dates of earlier versions.
-                current = self._store.lookup(query.name)
-                is_current = current is not None and current.version == found.file.version
-                file = self._store.dated(found.file) if is_current else found.file
-                return Excerpt(file, found.clock_us, content, query.with_details)
+                return Excerpt(self._dated(query.name, found.file), found.clock_us, content, query.with_details)
             case Locate():
                 return self._locate(caller, query)
             case ReadEntry():
@@ -129,12 +135,16 @@ class Reader:
         changes = history.next_version - history.first_with_content
         if isinstance(query, Info) and query.is_replaced:
             return changes // _NAMES_SEARCHED_PER_COST
-        if not isinstance(query, Read | ReadRange | Locate):
+        if not isinstance(query, Read | ReadRange | Locate | Info):
             return 0
-        file = self._store.lookup(query.name)
-        cost = 0 if file is None else len(pieces_of(file.content)) // _PIECES_SEARCHED_PER_COST
-        if query.version and (file is None or file.version != query.version) and not history.has_content(query.version):
-            cost += changes // _VERSIONS_SEARCHED_PER_COST
+        version, file, cost = query.version, self._store.lookup(query.name), 0
+        if isinstance(version, int) and version and (file is None or file.version != version):
+            if kept := self._past.version(query.name, version):
+                file = kept
+            elif not history.has_content(version):
+                cost = changes // _VERSIONS_SEARCHED_PER_COST
+        if file is not None and not isinstance(query, Info):
+            cost += len(pieces_of(file.content)) // _PIECES_SEARCHED_PER_COST
         return cost
 
     def forget_status(self) -> None:
@@ -143,7 +153,7 @@ class Reader:
 
     # Files
 
-    def _read(self, caller: Caller, name: Name, version: int | None, title: str) -> Contents | Error | None:
+    def _read(self, caller: Caller, name: Name, version: int | At | None, title: str) -> Contents | Error | None:
         store = self._store
         if store.unfinished_import is not None:
             return IMPORTING  # Files that haven't been loaded yet would appear to be missing.
@@ -162,11 +172,23 @@ class Reader:
         self._wait_for_expiry(caller, file.deadline_us)
         return None
 
-    def _describe(self, caller: Caller, name: Name) -> Details | Error | None:
-        found = self._read(caller, name, None, "info")
+    def _describe(self, caller: Caller, name: Name, version: int | At | None) -> Details | Error | None:
+        found = self._read(caller, name, version, "info")
         if not isinstance(found, Contents):
             return found
-        return Details(name, self._store.dated(found.file), found.clock_us, renamed_us_of(found.file.attributes))
+        return Details(name, self._dated(name, found.file), found.clock_us, renamed_us_of(found.file.attributes))
+
+    def _dated(self, name: Name, file: File) -> File:
+        """Give a file from before dates the date of the upgrade. The history doesn't know any dates."""
+        return file if file.modified_us or self._past.version(name, file.version) is None else self._store.dated(file)
+
+    def _find_version(self, caller: Caller, query: FindVersion) -> FoundVersion | Error | None:
+        found = self._read(caller, query.name, None, "version")
+        if found is None or (found != NOT_FOUND and not isinstance(found, Contents)):
+            return found
+        if (version := find_version(self._store, query.name, query.id)) is None:
+            return NOT_FOUND
+        return FoundVersion(version._replace(file=self._store.dated(version.file)), self._backend.clock_us())
 
     def _locate(self, caller: Caller, query: Locate) -> Locations | Error | None:
         found = self._read(caller, query.name, query.version, "read")
@@ -216,9 +238,18 @@ class Reader:
         parts = {number: upload.parts[number] for number in numbers}
         return PartList(upload._replace(parts=parts), self._backend.clock_us())
 
-    # The history
+    # Earlier versions
 
-    def _read_past(self, name: Name, version: int) -> Contents | Error:
+    def _read_past(self, name: Name, version: int | At) -> Contents | Error:
+        if isinstance(version, At):
+            if version.version > self._store.version:
+                return Invalid(Reason.FUTURE_VERSION, (self._store.version,))
+            found = self._past.file(name, version.version)
+            return Contents(found, self._backend.clock_us()) if isinstance(found, File) else found or NOT_FOUND
+        if file := self._past.version(name, version):
+            return Contents(file, self._backend.clock_us())
+        if version in self._store.history.purged:
+            return Gone(version + 1)
         if file := self._store.history.replaced_file(name, version):
             return Contents(file, 0)
         event = self._event(version)
@@ -246,7 +277,7 @@ class Reader:
         if version < history.first_with_content:
             return Gone(history.first_with_content)
         event = next(history.changes(version, version + 1))
-        return Gone(version + 1) if event.content is None else event
+        return Gone(version + 1) if event.content is None or version in history.purged else event
 
     # Administration
 

@@ -21,9 +21,13 @@ from fileserver.model.commands import (
     Extend,
     Prepend,
     Proposal,
+    Purge,
     Rename,
     RenameAll,
     Result,
+    RevertAll,
+    SetLifecycle,
+    SetRule,
     Write,
 )
 from fileserver.model.contents import PIECE_BYTES, pieces_of
@@ -52,7 +56,7 @@ from fileserver.server.service.watches import Watches
 
 _MEMORY_REASONS: Final = (Reason.MEMORY_FULL, Reason.MEMORY_FULL_ELSEWHERE)
 _BY_PREFIX: Final = (RenameAll, DeleteAll)
-_SLOW: Final = (*_BY_PREFIX, CopyPart, CompleteUpload)
+_SLOW: Final = (*_BY_PREFIX, CopyPart, CompleteUpload, RevertAll, Purge, SetRule, SetLifecycle)
 """How many files or pieces these commands touch is only known when they are applied."""
 _BUILD_ON_FILE: Final = (Append, Extend, Prepend, CopyPart, Copy, Rename)
 _PIECES_PER_COST: Final = 5

@@ -16,18 +16,32 @@ from functools import partial
 from itertools import islice
 from typing import Final, TypeAlias, assert_never
 
+import attrs
+
 from fileserver.model.answers import DumpHead, EventPage, FilePage, LostFile, StreamItem
 from fileserver.model.contents import extents_of
 from fileserver.model.errors import IMPORTING, Busy, Error, Gone, Reason
 from fileserver.model.files import File, Name
-from fileserver.model.queries import Dump, ListFiles, Log, StreamQuery
+from fileserver.model.queries import (
+    Dump,
+    FindInstant,
+    ListAllVersions,
+    ListFiles,
+    ListRules,
+    ListVersions,
+    Log,
+    StreamQuery,
+)
 from fileserver.model.settings import ClusterSettings
 from fileserver.server.service.access import AccessControl
 from fileserver.server.service.backend import Backend
 from fileserver.server.service.caller import Caller
+from fileserver.server.service.kept_streams import KeptStreams, Pages
 from fileserver.server.service.metadata import metadata_bytes
 from fileserver.server.service.scheduler import ITEM_COST
 from fileserver.store.files.views import StoreView
+from fileserver.store.kept.dump_view import DumpView
+from fileserver.store.kept.row_index import RowIndex
 
 PAGE_ITEMS: Final = 300
 PAGE_BYTES: Final = 256 * 1024
@@ -43,10 +57,18 @@ _DETAILS_COST: Final = 4
 _METADATA_BYTES_PER_COST: Final = 100
 _OPENING_COST: Final = 20 * ITEM_COST
 _RETRY_SECONDS: Final = 10
-_TITLES: Final = {ListFiles: "list", Dump: "dump", Log: "log"}
+_TITLES: Final = {
+    ListFiles: "list",
+    Dump: "dump",
+    Log: "log",
+    ListVersions: "versions",
+    ListAllVersions: "versions",
+    FindInstant: "instant",
+    ListRules: "rules",
+}
 
 Stream: TypeAlias = Generator[StreamItem | Error | None, None, None]
-_Pages: TypeAlias = Generator[StreamItem | None, None, Error | None]
+_Collected: TypeAlias = ListFiles | Log | ListVersions | ListAllVersions | FindInstant | ListRules
 
 
 class Streams:
@@ -63,24 +85,38 @@ class Streams:
         """Answer a query whose barrier has passed."""
         caller.account.cost += _OPENING_COST
         rights = self._access.rights(caller)
-        prefixes = rights.readable(query.prefix)
+        subject = query.name if isinstance(query, ListVersions | FindInstant) else query.prefix
+        prefixes = rights.readable(subject)
+        is_file = isinstance(query, ListVersions) or (isinstance(query, FindInstant) and not query.is_prefix)
+        needs_all = isinstance(query, Dump) and query.with_settings
         if self._store.unfinished_import is not None:
             yield IMPORTING
-        elif not prefixes or (isinstance(query, Dump) and query.with_settings and not rights.has_all):
-            yield self._access.deny(caller, _TITLES[type(query)], query.prefix)
-        elif not isinstance(query, Log) and (error := (yield from self._wait_for_expiry(caller, prefixes))):
+        elif not prefixes or (is_file and prefixes != (subject,)) or (needs_all and not rights.has_all):
+            yield self._access.deny(caller, _TITLES[type(query)], subject)
+        elif not isinstance(query, Log | ListRules) and (error := (yield from self._wait_for_expiry(caller, prefixes))):
             yield error
-        else:
-            match query:
-                case ListFiles():
-                    yield from self._queued(caller, self._list(caller, query, prefixes))
-                case Log():
-                    if error := (yield from self._queued(caller, self._log(caller, query, prefixes))):
-                        yield error  # Only after leaving the queue: the client may not read it for a long time.
-                case Dump():
-                    yield from self._dump(caller, query, prefixes)
-                case _:
-                    assert_never(query)
+        elif isinstance(query, Dump):
+            yield from self._dump(caller, query, prefixes)
+        elif last := (yield from self._queued(caller, self._collected(caller, query, prefixes))):
+            yield last  # Only after leaving the queue: the client may not read it for a long time.
+
+    def _collected(self, caller: Caller, query: _Collected, prefixes: tuple[Name, ...]) -> Pages:
+        kept = KeptStreams(self._store, caller.account, self._backend.clock_us(), prefixes)
+        match query:
+            case ListFiles():
+                return self._list(caller, query, prefixes) if query.at is None else kept.files(query, query.at)
+            case Log():
+                return self._log(caller, query, prefixes)
+            case ListVersions():
+                return kept.versions(query)
+            case ListAllVersions():
+                return kept.all_versions(query)
+            case FindInstant():
+                return kept.instant(query)
+            case ListRules():
+                return kept.rules()
+            case _:
+                assert_never(query)
 
     def _wait_for_expiry(self, caller: Caller, prefixes: tuple[Name, ...]) -> Generator[None, None, Error | None]:
         """Wait until the store has removed the files that are due. Those that fall due later have one second left."""
@@ -98,7 +134,7 @@ class Streams:
             yield None
         return outcome[0]
 
-    def _queued(self, caller: Caller, stream: _Pages) -> _Pages:
+    def _queued(self, caller: Caller, stream: Pages) -> Pages:
         queue = self._queue
         queue.append(caller)
         try:
@@ -110,7 +146,7 @@ class Streams:
             for each in queue[:COLLECTED_MAX]:
                 each.resume()
 
-    def _list(self, caller: Caller, query: ListFiles, prefixes: tuple[Name, ...]) -> _Pages:
+    def _list(self, caller: Caller, query: ListFiles, prefixes: tuple[Name, ...]) -> Pages:
         clock_us = self._backend.clock_us()
         left = self._store.files if query.limit is None else query.limit
         # A page without a start repeats its prefix there, which as a path may come after some of its files.
@@ -140,7 +176,7 @@ class Streams:
                 yield FilePage(page, whole.clock_us)
                 page, size = [], 0
 
-    def _log(self, caller: Caller, query: Log, prefixes: tuple[Name, ...]) -> _Pages:
+    def _log(self, caller: Caller, query: Log, prefixes: tuple[Name, ...]) -> Pages:
         store, clock_us = self._store, self._backend.clock_us()
         oldest = store.history.first_version
         if 0 < query.first < oldest:
@@ -158,12 +194,17 @@ class Streams:
             yield Busy(Reason.TOO_MANY_DUMPS, (DUMPS_MAX,), _RETRY_SECONDS)
             return
         store, clock_us = self._store, self._backend.clock_us()
-        settings = ClusterSettings.of(store.users.by_name, store.quotas).encode() if query.with_settings else b""
-        view = store.view(prefixes)
+        settings = ClusterSettings.of(store.users.by_name if query.with_settings else {}, store.quotas)
+        if query.with_kept:
+            settings = attrs.evolve(settings, retention=store.kept.rules.retention(), rows=store.kept.rows)
+        view, kept = store.view(prefixes), DumpView(store.kept.index if query.with_kept else RowIndex(), clock_us)
         self._dumps.append(view)
         try:
-            yield DumpHead(store.version, sum(map(store.count, prefixes)), settings)
-            while files := view.next_slice(PAGE_ITEMS, PAGE_BYTES):
+            count = sum(map(store.count, prefixes)) + settings.rows
+            yield DumpHead(store.version, count, settings.encode() if query.with_settings else b"")
+            while view in self._dumps and (
+                files := view.next_slice(PAGE_ITEMS, PAGE_BYTES) or kept.next_slice(PAGE_ITEMS // 2, PAGE_BYTES)
+            ):
                 caller.account.cost += ITEM_COST * len(files)
                 readable = (yield from self._without_lost(caller, files)) if query.skips_lost else files
                 yield from self._pages(caller, query, FilePage(readable, clock_us))

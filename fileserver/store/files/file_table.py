@@ -67,7 +67,7 @@ def _shared_key(key: str) -> str:
 
 
 @lru_cache(maxsize=256)
-def _shared_attribute(attribute: tuple[str, str]) -> tuple[str, str]:
+def shared_attribute(attribute: tuple[str, str]) -> tuple[str, str]:
     """Return an equal attribute that shares memory with recent ones. Most files have the same keys, type and mode."""
     return _shared_key(attribute[0]), attribute[1]
 
@@ -184,7 +184,7 @@ class FileTable:
         total = _total_of(new) if new else 0
         self.digest += (crc32(name) + 1) * (total - old_total) << 160
         if len(new) <= FEW_ATTRIBUTES:
-            return tuple(map(_shared_attribute, new))
+            return tuple(map(shared_attribute, new))
         self._totals[name] = total
         return new
 
@@ -258,7 +258,7 @@ class FileTable:
         quotas, total = self.quotas.by_prefix.values(), sum(sizes)
         if len(quotas) <= len(names) and not any(quota.is_exceeded_by(total, len(names)) for quota in quotas):
             return True  # This is faster than looking at the names.
-        return self.quotas.allows(zip(names, sizes, repeat(1)))
+        return not self.quotas.exceeded_by(zip(names, sizes, repeat(1)))
 
     # Expiry
 

@@ -34,7 +34,7 @@ from __future__ import annotations
 
 from bisect import bisect_right
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from itertools import islice, repeat
+from itertools import islice, repeat, takewhile
 from typing import Final, TypeAlias
 
 import attrs
@@ -58,6 +58,9 @@ ROWS_DROPPED: Final = 256
 """Old rows are dropped together, because that moves all others."""
 WRITES_FIELDS: Final = 6
 """The length of a `WritesRow`, which tells it from a `ChangeRow`."""
+_NAMES_PER_ROW: Final = 10
+"""Looking at a row takes as long as comparing this many names."""
+_NAMES_PER_STEP: Final = 1000
 _KINDS: Final = {int(kind): kind for kind in EventKind}
 
 ChangeRow: TypeAlias = tuple[int, Name, Content | int | None, int, int, int, int, bytes]
@@ -122,6 +125,8 @@ class History:
     """None until `record_transactions`."""
     replaced: ReplacedContent | None = attrs.field(default=None, init=False)
     """None until `keep_replaced`."""
+    purged: dict[int, int] = attrs.field(factory=dict, init=False)
+    """Versions that an admin has removed, which mustn't be read from here either; each with the next change then."""
 
     @property
     def kept_bytes(self) -> int:
@@ -142,6 +147,7 @@ class History:
         self._gone = 0
         self.runs = RunTable(self.runs.separates_large, self.runs.last_number)
         self.replaced_runs.clear()
+        self.purged.clear()
         self._rows_bytes = 0
         self.replaced = self.replaced and ReplacedContent()
         self.first_version = self.first_with_content = self.next_version = version
@@ -357,6 +363,8 @@ class History:
             self._gone -= known
             self.first_version = self._start(0)
             self._trim_transactions()
+            for version in [*takewhile(lambda each: self.purged[each] < self.first_version, self.purged)]:
+                del self.purged[version]
 
     def _trim_transactions(self) -> None:
         if self.transactions is not None:
@@ -377,6 +385,11 @@ class History:
     def _release_replaced(self, versions: Iterable[int]) -> None:
         for version in sorted(self.replaced_runs.keys() & versions):
             self.runs.release(self.replaced_runs.pop(version)[0], version)
+
+    def purge(self, version: int, until: int) -> None:
+        """Hide a version that the change ``until`` has replaced. Watches that are behind still need its content."""
+        if self.limit_bytes and until >= self.first_with_content:
+            self.purged[version] = self.next_version
 
     def deleted_bytes(self, change: int) -> int:
         """Return the size of the small content that is kept because a change has replaced or removed it."""
@@ -418,6 +431,19 @@ class History:
                 if isinstance(content, int):
                     content = self.runs.slice(content, begin, until)
                 yield Event(version, _KINDS[kind], name, until - begin, deadline_us, clock_us, client, content)
+
+    def changes_of(self, name: Name) -> Iterator[tuple[int, Event | None]]:
+        """Yield the changes of a file with their versions, newest first, and None now and then during the search."""
+        searched = 0
+        for version, row in zip(reversed(self._starts), reversed(self.rows), strict=True):
+            names = row[0] if len(row) == WRITES_FIELDS else row[1:2]
+            if name in names:
+                for change in reversed([version + at for at, each in enumerate(names) if each == name]):
+                    yield change, next(self.changes(change, change + 1))
+            searched += _NAMES_PER_ROW + len(names)
+            if searched >= _NAMES_PER_STEP:
+                searched = 0
+                yield version, None
 
     def has_content(self, version: int) -> bool:
         """Return whether the content of a change is kept."""
@@ -477,6 +503,7 @@ class History:
         copy.rows, copy._starts, copy._gone = self.rows.copy(), self._starts.copy(), self._gone
         copy.runs, copy.replaced_runs, copy._rows_bytes = self.runs.copy(), self.replaced_runs.copy(), self._rows_bytes
         copy.transactions = self.transactions and self.transactions.copy()
+        copy.purged = self.purged.copy()
         copy.replaced = self.replaced and self.replaced.copy()
         return copy
 

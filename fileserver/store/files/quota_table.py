@@ -49,11 +49,11 @@ class QuotaTable:
         for quota in self.applying_to(name) if size and self.counts_unused else ():
             quota.unused_bytes += size
 
-    def allows(self, growth: Iterable[Growth]) -> bool:
-        """Return whether changes fit into all quotas together."""
+    def exceeded_by(self, growth: Iterable[Growth]) -> list[Name]:
+        """Return the prefixes of the quotas into which changes don't fit together."""
         added = defaultdict[Name, tuple[int, int]](lambda: (0, 0))
         for name, size, files in growth:
             for quota in self.applying_to(name):
                 added_bytes, added_files = added[quota.prefix]
                 added[quota.prefix] = added_bytes + size, added_files + files
-        return not any(self.by_prefix[prefix].is_exceeded_by(*amounts) for prefix, amounts in added.items())
+        return [prefix for prefix, amounts in added.items() if self.by_prefix[prefix].is_exceeded_by(*amounts)]

@@ -23,6 +23,7 @@ from fileserver.model.errors import (
     STAGING_LOST,
     TOO_LARGE,
     Error,
+    Gone,
     Invalid,
     OutcomeUnknown,
     Reason,
@@ -35,7 +36,7 @@ CONTENT_BYTES_MAX: Final = 20
 """The length of the greatest result of an `Increment`."""
 
 _CONTENT_GONE: Final = OutcomeUnknown(Reason.CONTENT_GONE)
-_WRONG_VERSION, _NUMBER_PASSED = 2, 5
+_WRONG_VERSION, _NUMBER_PASSED, _GONE = 2, 5, 17
 _ERRORS: Final[dict[int, Error]] = {
     1: NOT_FOUND,
     3: TOO_LARGE,
@@ -103,6 +104,8 @@ def encode_result(result: Result) -> Any:
             return *encode_result(error), position
         case WrongVersion(current):
             return _WRONG_VERSION, current
+        case Gone(oldest):
+            return _GONE, oldest
         case Invalid(Reason.NUMBER_PASSED, (last,)):
             return _NUMBER_PASSED, last
         case Invalid(reason, details) if result not in _CODES:
@@ -130,6 +133,8 @@ def _decode_error(code: Any, detail: Any) -> Error:
     if type(detail) is int:
         if code == _WRONG_VERSION:
             return WrongVersion(detail)
+        if code == _GONE:
+            return Gone(detail)
         if code == _NUMBER_PASSED:
             return Invalid(Reason.NUMBER_PASSED, (detail,))
         if code in _ERRORS:

@@ -3,8 +3,9 @@
 Theory of operation
     :mod:`fileserver.store.formats.snapshot_chunks` describes the chunks. The header comes first, then the unfinished
     stagings by session and number, the multipart uploads, the clients, the users, the quotas, the files in order of
-    name with their attributes, the history (:mod:`fileserver.store.formats.history_chunks`), and the end. Blobs are
-    only named; :mod:`fileserver.server.blobs` has their bytes.
+    name with their attributes, the rules and kept versions (:mod:`fileserver.store.formats.kept_chunks`), the history
+    (:mod:`fileserver.store.formats.history_chunks`), and the end. Blobs are only named;
+    :mod:`fileserver.server.blobs` has their bytes.
 
     A chunk has at most :data:`CHUNK_BYTES_MAX` bytes and takes 2 ms at most, so a server can save, send or restore a
     large snapshot while it serves requests. Chunks have no checksums: the storage of snapshots adds them.
@@ -16,7 +17,7 @@ Theory of operation
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterator
-from itertools import islice
+from itertools import chain, islice
 from typing import Any, ClassVar, Final, NamedTuple
 
 import attrs
@@ -42,6 +43,7 @@ from fileserver.store.formats.history_chunks import (
     load_replaced_runs,
     load_spans,
 )
+from fileserver.store.formats.kept_chunks import KeptReader, KeptSnapshot
 from fileserver.store.formats.shared_content import PieceReader, PieceWriter, encode_plain
 from fileserver.store.formats.snapshot_chunks import (
     ATTRIBUTES,
@@ -64,10 +66,13 @@ from fileserver.store.formats.snapshot_chunks import (
     PART,
     PIECES,
     PLAIN,
+    PURGED,
     QUOTAS,
     REPLACED,
     RESERVED,
     ROPE,
+    ROWS,
+    RULES,
     RUN,
     SPANS,
     STAGING,
@@ -125,6 +130,7 @@ class StoreSnapshot:
         self._limits = state.table.limits()
         self._view = state.table.view((b"",), b"")
         self._history = state.history.copy()
+        self._kept = KeptSnapshot(state)
         self._dates = state.first_date_us, state.date_us
         self._next_blob = state.sealer.next_number
         self._writer = PieceWriter(state.cluster_version)
@@ -142,6 +148,7 @@ class StoreSnapshot:
         """Stop before the end, so that the store can free what it kept for the snapshot. Can be called repeatedly."""
         self._chunks = iter(())
         self._view.close()
+        self._kept.close()
 
     def _all_chunks(self) -> Iterator[bytes]:
         yield cbor2.dumps(self._header)
@@ -167,7 +174,11 @@ class StoreSnapshot:
             yield from _file_chunks(files, self._writer)
             yield from attribute_chunks(files)
             current_versions.update([file.version for _, file in files])
+        yield from self._kept.chunks(self._writer)
         yield from history_chunks(self._history, current_versions, self._writer)
+        purged = iter(self._history.purged.items())
+        while pairs := [*islice(purged, CLIENTS_PER_CHUNK)]:
+            yield cbor2.dumps((PURGED, *pairs))
         yield cbor2.dumps((END,))
 
 
@@ -218,6 +229,7 @@ class StoreRestore:
     """What the head of the history says."""
     _quotas: list[tuple[bytes, int, int]] = attrs.field(factory=list, init=False)
     _reader: PieceReader = attrs.field(init=False, repr=False)
+    _kept: KeptReader = attrs.field(init=False, repr=False)
     _multipart: MultipartUpload | None = attrs.field(default=None, init=False, repr=False)
     """The upload whose parts are being read."""
     _parts: dict[int, UploadedPart] = attrs.field(factory=dict, init=False, repr=False)
@@ -226,8 +238,9 @@ class StoreRestore:
     _ended: bool = attrs.field(default=False, init=False)
 
     def __attrs_post_init__(self) -> None:
-        """Create the reader of pieces."""
+        """Create the readers of pieces and of kept versions."""
         self._reader = PieceReader(self._state.sealer)
+        self._kept = KeptReader(self._state, self._reader)
 
     @property
     def blobs(self) -> Collection[Blob]:
@@ -267,7 +280,7 @@ class StoreRestore:
         state = self._state
         if not self._ended:
             raise BadSnapshot("the snapshot is incomplete")
-        if _Totals.of(state) != self._totals or self._reader.has_rope:
+        if _Totals.of(state) != self._totals or self._reader.has_rope or not self._kept.is_complete:
             raise BadSnapshot("the totals in the header don't match the files")
         if self._history_totals is None:
             state.history.restart(state.version + 1)
@@ -390,6 +403,16 @@ class StoreRestore:
             raise BadSnapshot(f"a file's attributes are invalid: {attributes!r:.50}")
         self._state.table.load_attributes(name, self._reader.share_attributes(attributes))
 
+    def _read_rules(self, fields: list[Any]) -> None:
+        self._kept.read_rules(*fields)
+
+    def _read_rows(self, fields: list[Any]) -> None:
+        self._kept.read_rows(fields)
+
+    def _read_purged(self, fields: list[Any]) -> None:
+        require_numbers(*chain(*fields))
+        self._begun_history().purged.update(fields)
+
     def _read_history(self, fields: list[Any]) -> None:
         if self._history_totals is not None:
             raise BadSnapshot("the history begins twice")
@@ -468,6 +491,9 @@ class StoreRestore:
         FILES: _read_files,
         FLAGGED: _read_flags,
         ATTRIBUTES: _read_attributes,
+        RULES: _read_rules,
+        ROWS: _read_rows,
+        PURGED: _read_purged,
         HISTORY: _read_history,
         RUN: _read_run,
         CURRENT_RUNS: _read_current_runs,

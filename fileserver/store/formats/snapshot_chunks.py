@@ -80,6 +80,9 @@ IN_RUNS: Final = 22
 PLAIN: Final = 23
 CURRENT_RUNS: Final = 24
 RESERVED: Final = 25
+RULES: Final = 26
+ROWS: Final = 27
+PURGED: Final = 28
 IN_PIECES: Final = -1
 """Replaces the first content of a chunk if that is in the pieces before it."""
 IN_PLAIN: Final = -2

@@ -31,6 +31,7 @@ from fileserver.model.errors import Reason
 from fileserver.model.files import Name
 from fileserver.model.names import path_of
 from fileserver.model.settings import ClusterSettings
+from fileserver.store.kept.dump_view import SEPARATOR
 from raftnode.network.tls.files import TlsFiles
 
 _UPGRADE: Final = "start all servers of the cluster, with release 0.3.0 or later"
@@ -118,7 +119,7 @@ def backup(context: click.Context, file: str, overwrite: bool) -> None:
         ):
             dump = save(client, output, bar, is_stream=is_stream)
             head = dump.head
-            if not is_stream and (dump.lost or not head.files):
+            if not is_stream and (dump.lost or dump.lost_versions or not head.files):
                 _keep_if_it_has_more(Path(file), dump)
     except FileExistsError as error:
         fail(f"{error}: choose another name, or use --overwrite" if os.path.isfile(file) else str(error))
@@ -126,11 +127,12 @@ def backup(context: click.Context, file: str, overwrite: bool) -> None:
         if file in _STANDARD_OUTPUT:
             discard_output()
         fail(f"{name}: {error.strerror}", EXIT_UNWRITABLE)
-    settings = _counted(ClusterSettings.parse(head.settings))
-    size = f"{_count(head.files - len(dump.lost), 'file')} ({bar.size_bytes:,} bytes){settings}"
+    settings = ClusterSettings.parse(head.settings)
+    files = head.files - settings.rows - len(dump.lost)
+    size = f"{_count(files, 'file')} ({bar.size_bytes:,} bytes){_counted(settings)}"
     summary = sys.stderr if is_stream else sys.stdout
     print(one_line(f"{name}: {size} at version {head.version}", summary), file=summary)
-    _fail_if_lost(dump.lost, "saved")
+    _fail_if_lost([*dump.lost, *dump.lost_versions], "saved")
 
 
 def _keep_if_it_has_more(earlier: Path, dump: Dump) -> None:
@@ -141,7 +143,8 @@ def _keep_if_it_has_more(earlier: Path, dump: Dump) -> None:
     try:
         with earlier.open("rb") as file:
             old = check_backup(file)
-        if {*old.lost}.issuperset(dump.lost) and (dump.head.files or not old.files):
+        has_no_more = {*old.lost}.issuperset(dump.lost) and len(old.lost_versions) >= len(dump.lost_versions)
+        if has_no_more and (dump.head.files or not old.files):
             return
     except FileNotFoundError:
         return
@@ -161,7 +164,8 @@ def _fail_if_lost(lost: Sequence[Name], done: str) -> None:
 
 
 def _path(name: Name) -> str:
-    return path_of(name).decode(errors="replace")
+    name, is_kept, _ = name.partition(SEPARATOR)
+    return path_of(name).decode(errors="replace") + (" (a kept version)" if is_kept else "")
 
 
 @contextmanager
@@ -205,13 +209,18 @@ def restore(context: click.Context, file: str, check: bool, as_json: bool) -> No
             restored = check_backup(source) if check else load(client, source, bar)
     except BadBackup as error:
         fail(f"{name} can't be restored: {error}")
-    except ClusterTooOld:
-        fail(f"{name} has attributes or long names, which need cluster version 2: {_UPGRADE}")
+    except ClusterTooOld as error:
+        needs = (
+            "rules, which need cluster version 3"
+            if error.has_rules
+            else "attributes or long names, which need cluster version 2"
+        )
+        fail(f"{name} has {needs}: {_UPGRADE}")
     except NotEmpty:
         fail("this cluster isn't new: a backup can only be restored to a cluster in which nothing was ever changed")
     except OSError as error:
         fail(f"{name}: {error.strerror}")
-    for lost in restored.lost:
+    for lost in (*restored.lost, *(name + SEPARATOR for name in restored.lost_versions)):
         warn(f"{_path(lost)}: not in this backup, because its content was lost when the backup was made")
     if as_json:
         users, quotas = len(restored.settings.users), len(restored.settings.quotas)
@@ -228,8 +237,10 @@ def restore(context: click.Context, file: str, check: bool, as_json: bool) -> No
 
 
 def _counted(settings: ClusterSettings) -> str:
-    """Count the users and quotas, if any, in words that can follow other counts."""
-    counts = {"user": len(settings.users), "quota": len(settings.quotas)}
+    """Count the users, quotas and rules, if any, in words that can follow other counts."""
+    retention = settings.retention
+    rules = len(retention.rules) + sum(map(len, retention.lifecycles.values()))
+    counts = {"user": len(settings.users), "quota": len(settings.quotas), "rule": rules}
     return "".join(f", {_count(count, what)}" for what, count in counts.items() if count)
 
 

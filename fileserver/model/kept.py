@@ -1,0 +1,111 @@
+"""Rules that keep earlier versions, and the versions as clients see them.
+
+Under a rule, every version that is replaced, deleted, renamed away or expires is *kept*, and every deletion leaves a
+*marker*. The rule with the longest matching prefix applies. :mod:`fileserver.store.kept` does the keeping.
+"""
+
+from __future__ import annotations
+
+from enum import IntEnum
+from typing import Final, NamedTuple
+
+from fileserver.model.files import MAX_EXPTIME_SECONDS, MICROSECONDS, File, Name
+from fileserver.model.values import value
+
+DAY_US: Final = 86_400 * MICROSECONDS
+AGE_US_MAX: Final = MAX_EXPTIME_SECONDS * MICROSECONDS
+RULES_MAX: Final = 10_000
+PURGED_AT_ONCE: Final = 500
+"""The most versions that one command removes, which takes about 15 ms."""
+NULL_ID: Final = 0
+"""Asks for S3's null version: the one that was written while no rule kept versions."""
+LATEST_ID: Final = -1
+"""Asks for the current version, or else for the marker of the deletion."""
+
+
+class Instant(NamedTuple):
+    """The state after a version."""
+
+    version: int
+    date_us: int
+    """The date of the last change up to that version."""
+
+    def at_least(self, other: Instant) -> Instant:
+        """Return the later version with the later date. They may not belong together if a server's clock was wrong."""
+        return Instant(max(self.version, other.version), max(self.date_us, other.date_us))
+
+
+@value
+class At:
+    """Stands for whichever version a file had at an instant. A transaction counts as a whole."""
+
+    version: int
+
+
+class RuleState(IntEnum):
+    """What a rule does with further changes. The log and snapshots contain the numbers."""
+
+    ENDED = 0
+    """It keeps nothing more, and gives way to a rule with a shorter prefix. It exists as long as its versions."""
+    KEEPING = 1
+    SUSPENDED = 2
+    """As in S3: each change replaces the null version, and other versions are still kept."""
+
+
+class KeepRule(NamedTuple):
+    """A rule for the files whose names begin with a prefix."""
+
+    prefix: Name
+    state: RuleState
+    age_us: int = 0
+    """How long a version stays after it was replaced, on the cluster clock; 0 for ever."""
+    versions: int = 0
+    """How many kept versions a file can have; 0 for any number."""
+    known_since: Instant = Instant(0, 0)
+    """No earlier state of these files is completely known."""
+    ended: int = 0
+    """The last version when the rule ended. Its limits still apply to what was kept until then."""
+    kept_versions: int = 0
+    """With `kept_bytes`, what is kept under the prefix. Only answers to `ListRules` have these."""
+    kept_bytes: int = 0
+
+
+class VersionKind(IntEnum):
+    """What an entry in a list of versions is."""
+
+    CURRENT = 0
+    KEPT = 1
+    MARKER = 2
+    """A deletion under a rule."""
+    RECENT = 3
+    """A version that only the history has, without its date and attributes."""
+    RECENT_DELETION = 4
+    FOLDER = 5
+    """Stands for all versions in a folder."""
+
+
+class Version(NamedTuple):
+    """A version of a file, or a deletion."""
+
+    name: Name
+    kind: VersionKind
+    file: File
+    """Clients get no content. A deletion has the number and the date of that change."""
+    id: int
+    """S3's version id. It differs from the version only after deleting newer ones has made this one current again."""
+    client: bytes = b""
+    """Who made the change; empty if unknown."""
+    is_null: bool = False
+    """Whether S3 calls this version ``null`` instead."""
+    is_latest: bool = False
+    replaced_us: int = 0
+    """The date at which a kept version was replaced."""
+    clock_us: int = 0
+    """For what only the history has: when the change was made; 0 if that isn't known."""
+    renamed_us: int = 0
+    """When the version got this name or became current again, if that was after it was written."""
+
+    @property
+    def is_deletion(self) -> bool:
+        """Whether there is no content to read."""
+        return self.kind in (VersionKind.MARKER, VersionKind.RECENT_DELETION)

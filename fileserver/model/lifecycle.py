@@ -1,0 +1,100 @@
+"""The lifecycle rules of S3's buckets, which expire objects, noncurrent versions, markers and unfinished uploads.
+
+A rule is one line of JSON with the fields of `LifecycleRule` that differ from their defaults. Objects and uploads are
+due by their dates, because S3 announces the date of an expiry. Versions and markers are due by the cluster clock.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterable
+from typing import Final, NamedTuple
+
+from fileserver.model.contents import PIECE_BYTES
+from fileserver.model.files import PATH_BYTES_MAX, VERSION_MAX
+from fileserver.model.kept import DAY_US
+
+LIFECYCLE_RULES_MAX: Final = 1000
+"""For one bucket."""
+LIFECYCLE_BYTES_MAX: Final = PIECE_BYTES
+"""For the encoded rules of one bucket."""
+ID_LENGTH_MAX: Final = 255
+
+
+class LifecycleRule(NamedTuple):
+    """A filter and its actions. 0 leaves out an action or a bound."""
+
+    id: str
+    is_enabled: bool = True
+    prefix: str = ""
+    """Of keys, so without the bucket."""
+    size_above: int = -1
+    size_below: int = 0
+    days: int = 0
+    date_us: int = 0
+    noncurrent_days: int = 0
+    newer_versions: int = 0
+    """How many noncurrent versions stay in spite of `noncurrent_days`."""
+    expires_markers: bool = False
+    """Whether to remove a marker once it is the only version."""
+    abort_days: int = 0
+    spelling: str = ""
+    """For the gateway, which has to return a rule in the form in which it was given."""
+
+    def covers(self, key: bytes, size: int | None = None) -> bool:
+        """Return whether the rule applies to an object. Markers and uploads have no size."""
+        if not (self.is_enabled and key and key.startswith(self.prefix.encode())):
+            return False
+        if size is None:
+            return self.size_above < 0
+        return self.size_above < size and not 0 < self.size_below <= size
+
+    def expiry_us(self, created_us: int) -> int:
+        """Return the date at which an object expires; 0 if never."""
+        return midnight_after(created_us, self.days) if self.days else self.date_us
+
+
+def midnight_after(date_us: int, days: int) -> int:
+    """Add days to a date, and round up to midnight in UTC, as Amazon does."""
+    return (days - date_us // -DAY_US) * DAY_US
+
+
+def first_expiry(rules: Iterable[LifecycleRule], key: bytes, size: int, created_us: int) -> tuple[int, str] | None:
+    """Return the date at which an object expires, and the id of that rule; None if it never does."""
+    expiries = ((rule.expiry_us(created_us), rule.id) for rule in rules if rule.covers(key, size))
+    return min((each for each in expiries if each[0]), default=None)
+
+
+def first_abort(rules: Iterable[LifecycleRule], key: bytes, began_us: int) -> tuple[int, str] | None:
+    """Return the date at which a multipart upload is aborted, and the id of that rule; None if no rule applies."""
+    aborting = (rule for rule in rules if rule.abort_days and rule.covers(key))
+    return min(((midnight_after(began_us, rule.abort_days), rule.id) for rule in aborting), default=None)
+
+
+def encode_lifecycle(rules: Iterable[LifecycleRule]) -> bytes:
+    """Return a line for each rule."""
+    defaults = LifecycleRule._field_defaults
+    objects = ({key: it for key, it in rule._asdict().items() if it != defaults.get(key)} for rule in rules)
+    return "".join(json.dumps(each, separators=(",", ":")) + "\n" for each in objects).encode()
+
+
+def parse_lifecycle(lines: bytes) -> tuple[LifecycleRule, ...]:
+    """Read what `encode_lifecycle` returned. Raises ValueError."""
+    try:
+        rules = tuple(LifecycleRule(**json.loads(line)) for line in lines.splitlines())
+    except (TypeError, RecursionError) as error:
+        raise ValueError(f"not a lifecycle rule: {error}") from error
+    if len(rules) > LIFECYCLE_RULES_MAX or not all(map(_is_valid, rules)):
+        raise ValueError("there are too many lifecycle rules, or a field is out of range")
+    return rules
+
+
+def _is_valid(rule: LifecycleRule) -> bool:
+    if [*map(type, rule)] != [*map(type, LifecycleRule(""))]:
+        return False
+    numbers = [each for each in rule._replace(size_above=rule.size_above + 1) if isinstance(each, int)]
+    return (
+        all(0 <= number <= VERSION_MAX for number in numbers)
+        and len(rule.prefix.encode()) <= PATH_BYTES_MAX
+        and max(len(rule.id), len(rule.spelling)) <= ID_LENGTH_MAX
+    )

@@ -1,0 +1,74 @@
+"""The rules for keeping and expiring as text, which is the same in snapshots, in backups and in the reply to ``rules``.
+
+There are three kinds of line::
+
+    keep <state> <age> <versions> <known since: version> <date> <ended> <kept versions> <kept bytes> <prefix>
+    lifecycle <bucket>/ <rule as JSON>
+    gap <version> <date> <name>
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Final
+
+import attrs
+
+from fileserver.model.files import NAME_BYTES_MAX, VERSION_MAX, Name
+from fileserver.model.kept import Instant, KeepRule, RuleState
+from fileserver.model.lifecycle import LifecycleRule, encode_lifecycle, parse_lifecycle
+
+RETENTION_WORDS: Final = (b"keep", b"lifecycle", b"gap")
+
+
+@attrs.frozen
+class Retention:
+    """Some or all of a cluster's rules."""
+
+    rules: Sequence[KeepRule] = ()
+    lifecycles: Mapping[Name, Sequence[LifecycleRule]] = attrs.field(factory=dict)
+    """By the prefix of the bucket."""
+    gaps: Sequence[tuple[Name, Instant]] = ()
+    """Files whose past is known only from a later instant than their rule says, oldest first."""
+
+    def __bool__(self) -> bool:
+        return bool(self.rules or self.lifecycles)
+
+    def lines(self) -> Iterator[bytes]:
+        """Yield the lines, with their line ends."""
+        for prefix, state, age_us, versions, since, ended, kept, kept_bytes in self.rules:
+            numbers = state, age_us, versions, *since, ended, kept, kept_bytes
+            yield b"keep %d %d %d %d %d %d %d %d %b\n" % (*numbers, prefix)
+        for bucket, rules in self.lifecycles.items():
+            yield from (b"lifecycle %b %b" % (bucket, encode_lifecycle((rule,))) for rule in rules)
+        for name, instant in self.gaps:
+            yield b"gap %d %d %b\n" % (*instant, name)
+
+    @classmethod
+    def parse(cls, text: bytes) -> Retention:
+        """Read what `lines` yielded. Raises ValueError."""
+        rules, gaps = [], []
+        lifecycles: dict[Name, list[LifecycleRule]] = {}
+        for line in filter(None, text.split(b"\n")):
+            word, _, rest = line.partition(b" ")
+            if word == b"keep":
+                (state, age_us, versions, version, date_us, *others), prefix = _fields(rest, 8)
+                rules.append(KeepRule(prefix, RuleState(state), age_us, versions, Instant(version, date_us), *others))
+            elif word == b"lifecycle":
+                bucket, rule = rest.split(b" ", 1)
+                lifecycles.setdefault(_fields(bucket, 0)[1], []).extend(parse_lifecycle(rule))
+            elif word == b"gap":
+                numbers, name = _fields(rest, 2)
+                gaps.append((name, Instant(*numbers)))
+            else:
+                raise ValueError("a line isn't about a rule")
+        return cls(rules, lifecycles, gaps)
+
+
+def _fields(text: bytes, count: int) -> tuple[list[int], Name]:
+    """Return so many numbers, and the name that follows them."""
+    *words, name = text.split(b" ", count)
+    numbers = [*map(int, words)]
+    if len(numbers) < count or not all(0 <= each <= VERSION_MAX for each in numbers) or len(name) > NAME_BYTES_MAX:
+        raise ValueError("a field of a rule is missing or out of range")
+    return numbers, name

@@ -1,0 +1,71 @@
+"""Proposes the removal of whatever the rules say is due (:mod:`fileserver.store.kept.due`).
+
+Only the leader searches. A search that finds nothing takes a few percent of its time, however large the store is, so
+with a million files under rules, a version can outlast its limit by an hour.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from itertools import islice
+from typing import Final
+
+import attrs
+
+from fileserver.model.commands import Proposal
+from fileserver.model.users import BY_SERVER, Author
+from fileserver.store.formats.batches import encode_batch
+from fileserver.store.kept.due import Due
+from fileserver.store.store import Store
+from raftnode.node.node import Node
+from raftnode.runtime import Runtime
+from raftnode.sessions.submissions import Submission
+
+LOOK_US: Final = 500_000
+STEPS_AT_ONCE: Final = 100
+"""Searching or removing this many takes about 5 ms."""
+PAUSE_US: Final = 100_000
+_AUTHOR: Final = Author(b"lifecycle", BY_SERVER)
+
+
+@attrs.frozen
+class Pruner:
+    """Runs on every server."""
+
+    _store: Store
+    _execute: Callable[[bytes], Awaitable[None]]
+    """Returns once a batch has been applied."""
+    _sleep: Callable[[int], Awaitable[None]]
+    _is_leader: Callable[[], bool]
+    _clock_us: Callable[[], int]
+    _date_us: Callable[[], int]
+
+    async def run(self) -> None:
+        """Search again and again, until cancelled."""
+        while True:
+            await self._sleep(LOOK_US)
+            rules = self._store.kept.rules
+            if (rules.by_prefix or rules.lifecycles) and self._store.unfinished_import is None and self._is_leader():
+                await self._search()
+
+    async def _search(self) -> None:
+        store = self._store
+        steps = Due(store, self._clock_us(), self._date_us()).commands()
+        while self._is_leader() and (some := [*islice(steps, STEPS_AT_ONCE)]):
+            if proposals := [Proposal((command,), author=_AUTHOR) for command in some if command is not None]:
+                await self._execute(encode_batch(proposals, store.cluster_version, date_us=self._date_us()))
+            elif len(some) == STEPS_AT_ONCE:
+                await self._sleep(PAUSE_US)
+
+
+def pruner_for(
+    store: Store, node: Node, runtime: Runtime, clock_us: Callable[[], int], date_us: Callable[[], int]
+) -> Pruner:
+    """Return the pruner of a server in a cluster."""
+
+    async def execute(batch: bytes) -> None:
+        is_applied = runtime.signal()
+        node.submit(Submission(batch, lambda _results: is_applied.set()))
+        await is_applied.wait()
+
+    return Pruner(store, execute, runtime.sleep, lambda: node.raft.is_leader, clock_us, date_us)

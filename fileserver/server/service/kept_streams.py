@@ -1,0 +1,133 @@
+"""The streams about rules, versions and the past (:mod:`fileserver.server.service.streams`)."""
+
+from __future__ import annotations
+
+from collections.abc import Generator, Iterator
+from contextlib import closing
+from itertools import chain, islice
+from typing import Final, TypeAlias
+
+import attrs
+
+from fileserver.model.answers import FilePage, FoundInstant, RulePage, StreamItem, VersionPage
+from fileserver.model.errors import NOT_FOUND, Error, Gone, Invalid, Reason
+from fileserver.model.files import VERSION_MAX, Name
+from fileserver.model.kept import Instant, KeepRule, Version, VersionKind
+from fileserver.model.names import path_of
+from fileserver.model.queries import FindInstant, ListAllVersions, ListFiles, ListVersions
+from fileserver.model.retention import Retention
+from fileserver.server.service.metadata import metadata_bytes
+from fileserver.server.service.scheduler import ITEM_COST, Account
+from fileserver.store.kept.listings import all_versions, readable_versions
+from fileserver.store.kept.past import Past
+from fileserver.store.store import Store
+
+Pages: TypeAlias = Generator[StreamItem | None, None, StreamItem | Error | None]
+"""Returns the last item of the reply, unless that is its end."""
+_STEPS: Final = 40
+"""How many versions, names or rules a page looks at."""
+_STEP_COST: Final = 10 * ITEM_COST
+_METADATA_BYTES_PER_COST: Final = 100
+_NO_VERSIONS: Final = VersionPage((), 0)
+"""Lets other connections have their turns during a search."""
+
+
+@attrs.frozen
+class KeptStreams:
+    """Answers one query."""
+
+    _store: Store
+    _account: Account
+    _clock_us: int
+    _prefixes: tuple[Name, ...]
+    """What the client may read of what it has asked for."""
+
+    def versions(self, query: ListVersions) -> Pages:
+        """List the versions of one file."""
+        count = yield from self._pages(readable_versions(self._store, query.name, query.before), query.limit)
+        return NOT_FOUND if not count and query.limit != 0 and query.before == VERSION_MAX else None
+
+    def all_versions(self, query: ListAllVersions) -> Pages:
+        """List the versions of many files."""
+        # A page without a start repeats its prefix there, which as a path may come after some of its files.
+        is_whole = query.start == query.prefix and query.before == VERSION_MAX
+        with closing(all_versions(self._store, self._prefixes, query, b"" if is_whole else query.start)) as versions:
+            yield from self._pages(versions, query.limit)
+        return None
+
+    def _pages(self, steps: Iterator[Version | None], limit: int | None) -> Generator[VersionPage, None, int]:
+        """Yield versions up to a limit, and return their number."""
+        count, limit = 0, VERSION_MAX if limit is None else limit
+        while count < limit and (some := [*islice(steps, min(_STEPS, limit - count + 1))]):
+            versions = [self._dated(each) for each in some if each is not None][: limit - count]
+            count += len(versions)
+            self._charge(len(some), sum(metadata_bytes(each.name, each.file.attributes) for each in versions))
+            yield VersionPage(versions, self._clock_us)
+        return count
+
+    def _dated(self, version: Version) -> Version:
+        has_date = version.kind in (VersionKind.CURRENT, VersionKind.KEPT)
+        return version._replace(file=self._store.dated(version.file)) if has_date else version
+
+    def _charge(self, steps: int, size: int = 0) -> None:
+        self._account.cost += steps * _STEP_COST + size // _METADATA_BYTES_PER_COST
+
+    def files(self, query: ListFiles, at: int) -> Pages:
+        """List files as they were at a version."""
+        store, past = self._store, Past(self._store)
+        if at > store.version:
+            return Invalid(Reason.FUTURE_VERSION, (store.version,))
+        left = VERSION_MAX if query.limit is None else query.limit
+        start: bytes | None = b"" if query.start == query.prefix else path_of(query.start)
+        while start is not None:
+            if gone := past.unknown(self._prefixes, at):  # Versions may be removed between two pages.
+                return gone
+            if not left:
+                break
+            files, start = past.page(self._prefixes, start, at, _STEPS, query.prefix if query.with_folders else None)
+            del files[left:]
+            left -= len(files)
+            self._charge(2 * _STEPS, sum(metadata_bytes(name, file.attributes) for name, file in files))
+            yield FilePage([(name, store.dated(file)) for name, file in files], self._clock_us)
+            start = start if left else None
+        return None
+
+    def instant(self, query: FindInstant) -> Pages:
+        """Find the last change up to a version or a date."""
+        store, past = self._store, Past(self._store)
+        if not query.is_date and query.when > store.version:
+            return Invalid(Reason.FUTURE_VERSION, (store.version,))
+        since = past.known_since(self._prefixes, is_prefix=query.is_prefix)
+        if since is None:
+            is_now = not query.is_date and query.when == store.version
+            return FoundInstant(Instant(store.version, store.date_us)) if is_now else Gone(store.version)
+        if query.when < (since.date_us if query.is_date else since.version):
+            return Gone(since.version)
+        last = since
+        for found in past.changes_up_to(self._prefixes, "since_us" if query.is_date else "since", query.when):
+            last = max(last, found)
+            self._charge(_STEPS)
+            yield _NO_VERSIONS
+        return FoundInstant(last if query.is_date else last._replace(version=max(last.version, query.when)))
+
+    def rules(self) -> Pages:
+        """List the rules. What is kept under a prefix is only revealed to those who may read all of it."""
+        table, prefixes = self._store.kept.rules, self._prefixes
+        found = chain.from_iterable(chain(table.covering(each), table.within(each)) for each in prefixes)
+        rules = iter(sorted({rule.prefix: rule for rule in found}.values()))
+        lifecycles = sorted(
+            (bucket, own)
+            for bucket, own in table.lifecycles.items()
+            if bucket.startswith(prefixes) or any(each.startswith(bucket) for each in prefixes)
+        )
+        while some := [*islice(rules, _STEPS)]:
+            self._charge(2 * len(some))
+            yield RulePage(Retention([self._with_usage(rule) for rule in some]))
+        for bucket, own in lifecycles:
+            self._charge(len(own))
+            yield RulePage(Retention((), {bucket: own}))
+        return None
+
+    def _with_usage(self, rule: KeepRule) -> KeepRule:
+        versions, size = self._store.kept.usage(rule.prefix) if rule.prefix.startswith(self._prefixes) else (0, 0)
+        return rule._replace(kept_versions=versions, kept_bytes=size)

@@ -1,0 +1,153 @@
+"""Files as they were at an earlier instant. That state never changes, so reading it in pages needs no view."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from heapq import merge
+from itertools import groupby, islice, takewhile
+from operator import methodcaller
+from typing import Final
+
+import attrs
+
+from fileserver.model.errors import Gone
+from fileserver.model.files import FOLDER, File, Name, with_renamed_us
+from fileserver.model.kept import Instant
+from fileserver.model.names import path_of, path_ranges
+from fileserver.store.kept.row import CURRENT, KEPT, MARKER, Row
+from fileserver.store.state import State
+
+_SPANS_AT_ONCE: Final = 100
+"""Searching this many takes about 2 ms."""
+_AFTER_SLASH: Final = b"0"
+
+
+def after_entry(name: Name, *, is_folder: bool) -> bytes:
+    """Return the first path after a file, or after all files in a folder."""
+    return path_of(name)[:-1] + _AFTER_SLASH if is_folder else path_of(name) + b"\0"
+
+
+def folder_of(name: Name, prefix: Name) -> Name:
+    """Return the folder that stands for a name in a listing of a prefix; empty if it is listed by itself."""
+    return name[: name.find(b"/", len(prefix)) + 1]
+
+
+@attrs.frozen
+class Past:
+    """The past of one store."""
+
+    _state: State
+
+    def known_since(self, names: Iterable[Name], *, is_prefix: bool = True) -> Instant | None:
+        """Return from when on all these files or prefixes are completely known; None if one has no rule."""
+        latest = Instant(0, 0)
+        for name in names:
+            if (since := self._state.kept.rules.known_since(name, is_prefix=is_prefix)) is None:
+                return None
+            latest = latest.at_least(since)
+        return latest
+
+    def unknown(self, names: Iterable[Name], at: int, *, is_prefix: bool = True) -> Gone | None:
+        """Return an error unless these files or prefixes are completely known at a version."""
+        since = self.known_since(names, is_prefix=is_prefix)
+        oldest = self._state.version if since is None else since.version
+        return Gone(oldest) if at < oldest else None
+
+    def file(self, name: Name, at: int) -> File | Gone | None:
+        """Return a file as it was at a version; None if it didn't exist."""
+        return self._known_file(name, at) or self.unknown((name,), at, is_prefix=False)
+
+    def _known_file(self, name: Name, at: int, *, with_content: bool = True) -> File | None:
+        kept, current = self._state.kept, self._state.table.get(name)
+        if current is not None and current.version <= at:
+            return current
+        row = self._row_at(name, at)
+        if row is None or row.flags & MARKER or 0 < row.until <= at:
+            return None
+        if row.flags & CURRENT:
+            return current if current is not None and current.version == row.version else None
+        return (
+            kept.file_of(row) if with_content else File(row.version, 0, row.size, b"", row.attributes, row.modified_us)
+        )
+
+    def _row_at(self, name: Name, at: int) -> Row | None:
+        """Return the last row that has begun at a version. The rest of that transaction has higher ids."""
+        index = self._state.kept.index
+        if later := [*takewhile(lambda row: row.since <= at, index.rows_of(name, at + 1))]:
+            return later[-1]
+        return next((row for row in index.rows_of(name, last=at, reverse=True) if row.since <= at), None)
+
+    def page(
+        self, prefixes: tuple[Name, ...], start: bytes, at: int, count: int, parent: Name | None
+    ) -> tuple[list[tuple[Name, File]], bytes | None]:
+        """List those of the next ``count`` names from a path on that had a file at a version; check `unknown` first.
+
+        With ``parent``, `FOLDER` stands for the files in each of its folders. Also return the path to continue from;
+        None at the end.
+        """
+        entries: list[tuple[Name, File]] = []
+        names = self._names(prefixes, start)
+        for _ in range(count):
+            if (name := next(names, None)) is None:
+                return entries, None
+            file = self._known_file(name, at, with_content=False)
+            folder = b"" if file is None or parent is None else folder_of(name, parent)
+            start = after_entry(folder or name, is_folder=bool(folder))
+            if folder:
+                entries.append((folder, FOLDER))
+                names = self._names(prefixes, start)
+            elif file is not None:
+                entries.append((name, file))
+        return entries, start
+
+    def _names(self, prefixes: tuple[Name, ...], start: bytes) -> Iterator[Name]:
+        """Yield the names that have a file or a row, by path."""
+        sources = self._state.table.by_path.between, self._state.kept.index.names_between
+        ranges = [
+            filter(methodcaller("startswith", prefix), between(max(low, start), high))
+            for prefix in prefixes
+            for low, high in path_ranges(prefix)
+            for between in sources
+            if start < high
+        ]
+        return (name for name, _ in groupby(merge(*ranges, key=path_of)))
+
+    def differences(self, prefix: Name, at: int, names_max: int) -> list[tuple[Name, File | None]] | None:
+        """Return the files that differ from what they were at a version, as they were then; check `unknown` first.
+
+        Return None if more than ``names_max`` names have had a change since.
+        """
+        names: dict[Name, None] = {}
+        for span in self._state.kept.index.spans(prefix):
+            names |= dict.fromkeys(span.names_changed_after(at))
+            if len(names) > names_max:
+                return None
+        pairs = ((name, self._known_file(name, at)) for name in names)
+        return [(name, file) for name, file in pairs if not is_same(file, self._state.table.get(name))]
+
+    def changes_up_to(self, prefixes: Iterable[Name], field: str, limit: int) -> Iterator[Instant]:
+        """Search in steps for the last change under these prefixes whose row has at most ``limit`` in a field."""
+        index = self._state.kept.index.copy()
+        spans = (span for prefix in prefixes for span in index.spans(prefix))
+        while some := [*islice(spans, _SPANS_AT_ONCE)]:
+            yield max(span.last_change(field, limit) for span in some)
+
+    def version(self, name: Name, version: int) -> File | None:
+        """Return a current or kept version."""
+        current = self._state.table.get(name)
+        if current is not None and current.version == version:
+            return current
+        row = self._state.kept.find(name, version)
+        if row is None or row.flags & MARKER:
+            return None
+        if row.flags & KEPT:
+            return self._state.kept.file_of(row)
+        return current if current is not None and current.version == row.version else None
+
+
+def is_same(left: File | None, right: File | None) -> bool:
+    """Return whether two files have the same content and attributes, as far as that shows without reading blobs."""
+    if left is None or right is None:
+        return left is right
+    same_attributes = with_renamed_us(0, left.attributes) == with_renamed_us(0, right.attributes)
+    return same_attributes and left.size == right.size and left.content == right.content

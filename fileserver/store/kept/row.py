@@ -1,0 +1,61 @@
+"""What the store knows of one change under a rule."""
+
+from __future__ import annotations
+
+from typing import Final, NamedTuple
+
+from fileserver.model.contents import Content
+from fileserver.model.files import Attributes, Name
+from fileserver.model.kept import Instant
+
+# A row has exactly one of the first three flags.
+CURRENT: Final = 1
+KEPT: Final = 2
+MARKER: Final = 4
+NULL: Final = 8
+"""S3 calls the row's id ``null``. At most one row of a name has this flag."""
+HAS_CONTENT: Final = 16
+"""If a kept version lacks this flag, an append has replaced it, so its content is the beginning of the next row's."""
+ANY_ROW: Final = CURRENT | KEPT | MARKER
+
+
+class Row(NamedTuple):
+    """A current version, a kept version or the marker of a deletion.
+
+    `since` and `until` are the first versions of transactions. So a row is visible at the version ``at`` if
+    ``since <= at < until``, and no instant shows half of a transaction.
+    """
+
+    name: Name
+    flags: int
+    id: int
+    """The version of the change. It stays the same if the row becomes current again, whereas `version` doesn't."""
+    version: int
+    since: int
+    since_us: int
+    """The date of `since`."""
+    until: int = 0
+    """0 while no change has followed."""
+    until_us: int = 0
+    until_clock_us: int = 0
+    size: int = 0
+    modified_us: int = 0
+    charged_bytes: int = 0
+    """What counts for quotas. Content that the next row or the file has is charged there."""
+    content: Content = b""
+    attributes: Attributes = ()
+    client: bytes = b""
+
+    @property
+    def numbers(self) -> tuple[int, ...]:
+        """The fields of `NUMBERS`."""
+        return self[2:12]
+
+    @property
+    def known_without(self) -> Instant:
+        """The instant from which on the file's past is known without this row."""
+        return Instant(self.until, self.until_us) if self.flags & KEPT else Instant(self.since, self.since_us)
+
+
+NUMBERS: Final = slice(Row._fields.index("id"), Row._fields.index("content"))
+"""The fields of a row that take eight bytes each."""

@@ -1,0 +1,261 @@
+"""Rows in order of path and id, in about 115 bytes each.
+
+Theory of operation
+    The rows are in *buckets* of columns, with their numbers packed into one byte string. So a row has no objects of its
+    own, the garbage collector has nothing to visit, and sums and searches take no line of Python per row.
+
+    Buckets are immutable: a change replaces one. So a copy of a million rows, which snapshots, dumps and listings read
+    while the store changes, is a copy of ten thousand references.
+
+    How the rows are divided into buckets differs between servers, and must not affect any result.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left, bisect_right
+from collections.abc import Iterator, Sequence
+from functools import cache, partial
+from itertools import compress, groupby
+from struct import Struct
+from typing import Any, Final, NamedTuple, TypeAlias
+
+from fileserver.model.contents import Content
+from fileserver.model.files import VERSION_MAX, Attributes, File, Name, renamed_us_of
+from fileserver.model.kept import Instant
+from fileserver.model.names import AFTER_ALL_PATHS, path_of, path_ranges, stem_of
+from fileserver.store.kept.row import ANY_ROW, CURRENT, KEPT, NULL, NUMBERS, Row
+
+BUCKET_ROWS_MAX: Final = 128
+_BUCKET_ROWS_MIN: Final = 32
+_NUMBER_FIELDS: Final = Row._fields[NUMBERS]
+_PACKED: Final = Struct(f"={len(_NUMBER_FIELDS)}q")
+_COLUMNS: Final = {field: slice(at, None, len(_NUMBER_FIELDS)) for at, field in enumerate(_NUMBER_FIELDS)}
+_as_row: Final = partial(tuple.__new__, Row)
+
+_Key: TypeAlias = tuple[bytes, Name, int]
+"""Path, name and id."""
+_END: Final[_Key] = AFTER_ALL_PATHS * 2, b"", 0
+
+
+def _order(name: Name) -> tuple[bytes, Name]:
+    return path_of(name), name
+
+
+@cache
+def _selector(mask: int) -> bytes:
+    """Return a table that translates flags to 1 if they have any of these, and else to 0."""
+    return bytes(bool(flags & mask) for flags in range(256))
+
+
+class Span(NamedTuple):
+    """Consecutive rows. A bucket is one, and so is any part of it."""
+
+    names: tuple[Name, ...] = ()
+    flags: bytes = b""
+    numbers: bytes = b""
+    contents: tuple[Content, ...] = ()
+    attributes: tuple[Attributes, ...] = ()
+    clients: tuple[bytes, ...] = ()
+    kept: int = 0
+    """How many of the rows are kept versions."""
+    charged_bytes: int = 0
+    newest: int = 0
+    """The highest ``since``."""
+
+    @classmethod
+    def of(cls, names: tuple[Name, ...], flags: bytes, numbers: bytes, *others: Any) -> Span:
+        """Return a span with these columns."""
+        view = memoryview(numbers).cast("q")
+        totals = sum(view[_COLUMNS["charged_bytes"]]), max(view[_COLUMNS["since"]], default=0)
+        return tuple.__new__(cls, (names, flags, numbers, *others, flags.translate(_selector(KEPT)).count(1), *totals))
+
+    def column(self, field: str) -> memoryview:
+        """Return one of the numbers of each row."""
+        return memoryview(self.numbers).cast("q")[_COLUMNS[field]]
+
+    def row(self, at: int) -> Row:
+        """Return a row."""
+        numbers = _PACKED.unpack_from(self.numbers, at * _PACKED.size)
+        return _as_row(
+            (self.names[at], self.flags[at], *numbers, self.contents[at], self.attributes[at], self.clients[at])
+        )
+
+    def last_change(self, field: str, limit: int) -> Instant:
+        """Return the last change among the rows whose ``field`` doesn't exceed a limit; zeros if there is none."""
+        changes = zip(self.column("version"), self.column("since_us"), strict=True)
+        return Instant(*max(compress(changes, map(limit.__ge__, self.column(field))), default=(0, 0)))
+
+    def names_changed_after(self, version: int) -> Iterator[Name]:
+        """Yield the names of the rows that later changes have made, perhaps repeatedly."""
+        if self.newest <= version:
+            return iter(())
+        if self.names[0] == self.names[-1]:
+            return iter(self.names[:1])
+        return compress(self.names, map(version.__lt__, self.column("since")))
+
+    def part(self, start: int, end: int) -> Span:
+        """Return some of the rows."""
+        if end - start == len(self.names):
+            return self
+        some, numbers = slice(start, end), self.numbers[start * _PACKED.size : end * _PACKED.size]
+        return Span.of(self.names[some], self.flags[some], numbers, *(column[some] for column in self[3:6]))
+
+    def spliced(self, start: int, end: int, rows: Sequence[Row]) -> Span:
+        """Return the span with other rows in the place of some."""
+        names, flags, *_, contents, attributes, clients = zip(*rows, strict=True) if rows else ((),) * len(Row._fields)
+        numbers = b"".join([_PACKED.pack(*row.numbers) for row in rows])
+        return Span.of(
+            self.names[:start] + names + self.names[end:],
+            self.flags[:start] + bytes(flags) + self.flags[end:],
+            self.numbers[: start * _PACKED.size] + numbers + self.numbers[end * _PACKED.size :],
+            self.contents[:start] + contents + self.contents[end:],
+            self.attributes[:start] + attributes + self.attributes[end:],
+            self.clients[:start] + clients + self.clients[end:],
+        )
+
+
+class RowIndex:
+    """A sorted set of rows. It must not change while one of its iterators is in use; iterate over a `copy` then."""
+
+    __slots__ = ("_bounds", "_buckets")
+
+    def __init__(self) -> None:
+        self._buckets = [Span()]  # Only a sole bucket can be empty.
+        self._bounds: list[_Key] = []  # The first key of each bucket but the first.
+
+    def copy(self) -> RowIndex:
+        """Return a copy that later changes don't affect."""
+        copy = RowIndex()
+        copy._buckets, copy._bounds = self._buckets.copy(), self._bounds.copy()
+        return copy
+
+    # Changes
+
+    def put(self, *rows: Row) -> Row | None:
+        """Add rows that no other lies between. The first replaces a row with its name and id, which is returned."""
+        first = rows[0]
+        number, place = self._locate((*_order(first.name), first.id))
+        bucket = self._buckets[number]
+        found = bucket.row(place) if bucket.names[place : place + 1] == (first.name,) else None
+        old = found if found is not None and found.id == first.id else None
+        self._replace(number, bucket.spliced(place, place + (old is not None), rows))
+        return old
+
+    def remove(self, row: Row) -> None:
+        """Remove a row, which must be there."""
+        number, place = self._locate((*_order(row.name), row.id))
+        self._replace(number, self._buckets[number].spliced(place, place + 1, ()))
+
+    def _replace(self, number: int, bucket: Span) -> None:
+        """Replace a bucket, and keep the sizes within their limits."""
+        buckets, end = self._buckets, number + 1
+        if len(bucket.names) < _BUCKET_ROWS_MIN and len(buckets) > 1:
+            if end == len(buckets):
+                number -= 1
+                left, right = buckets[number], bucket
+            else:
+                left, right = bucket, buckets[end]
+                end += 1
+            bucket = Span.of(*(ours + theirs for ours, theirs in zip(left[:6], right, strict=False)))  # type: ignore[operator]
+        size = len(bucket.names)
+        count = -(size // -BUCKET_ROWS_MAX) or 1
+        parts = [bucket.part(size * each // count, size * (each + 1) // count) for each in range(count)]
+        buckets[number:end] = parts
+        bounds = [(*_order(each.names[0]), each.column("id")[0]) for each in parts[not number :]]
+        self._bounds[max(number - 1, 0) : end - 1] = bounds
+
+    # The rows of one name
+
+    def rows_of(
+        self, name: Name, first: int = 0, last: int = VERSION_MAX, mask: int = ANY_ROW, *, reverse: bool = False
+    ) -> Iterator[Row]:
+        """Yield a name's rows with ids from ``first`` to ``last`` that have any of the flags in ``mask``."""
+        order = _order(name)
+        return self._rows((*order, first), (*order, last + 1), mask, reverse)
+
+    def next_of(self, name: Name, first: int = 0, mask: int = ANY_ROW) -> Row | None:
+        """Return the first of `rows_of`, if any."""
+        return next(self.rows_of(name, first, mask=mask), None)
+
+    def last_of(self, name: Name, last: int = VERSION_MAX) -> Row | None:
+        """Return the last of `rows_of`, if any."""
+        number, place = self._locate((*_order(name), last + 1))
+        if number and not place:
+            number -= 1
+            place = len(self._buckets[number].names)
+        bucket = self._buckets[number]
+        return bucket.row(place - 1) if place and bucket.names[place - 1] == name else None
+
+    def row_of(self, name: Name, file: File) -> Row:
+        """Return the row of a current file, or the one that it would have if its rule were older."""
+        row, version = self.last_of(name), file.version
+        if row is not None and row.version == version:
+            return row
+        is_null = row is None or self.next_of(name, mask=NULL) is None
+        date_us = max(file.modified_us, renamed_us_of(file.attributes))
+        return Row(name if row is None else row.name, CURRENT | NULL * is_null, version, version, version, date_us)
+
+    def count_kept(self, name: Name, first: int = 0) -> int:
+        """Count a name's kept versions from an id on."""
+        order = _order(name)
+        (low, start), (high, end) = self._locate((*order, first)), self._locate((*order, VERSION_MAX))
+        before, within = self._buckets[low].flags[:start], self._buckets[high].flags[:end]
+        whole = sum([bucket.kept for bucket in self._buckets[low:high]])
+        return whole + within.translate(_selector(KEPT)).count(1) - before.translate(_selector(KEPT)).count(1)
+
+    # The rows of many names
+
+    def all_rows(self, *, reverse: bool = False) -> Iterator[Row]:
+        """Yield all rows."""
+        return self._rows((b"", b"", 0), _END, ANY_ROW, reverse)
+
+    def rows_with(self, prefix: Name, mask: int = ANY_ROW) -> Iterator[Row]:
+        """Yield the rows whose names begin with a prefix, and that have any of the flags in ``mask``."""
+        for span in self.spans(prefix):
+            yield from map(span.row, compress(range(len(span.names)), span.flags.translate(_selector(mask))))
+
+    def spans(self, prefix: Name) -> Iterator[Span]:
+        """Yield all rows whose names begin with a prefix, in spans that aren't empty."""
+        is_exact = stem_of(prefix) == prefix
+        for low, high in path_ranges(prefix):
+            for bucket, start, end in self._between((low, b"", 0), (high, b"", 0)):
+                if is_exact:
+                    yield bucket.part(start, end)
+                    continue
+                for matches, group in groupby(bucket.names[start:end], lambda name: name.startswith(prefix)):
+                    first, start = start, start + len([*group])
+                    if matches:
+                        yield bucket.part(first, start)
+
+    def names_between(self, start: bytes, end: bytes) -> Iterator[Name]:
+        """Yield each name once whose path is from ``start`` to before ``end``."""
+        key: _Key = start, b"", 0
+        while found := next(self._between(key, (end, b"", 0)), None):
+            bucket, first, stop = found
+            yield from dict.fromkeys(bucket.names[first:stop])
+            key = *_order(bucket.names[stop - 1]), VERSION_MAX
+
+    def _rows(self, start: _Key, end: _Key, mask: int, reverse: bool) -> Iterator[Row]:
+        for bucket, first, stop in self._between(start, end, reverse):
+            if 1 in (selected := bucket.flags[first:stop].translate(_selector(mask))):
+                places = [*compress(range(first, stop), selected)]
+                yield from map(bucket.row, reversed(places) if reverse else places)
+
+    def _between(self, start: _Key, end: _Key, reverse: bool = False) -> Iterator[tuple[Span, int, int]]:
+        """Yield each bucket that has rows from ``start`` to before ``end``, with their range."""
+        (low, first), (high, stop) = self._locate(start), self._locate(end)
+        for number in range(high, low - 1, -1) if reverse else range(low, high + 1):
+            bucket = self._buckets[number]
+            bounds = first if number == low else 0, stop if number == high else len(bucket.names)
+            if bounds[0] < bounds[1]:
+                yield bucket, *bounds
+
+    def _locate(self, key: _Key) -> tuple[int, int]:
+        """Return the bucket and the place in it before which all keys are lower."""
+        number = bisect_right(self._bounds, key)
+        bucket, order = self._buckets[number], key[:2]
+        place = bisect_left(bucket.names, order, key=_order)
+        if bucket.names[place : place + 1] == (key[1],):
+            end = place + bucket.names.count(key[1])
+            place = bisect_left(bucket.column("id"), key[2], place, end)
+        return number, place

@@ -1,0 +1,251 @@
+"""The versions that rules keep, with the markers of deletions.
+
+Theory of operation
+    Each change under a rule adds a row (:mod:`fileserver.store.kept.row`). While its version is current, the row has
+    only what the file lacks: the author, the instant and S3's id. The next change of the file completes the row with
+    the content and attributes, which makes it a kept version. A file that is older than its rule has no row until then.
+
+    Content is shared with the files and the history. An append would still make a copy of small content for each
+    version, so the version that it replaces has none, and is read from the beginning of the next row that has some.
+
+Invariants
+    The rows of a name are in order of id, and also of ``version`` and ``since``. Only the last can be current.
+    A kept version without content is directly followed by a row of its name that has, or leads to, that content.
+    Whatever removes a row or fails to keep a version adds a gap (:mod:`fileserver.store.kept.rule_table`).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from itertools import islice
+from typing import NamedTuple
+
+import attrs
+
+from fileserver.model.contents import Content, memory_of, pieces_of, slice_from_end, unused_bytes
+from fileserver.model.files import File, Name
+from fileserver.model.kept import PURGED_AT_ONCE, Instant, KeepRule, RuleState
+from fileserver.model.quotas import Growth
+from fileserver.store.files.quota_table import QuotaTable
+from fileserver.store.kept.row import CURRENT, HAS_CONTENT, KEPT, MARKER, NULL, Row
+from fileserver.store.kept.row_index import RowIndex
+from fileserver.store.kept.rule_table import RuleTable
+
+
+class Change(NamedTuple):
+    """One change of one file."""
+
+    name: Name
+    old: File | None
+    new: File | None
+    version: int
+    since: int
+    """The first version of its transaction."""
+    date_us: int
+    clock_us: int
+    client: bytes = b""
+    is_append: bool = False
+    old_unused_bytes: int = 0
+
+
+def _memory_of(content: Content) -> int:
+    return len(content) if isinstance(content, bytes) else memory_of(content)
+
+
+@attrs.define(eq=False, repr=False)
+class VersionTable:
+    """The rules and rows of one store. The attributes are for reading only."""
+
+    _quotas: QuotaTable
+    rules: RuleTable = attrs.field(factory=RuleTable, init=False)
+    index: RowIndex = attrs.field(factory=RowIndex, init=False)
+    rows: int = attrs.field(default=0, init=False)
+    versions: int = attrs.field(default=0, init=False)
+    """How many rows are kept versions."""
+    charged_bytes: int = attrs.field(default=0, init=False)
+    resident_bytes: int = attrs.field(default=0, init=False)
+    """The memory that the content takes beside its blobs."""
+    digest: int = attrs.field(default=0, init=False)
+    removed: int = attrs.field(default=0, init=False)
+    """How many rows this server has removed since it loaded the store."""
+
+    # Reading
+
+    def find(self, name: Name, version: int) -> Row | None:
+        """Return the row with this version or id."""
+        row = self.index.last_of(name, version)
+        return row if row is not None and version in (row.id, row.version) else None
+
+    def file_of(self, row: Row) -> File:
+        """Return a kept version with its content. It never expires."""
+        content = row.content
+        if not row.flags & HAS_CONTENT:
+            holder = self.index.next_of(row.name, row.id, HAS_CONTENT)
+            assert holder is not None, "see the invariants"
+            content = slice_from_end(holder.content, holder.size, 0, row.size)
+        return File(row.version, 0, row.size, content, row.attributes, row.modified_us)
+
+    def usage(self, prefix: Name) -> tuple[int, int]:
+        """Return the number of kept versions with a prefix, and the bytes that they are charged."""
+        if not prefix or not self.versions:
+            return self.versions, self.charged_bytes
+        spans = [*self.index.spans(prefix)]
+        return sum([span.kept for span in spans]), sum([span.charged_bytes for span in spans])
+
+    # Changes of files
+
+    def growth(self, changes: Iterable[Change]) -> list[Growth]:
+        """Return what `record` would add to the quotas, or a little more."""
+        growth: list[Growth] = []
+        seen = set()
+        for change in changes:
+            name, old, rule = change.name, change.old, self.rules.in_force(change.name)
+            if rule is None or old is None or not self._keeps(rule, self.index.row_of(name, old)):
+                continue
+            growth.append((name, 0 if change.is_append else old.size + change.old_unused_bytes, 1))
+            # A file that has all the versions that its rule allows can be replaced even if the quota is used up.
+            if name not in seen and (oldest := self._oldest_beyond(rule, name, rule.versions - 1)):
+                growth.append((name, -oldest.charged_bytes, -1))
+            seen.add(name)
+        return growth
+
+    def record(self, change: Change) -> None:
+        """Keep what a change replaces if a rule says so, and add the row of the change."""
+        name, old, new, version, since, date_us, clock_us, client, is_append, _ = change
+        rule = self.rules.in_force(name)
+        if rule is None:
+            return
+        last = self._last_row(name, old)
+        if rule.state is not RuleState.KEEPING:
+            last = self._drop_unkept(rule, change, last)
+        rows = []
+        if last is not None:
+            name = last.name  # All rows of a file share one object.
+            if last.flags & CURRENT:
+                rows.append(self._completed(last, change))
+            elif not last.until:
+                rows.append(last._replace(until=since, until_us=date_us, until_clock_us=clock_us))
+        if rule.state is not RuleState.ENDED:
+            flags = (MARKER if new is None else CURRENT) | NULL * (rule.state is RuleState.SUSPENDED)
+            row = Row(name, flags, version, version, since, date_us, client=client)
+            if is_append and new is not None and rows and rows[0].flags & KEPT:
+                row = row._replace(flags=flags | HAS_CONTENT, size=new.size, content=new.content)
+            rows.append(row)
+        if rows:
+            self.put(*rows)
+        if oldest := self._oldest_beyond(rule, name, rule.versions):
+            self.remove_with_marker(oldest)
+
+    def _last_row(self, name: Name, file: File | None) -> Row | None:
+        last = self.index.last_of(name)
+        if last is not None and last.flags & CURRENT:
+            if file is not None and file.version == last.version:
+                return last
+            self.remove(last)  # Its file expired while a backup was restored.
+        return self.index.last_of(name) if file is None else self.index.row_of(name, file)
+
+    @staticmethod
+    def _keeps(rule: KeepRule, row: Row) -> bool:
+        return rule.state is RuleState.KEEPING or (rule.state is RuleState.SUSPENDED and not row.flags & NULL)
+
+    def _drop_unkept(self, rule: KeepRule, change: Change, last: Row | None) -> Row | None:
+        """Remove what a change destroys under a rule that has ended or is suspended. Return ``last`` if it stays."""
+        name = change.name
+        is_lost = last is not None and bool(last.flags & CURRENT) and not self._keeps(rule, last)
+        if rule.state is RuleState.SUSPENDED:
+            dropped = self.index.next_of(name, mask=NULL)
+        else:
+            dropped = self.find(name, last.id) if last is not None and is_lost else None
+        if dropped is not None:
+            self.remove(dropped)
+        if is_lost or rule.state is RuleState.ENDED:
+            self.rules.add_gap(name, Instant(change.version, change.date_us))
+        return None if is_lost or (last is not None and dropped is not None and dropped.id == last.id) else last
+
+    @staticmethod
+    def _completed(row: Row, change: Change) -> Row:
+        old = change.old
+        assert old is not None, "the row is that of a current file"
+        flags, charged_bytes = row.flags & NULL | KEPT, 0
+        content: Content = b""
+        if not change.is_append:
+            flags, charged_bytes, content = flags | HAS_CONTENT, old.size + change.old_unused_bytes, old.content
+        numbers = change.since, change.date_us, change.clock_us, old.size, old.modified_us, charged_bytes
+        return Row(
+            row.name, flags, row.id, row.version, row.since, row.since_us, *numbers, content, old.attributes, row.client
+        )
+
+    def _oldest_beyond(self, rule: KeepRule, name: Name, count: int) -> Row | None:
+        """Return a file's oldest kept version if it has more than ``count``, and the rule limits their number."""
+        if not rule.versions or rule.state is RuleState.ENDED or self.index.count_kept(name) <= count:
+            return None
+        oldest = self.index.next_of(name, mask=KEPT)
+        assert oldest is not None, "it was just counted"
+        return oldest if self.rules.limiting(name, oldest.until) == rule else None
+
+    # Changes of rows
+
+    def put(self, *rows: Row) -> None:
+        """Add rows that no other lies between. The first may replace one."""
+        if (old := self.index.put(*rows)) is not None:
+            self._count(old, -1)
+        for row in rows:
+            self._count(row, 1)
+
+    def remove(self, row: Row) -> None:
+        """Remove a row. The version before it takes over the content if it has none of its own."""
+        previous = self.index.last_of(row.name, row.id - 1)
+        if previous is not None and previous.flags & (KEPT | HAS_CONTENT) == KEPT and row.flags & HAS_CONTENT:
+            content = slice_from_end(row.content, row.size, 0, previous.size)
+            charged_bytes = previous.size + unused_bytes(pieces_of(content))
+            self.put(
+                previous._replace(flags=previous.flags | HAS_CONTENT, content=content, charged_bytes=charged_bytes)
+            )
+        self.index.remove(row)
+        self._count(row, -1)
+        self.rules.add_gap(row.name, row.known_without)
+        self.removed += 1
+
+    def remove_with_marker(self, row: Row) -> None:
+        """Remove a kept version, and the marker of its deletion if no older row is left."""
+        self.remove(row)
+        first = self.index.next_of(row.name)
+        if first is not None and first.flags & MARKER and first.since == row.until:
+            self.remove(first)
+
+    def _count(self, row: Row, sign: int) -> None:
+        self.rows += sign
+        self.digest += sign * (row.version * 256 + row.flags + (row.until << 72))
+        if row.flags & KEPT:
+            self.versions += sign
+            self.charged_bytes += sign * row.charged_bytes
+            self.resident_bytes += sign * _memory_of(row.content)
+            self._quotas.add(row.name, sign * row.charged_bytes, sign)
+
+    # Rules
+
+    def set_rule(self, prefix: Name, state: RuleState, age_us: int, versions: int, now: Instant) -> None:
+        """Add a rule or change it. It knows as much of the past as the rules that have covered its files so far."""
+        earlier = next(self.rules.covering(prefix), None)
+        ended = now.version if state is RuleState.ENDED else 0
+        rule = KeepRule(prefix, state, age_us, versions, now if earlier is None else earlier.known_since, ended)
+        self.rules.put(rule)
+        self.dissolve(rule)
+
+    def can_dissolve(self, rule: KeepRule) -> bool:
+        """Return whether a rule has ended, and neither a kept version nor another rule needs it."""
+        if rule.state is not RuleState.ENDED or self.usage(rule.prefix)[0]:
+            return False
+        return self._has_parent(rule) or next(self.rules.within(rule.prefix), None) is None
+
+    def dissolve(self, rule: KeepRule) -> None:
+        """Take a step towards removing a rule with its remaining rows, if that is possible."""
+        if self.can_dissolve(rule):
+            rows = [] if self._has_parent(rule) else [*islice(self.index.rows_with(rule.prefix), PURGED_AT_ONCE)]
+            for row in rows:
+                self.remove(row)
+            if len(rows) < PURGED_AT_ONCE:
+                self.rules.remove(self.rules.by_prefix[rule.prefix])
+
+    def _has_parent(self, rule: KeepRule) -> bool:
+        return any(each.prefix != rule.prefix for each in self.rules.covering(rule.prefix))

@@ -1,0 +1,250 @@
+"""What the commands for rules and kept versions do."""
+
+from __future__ import annotations
+
+from itertools import islice
+from typing import Final, TypeAlias, assert_never
+
+from fileserver.model.commands import (
+    ANY_VERSION,
+    SAME_LIMIT,
+    CopyVersion,
+    DeleteVersion,
+    ImportVersion,
+    MarkDeleted,
+    Purge,
+    RemoveDue,
+    Revert,
+    RevertAll,
+    SetLifecycle,
+    SetRule,
+)
+from fileserver.model.errors import NOT_FOUND, Invalid, Reason, WrongVersion
+from fileserver.model.files import File, Name
+from fileserver.model.kept import AGE_US_MAX, PURGED_AT_ONCE, RULES_MAX, Instant, KeepRule, RuleState
+from fileserver.model.lifecycle import parse_lifecycle
+from fileserver.store.changes import Changes
+from fileserver.store.kept.due import Due
+from fileserver.store.kept.dump_view import is_complete, row_from
+from fileserver.store.kept.row import CURRENT, HAS_CONTENT, KEPT, MARKER, NULL, Row
+from fileserver.store.refused import Refused
+from fileserver.store.state import State
+
+KeptCommand: TypeAlias = (
+    SetRule
+    | SetLifecycle
+    | Revert
+    | RevertAll
+    | CopyVersion
+    | MarkDeleted
+    | Purge
+    | DeleteVersion
+    | RemoveDue
+    | ImportVersion
+)
+_STATES: Final = frozenset(map(int, RuleState))
+
+
+def handle_kept(command: KeptCommand, changes: Changes) -> int:
+    """Execute a command and return its result. Raises Refused."""
+    match command:
+        case SetRule():
+            _set_rule(command, changes.administer_prefix(command.name))
+        case SetLifecycle():
+            _set_lifecycle(command, changes.administer_prefix(command.name))
+        case Revert():
+            changes.open(command.name)
+            return changes.revert(command.name, _require_version(command.name, command.version, changes)).version
+        case RevertAll():
+            return _revert_all(command, changes)
+        case CopyVersion():
+            changes.open(command.target)
+            file = _require_version(command.name, command.version, changes)
+            attributes = file.attributes if command.keeps_attributes else command.attributes
+            return changes.copy_version(command.name, file, command.target, attributes).version
+        case MarkDeleted():
+            if (current := changes.open(command.name)) is not None:
+                raise Refused(WrongVersion(current.version))
+            return changes.mark_deleted(command.name)
+        case Purge():
+            return _purge(command, changes.administer_prefix(command.name))
+        case DeleteVersion():
+            _delete_version(command, changes)
+        case RemoveDue():
+            _remove_due(command, changes)
+        case ImportVersion():
+            _import_version(command, changes.administer())
+        case _:
+            assert_never(command)
+    return 0
+
+
+def _require_version(name: Name, version: int, changes: Changes) -> File:
+    if (file := changes.read_version(name, version)) is None:
+        raise Refused(NOT_FOUND)
+    return file
+
+
+def _revert_all(command: RevertAll, changes: Changes) -> int:
+    files = changes.differences(command.name, command.at)
+    for name, file in files:
+        if file is None:
+            changes.delete(name)
+        else:
+            changes.revert(name, file)
+    return len(files)
+
+
+# Rules
+
+
+def _has_white_space(prefix: Name) -> bool:
+    """Return whether a prefix would break the lines of :mod:`fileserver.model.retention`. No name has it anyway."""
+    return b"".join(prefix.split()) != prefix
+
+
+def _set_rule(command: SetRule, state: State) -> None:
+    rules, limits = state.kept.rules.by_prefix, (command.age_us, command.versions)
+    is_in_range = command.state in _STATES and all(SAME_LIMIT <= limit <= AGE_US_MAX for limit in limits)
+    if not is_in_range or _has_white_space(command.name):
+        raise Refused(Invalid(Reason.BAD_RULE))
+    old = rules.get(command.name) or KeepRule(command.name, RuleState.ENDED)
+    if old.state is RuleState.ENDED:
+        if command.state == RuleState.ENDED:
+            raise Refused(NOT_FOUND)
+        old = KeepRule(command.name, old.state)  # Nobody expects the limits of an ended rule to come back.
+    if command.name not in rules and len(rules) >= RULES_MAX:
+        raise Refused(Invalid(Reason.TOO_MANY_RULES, (RULES_MAX,)))
+    age_us = old.age_us if command.age_us == SAME_LIMIT else command.age_us
+    versions = old.versions if command.versions == SAME_LIMIT else command.versions
+    state.dated_clock_us = state.clock_us
+    state.kept.set_rule(command.name, RuleState(command.state), age_us, versions, Instant(state.version, state.date_us))
+    state.on_rules_changed()
+
+
+def _set_lifecycle(command: SetLifecycle, state: State) -> None:
+    bucket, lifecycles = command.name, state.kept.rules.lifecycles
+    if bucket.find(b"/") != len(bucket) - 1 or not bucket or _has_white_space(bucket):
+        raise Refused(Invalid(Reason.BAD_LIFECYCLE))
+    try:
+        rules = parse_lifecycle(command.content if isinstance(command.content, bytes) else b"too long")
+    except ValueError as error:
+        raise Refused(Invalid(Reason.BAD_LIFECYCLE)) from error
+    if sum(map(len, lifecycles.values())) - len(lifecycles.get(bucket, ())) + len(rules) > RULES_MAX:
+        raise Refused(Invalid(Reason.TOO_MANY_RULES, (RULES_MAX,)))
+    lifecycles[bucket] = rules
+    if not rules:
+        del lifecycles[bucket]
+    state.on_rules_changed()
+
+
+# Removing
+
+
+def _remove_for_good(row: Row, state: State) -> None:
+    """Remove a row, and keep the history from offering the same version."""
+    state.kept.remove(row)
+    for version in dict.fromkeys((row.id, row.version)):
+        state.history.purge(version, row.until or state.version)
+
+
+def _purge(command: Purge, state: State) -> int:
+    name, index = command.name, state.kept.index
+    if command.version == ANY_VERSION:
+        found = index.rows_with(name, KEPT | MARKER) if command.is_prefix else index.rows_of(name, mask=KEPT | MARKER)
+        rows = [*islice(found, PURGED_AT_ONCE)]
+    else:
+        row, file = state.kept.find(name, command.version), state.table.get(name)
+        if file is not None and file.version == (command.version if row is None else row.version):
+            raise Refused(Invalid(Reason.IS_CURRENT))
+        if row is None:
+            raise Refused(NOT_FOUND)
+        rows = [row]
+    for row in rows:  # Oldest first, so that no row changes before it is removed.
+        _remove_for_good(row, state)
+    return len(rows)
+
+
+def _delete_version(command: DeleteVersion, changes: Changes) -> None:
+    name, state = command.name, changes.administer_prefix(command.name)
+    kept, file = state.kept, state.table.get(name)
+    row = kept.find(name, command.id)
+    if row is not None:
+        _remove_for_good(row, state)
+    elif file is None or file.version != command.id:
+        raise Refused(NOT_FOUND)
+    is_current = file is not None and file.version == (command.id if row is None else row.version)
+    if not is_current and (row is None or row.until or file is not None):
+        return
+    previous = kept.index.last_of(name)
+    if previous is not None and previous.flags & KEPT:
+        version = changes.replace_unkept(name, kept.file_of(previous))
+        # The row goes on holding its content, which older versions may need.
+        flags = previous.flags & (NULL | HAS_CONTENT) | CURRENT
+        row = Row(previous.name, flags, previous.id, version, version, state.date_us, client=previous.client)
+        kept.put(row._replace(size=previous.size, content=previous.content))
+    else:
+        if is_current:
+            changes.replace_unkept(name, None)
+        if previous is not None:
+            kept.put(previous._replace(until=0, until_us=0, until_clock_us=0))
+    if file is not None:
+        state.history.purge(file.version, state.version)
+    if next(kept.rules.covering(name), None):
+        kept.rules.add_gap(name, Instant(state.version, state.date_us))
+
+
+def _remove_due(command: RemoveDue, changes: Changes) -> None:
+    name, state = command.name, changes.administer_prefix(command.name)
+    kept, due, file = state.kept, Due(state, state.clock_us, state.date_us), state.table.get(name)
+    if command.upload:
+        if (upload := state.multipart.get(name, command.upload)) is not None and due.is_abandoned(upload):
+            changes.end_upload(upload)
+    elif not command.version:
+        if rule := kept.rules.by_prefix.get(name):
+            kept.dissolve(rule)
+            state.on_rules_changed()
+    elif file is not None and file.version == command.version:
+        if due.has_expired(name, file):
+            changes.delete(name)
+    elif (row := kept.find(name, command.version)) is not None:
+        is_first = kept.index.last_of(name, row.id - 1) is None
+        if due.exceeds_limits(row, is_first=is_first) or due.ends_lifecycle(row, is_first=is_first):
+            kept.remove(row)
+
+
+# Backups
+
+
+def _import_version(command: ImportVersion, state: State) -> None:
+    """Add a row, unless that was done before, or the row or the content that it needs is gone."""
+    if state.unfinished_import is None or not 0 < command.version < state.version:
+        raise Refused(WrongVersion(state.version))
+    name, kept = command.name, state.kept
+    content = state.sealer.seal(command.content)
+    file = File(command.version, 0, 0, content, command.attributes, command.modified_us)
+    try:
+        row = row_from(name, command.details, file, state.unfinished_import.since_us)
+    except ValueError as error:
+        raise Refused(Invalid(Reason.BAD_VERSION)) from error
+    if not is_complete(row):
+        raise Refused(Invalid(Reason.BAD_VERSION))
+    following, current = kept.index.next_of(name, row.id), state.table.get(name)
+    if following is not None and (following.id == row.id or row.flags & CURRENT):
+        return
+    if row.flags & (KEPT | HAS_CONTENT) == KEPT and not _can_supply(following, row):
+        kept.rules.add_gap(name, row.known_without)
+        return
+    if row.flags & HAS_CONTENT and current is not None and (current.version, current.size) == (row.version, row.size):
+        row = row._replace(content=current.content)
+    kept.put(row if following is None else row._replace(name=following.name))
+
+
+def _can_supply(following: Row | None, row: Row) -> bool:
+    """Return whether a row is the append that has replaced another, rather than one that follows lost content."""
+    return (
+        following is not None
+        and following.flags & (KEPT | HAS_CONTENT) != 0
+        and (following.since == row.until or following.id != following.version)
+        and following.size >= row.size
+    )
