@@ -58,6 +58,7 @@ COVERED = (
     "tests/stage1_fileserver/server/service/test_permissions.py",
     "tests/stage1_fileserver/server/service/test_streaming.py",
     "tests/stage1_fileserver/server/frontends/test_transactions.py",
+    "tests/stage1_fileserver/server/service/test_versions.py",
     "tests/stage1_fileserver/server/service/test_watches.py",
     "tests/stage1_fileserver/server/blobs",
     "tests/stage1_fileserver/server/frontends/memcached",

@@ -487,6 +487,10 @@ class Changes:
         self._authorize(prefix, self.rights.admin)
         return self._state
 
+    def note_new_permissions(self) -> None:
+        """Invalidate cached rules, since the permissions decide which of them a user sees."""
+        self._state.on_rules_changed()
+
     def forget_content(self, last_version: int) -> None:
         """Drop content from the history at once. Only servers propose this, so it needs no permission."""
         state = self._state

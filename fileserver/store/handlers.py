@@ -157,8 +157,10 @@ def handle(command: Command, changes: Changes) -> int | File:  # noqa: C901, PLR
         case SetUser():
             settings = _parameters(command.content)
             changes.users.set(changes.rights, command.name, settings, exists=command.exists)
+            changes.note_new_permissions()
         case RemoveUser():
             changes.users.remove(changes.rights, command.name)
+            changes.note_new_permissions()
         case SetKey():
             changes.users.set_key(changes.rights, command.name, _parameters(command.content))
         case SetQuota():

@@ -233,8 +233,7 @@ def _import_version(command: ImportVersion, state: State) -> None:
     if following is not None and (following.id == row.id or row.flags & CURRENT):
         return
     if row.flags & (KEPT | HAS_CONTENT) == KEPT and not _can_supply(following, row):
-        kept.rules.add_gap(name, row.known_without)
-        return
+        return  # The settings of the backup have a gap for the lost content.
     if row.flags & HAS_CONTENT and current is not None and (current.version, current.size) == (row.version, row.size):
         row = row._replace(content=current.content)
     kept.put(row if following is None else row._replace(name=following.name))

@@ -82,8 +82,6 @@ class KeptStreams:
         while start is not None:
             if gone := past.unknown(self._prefixes, at):  # Versions may be removed between two pages.
                 return gone
-            if not left:
-                break
             files, start = past.page(self._prefixes, start, at, _STEPS, query.prefix if query.with_folders else None)
             del files[left:]
             left -= len(files)

@@ -5,7 +5,7 @@ Theory of operation
     own, the garbage collector has nothing to visit, and sums and searches take no line of Python per row.
 
     Buckets are immutable: a change replaces one. So a copy of a million rows, which snapshots, dumps and listings read
-    while the store changes, is a copy of ten thousand references.
+    while the store changes, is a copy of twenty thousand references.
 
     How the rows are divided into buckets differs between servers, and must not affect any result.
 """
@@ -25,11 +25,13 @@ from fileserver.model.kept import Instant
 from fileserver.model.names import AFTER_ALL_PATHS, path_of, path_ranges, stem_of
 from fileserver.store.kept.row import ANY_ROW, CURRENT, KEPT, NULL, NUMBERS, Row
 
-BUCKET_ROWS_MAX: Final = 128
-_BUCKET_ROWS_MIN: Final = 32
+BUCKET_ROWS_MAX: Final = 96
+BUCKET_ROWS_MIN: Final = 24
 _NUMBER_FIELDS: Final = Row._fields[NUMBERS]
 _PACKED: Final = Struct(f"={len(_NUMBER_FIELDS)}q")
 _COLUMNS: Final = {field: slice(at, None, len(_NUMBER_FIELDS)) for at, field in enumerate(_NUMBER_FIELDS)}
+_PERCENT: Final = ord("%")
+_NO_ROWS: Final[list[tuple[Any, ...]]] = [()] * len(Row._fields)
 _as_row: Final = partial(tuple.__new__, Row)
 
 _Key: TypeAlias = tuple[bytes, Name, int]
@@ -60,7 +62,7 @@ class Span(NamedTuple):
     """How many of the rows are kept versions."""
     charged_bytes: int = 0
     newest: int = 0
-    """The highest ``since``."""
+    """At least the highest ``since``."""
 
     @classmethod
     def of(cls, names: tuple[Name, ...], flags: bytes, numbers: bytes, *others: Any) -> Span:
@@ -89,7 +91,7 @@ class Span(NamedTuple):
         """Yield the names of the rows that later changes have made, perhaps repeatedly."""
         if self.newest <= version:
             return iter(())
-        if self.names[0] == self.names[-1]:
+        if self.names[0] == self.names[-1] and self.column("since")[-1] > version:
             return iter(self.names[:1])
         return compress(self.names, map(version.__lt__, self.column("since")))
 
@@ -101,17 +103,26 @@ class Span(NamedTuple):
         return Span.of(self.names[some], self.flags[some], numbers, *(column[some] for column in self[3:6]))
 
     def spliced(self, start: int, end: int, rows: Sequence[Row]) -> Span:
-        """Return the span with other rows in the place of some."""
-        names, flags, *_, contents, attributes, clients = zip(*rows, strict=True) if rows else ((),) * len(Row._fields)
-        numbers = b"".join([_PACKED.pack(*row.numbers) for row in rows])
-        return Span.of(
-            self.names[:start] + names + self.names[end:],
-            self.flags[:start] + bytes(flags) + self.flags[end:],
-            self.numbers[: start * _PACKED.size] + numbers + self.numbers[end * _PACKED.size :],
-            self.contents[:start] + contents + self.contents[end:],
-            self.attributes[:start] + attributes + self.attributes[end:],
-            self.clients[:start] + clients + self.clients[end:],
+        """Return the span with other rows in the place of some. Every change under a rule comes here."""
+        names, flags, numbers, contents, attributes, clients, kept, charged_bytes, newest = self
+        for old in map(self.row, range(start, end)):
+            kept -= old.flags & KEPT != 0
+            charged_bytes -= old.charged_bytes
+        for row in rows:
+            kept += row.flags & KEPT != 0
+            charged_bytes += row.charged_bytes
+            newest = max(newest, row.since)
+        new = [*zip(*rows, strict=True)] or _NO_ROWS
+        packed = b"".join([_PACKED.pack(*row.numbers) for row in rows])
+        columns = (
+            names[:start] + new[0] + names[end:],
+            flags[:start] + bytes(new[1]) + flags[end:],
+            b"".join((numbers[: start * _PACKED.size], packed, numbers[end * _PACKED.size :])),
+            contents[:start] + new[-3] + contents[end:],
+            attributes[:start] + new[-2] + attributes[end:],
+            clients[:start] + new[-1] + clients[end:],
         )
+        return tuple.__new__(Span, (*columns, kept, charged_bytes, newest))
 
 
 class RowIndex:
@@ -138,18 +149,25 @@ class RowIndex:
         bucket = self._buckets[number]
         found = bucket.row(place) if bucket.names[place : place + 1] == (first.name,) else None
         old = found if found is not None and found.id == first.id else None
-        self._replace(number, bucket.spliced(place, place + (old is not None), rows))
+        self._splice(number, place, place + (old is not None), rows)
         return old
 
     def remove(self, row: Row) -> None:
         """Remove a row, which must be there."""
         number, place = self._locate((*_order(row.name), row.id))
-        self._replace(number, self._buckets[number].spliced(place, place + 1, ()))
+        self._splice(number, place, place + 1, ())
+
+    def _splice(self, number: int, start: int, end: int, rows: Sequence[Row]) -> None:
+        bucket = self._buckets[number].spliced(start, end, rows)
+        if start and BUCKET_ROWS_MIN <= len(bucket.names) <= BUCKET_ROWS_MAX:
+            self._buckets[number] = bucket
+        else:
+            self._replace(number, bucket)
 
     def _replace(self, number: int, bucket: Span) -> None:
         """Replace a bucket, and keep the sizes within their limits."""
         buckets, end = self._buckets, number + 1
-        if len(bucket.names) < _BUCKET_ROWS_MIN and len(buckets) > 1:
+        if len(bucket.names) < BUCKET_ROWS_MIN and len(buckets) > 1:
             if end == len(buckets):
                 number -= 1
                 left, right = buckets[number], bucket
@@ -188,7 +206,11 @@ class RowIndex:
 
     def row_of(self, name: Name, file: File) -> Row:
         """Return the row of a current file, or the one that it would have if its rule were older."""
-        row, version = self.last_of(name), file.version
+        return self.row_after(self.last_of(name), name, file)
+
+    def row_after(self, row: Row | None, name: Name, file: File) -> Row:
+        """Do what `row_of` does, given the last row of the name."""
+        version = file.version
         if row is not None and row.version == version:
             return row
         is_null = row is None or self.next_of(name, mask=NULL) is None
@@ -253,9 +275,12 @@ class RowIndex:
     def _locate(self, key: _Key) -> tuple[int, int]:
         """Return the bucket and the place in it before which all keys are lower."""
         number = bisect_right(self._bounds, key)
-        bucket, order = self._buckets[number], key[:2]
-        place = bisect_left(bucket.names, order, key=_order)
-        if bucket.names[place : place + 1] == (key[1],):
-            end = place + bucket.names.count(key[1])
-            place = bisect_left(bucket.column("id"), key[2], place, end)
+        bucket, (path, name, row_id) = self._buckets[number], key
+        names = bucket.names
+        # Without escapes, names are their own paths.
+        is_plain = name == path and _PERCENT not in b"".join(names)
+        place = bisect_left(names, name) if is_plain else bisect_left(names, (path, name), key=_order)
+        if place < len(names) and names[place] == name:
+            end = bisect_right(names, name, place) if is_plain else place + names.count(name)
+            place = end if row_id >= VERSION_MAX else bisect_left(bucket.column("id"), row_id, place, end)
         return number, place

@@ -61,9 +61,13 @@ class RuleTable:
         roots = self._roots  # If a name comes before all of them, it doesn't begin with the last one either.
         return [at for at, name in enumerate(names) if name.startswith(roots[bisect_right(roots, name) - 1])]
 
+    def _is_covered(self, name: Name) -> bool:
+        roots = self._roots
+        return bool(roots) and name.startswith(roots[bisect_right(roots, name) - 1])
+
     def covering(self, name: Name) -> Iterator[KeepRule]:
         """Yield the rules whose prefix a name or prefix begins with, longest first."""
-        if self._roots and self.covered((name,)):
+        if self._is_covered(name):
             for length in self._lengths:
                 if length <= len(name) and (rule := self.by_prefix.get(name[:length])):
                     yield rule
@@ -117,7 +121,7 @@ class RuleTable:
 
     def _add_root(self, prefix: Name) -> None:
         roots = self._roots
-        if not (roots and self.covered((prefix,))):
+        if not self._is_covered(prefix):
             start = end = bisect_right(roots, prefix)
             while end < len(roots) and roots[end].startswith(prefix):
                 end += 1

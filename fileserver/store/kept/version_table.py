@@ -133,7 +133,7 @@ class VersionTable:
             rows.append(row)
         if rows:
             self.put(*rows)
-        if oldest := self._oldest_beyond(rule, name, rule.versions):
+        if rule.versions and (oldest := self._oldest_beyond(rule, name, rule.versions)):
             self.remove_with_marker(oldest)
 
     def _last_row(self, name: Name, file: File | None) -> Row | None:
@@ -142,7 +142,8 @@ class VersionTable:
             if file is not None and file.version == last.version:
                 return last
             self.remove(last)  # Its file expired while a backup was restored.
-        return self.index.last_of(name) if file is None else self.index.row_of(name, file)
+            last = self.index.last_of(name)
+        return last if file is None else self.index.row_after(last, name, file)
 
     @staticmethod
     def _keeps(rule: KeepRule, row: Row) -> bool:

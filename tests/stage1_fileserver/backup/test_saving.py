@@ -66,10 +66,10 @@ async def test_a_large_file_is_saved_without_holding_it_in_memory(tmp_path: Path
 async def test_the_new_format_is_only_used_once_files_have_dates(date_us: int, first_line: bytes) -> None:
     """During an upgrade, a backup has to suit the previous release."""
     exported, file = b"DUMP 2 1\r\nFILE 1 3 0 a @%d {}\r\nabc\r\nEND\r\n" % date_us, BytesIO()
-    script = Script(b"ERR_CMD_ERR unknown command; the commands are read closes\r\n", exported)
+    script = Script(*[b"ERR_CMD_ERR unknown command; the commands are read closes\r\n"] * 2, exported)
     async with scripted(script) as servers:
         with Client(servers, timeout_seconds=10) as client:
             await in_thread(lambda: save(client, file, Count()))
-    assert script.requests == [b"salvage 1\r\n", b"export-all\r\n"]
+    assert script.requests == [b"salvage-all\r\n", b"salvage 1\r\n", b"export-all\r\n"]
     assert file.getvalue().startswith(first_line)
     assert BufferedReader(ArchiveReader(BytesIO(file.getvalue()))).read() == (exported if date_us else WHOLE)

@@ -20,6 +20,7 @@ from fileserver.model.files import (
     VERSION_MAX,
     with_flags,
 )
+from fileserver.model.kept import LATEST_ID, At
 from fileserver.model.queries import ListFiles, Read
 from fileserver.protocol import fields
 from fileserver.protocol.encoder import encode_line, encode_request
@@ -40,7 +41,11 @@ _VALUES: dict[fields.Field, st.SearchStrategy[Any]] = {
     fields.VERSION_OR_ANY: _NUMBERS | st.just(commands.ANY_VERSION),
     fields.VERSION_OR_NOW: _NUMBERS | st.none(),
     fields.NUMBYTES: st.binary(max_size=20),
-    fields.SWITCH: st.booleans(),
+    **dict.fromkeys((fields.SWITCH, fields.BOOLEAN), st.booleans()),
+    fields.VERSION_OR_INSTANT: _NUMBERS | st.builds(At, _NUMBERS),
+    fields.ID_OR_LATEST: _NUMBERS | st.just(LATEST_ID),
+    fields.LIMIT_OR_SAME: _NUMBERS | st.just(commands.SAME_LIMIT),
+    fields.RULE_STATE: st.integers(0, 2),
 }
 
 

@@ -81,6 +81,13 @@ REQUESTS = {
     b"export-all": b"export-all",
     b"may-write": b"may-write other 1",
     b"salvage": b"salvage 0 other",
+    b"salvage-all": b"salvage-all",
+    b"versions": b"versions other",
+    b"version": b"version other 5",
+    b"all-versions": b"all-versions 5 0 0 other 9 other",
+    b"past": b"past 5 5 0 other other",
+    b"instant": b"instant 5 0 1 other",
+    b"rules": b"rules other",
     b"list": b"list other",
     b"page": b"page 5 a other",
     b"dump": b"dump other",
@@ -124,6 +131,18 @@ WITH_UPLOAD = {
     b"upload-abort": b"upload-abort conf/a id",
 }
 
+WITH_RULES = {
+    b"keep": b"keep 1 0 0 conf/b/",
+    b"lifecycle": b"lifecycle conf/ 0\r\n\r\n",
+    b"purge": b"purge * 0 conf/b/c",
+    b"delete-version": b"delete-version conf/b/c 3",
+    b"revert": b"revert conf/a 2",
+    b"revert-all": b"revert-all 5 conf/",
+    b"copy-version": b"copy-version other 5 conf/b/x",
+    b"mark-deleted": b"mark-deleted conf/x",
+    b"import-version": b"import-version x 1 0 0\r\n\r\n",
+}
+
 FOR_THE_GATEWAY = {
     b"get-key": b"get-key root",
     b"locate": b"locate other 0 1 1",
@@ -143,7 +162,7 @@ def test_not_even_admins_can_do_what_the_gateway_does(root: Client, command: byt
 
 def test_the_requests_below_are_all_there_are() -> None:
     others = b"check", b"more", b"trailer", b"stop", b"members", b"quotas"
-    assert {*REQUESTS, *SINCE_VERSION_2, *WITH_UPLOAD, *OPEN_TO_ALL, *FOR_THE_GATEWAY, *others} == {*RULES}
+    assert {*REQUESTS, *SINCE_VERSION_2, *WITH_UPLOAD, *WITH_RULES, *OPEN_TO_ALL, *FOR_THE_GATEWAY, *others} == {*RULES}
 
 
 @pytest.mark.parametrize("command", REQUESTS)
@@ -176,6 +195,23 @@ def test_an_upload_has_the_permissions_of_its_file(anna: Client, root: Client, c
     assert root.backend.store.state_hash() == before
     assert [line.split()[0] for line in ask(anna, b"uploads 9").splitlines()[1:-1]] == [b"conf/a", b"conf/b/c"]
     assert ask(root, WITH_UPLOAD[command]).startswith(b"OK")
+
+
+@pytest.mark.parametrize("root", [3], indirect=True)
+@pytest.mark.parametrize("command", WITH_RULES)
+def test_kept_versions_need_their_permissions(anna: Client, root: Client, command: bytes) -> None:
+    before = root.backend.store.state_hash()
+    assert ask(anna, WITH_RULES[command]) == DENIED
+    assert root.backend.store.state_hash() == before
+    assert DENIED not in ask(root, WITH_RULES[command])
+
+
+@pytest.mark.parametrize("root", [3], indirect=True)
+def test_the_audit_log_has_what_can_destroy_versions(root: Client, events: list[tuple[str, dict[str, str]]]) -> None:
+    for command in (b"keep", b"lifecycle", b"purge"):
+        ask(root, WITH_RULES[command])
+    recorded = [(event, each["name"]) for event, each in events[-3:]]
+    assert recorded == [("rule set", "conf/b/"), ("lifecycle set", "conf/"), ("versions removed", "conf/b/c")]
 
 
 @pytest.mark.parametrize("root", [2], indirect=True)

@@ -1,0 +1,606 @@
+"""Rules that keep versions: what they keep, for how long, and what the past looks like."""
+
+from __future__ import annotations
+
+import gc
+import random
+import tracemalloc
+
+import cbor2
+import pytest
+
+from fileserver.model.commands import (
+    SAME_LIMIT,
+    Aborted,
+    BeginUpload,
+    Checkpoint,
+    CompleteUpload,
+    CopyPart,
+    CopyVersion,
+    DeleteVersion,
+    ImportVersion,
+    MarkDeleted,
+    Proposal,
+    Purge,
+    RemoveDue,
+    Revert,
+    RevertAll,
+    SetLifecycle,
+    SetRule,
+    SetUser,
+    Write,
+)
+from fileserver.model.contents import PIECE_BYTES, as_content
+from fileserver.model.errors import (
+    DENIED,
+    NOT_FOUND,
+    OVER_QUOTA,
+    OVER_QUOTA_KEPT,
+    Gone,
+    Invalid,
+    Reason,
+    WrongVersion,
+)
+from fileserver.model.files import FOLDER, VERSION_MAX, File
+from fileserver.model.kept import DAY_US, LATEST_ID, NULL_ID, PURGED_AT_ONCE, RuleState, VersionKind
+from fileserver.model.lifecycle import LifecycleRule, encode_lifecycle
+from fileserver.model.names import path_of
+from fileserver.model.queries import ListAllVersions
+from fileserver.model.settings import ClusterSettings
+from fileserver.model.users import BY_SERVER, Author
+from fileserver.store.files.history import History
+from fileserver.store.formats.snapshot import CHUNK_BYTES_MAX
+from fileserver.store.formats.snapshot_chunks import ROWS, RULES, BadSnapshot, decode_chunk
+from fileserver.store.kept.due import Due
+from fileserver.store.kept.dump_view import SEPARATOR, DumpView, gap_without
+from fileserver.store.kept.listings import all_versions, find_version, readable_versions
+from fileserver.store.kept.past import Past
+from fileserver.store.store import Store
+from tests.stage1_fileserver.store.store_commands import (
+    SECOND_US,
+    append,
+    begin_import,
+    by,
+    content_of_file,
+    copy,
+    delete,
+    delete_all,
+    end_import,
+    import_file,
+    joined,
+    new_store,
+    once,
+    propose,
+    quota,
+    rename,
+    restored,
+    run,
+    together,
+    touch,
+    write,
+)
+
+ENDED, KEEPING, SUSPENDED = RuleState
+TODAY_US = 20_000 * DAY_US
+
+
+def keep(prefix=b"s/", *, seconds=0, versions=0, state=KEEPING) -> Proposal:
+    return propose(SetRule(prefix, int(state), seconds * SECOND_US, versions))
+
+
+def off(prefix=b"s/") -> Proposal:
+    return propose(SetRule(prefix, int(ENDED)))
+
+
+def lifecycle(*rules: LifecycleRule, bucket=b"s/") -> Proposal:
+    return propose(SetLifecycle(bucket, encode_lifecycle(rules)))
+
+
+def large(letter: bytes, pieces: int = 2):
+    return as_content(letter * (pieces * PIECE_BYTES + 1))
+
+
+def kept(store: Store, name: bytes) -> list[tuple[int, bytes | None]]:
+    """Return the kept versions and markers of a file with their content, oldest first."""
+    listed = [each for each in readable_versions(store, name, VERSION_MAX) if each]
+    past = Past(store)
+    return [
+        (it.file.version, None if it.is_deletion else joined(past.version(name, it.file.version).content))
+        for it in reversed(listed)
+        if it.kind in (VersionKind.KEPT, VersionKind.MARKER)
+    ]
+
+
+def state_at(store: Store, prefix: bytes, at: int):
+    past, start, files = Past(store), b"", {}
+    if gone := past.unknown((prefix,), at):
+        return gone
+    while start is not None:
+        page, start = past.page((prefix,), start, at, 3, None)
+        files |= {name: joined(past.file(name, at).content) for name, _ in page}
+    return files
+
+
+def prune(store: Store, clock_us: int = 0, date_us: int = 0) -> None:
+    store.advance(clock_us)
+    commands = filter(None, Due(store, clock_us, date_us).commands())
+    for command in commands:
+        run(store, by(Author(b"lifecycle", BY_SERVER), propose(command)), clock_us=clock_us, date_us=date_us)
+
+
+def rows_of(store: Store) -> list:
+    return [row._replace(content=joined(row.content)) for row in store.kept.index.all_rows()]
+
+
+def imports_of(store: Store) -> list[Proposal]:
+    view, proposals = DumpView(store.kept.index, store.clock_us), []
+    while files := view.next_slice(7, PIECE_BYTES):
+        for dumped, file in files:
+            name, details = dumped.split(SEPARATOR)
+            content = as_content(joined(file.content))
+            proposals.append(propose(ImportVersion(name, content, file.version, details, *file[4:])))
+    return proposals
+
+
+def from_backup(store: Store, imports: list[Proposal] | None = None, *, with_files: bool = True) -> Store:
+    new = new_store(History(0))
+    files = store.view().next_slice(1000) if with_files else []
+    run(new, begin_import(b"b", store.version))
+    run(new, *(import_file(name, file.version, as_content(joined(file.content))) for name, file in files))
+    imports = imports_of(store) if imports is None else imports
+    for proposal in imports[:2] + imports:  # An interrupted restore begins again.
+        run(new, proposal)
+    new = restored(new.snapshot())
+    assert run(new, end_import(b"b", ClusterSettings({}, (), store.kept.rules.retention()).encode())) == [0]
+    return new
+
+
+@pytest.fixture
+def store() -> Store:
+    """A store without a history, whose file s/a is older than the rule for s/."""
+    store = new_store(History(0))
+    run(store, write(b"s/a", b"one"), keep(), date_us=TODAY_US)
+    return store
+
+
+# What is kept
+
+
+@pytest.mark.parametrize(
+    "change",
+    [write(b"s/a", b"two"), append(b"s/a", b"+"), delete(b"s/a"), rename(b"s/a", b"b"), delete_all(b"s")],
+)
+def test_every_change_keeps_the_version_before_it(store, change):
+    run(store, change)
+    assert kept(store, b"s/a")[0] == (1, b"one")
+
+
+def test_an_expired_version_is_kept_with_the_date_of_its_expiry(store):
+    run(store, write(b"s/b", b"brief", 5), write(b"other", b"", 5), clock_us=SECOND_US, date_us=TODAY_US)
+    store.advance(60 * SECOND_US)
+    assert kept(store, b"s/b") == [(2, b"brief"), (4, None)]
+    assert find_version(store, b"s/b", 2).replaced_us == TODAY_US + 5 * SECOND_US
+
+
+def test_a_version_has_its_date_attributes_and_author(store):
+    run(store, by(Author(b"anna"), propose(Write(b"s/a", b"two", 0, (("mode", "0600"),)))), date_us=TODAY_US + 1)
+    run(store, by(Author(b"bob"), write(b"s/a", b"3")), by(Author(b"eve"), write(b"s/a", b"4")), date_us=TODAY_US + 2)
+    second, third = find_version(store, b"s/a", 2), find_version(store, b"s/a", 3)
+    assert (second.client, second.file[4:], third.client) == (b"anna", ((("mode", "0600"),), TODAY_US + 1), b"bob")
+
+
+def test_nothing_is_kept_outside_the_rules_or_for_a_new_expiry(store):
+    run(store, touch(b"s/a", 5))
+    run(store, keep(b"u/"), *(write(name) for name in (b"a", b"s", b"t/a", b"v") * 2), delete(b"t/a"))
+    assert store.kept.rows == 0
+
+
+def test_appends_share_their_content(store):
+    run(store, *[append(b"s/a", b"x" * 100)] * 500)
+    assert (store.kept.versions, store.kept.resident_bytes) == (500, 0)
+    assert joined(Past(store).version(b"s/a", 3).content) == b"one" + b"x" * 200
+    run(store, delete(b"s/a"), propose(Purge(b"s/a", 501)))
+    assert joined(Past(store).version(b"s/a", 500).content) == b"one" + b"x" * 49_900
+
+
+@pytest.mark.parametrize("versions", [1, 20])
+def test_a_version_takes_less_than_300_bytes(versions):
+    def memory(*rules: Proposal) -> int:
+        store = new_store(History(0))
+        run(store, *rules)
+        gc.collect()  # This empties the lists of free objects.
+        tracemalloc.start()
+        for _ in range(versions + 1):
+            run(store, *(write(b"s/photos/%d" % n) for n in range(1000 // versions)), date_us=TODAY_US)
+        gc.collect()
+        size = tracemalloc.get_traced_memory()[0]
+        tracemalloc.stop()
+        return size
+
+    assert memory(keep()) - memory() < 300 * 1000
+
+
+# Limits
+
+
+def test_the_longest_prefix_applies(store):
+    run(store, keep(b"s/t", versions=1), keep(b"", versions=2))
+    run(store, *(write(name) for name in (b"s/a", b"s/t", b"x") for _ in range(5)))
+    assert [len(kept(store, name)) for name in (b"s/a", b"s/t", b"x")] == [5, 1, 2]
+
+
+def test_a_deletion_doesnt_count_as_a_version(store):
+    run(store, keep(versions=1), delete(b"s/a"))
+    assert kept(store, b"s/a") == [(1, b"one"), (2, None)]
+    run(store, write(b"s/a", b"two"), delete(b"s/a"))
+    assert kept(store, b"s/a") == [(3, b"two"), (4, None)]
+
+
+def test_a_version_stays_until_its_replacement_is_old_enough(store):
+    run(store, keep(seconds=10), write(b"s/a", b"two"), clock_us=100 * SECOND_US)
+    run(store, delete(b"s/a"), clock_us=105 * SECOND_US)
+    prune(store, 110 * SECOND_US - 1, date_us=100 * TODAY_US // 10)
+    assert len(kept(store, b"s/a")) == 3
+    prune(store, 110 * SECOND_US)
+    assert kept(store, b"s/a") == [(2, b"two"), (3, None)]
+    prune(store, 115 * SECOND_US)
+    assert store.kept.rows == 0
+
+
+def test_a_lower_limit_applies_to_what_is_there(store):
+    run(store, *[write(b"s/a")] * 5, keep(versions=2))
+    prune(store)
+    assert [version for version, _ in kept(store, b"s/a")] == [4, 5]
+
+
+def test_what_is_no_longer_due_stays(store):
+    run(store, write(b"s/a"), keep(seconds=1), lifecycle(LifecycleRule("x", date_us=1)))
+    commands = [*filter(None, Due(store, 5 * SECOND_US, TODAY_US).commands())]
+    assert len(commands) == 2
+    others = RemoveDue(b"s/", 0), RemoveDue(b"t/", 0), RemoveDue(b"s/a", 99), RemoveDue(b"s/a", 0, b"id")
+    run(store, keep(), lifecycle(), *map(propose, (*commands, *others)), clock_us=5 * SECOND_US)
+    assert (store.kept.versions, store.files) == (1, 1)
+
+
+def test_ending_a_rule_removes_nothing_even_under_a_stricter_one(store):
+    run(store, keep(b"", seconds=1, versions=1), write(b"s/a", b"two"), write(b"s/a", b"three"), off())
+    run(store, write(b"s/a", b"four"), write(b"s/a", b"five"))
+    prune(store, 60 * SECOND_US)
+    assert kept(store, b"s/a") == [(1, b"one"), (2, b"two")]
+    run(store, propose(Purge(b"s/a")))
+    prune(store, 60 * SECOND_US)
+    assert [*store.kept.rules.by_prefix] == [b""]
+
+
+def test_an_ended_rule_keeps_nothing_more_and_goes_with_its_last_version(store):
+    run(store, *(write(b"s/%d" % n) for n in range(PURGED_AT_ONCE + 1)), append(b"s/a", b"+"), off())
+    assert run(store, write(b"s/a", b"lost"), delete(b"s/a"), propose(MarkDeleted(b"s/a")))[-1] == NOT_FOUND
+    assert kept(store, b"s/a") == [(1, b"one")]
+    assert run(store, propose(Purge(b"s/", is_prefix=True)), off()) == [1, NOT_FOUND]
+    prune(store)
+    prune(store)
+    assert (store.kept.rules.by_prefix, store.kept.rows) == ({}, 0)
+
+
+def test_limits_stay_unless_they_are_given_or_the_rule_has_ended(store):
+    run(store, write(b"s/a"), keep(versions=3), propose(SetRule(b"s/", int(SUSPENDED), SAME_LIMIT, SAME_LIMIT)))
+    assert store.kept.rules.by_prefix[b"s/"].versions == 3
+    run(store, off(), propose(SetRule(b"s/", int(KEEPING))))
+    assert store.kept.rules.by_prefix[b"s/"].versions == 0
+
+
+@pytest.mark.parametrize(
+    ("command", "reason"),
+    [
+        (SetRule(b"s/", 3), Reason.BAD_RULE),
+        (SetRule(b"s/", 1, -2), Reason.BAD_RULE),
+        (SetRule(b"a\nb", 1), Reason.BAD_RULE),
+        (SetLifecycle(b"s/t/", b""), Reason.BAD_LIFECYCLE),
+        (SetLifecycle(b"s/", b"[]"), Reason.BAD_LIFECYCLE),
+        (SetLifecycle(b"s/", b'{"id":1}'), Reason.BAD_LIFECYCLE),
+        (SetLifecycle(b"s/", b'{"id":"","days":-1}'), Reason.BAD_LIFECYCLE),
+        (SetRule(b"t/", 1), Reason.TOO_MANY_RULES),
+        (SetLifecycle(b"s/", b'{"id":"a"}\n{"id":"b"}'), Reason.TOO_MANY_RULES),
+        (Purge(b"s/a", 1), Reason.IS_CURRENT),
+        (RevertAll(b"s/", 9), Reason.FUTURE_VERSION),
+    ],
+)
+def test_what_is_refused(store, command, reason, monkeypatch):
+    monkeypatch.setattr("fileserver.store.kept_handlers.RULES_MAX", 1)
+    assert run(store, propose(command))[0].reason is reason
+
+
+def test_a_writer_can_destroy_nothing(store):
+    users = (b"root", b"admin \ntoken a b"), (b"anna", b"write s/\ntoken a b"), (b"bob", b"admin s/\ntoken a b")
+    run(store, write(b"s/a"), by(Author(b"", BY_SERVER), propose(SetUser(*users[0], False))))
+    run(store, *(by(Author(b"", BY_SERVER), propose(SetUser(*each, False))) for each in users[1:]))
+    anna, bob = (Author(name, store.users.by_name[name].credential) for name in (b"anna", b"bob"))
+    changes = [keep(b"s/a", versions=1), lifecycle(), propose(DeleteVersion(b"s/a", 2)), propose(Purge(b"s/a")), off()]
+    assert run(store, *(by(anna, each) for each in changes)) == [DENIED] * 5
+    assert run(store, by(bob, keep(b"")), by(bob, propose(Purge(b"s", is_prefix=True)))) == [DENIED] * 2
+    assert run(store, *(by(bob, each) for each in changes)) == [0] * 5
+
+
+# Quotas
+
+
+def test_kept_versions_count_and_deleting_still_works(store):
+    assert run(store, write(b"s/a", b"12345"), quota(b"s/", 10), quota(b"t/", 1)) == [2, 0, 0]
+    assert run(store, write(b"s/a", b"123"), write(b"t/a", b"12")) == [OVER_QUOTA_KEPT, OVER_QUOTA]
+    assert run(store, quota(b"s/", 1, 1), delete(b"s/a")) == [0, 0]
+    assert [(each.used_bytes, each.used_files) for each in restored(store.snapshot()).quotas] == [(0, 0), (8, 2)]
+    assert run(store, propose(Purge(b"s/a")), write(b"s/a", b"1")) == [3, 4]
+
+
+def test_a_file_with_all_its_versions_can_be_replaced_under_a_full_quota(store):
+    run(store, keep(versions=2), write(b"s/a", b"two"), write(b"s/a", b"333"), quota(b"s/", 9, 3))
+    assert run(store, write(b"s/a", b"444"), write(b"s/a", b"5555")) == [4, OVER_QUOTA_KEPT]
+
+
+def test_a_mistake_that_has_used_up_the_quota_can_be_reverted(store):
+    run(store, quota(b"s/", 9), write(b"s/a", b"ransom"))
+    assert run(store, propose(RevertAll(b"s/", 1))) == [1]
+    assert content_of_file(store, b"s/a") == b"one"
+
+
+# The past
+
+
+def test_no_instant_shows_half_of_a_transaction(store):
+    run(store, together(write(b"s/b", b"x"), write(b"s/b", b"y"), delete(b"s/a")), write(b"s/c"))
+    assert [state_at(store, b"s/", at) for at in range(1, 5)] == [{b"s/a": b"one"}, *[{b"s/b": b"y"}] * 3]
+
+
+def test_the_past_is_known_from_the_rule_on_and_a_purge_ends_only_that_of_its_folders(store, monkeypatch):
+    monkeypatch.setattr("fileserver.store.kept.rule_table.GAPS_MAX", 1)
+    run(store, write(b"s/x/1"), write(b"s/y/1"), write(b"s/x/1"), write(b"s/y/1"), propose(Purge(b"s/x/1")))
+    assert [state_at(store, prefix, 3) for prefix in (b"s/", b"s/y/", b"")] == [Gone(4), {b"s/y/1": b""}, Gone(5)]
+    assert (state_at(store, b"s/y/", 0), Past(store).file(b"s/x/1", 3)) == (Gone(1), Gone(4))
+    run(store, propose(Purge(b"s/y/1")))
+    assert state_at(store, b"s/z/", 3) == Gone(4)
+
+
+def test_a_folder_is_listed_only_if_it_had_a_file(store):
+    run(store, write(b"s/d/1"), write(b"s/d/2"), delete_all(b"s/d/"), write(b"s/e/1"))
+    pages = [Past(store).page((b"s/",), b"s/b", at, 9, b"s/")[0] for at in (3, 5, 6)]
+    assert pages == [[(b"s/d/", FOLDER)], [], [(b"s/e/", FOLDER)]]
+
+
+def test_a_revert_is_one_transaction_that_moves_no_content_and_can_be_undone(store):
+    run(store, write(b"s/big", large(b"b")), write(b"s/same", b"s"))
+    blob_number, before = store.sealer.next_number, state_at(store, b"s/", 3)
+    run(store, delete(b"s/big"), write(b"s/a", b"two", 50), write(b"s/new"), write(b"s/same", b"s"))
+    after = state_at(store, b"s/", 7)
+    assert run(store, propose(RevertAll(b"s/", 3)), propose(RevertAll(b"s/", 3))) == [3, 0]
+    assert (state_at(store, b"s/", 8), store.sealer.next_number) == (before, blob_number)
+    assert store.lookup(b"s/a").deadline_us == 50 * SECOND_US
+    assert (run(store, propose(RevertAll(b"s/", 7))), state_at(store, b"s/", store.version)) == ([3], after)
+
+
+def test_a_revert_that_is_impossible_changes_nothing(store, monkeypatch):
+    monkeypatch.setattr("fileserver.store.changes.BY_PREFIX_FILES_MAX", 1)
+    run(store, write(b"s/b"), write(b"s/c"))
+    too_early = once(b"c", 1, propose(RevertAll(b"s/", 0)))
+    assert run(store, too_early, propose(RevertAll(b"s/", 1))) == [Gone(1), Invalid(Reason.TOO_MANY_CHANGED, (1,))]
+    assert run(restored(store.snapshot()), too_early) == [Gone(1)]
+    assert run(store, together(delete(b"s/b"), propose(Revert(b"s/a", 2)))) == [Aborted(NOT_FOUND, 1)]
+
+
+def test_a_kept_version_can_be_copied_whole_or_into_a_part(store):
+    run(store, write(b"s/a", b"two"), propose(CopyVersion(b"s/a", 1, b"c")), propose(BeginUpload(b"u", b"id")))
+    run(
+        store, propose(CopyPart(b"s/a", 1, 1, 2, b"u", b"id", 1, 99)), propose(CompleteUpload(b"u", b"id", 1, b"1", 99))
+    )
+    assert (content_of_file(store, b"c"), content_of_file(store, b"u")) == (b"one", b"ne")
+
+
+def test_the_history_doesnt_offer_what_was_purged():
+    store = new_store(History(40_000, 1))
+    run(store, write(b"s/a", b"older"), write(b"s/a", b"secret"), keep(), write(b"s/a"), propose(Purge(b"s/a", 2)))
+    assert [each.file.version for each in readable_versions(restored(store.snapshot()), b"s/a", 9) if each] == [3, 1]
+    assert run(store, propose(Purge(b"s/a", 2))) == [NOT_FOUND]
+    for _ in range(600):
+        run(store, write(b"x"))
+    assert not store.history.purged
+
+
+def test_the_versions_in_the_history_include_the_one_that_its_oldest_change_has_replaced():
+    store = new_store(History(100_000, 1))
+    run(store, write(b"a", b"old"))
+    for _ in range(1000):
+        run(store, write(b"x"))
+    run(store, delete(b"a"), write(b"a"))
+    listed = [(each.file.version, each.kind) for each in readable_versions(store, b"a", VERSION_MAX) if each]
+    assert listed == [(1003, VersionKind.CURRENT), (1002, VersionKind.RECENT_DELETION), (1, VersionKind.RECENT)]
+
+
+def test_a_version_that_is_too_large_for_the_history_isnt_listed():
+    store = new_store(History(1000))
+    run(store, write(b"a", b"x" * 2000), write(b"a"))
+    assert [each.file.version for each in readable_versions(store, b"a", 9) if each] == [2]
+
+
+def test_a_prefix_that_ends_within_an_escape_selects_by_name(store):
+    names = b"s/a%20", b"s/a%25%20", b"s/a\xc2\xa9"
+    run(store, *(write(name, b"x") for name in names * 2))
+    listed = all_versions(store, (b"s/a%2",), ListAllVersions(9), b"")
+    assert {each.name for each in listed if each} == {*names[:2]}
+    assert store.kept.usage(b"s/a%2") == (2, 2)
+
+
+def test_removing_the_last_of_many_rows(store):
+    run(store, *[write(b"s/a")] * 200)
+    run(store, *(propose(Purge(b"s/a", version)) for version in range(200, 10, -1)))
+    assert [version for version, _ in kept(store, b"s/a")] == [*range(1, 11)]
+
+
+# As S3 sees it
+
+
+def test_deleting_the_latest_version_brings_back_the_one_before_it_with_its_id(store):
+    run(store, append(b"s/a", b"+"), delete(b"s/a"), propose(MarkDeleted(b"s/a")), propose(DeleteVersion(b"s/a", 4)))
+    assert find_version(store, b"s/a", LATEST_ID).id == 3
+    run(store, propose(DeleteVersion(b"s/a", 3)))
+    assert (content_of_file(store, b"s/a"), find_version(store, b"s/a", LATEST_ID).id) == (b"one+", 2)
+    assert run(store, propose(MarkDeleted(b"s/a")), propose(DeleteVersion(b"s/a", 2))) == [WrongVersion(5), 0]
+    assert (content_of_file(store, b"s/a"), find_version(store, b"s/a", NULL_ID).is_latest) == (b"one", True)
+    assert run(store, *[propose(DeleteVersion(b"s/a", 1))] * 2) == [0, NOT_FOUND]
+    assert (store.files, store.kept.rows) == (0, 0)
+
+
+def test_deleting_a_version_that_has_no_row(store):
+    run(store, write(b"t"), propose(DeleteVersion(b"s/a", 1)), propose(DeleteVersion(b"t", 2)))
+    assert (store.files, state_at(store, b"s/", 1)) == (0, Gone(3))
+
+
+def test_a_suspended_rule_has_one_null_version(store):
+    run(store, write(b"s/a", b"two"), keep(state=SUSPENDED), write(b"s/a", b"three"), write(b"s/a", b"four"))
+    assert (kept(store, b"s/a"), find_version(store, b"s/a", NULL_ID).file.version) == ([(2, b"two")], 4)
+    run(store, delete(b"s/a"), propose(MarkDeleted(b"s/a")))
+    assert (kept(store, b"s/a"), find_version(store, b"s/a", NULL_ID).id) == ([(2, b"two"), (6, None)], 6)
+
+
+def test_objects_expire_at_midnight_after_their_days_and_the_bucket_stays(store):
+    rules = LifecycleRule("a", prefix="l o", days=2), LifecycleRule("b", False, days=1)
+    big = LifecycleRule("c", days=1, size_above=3, size_below=6)
+    names = b"s/", b"s/l%20og", b"s/x", b"s/y"
+    run(store, lifecycle(*rules, big), *map(write, names, (b"", b"", b"1234", b"123456")), date_us=TODAY_US + 1)
+    prune(store, date_us=TODAY_US + 3 * DAY_US - 1)
+    assert [*store.table.names] == [b"s/", b"s/a", b"s/l%20og", b"s/y"]
+    prune(store, date_us=TODAY_US + 3 * DAY_US)
+    assert find_version(store, b"s/l%20og", LATEST_ID).client == b"lifecycle"
+
+
+def test_noncurrent_versions_need_both_their_days_and_enough_newer_ones(store):
+    run(store, *[write(b"s/a")] * 3, delete(b"s/a"), lifecycle(LifecycleRule("a", noncurrent_days=1, newer_versions=2)))
+    prune(store, DAY_US - 1)
+    assert store.kept.versions == 4
+    prune(store, DAY_US)
+    assert [version for version, _ in kept(store, b"s/a")] == [3, 4, 5]
+    run(store, lifecycle(LifecycleRule("a", noncurrent_days=1, expires_markers=True)))
+    prune(store, DAY_US)
+    assert store.kept.rows == 0
+
+
+def test_unfinished_uploads_are_aborted(store):
+    run(store, propose(BeginUpload(b"s/u", b"id")), lifecycle(LifecycleRule("a", abort_days=1)), date_us=TODAY_US)
+    prune(store, date_us=TODAY_US + DAY_US - 1)
+    assert store.multipart.entries
+    prune(store, date_us=TODAY_US + DAY_US)
+    assert not store.multipart.entries
+
+
+# Snapshots, backups and comparisons
+
+
+@pytest.fixture
+def varied(store) -> Store:
+    attributes = tuple((f"{n:03}", "x" * 70) for n in range(100))
+    run(store, write(b"s/big", large(b"a")), write(b"s/big", large(b"b", 130)), append(b"s/big", b"+"))
+    run(store, copy(b"s/big", b"s/copy"), delete(b"s/copy"), append(b"s/a", b"+"), append(b"s/a", b"+"))
+    run(store, *[propose(Write(b"s/%20", b"z" * PIECE_BYTES, 0, attributes))] * 4, lifecycle(LifecycleRule("a")))
+    return store
+
+
+def test_a_snapshot_has_the_versions_of_its_instant(varied):
+    rows, snapshot = rows_of(varied), varied.snapshot()
+    state_hash, _blobs = varied.state_hash(), varied.kept.index.copy()  # Snapshots don't have their bytes.
+    run(varied, propose(Purge(b"", is_prefix=True)), off())
+    chunks = [*snapshot]
+    assert max(map(len, chunks)) <= CHUNK_BYTES_MAX
+    assert (rows_of(restored(chunks)), restored(chunks).state_hash()) == (rows, state_hash)
+
+
+@pytest.mark.parametrize(
+    ("kind", "damage"),
+    [
+        (ROWS, lambda fields: fields[1:]),
+        (ROWS, lambda fields: fields[::-1]),
+        (ROWS, lambda fields: [[*fields[0], ["b", ""], ["a", ""]], *fields[1:]]),
+        (ROWS, lambda fields: [["s/a", *fields[0][1:]], *fields[1:]]),
+        (ROWS, lambda fields: [[*fields[0][:5], 1 << 63, *fields[0][6:]], *fields[1:]]),
+        (RULES, lambda fields: [*fields[:3], "text"]),
+        (RULES, lambda fields: [*fields[:3], b"keep 1 2 s/"]),
+        (RULES, lambda fields: [*fields[:3], b"unknown 1"]),
+    ],
+)
+def test_a_damaged_snapshot_is_refused(store, kind, damage):
+    run(store, write(b"s/a"), write(b"s/a"))
+    chunks = [*map(decode_chunk, store.snapshot())]
+    with pytest.raises(BadSnapshot):
+        restored(cbor2.dumps([its, *(damage(fields) if its == kind else fields)]) for its, fields in chunks)
+
+
+def test_a_backup_has_the_versions_and_the_past(varied):
+    new = from_backup(varied)
+    assert rows_of(new) == rows_of(varied)
+    assert [state_at(new, b"s/", at) for at in (0, 1, 7)] == [state_at(varied, b"s/", at) for at in (0, 1, 7)]
+
+
+def test_a_backup_without_some_content_gives_no_version_the_wrong_content(store):
+    run(store, append(b"s/a", b"+"), write(b"s/a", b"other"), write(b"s/a", b"last"))
+    imports = imports_of(store)
+    new = from_backup(store, [*imports[:2], imports[3]])
+    lost = imports[2].commands[0]
+    assert (kept(new, b"s/a"), gap_without(lost.name + SEPARATOR + lost.details)[1].version) == ([(3, b"other")], 3)
+
+
+def test_a_file_that_expires_during_a_restore_leaves_its_earlier_versions(store):
+    run(store, append(b"s/a", b"+"))
+    new = from_backup(store, with_files=False)
+    assert Past(new).version(b"s/a", 2) is None
+    run(new, write(b"s/a", b"new"))
+    assert kept(new, b"s/a") == [(1, b"one")]
+
+
+@pytest.mark.parametrize("details", [b"1", b"3,1,1,0,0,0,0,0,", b"18,1,1,0,2,0,0,5,", b"4,2,1,0,0,0,0,0,"])
+def test_an_import_checks_each_version(details):
+    store, version = new_store(), propose(ImportVersion(b"a", b"", 1, details))
+    assert run(store, version, begin_import(b"b", 5), version)[::2] == [WrongVersion(0), Invalid(Reason.BAD_VERSION)]
+
+
+def test_a_checkpoint_has_the_kept_versions(store):
+    run(store, delete(b"s/a"), propose(Checkpoint(b"c")), propose(Purge(b"s/a")))
+    assert [file[:4] for _, file in store.checkpoint.next_slice(9, 99)] == [(2, 0, 0, b""), File(1, 0, 3, b"one")[:4]]
+
+
+# Against a plain record of every state
+
+
+@pytest.mark.parametrize("seed", range(6))
+def test_the_past_is_exact_or_unknown(seed, monkeypatch):
+    monkeypatch.setattr("fileserver.store.kept.row_index.BUCKET_ROWS_MAX", 6)
+    monkeypatch.setattr("fileserver.store.kept.row_index.BUCKET_ROWS_MIN", 2)
+    chance, store, is_gentle = random.Random(seed), new_store(History(3000, 1)), seed < 2
+    names = [b"s/a", b"s/a%20b", b"s/a%", b"s/a!", b"s/d/a", b"s/d/b", b"t"]
+    run(store, keep(), quota(b"s/a%", 1 << 30))
+    states = {0: {}}
+    for step in range(250):
+        name, other, version = chance.choice(names), chance.choice(names), chance.randint(0, store.version)
+        content = b"%d;" % step
+        plain = [write(name, content), append(name, content), delete(name), rename(name, other), copy(name, other)]
+        changes = [*plain * 2, together(*chance.choices(plain, k=3)), propose(MarkDeleted(name))]
+        changes += [propose(Revert(name, version)), propose(RevertAll(b"s/", version))]
+        if not is_gentle:
+            ids = [row.id for row in store.kept.index.rows_of(name)] or [1]
+            changes += [propose(kind(name, chance.choice(ids[-3:]))) for kind in (Purge, DeleteVersion)]
+            prefix, limit = chance.choice([b"s/", b"s/d/"]), chance.choice([0, 0, 4])
+            changes += [keep(prefix, versions=limit, state=it) for it in (KEEPING, chance.choice([*RuleState]))]
+        first = store.version + 1
+        run(store, chance.choice(changes), date_us=TODAY_US + step)
+        now = {each: content_of_file(store, each) for each in names if store.lookup(each)}
+        states |= dict.fromkeys(range(first, store.version + 1), now)
+        if step % 50 == 49:
+            prune(store)
+            loaded = restored(store.snapshot())
+            assert (rows_of(loaded), [*loaded.quotas]) == (rows_of(store), [*store.quotas])
+            assert loaded.kept.rules.retention() == store.kept.rules.retention()
+        for at in {version, max(store.version - chance.randint(0, 4), 0)}:
+            for prefix in (b"s/", b"s/a%", b"s/d/"):
+                found = state_at(store, prefix, at)
+                if is_gentle or not isinstance(found, Gone):
+                    assert found == {each: it for each, it in states[at].items() if each.startswith(prefix)}
+                    assert [*found] == sorted(found, key=path_of)
+    for row in store.kept.index.all_rows():
+        if (file := Past(store).version(row.name, row.version)) and 0 < row.since < (row.until or VERSION_MAX):
+            assert joined(file.content) == states[row.version][row.name]
