@@ -26,6 +26,7 @@ from fileserver.gateway.s3.app import S3Api, s3_sessions
 from fileserver.host.exposition import text_of
 from fileserver.host.http_limits import ConnectionLimits
 from fileserver.host.origins import Origins
+from fileserver.host.shared_number import SharedNumber
 
 HEARTBEAT_SECONDS: Final = 0.5
 LAST_RESPONSES_SECONDS: Final = 3
@@ -44,8 +45,10 @@ async def serve(server_id: int, channel: socket.socket) -> None:
     except (ConnectionError, asyncio.IncompleteReadError):
         return  # The server process has ended.
     listeners: dict[str, list[socket.socket]] = {"http": [], "s3": []}
-    for port, descriptor in zip(ports, descriptors, strict=True):
+    for port, descriptor in zip(ports, descriptors, strict=False):
         listeners[port].append(socket.socket(fileno=descriptor))
+    # A server of an earlier release, whose files were upgraded while it ran, has no rules and sends no such number.
+    rule_generation = SharedNumber(*descriptors[len(ports) :])
     config = attrs.evolve(parse_config(text), directory=Path(directory))
     metrics = HttpMetrics()
     probes = Probes(reader, writer, partial(text_of, metrics))
@@ -58,7 +61,8 @@ async def serve(server_id: int, channel: socket.socket) -> None:
     )
     limits, tls = ConnectionLimits.of(config), encryption.ports if encryption else {}
     http_port = Port(rest, limits, metrics.http, tls.get("http"))
-    s3_port = Port(S3Api(config, s3_sessions(config, connect, Path(blobs)), guard), limits, metrics.s3, tls.get("s3"))
+    s3 = S3Api(config, s3_sessions(config, connect, Path(blobs)), guard, rule_generation.get)
+    s3_port = Port(s3, limits, metrics.s3, tls.get("s3"))
 
     async def follow_server() -> None:
         with suppress(ConnectionError):  # The server was killed before it had read everything.

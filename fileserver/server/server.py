@@ -156,6 +156,10 @@ async def serve(
             clients.serve,
             encryption,
         )
+        store.on_rules_changed = lambda: gateway.note_rules(
+            exist=bool(store.kept.rules.by_prefix or store.kept.rules.lifecycles)
+        )
+        store.on_rules_changed()
 
         async with trio.open_nursery() as nursery:
             await nursery.start(run_node, node, transport)

@@ -17,6 +17,7 @@ from fileserver.gateway.s3.api.buckets import REGION
 from fileserver.gateway.s3.api.call import Location, S3Call, decoded
 from fileserver.gateway.s3.api.routing import handler_for
 from fileserver.gateway.s3.authentication import Authenticator
+from fileserver.gateway.s3.bucket_rules import RuleCache
 from fileserver.gateway.s3.errors import S3Error, error_response, new_request_id, translated
 from fileserver.gateway.sessions import Connect, Sessions
 from fileserver.host.problems import Problem
@@ -41,7 +42,11 @@ def _is_worth_retrying(error: Error) -> bool:
 class S3Api:
     """The `Api` of the S3 port."""
 
-    def __init__(self, config: ClusterConfig, sessions: Sessions, guard: Guard) -> None:
+    def __init__(
+        self, config: ClusterConfig, sessions: Sessions, guard: Guard, rule_generation: Callable[[], int] = lambda: 0
+    ) -> None:
+        """``rule_generation`` is as :mod:`fileserver.gateway.s3.bucket_rules` describes it."""
+        self._rules: Final = RuleCache(rule_generation)
         self._config: Final = config
         self._guard: Final = guard
         self._authenticator: Final = Authenticator(sessions, is_audited=config.audit_log)
@@ -91,7 +96,7 @@ class S3Api:
         sender = await self._authenticator.authenticate(request, fresh=fresh)
         request.cleanups.append(sender.session.close)
         query = _parse_query(request.raw_query) if request.raw_query else {}
-        call = S3Call(request, sender, self._config, Location.parse(request.resource), query)
+        call = S3Call(request, sender, self._config, Location.parse(request.resource), query, self._rules)
         return await handler_for(call)(call)
 
     def _redirect(self, leader: str, request: Request) -> S3Error | None:

@@ -15,7 +15,7 @@ from typing import Final
 import attrs
 
 from fileserver.client.errors import NoSuchFileError, VersionError
-from fileserver.client.session import Upload
+from fileserver.client.session import Reply, Upload
 from fileserver.gateway.http.messages import Request
 from fileserver.gateway.s3.authentication import Sender
 from fileserver.gateway.s3.errors import S3Error
@@ -82,7 +82,7 @@ class Payload:
 
     async def send(
         self, command: Write | PutPart, describe: Callable[[], Attributes], checks: Sequence[Command] = ()
-    ) -> None:
+    ) -> Reply:
         """Execute a command with this content, in a transaction after the checks. Raises ClientError.
 
         ``describe`` returns the command's attributes, and is called when the content has been verified.
@@ -93,11 +93,10 @@ class Payload:
         if self._content is None:
             await self._require_permission()
             if (self.verifier.stated_size or 0) > _COLLECTED_BYTES_MAX or not await self._collect(_COLLECTED_BYTES_MAX):
-                await self._stream(command, describe, checks)
-                return
+                return await self._stream(command, describe, checks)
             self._content = await self._verified()
         complete = replace(command, content=self._content, attributes=describe())
-        await self._session.call(Proposal((*checks, complete), is_transaction=bool(checks)))
+        return await self._session.call(Proposal((*checks, complete), is_transaction=bool(checks)))
 
     async def _require_permission(self) -> None:
         """Raise DeniedError before the body takes memory, or is invited with 100 Continue."""
@@ -126,14 +125,14 @@ class Payload:
 
     async def _stream(
         self, command: Write | PutPart, describe: Callable[[], Attributes], checks: Sequence[Command]
-    ) -> None:
+    ) -> Reply:
         self._use_memory(_COLLECTED_BYTES_MAX)
         await self._probe(command.name, checks)  # The client may be waiting for 100 Continue.
         self._is_streamed = True
         with await self._session.upload((*checks, command), self.verifier.stated_size, with_trailer=True) as upload:
             await self._pass_on(upload)
             self.md5, self.checksum = self.verifier.finish(self._request.trailers)
-            await upload.commit(describe())
+            return await upload.commit(describe())
 
     async def _pass_on(self, upload: Upload) -> None:
         """Send the content while a thread hashes it. The next batch gathers while the last one is hashed."""

@@ -6,7 +6,8 @@ The server listens on these ports but doesn't accept. The first connection makes
 The two processes talk over a pair of Unix sockets:
 
 1. The gateway sends an empty line when it is ready.
-2. The server sends the listening sockets, and a line with the configuration.
+2. The server sends the listening sockets, the shared memory with the generation of the rules
+   (:mod:`fileserver.gateway.s3.bucket_rules`), and a line with the configuration.
 3. The gateway sends an empty line every half second, and a line for each probe, which the server answers
    with one line. So probes always say how the server itself is.
 4. The gateway also sends sockets: connections for the line protocol, each with the address and the user of the
@@ -25,8 +26,8 @@ import logging
 import socket
 import subprocess
 from array import array
-from collections.abc import AsyncIterator, Callable, Mapping, Sequence
-from contextlib import asynccontextmanager, suppress
+from collections.abc import AsyncIterator, Callable, Iterator, Mapping, Sequence
+from contextlib import asynccontextmanager, closing, contextmanager, suppress
 from functools import partial
 from html import escape
 from http import HTTPStatus
@@ -47,6 +48,7 @@ from fileserver.host.problems import Problem
 from fileserver.host.programs import how_it_ended, module_command
 from fileserver.host.responses import Response
 from fileserver.host.server_log import LOG_NAME
+from fileserver.host.shared_number import SharedNumber
 from fileserver.host.tls import Encryption
 from fileserver.server.blobs.directory import DIRECTORY_NAME
 from fileserver.server.http.fallback import serve_http
@@ -103,6 +105,27 @@ class GatewayProcess:
         """Set when the gateway has ended after `stop`."""
         self._heard = trio.Event()
         """Set, and replaced, when the gateway sends something."""
+        self._rule_changes = 0
+        self._has_rules = False
+        self._rule_generation: SharedNumber | None = None
+        """Exists while a gateway runs."""
+
+    def note_rules(self, *, exist: bool) -> None:
+        """Invalidate the gateway's cache of rules. Call this before any reply that follows their change."""
+        self._rule_changes += 1
+        self._has_rules = exist
+        if self._rule_generation is not None:
+            self._rule_generation.set(self._rule_changes if exist else 0)
+
+    @contextmanager
+    def _sharing_rules(self) -> Iterator[int]:
+        """Publish the generation of the rules during a ``with`` block, and yield its descriptor."""
+        with closing(SharedNumber()) as self._rule_generation:
+            try:
+                self.note_rules(exist=self._has_rules)
+                yield self._rule_generation.descriptor
+            finally:
+                self._rule_generation = None
 
     # The gateway's life
 
@@ -245,12 +268,12 @@ class GatewayProcess:
         """Send the gateway what it needs, and answer its probes until it ends."""
         unread = b""
         has_listeners = False
-        with suppress(OSError, trio.BrokenResourceError):
+        with suppress(OSError, trio.BrokenResourceError), self._sharing_rules() as generation:
             while received := await self._receive(channel):
                 self._heard.set()
                 self._heard = trio.Event()
                 if not has_listeners:
-                    descriptors = array("i", [each.fileno() for each in self._listeners])
+                    descriptors = array("i", [*(each.fileno() for each in self._listeners), generation])
                     await channel.socket.sendmsg([b"\n"], [(socket.SOL_SOCKET, socket.SCM_RIGHTS, descriptors)])
                     ports = list(self._listeners.values())
                     directories = self._config.directory, self._directory.absolute() / DIRECTORY_NAME

@@ -230,7 +230,8 @@ def test_what_is_not_supported_is_refused(cluster, bucket):
         {"ExpectedBucketOwner": "1"},
     ):
         assert error_of(bucket.put, "k", **more) == "NotImplemented", more
-    assert error_of(bucket.put_bucket_versioning, VersioningConfiguration={"Status": "Enabled"}) == "NotImplemented"
+    with_mfa = {"Status": "Enabled", "MFADelete": "Enabled"}
+    assert error_of(bucket.put_bucket_versioning, VersioningConfiguration=with_mfa) == "NotImplemented"
     for method, more in (
         (bucket.put_bucket_policy, {"Policy": "{}"}),
         (bucket.put_bucket_request_payment, {"RequestPaymentConfiguration": {"Payer": "Requester"}}),

@@ -9,20 +9,24 @@ from contextlib import suppress
 from typing import Final
 
 from fileserver.client.errors import BadRequestError, ClientError, DeniedError, NoSuchFileError, VersionError
-from fileserver.client.session import expect
+from fileserver.client.session import expect, versions_in
 from fileserver.gateway.http.messages import Response
 from fileserver.gateway.s3 import xml
 from fileserver.gateway.s3.api.call import OWNER, S3Call, number, xml_response
 from fileserver.gateway.s3.api.conditions import attempts
 from fileserver.gateway.s3.api.listings import key_in_token, list_page, token_for
 from fileserver.gateway.s3.api.metadata import xml_date
+from fileserver.gateway.s3.api.versions import has_versions
+from fileserver.gateway.s3.bucket_rules import BucketRules
 from fileserver.gateway.s3.errors import S3Error
 from fileserver.model.answers import UploadList
-from fileserver.model.commands import AbortUpload, Cas, CheckPrefix, Delete, Proposal
-from fileserver.model.files import Name
+from fileserver.model.commands import AbortUpload, Cas, CheckPrefix, Delete, Proposal, Purge, SetLifecycle, SetRule
+from fileserver.model.files import File, Name
+from fileserver.model.kept import PURGED_AT_ONCE, RuleState, VersionKind
+from fileserver.model.lifecycle import encode_lifecycle
 from fileserver.model.multipart import LISTED_MAX
 from fileserver.model.names import name_of
-from fileserver.model.queries import ListFiles, ListUploads
+from fileserver.model.queries import ListFiles, ListUploads, ListVersions
 
 REGION: Final = "us-east-1"
 _BUCKETS_MAX: Final = 10_000
@@ -95,22 +99,72 @@ async def head_bucket(call: S3Call) -> Response:
 
 async def delete_bucket(call: S3Call) -> Response:
     """Answer DeleteBucket. A marker that somebody has written content to isn't deleted."""
+    marker = await call.lookup(call.target.marker)
+    if rules := await call.rules(call.target):
+        await _delete_with_rules(call, marker, rules)
+    else:
+        await _delete_marker(call, marker)
+    with suppress(ClientError):  # The bucket is gone in any case, and creating it tries this again.
+        await _discard_uploads(call)
+    return Response(204)
+
+
+def _not_empty(call: S3Call, advice: str = "") -> S3Error:
+    return S3Error(
+        "BucketNotEmpty", f"The bucket you tried to delete is not empty{advice}", BucketName=call.target.bucket
+    )
+
+
+async def _delete_marker(call: S3Call, marker: File | None) -> None:
+    """Delete the marker, which has just been looked up, if it is the bucket's only file. Raises S3Error."""
     target = call.target
     for _ in attempts():
-        marker = await call.lookup(target.marker)
         if marker is None:
             if not await call.files(ListFiles(target.marker, limit=1)):
                 raise target.no_such_bucket()
         elif not marker.size:
             with suppress(NoSuchFileError, VersionError):
                 await call.commit(Delete(target.marker, marker.version), CheckPrefix(target.marker, has_files=False))
-                break
+                return
         files = await call.files(ListFiles(target.marker, limit=2))
         if any(name != target.marker or file.size for name, file in files):
-            raise S3Error("BucketNotEmpty", "The bucket you tried to delete is not empty", BucketName=target.bucket)
-    with suppress(ClientError):  # The bucket is gone in any case, and creating it tries this again.
-        await _discard_uploads(call)
-    return Response(204)
+            raise _not_empty(call)
+        marker = await call.lookup(target.marker)
+
+
+async def _delete_with_rules(call: S3Call, marker: File | None, rules: BucketRules) -> None:
+    """Delete a bucket that has no versions, and its own rules, which a new bucket of this name must not inherit."""
+    name, session = call.target.marker, call.sender.session
+    if await has_versions(call, name):
+        raise _not_empty(call, ". Delete all versions and delete markers first.")
+    if marker is None:
+        raise call.target.no_such_bucket()
+    own = [rule for prefix, rule in rules.by_prefix.items() if prefix.startswith(name)]
+    if own or rules.lifecycle:
+        # This comes first because it needs an admin, and because leftover rules would delete a new bucket's objects.
+        await session.change(SetLifecycle(name, b""))
+    try:
+        await _delete_marker(call, marker)
+    except S3Error as error:
+        if rules.lifecycle and error.code != "NoSuchBucket":
+            await session.change(SetLifecycle(name, encode_lifecycle(rules.lifecycle)))
+        raise
+    with suppress(ClientError):  # The bucket is gone in any case, and a leftover rule only keeps too much.
+        while own and await _purge_empty_versions(call):
+            pass
+        for rule in sorted(own, reverse=True):  # A rule can't disappear before those within it.
+            if rule.state is not RuleState.ENDED:
+                await session.change(SetRule(rule.prefix, RuleState.ENDED))
+
+
+async def _purge_empty_versions(call: S3Call) -> bool:
+    """Remove the oldest versions of the bucket's marker unless any has content. Return whether more may be left."""
+    name, session = call.target.marker, call.sender.session
+    if any(
+        each.file.size for each in versions_in(await session.call(ListVersions(name))) if each.kind is VersionKind.KEPT
+    ):
+        return False
+    return await session.change(Purge(name)) == PURGED_AT_ONCE
 
 
 async def _discard_uploads(call: S3Call) -> None:

@@ -2,22 +2,24 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable
+from collections.abc import Awaitable, Mapping
+from contextlib import suppress
 from typing import Final
 from urllib.parse import unquote_to_bytes
 from xml.etree.ElementTree import Element
 
 import attrs
 
-from fileserver.client.errors import DeniedError, NoSuchFileError
+from fileserver.client.errors import ClientError, DeniedError, NoSuchFileError
 from fileserver.client.session import Reply, files_in
 from fileserver.config import ClusterConfig
 from fileserver.gateway.http.messages import Request, Response
 from fileserver.gateway.s3 import checksums, xml
 from fileserver.gateway.s3.authentication import Sender
+from fileserver.gateway.s3.bucket_rules import BucketRules, RuleCache
 from fileserver.gateway.s3.errors import S3Error
 from fileserver.gateway.s3.payload import Payload
-from fileserver.model.commands import Command, Proposal
+from fileserver.model.commands import Cas, CheckPrefix, Command, Proposal
 from fileserver.model.files import PATH_BYTES_MAX, File, Name
 from fileserver.model.names import name_of
 from fileserver.model.queries import ListFiles, MayWrite, Stat
@@ -68,9 +70,9 @@ class Location:
         """Return the error for a missing bucket."""
         return S3Error("NoSuchBucket", "The specified bucket does not exist", BucketName=self.bucket)
 
-    def no_such_key(self) -> S3Error:
+    def no_such_key(self, headers: Mapping[str, str] | None = None) -> S3Error:
         """Return the error for a missing object."""
-        return S3Error("NoSuchKey", "The specified key does not exist.", Key=self.key)
+        return S3Error("NoSuchKey", "The specified key does not exist.", headers, Key=self.key)
 
 
 def decoded(encoded: bytes) -> str:
@@ -93,12 +95,6 @@ def number(name: str, text: str, least: int = 0, most: int = _NUMBER_MAX) -> int
     return int(text)
 
 
-def check_version_id(version_id: str | None) -> None:
-    """Raise S3Error for any version but the one that objects have in a bucket without versioning."""
-    if version_id is not None and version_id != "null":
-        raise invalid_argument("versionId", version_id, "Invalid version id specified")
-
-
 def xml_response(name: str, *children: str) -> Response:
     """Return a successful response that consists of a document."""
     return Response(200, {"Content-Type": "application/xml"}, xml.document(name, *children))
@@ -113,6 +109,11 @@ class S3Call:
     config: ClusterConfig
     target: Location
     query: dict[str, str]
+    _rule_cache: RuleCache
+
+    def rules(self, location: Location) -> Awaitable[BucketRules]:
+        """Return the rules of a bucket. They are up to date only if this request has had a reply from the server."""
+        return self._rule_cache.get(self.sender, location.marker)
 
     def commit(self, *commands: Command) -> Awaitable[Reply]:
         """Execute commands as a transaction."""
@@ -145,6 +146,13 @@ class S3Call:
             raise location.no_such_bucket() from None
         except DeniedError:
             return  # The user may read only a part of the bucket, and that is empty.
+
+    async def keep_bucket(self) -> None:
+        """Give the target's bucket a marker if it has files, so that it outlasts them. This is only an attempt."""
+        marker = self.target.marker
+        with suppress(ClientError):
+            if await self.lookup(marker) is None:
+                await self.commit(CheckPrefix(marker, has_files=True), Cas(marker, b"", 0))
 
     def content(self) -> Payload:
         """Return the content of an object or a part, for a ``with`` block."""

@@ -6,17 +6,19 @@ import time
 from calendar import timegm
 from collections.abc import Awaitable, Callable, Iterator, Mapping
 from datetime import datetime
-from typing import Final, TypeAlias, TypeVar
+from typing import Final, NamedTuple, TypeAlias, TypeVar
 
 import attrs
 
 from fileserver.client.errors import NoSuchFileError, VersionError
 from fileserver.gateway.http import conditions as http
-from fileserver.gateway.s3.api.call import Location, S3Call, check_version_id, decoded, invalid_argument
+from fileserver.gateway.s3.api import versions
+from fileserver.gateway.s3.api.call import Location, S3Call, decoded, invalid_argument
 from fileserver.gateway.s3.api.metadata import etag_of
 from fileserver.gateway.s3.errors import S3Error
 from fileserver.model.commands import Check, CheckPrefix
 from fileserver.model.files import DATE_US_MAX, File, Name
+from fileserver.model.kept import Version, VersionKind
 
 T = TypeVar("T")
 Checks: TypeAlias = tuple[Check | CheckPrefix, ...]
@@ -69,10 +71,12 @@ class Conditions(http.Conditions):
         """
         return cls.parse(headers, tags_in, _read_date if is_read else _change_date, prefix)
 
-    async def for_object(self, call: S3Call, name: Name, file: File) -> Conditions:
+    async def for_object(self, call: S3Call, name: Name, file: File, version: Version | None = None) -> Conditions:
         """Return the conditions with the date at which the object was renamed, if they need it."""
         if not self.has_dates:
             return self
+        if version is not None:
+            return attrs.evolve(self, renamed_us=version.renamed_us)
         details = await call.sender.session.lookup(name)  # The object may just have been deleted.
         return attrs.evolve(self, renamed_us=DATE_US_MAX if details is None else details.renamed_us_of(file))
 
@@ -131,16 +135,38 @@ async def _required_version(call: S3Call, conditions: Conditions) -> int:
     return file.version
 
 
-async def copy_source(call: S3Call) -> tuple[Location, File]:
+class Source(NamedTuple):
+    """What a copy is made of."""
+
+    location: Location
+    file: File
+    is_kept: bool
+    is_named_version: bool
+    """Whether the request names a version of an object that has versioning."""
+    headers: dict[str, str]
+    """For the response."""
+
+
+async def copy_source(call: S3Call) -> Source:
     """Look up the source of a copy, and check the conditions on it. Raises S3Error."""
     headers = call.request.headers
     path, _, query = headers[COPY_SOURCE].encode("latin-1").partition(b"?versionId=")
-    check_version_id(decoded(query) or None)
+    wanted = versions.parse_id(decoded(query) or None)
     source = Location.parse(path.replace(b"+", b" "))  # As at Amazon. s5cmd relies on it.
     if not source.key:
         raise invalid_argument(COPY_SOURCE, headers[COPY_SOURCE], "The copy source must have the form bucket/key.")
     conditions = Conditions.of(headers, f"{COPY_SOURCE}-")
-    file = await call.require_object(source)
+    try:
+        file, version = await versions.require_object(call, source, wanted)
+    except S3Error as error:
+        if versions.MARKER_HEADER not in error.headers:
+            raise
+        # The headers of the marker would seem to describe the target.
+        why = "The source of a copy can't be a delete marker. Name another version."
+        raise source.no_such_key() if wanted is None else S3Error("InvalidRequest", why) from None
     if conditions is not None:
-        (await conditions.for_object(call, source.name, file)).check(file, f"{COPY_SOURCE}-")
-    return source, file
+        named = None if wanted is None else version
+        (await conditions.for_object(call, source.name, file, named)).check(file, f"{COPY_SOURCE}-")
+    named_id = await versions.id_headers(call, source, version, f"{COPY_SOURCE}-version-id")
+    is_kept = version is not None and version.kind is VersionKind.KEPT
+    return Source(source, file, is_kept, wanted is not None and bool(named_id), named_id)

@@ -1,11 +1,15 @@
-"""DeleteObject and DeleteObjects. A bucket that loses its last file gets a marker, so that it stays."""
+"""DeleteObject and DeleteObjects. A bucket that loses its last file gets a marker, so that it stays.
+
+Under a rule, the store adds a *delete marker* for each deleted file by itself, and `MarkDeleted` adds one for a missing
+file. Deleting by version id removes a version for good.
+"""
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import Awaitable, Sequence
 from contextlib import suppress
-from typing import Final
+from typing import Final, TypeAlias
 from xml.etree.ElementTree import Element
 
 import attrs
@@ -18,14 +22,28 @@ from fileserver.client.errors import (
     NotAppliedError,
     VersionError,
 )
+from fileserver.client.session import expect
 from fileserver.gateway.http.messages import Response
 from fileserver.gateway.s3 import xml
-from fileserver.gateway.s3.api.call import Location, S3Call, check_version_id, number, xml_response
+from fileserver.gateway.s3.api import versions
+from fileserver.gateway.s3.api.call import Location, S3Call, number, xml_response
 from fileserver.gateway.s3.api.conditions import Conditions, attempts, failed, required_date, tags_in
+from fileserver.gateway.s3.bucket_rules import NO_RULES, BucketRules
 from fileserver.gateway.s3.errors import S3Error, translated
-from fileserver.model.commands import ANY_VERSION, TRANSACTION_COMMANDS_MAX, Cas, Check, CheckPrefix, Delete
+from fileserver.model.commands import (
+    ANY_VERSION,
+    TRANSACTION_COMMANDS_MAX,
+    Cas,
+    Check,
+    CheckPrefix,
+    Delete,
+    DeleteVersion,
+    MarkDeleted,
+)
 from fileserver.model.files import MICROSECONDS, VERSION_MAX, File
+from fileserver.model.kept import NULL_ID, RuleState
 
+_Step: TypeAlias = Check | Delete | MarkDeleted
 IF_SIZE: Final = "x-amz-if-match-size"
 IF_DATE: Final = "x-amz-if-match-last-modified-time"
 _OBJECTS_MAX: Final = 1000
@@ -41,36 +59,55 @@ class _Deletion:
     conditions: Conditions | None = None
     size: int | None = None
     date: int | None = None
+    version_id: int | None = None
     error: S3Error | None = None
+    marker_id: int | None = None
+    """The id of the delete marker that was added or removed."""
 
     @classmethod
-    def of(cls, target: Location, conditions: Conditions | None, size: str | None, date: str | None) -> _Deletion:
+    def of(
+        cls, target: Location, conditions: Conditions | None, size: str | None, date: str | None, version_id: str | None
+    ) -> _Deletion:
         return cls(
             target,
             conditions,
             None if size is None else number(IF_SIZE, size, most=VERSION_MAX),
             None if date is None else required_date(IF_DATE, date),
+            versions.parse_id(version_id),
         )
 
     @property
     def is_conditional(self) -> bool:
         return self.conditions is not None or self.size is not None or self.date is not None
 
-    def decide(self, file: File | None) -> Check | Delete:
+    @property
+    def needs_object(self) -> bool:
+        return self.conditions is not None and self.conditions.match is not None
+
+    def removes_version(self, rules: BucketRules) -> bool:
+        """Return whether a version is to be removed. Without a rule, ``null`` only stands for the object."""
+        if self.version_id == NULL_ID:
+            return rules.rule_for(self.target.name) is not None
+        return self.version_id is not None
+
+    def decide(self, file: File | None, rules: BucketRules) -> _Step:
         """Set the outcome for a state of the file, and return a command that is refused if that no longer holds."""
         self.error, name = None, self.target.name
         if file is None:
-            if self.conditions is not None and self.conditions.match is not None:
+            if self.needs_object:
                 self.error = self.target.no_such_key()
+            elif rules.state_of(name) is not RuleState.ENDED:
+                return MarkDeleted(name)
             return Check(name, 0)
         try:
-            self._check(file)
+            self.check(file)
         except S3Error as error:
             self.error = error
             return Check(name, file.version)
         return Delete(name, file.version if self.is_conditional else ANY_VERSION)
 
-    def _check(self, file: File) -> None:
+    def check(self, file: File) -> None:
+        """Raise S3Error unless a file meets the conditions."""
         if self.conditions is not None:
             self.conditions.check(file)
         if self.size not in (None, file.size):
@@ -82,48 +119,116 @@ class _Deletion:
 async def delete_object(call: S3Call) -> Response:
     """Answer DeleteObject. A missing object is an error only with ``If-Match``."""
     target, headers = call.target, call.request.headers
-    deletion = _Deletion.of(target, Conditions.of(headers), headers.get(IF_SIZE), headers.get(IF_DATE))
+    conditions, version_id = Conditions.of(headers), call.query.get("versionId")
+    deletion = _Deletion.of(target, conditions, headers.get(IF_SIZE), headers.get(IF_DATE), version_id)
+    if version_id is not None:
+        await versions.require_bucket_or_versions(call, target)
+    if version_id is not None and deletion.removes_version(await call.rules(target)):
+        await call.keep_bucket()
+        await _remove_version(call, deletion)
+        named = {versions.ID_HEADER: version_id}
+    else:
+        await _delete_current(call, deletion)
+        named = {}
+    return Response(
+        204, named if deletion.marker_id is None else versions.marker_headers(versions.format_id(deletion.marker_id))
+    )
+
+
+async def _delete_current(call: S3Call, deletion: _Deletion) -> None:
+    """Delete one object. Without conditions, and if it exists, that takes one request to the server."""
+    target, must_look = deletion.target, deletion.is_conditional
     for _ in attempts():
-        command: Check | Delete = Delete(target.name)
-        if deletion.is_conditional:
+        command: _Step = Delete(target.name)
+        if must_look:
             file = await call.lookup(target.name)
             if file is None:
                 await call.require_bucket(target)
             elif deletion.conditions is not None:
                 deletion.conditions = await deletion.conditions.for_object(call, target.name, file)
-            command = deletion.decide(file)
+            command = await _decide(call, deletion, file)
         if deletion.error is not None:
             raise deletion.error
         try:
-            if isinstance(command, Delete):
-                await _commit(call, [command])
+            if not isinstance(command, Check):
+                await _note_markers(call, [deletion], [command], await _commit(call, [command]))
         except VersionError:
             continue
         except NoSuchFileError:
-            if deletion.is_conditional:
+            if must_look or (await call.rules(target)).state_of(target.name) is not RuleState.ENDED:
+                must_look = True
                 continue
             await call.require_bucket(target)
         break
-    return Response(204)
+
+
+async def _decide(call: S3Call, deletion: _Deletion, file: File | None) -> _Step:
+    """See `_Deletion.decide`. As at Amazon, a delete marker fails ``If-Match``, whereas no object at all is missing."""
+    command = deletion.decide(file, await call.rules(deletion.target))
+    if file is None and deletion.needs_object and await versions.latest_marker(call, deletion.target):
+        deletion.error = failed("If-Match")
+    return command
+
+
+async def _note_markers(call: S3Call, deletions: Sequence[_Deletion], commands: Sequence[_Step], last: int) -> None:
+    """Set the ids of the delete markers that a transaction has added. Its changes have the versions up to ``last``."""
+    rules = NO_RULES
+    with suppress(ClientError):  # The change has been made, so the request must not fail any more.
+        rules = await call.rules(call.target)
+    changed = [each for each, command in zip(deletions, commands, strict=True) if not isinstance(command, Check)]
+    for version, deletion in enumerate(changed if rules else (), last + 1 - len(changed)):
+        if (state := rules.state_of(deletion.target.name)) is not RuleState.ENDED:
+            deletion.marker_id = version if state is RuleState.KEEPING else NULL_ID
+
+
+async def _remove_version(call: S3Call, deletion: _Deletion) -> None:
+    """Remove a version or a delete marker for good. Versions never change, so their conditions can't become false."""
+    assert deletion.version_id is not None, "see removes_version"
+    name = deletion.target.name
+    version = await versions.find_by_id(call, name, deletion.version_id)
+    if version is None or version.is_deletion:
+        if deletion.needs_object:
+            raise deletion.target.no_such_key() if version is None else failed("If-Match")
+    else:
+        if deletion.conditions is not None:
+            deletion.conditions = await deletion.conditions.for_object(call, name, version.file, version)
+        deletion.check(version.file)
+    with suppress(NoSuchFileError):  # A missing version is no error, but only an admin is told that it is gone.
+        await call.sender.session.change(DeleteVersion(name, VERSION_MAX if version is None else version.id))
+    if version is not None and version.is_deletion:
+        deletion.marker_id = deletion.version_id
 
 
 async def delete_objects(call: S3Call) -> Response:
-    """Answer DeleteObjects. All objects are deleted at one instant, unless the user may change only some of them."""
+    """Answer DeleteObjects. All objects are deleted at one instant, unless the user may change only some of them.
+
+    Versions are removed one by one, before that.
+    """
     document = await call.document("Delete")
     elements = [] if document is None else document.findall("Object")
     if document is None or not 0 < len(elements) <= _OBJECTS_MAX or not all(map(_is_well_formed, elements)):
         why = f"Name 1 to {_OBJECTS_MAX} objects, each with a key and no other elements than {', '.join(_FIELDS)}."
         raise S3Error("MalformedXML", why)
-    await call.require_bucket(call.target)
+    await versions.require_bucket_or_versions(call, call.target)
     deletions = [_parse(call.target, each) for each in elements]
-    valid = [each for each in deletions if each.error is None]
+    rules = await call.rules(call.target)
+    valid = [each for each in deletions if each.error is None and not each.removes_version(rules)]
+    if removals := [each for each in deletions if each.error is None and each.removes_version(rules)]:
+        await call.keep_bucket()
+        removals.sort(key=lambda each: each.version_id or 0)  # Oldest first, or each would become current in turn.
+        await asyncio.gather(*(_record_failure(each, _remove_version(call, each)) for each in removals))
     try:
         await _delete_together(call, valid)
     except DeniedError:
-        await asyncio.gather(*(_delete_alone(call, each) for each in valid))
+        await asyncio.gather(*(_record_failure(each, _delete_together(call, [each])) for each in valid))
+    except (S3Error, ClientError) as error:
+        if not removals:
+            raise
+        for each in valid:  # An error for the whole request would say that nothing was changed.
+            each.error = error if isinstance(error, S3Error) else translated(error)
     is_quiet = document.findtext("Quiet", "").strip().lower() in ("true", "1")
-    outcomes = zip(elements, (each.error for each in deletions), strict=True)
-    return xml_response("DeleteResult", *(_report(each, error) for each, error in outcomes if error or not is_quiet))
+    outcomes = zip(elements, deletions, strict=True)
+    return xml_response("DeleteResult", *(_report(it, each) for it, each in outcomes if each.error or not is_quiet))
 
 
 def _is_well_formed(element: Element) -> bool:
@@ -133,10 +238,10 @@ def _is_well_formed(element: Element) -> bool:
 
 def _parse(bucket: Location, element: Element) -> _Deletion:
     try:
-        check_version_id(element.findtext("VersionId") or None)
         target, etag = Location.of(bucket.bucket, element.findtext("Key", "")), element.findtext("ETag")
         conditions = None if etag is None else Conditions(match=tags_in("if-match", etag))
-        return _Deletion.of(target, conditions, element.findtext("Size"), element.findtext("LastModifiedTime"))
+        size, date = element.findtext("Size"), element.findtext("LastModifiedTime")
+        return _Deletion.of(target, conditions, size, date, element.findtext("VersionId") or None)
     except S3Error as error:
         return _Deletion(bucket, error=error)
 
@@ -147,17 +252,18 @@ async def _delete_together(call: S3Call, deletions: Sequence[_Deletion]) -> None
     for _ in attempts() if deletions else ():
         files, commands = dict(zip(names, await asyncio.gather(*map(call.lookup, names)), strict=True)), []
         for deletion, name in zip(deletions, names, strict=True):
-            commands.append(deletion.decide(files[name]))
+            commands.append(await _decide(call, deletion, files[name]))
             if isinstance(commands[-1], Delete):
                 files[name] = None  # The request may name it again.
         with suppress(NoSuchFileError, VersionError):
-            await _commit(call, commands)
+            await _note_markers(call, deletions, commands, await _commit(call, commands))
             return
 
 
-async def _commit(call: S3Call, commands: Sequence[Check | Delete]) -> None:
+async def _commit(call: S3Call, commands: Sequence[_Step]) -> int:
     """Execute the commands at one instant, and keep the bucket. After a VersionError, try again.
 
+    Return the version of the last deletion.
     If the permissions, a quota or a full disk don't allow a marker, the objects are deleted all the same.
     """
     marker = call.target.marker
@@ -168,8 +274,7 @@ async def _commit(call: S3Call, commands: Sequence[Check | Delete]) -> None:
                 await call.commit(has_files, create)
         else:
             try:
-                await call.commit(*commands, has_files)
-                return
+                return expect(int, await call.commit(*commands, has_files))
             except NoSuchFileError as error:
                 if error.name.encode() != marker:
                     raise
@@ -178,23 +283,27 @@ async def _commit(call: S3Call, commands: Sequence[Check | Delete]) -> None:
             except BadRequestError:
                 pass  # Cluster version 1 can't check prefixes.
             with suppress(*_NO_MARKER):
-                await call.commit(*commands, CheckPrefix(marker, has_files=False), create)
-                return
-    await call.commit(*commands)
+                return expect(int, await call.commit(*commands, CheckPrefix(marker, has_files=False), create)) - 1
+    return expect(int, await call.commit(*commands))
 
 
-async def _delete_alone(call: S3Call, deletion: _Deletion) -> None:
+async def _record_failure(deletion: _Deletion, attempt: Awaitable[None]) -> None:
     """Delete one object of many. Others may be gone already, so a failure isn't that of the request."""
     try:
-        await _delete_together(call, [deletion])
+        await attempt
     except S3Error as error:
         deletion.error = error
     except ClientError as error:
         deletion.error = translated(error)
 
 
-def _report(element: Element, error: S3Error | None) -> str:
+def _report(element: Element, deletion: _Deletion) -> str:
+    error, marker_id = deletion.error, deletion.marker_id
     identity = xml.field("Key", element.findtext("Key")) + xml.field("VersionId", element.findtext("VersionId"))
     if error is None:
+        if marker_id is not None:
+            identity += xml.field("DeleteMarker", True) + xml.field(
+                "DeleteMarkerVersionId", versions.format_id(marker_id)
+            )
         return xml.element("Deleted", identity)
     return xml.element("Error", identity, xml.field("Code", error.code), xml.field("Message", error.message))

@@ -11,7 +11,7 @@ from fileserver.gateway.direct_reads import file_content
 from fileserver.gateway.http import content_types
 from fileserver.gateway.http.conditions import match_range, requested_range
 from fileserver.gateway.http.messages import Response
-from fileserver.gateway.s3.api import metadata
+from fileserver.gateway.s3.api import metadata, versions
 from fileserver.gateway.s3.api.call import S3Call, number
 from fileserver.gateway.s3.api.conditions import Conditions, attempts, failed
 from fileserver.gateway.s3.errors import S3Error
@@ -20,12 +20,13 @@ from fileserver.host.responses import http_date
 from fileserver.model.answers import Excerpt
 from fileserver.model.contents import bytes_of
 from fileserver.model.files import MICROSECONDS, File
+from fileserver.model.kept import Version
 from fileserver.model.multipart import PARTS_MAX
 from fileserver.model.queries import ReadRange
 
 _BEGINNING_BYTES: Final = 512 * 1024
 """How much is read on the connections that requests share."""
-_CACHE_HEADERS: Final = ("ETag", "Last-Modified", "Cache-Control", "Expires")
+_CACHE_HEADERS: Final = ("ETag", "Last-Modified", "Cache-Control", "Expires", versions.ID_HEADER)
 
 
 async def get_object(call: S3Call) -> Response:
@@ -36,18 +37,34 @@ async def get_object(call: S3Call) -> Response:
     raise AssertionError("the last attempt raises an error")
 
 
+async def _read_beginning(call: S3Call, start: int, length: int) -> tuple[Excerpt, Version | None]:
+    """Read from the version that the request names. The `Version` is None if it has no use."""
+    target, session = call.target, call.sender.session
+    if call.query and (wanted := versions.requested_id(call)) is not None:
+        named = await versions.require_version(call, target, wanted)
+        return await session.ask(ReadRange(target.name, start, length, named.file.version, True), Excerpt), named
+    try:
+        excerpt = expect(Excerpt, await session.call(ReadRange(target.name, start, length, None, True)))
+    except NoSuchFileError:
+        raise await versions.missing_object(call, target) from None
+    if not (await call.rules(target)).affect(target.name):
+        return excerpt, None
+    version = await versions.find_version(call, target.name, excerpt.file.version)
+    if version is None and (await call.rules(target)).rule_for(target.name) is not None:
+        raise NoSuchFileError  # The version was dropped meanwhile, so its id is unknown.
+    return excerpt, version
+
+
 async def _get(call: S3Call) -> Response:
     request, target = call.request, call.target
     start, length = _likely_range(call)
-    try:
-        reply = await call.sender.session.call(ReadRange(target.name, start, length, None, True))
-    except NoSuchFileError:
-        await call.require_bucket(target)
-        raise target.no_such_key() from None
-    excerpt = expect(Excerpt, reply)
-    file, headers = excerpt.file, _headers(call, excerpt.file)
+    excerpt, version = await _read_beginning(call, start, length)
+    file = excerpt.file if version is None else version.file
+    headers = _headers(call, file)
+    if version is not None:
+        headers |= await versions.version_headers(call, version)
     if (conditions := Conditions.of(request.headers, is_read=True)) is not None:
-        conditions = await conditions.for_object(call, target.name, file)
+        conditions = await conditions.for_object(call, target.name, file, version)
         tag = headers["ETag"].strip('"')
         if header := conditions.changed(file, tag):
             raise failed(header)

@@ -1,16 +1,17 @@
-"""ListObjects in both versions, and ListObjectVersions. Each page shows the bucket at one instant."""
+"""ListObjects and ListObjectsV2. Each page shows the bucket at one instant."""
 
 from __future__ import annotations
 
 import sys
 from base64 import b64decode, urlsafe_b64encode
+from collections.abc import Iterable
 from typing import Final
 
 import attrs
 
 from fileserver.gateway.http.messages import Response
 from fileserver.gateway.s3 import xml
-from fileserver.gateway.s3.api.call import OWNER, S3Call, check_version_id, invalid_argument, number, xml_response
+from fileserver.gateway.s3.api.call import OWNER, S3Call, invalid_argument, number, xml_response
 from fileserver.gateway.s3.api.metadata import checksum_type, checksums_of, etag_of, xml_date
 from fileserver.model.files import PATH_BYTES_MAX, File, Name
 from fileserver.model.names import name_of, path_of, stem_of
@@ -41,7 +42,7 @@ async def list_page(call: S3Call, folder: str, prefix: str, delimiter: str, afte
     start = max(prefix, after) if group is None else after_all(group)
     if start is None or len(whole_prefix) > PATH_BYTES_MAX:
         return page
-    limit = count + 2 + (0 if delimiter in ("", "/") else _EXTRA_FILES)  # The marker itself, and one entry too many.
+    limit = limit_for(count, delimiter)
     query = ListFiles(
         name_of(stem_of(whole_prefix)), start_name(folder + start), limit, True, with_folders=delimiter == "/"
     )
@@ -64,6 +65,11 @@ async def list_page(call: S3Call, folder: str, prefix: str, delimiter: str, afte
             page.prefixes.append(group)
     page.is_truncated = len(files) == limit
     return page
+
+
+def limit_for(count: int, delimiter: str) -> int:
+    """Return how many entries to read for a page. That includes the marker itself, and one entry too many."""
+    return count + 2 + (0 if delimiter in ("", "/") else _EXTRA_FILES)
 
 
 def start_name(path: str) -> Name:
@@ -106,43 +112,51 @@ def url_encoding(call: S3Call) -> str | None:
     return encoding
 
 
-class _Listing:
+class Listing:
     """What the three kinds of listing have in common."""
 
     def __init__(self, call: S3Call) -> None:
         self._call: Final = call
-        self._prefix: Final = call.query.get("prefix", "")
+        self.prefix: Final = call.query.get("prefix", "")
         self.delimiter: Final = call.query.get("delimiter", "")
         self._max_keys: Final = number("max-keys", call.query.get("max-keys", str(_KEYS_MAX)))
+        self.count: Final = min(self._max_keys, _KEYS_MAX)
         self._encoding: Final = url_encoding(call)
 
     async def page(self, after: str) -> Page:
-        call, count = self._call, min(self._max_keys, _KEYS_MAX)
-        page = await list_page(call, f"{call.target.bucket}/", self._prefix, self.delimiter, after, count)
+        """Return the objects and common prefixes after a key. Raises NoSuchBucket."""
+        call, count = self._call, self.count
+        page = await list_page(call, f"{call.target.bucket}/", self.prefix, self.delimiter, after, count)
         if not page.has_seen_files:
             await call.require_bucket(call.target)
         return page
 
     def key_field(self, name: str, key: str | None) -> str:
+        """Return an element with a key, in the encoding that was asked for."""
         return xml.key_field(name, key, self._encoding)
 
-    def response(self, root: str, page: Page, *fields: str, entry: str = "Contents", more: str = "") -> Response:
-        """Return the document, with ``fields`` at its top and ``more`` in the ``entry`` for each object."""
+    def response(self, root: str, page: Page, *fields: str, more: str = "", entries: Iterable[str] = ()) -> Response:
+        """Return the document, with ``fields`` at its top and ``more`` for each object, and further ``entries``."""
         return xml_response(
             root,
             xml.field("Name", self._call.target.bucket),
-            self.key_field("Prefix", self._prefix),
+            self.key_field("Prefix", self.prefix),
             *fields,
             xml.field("MaxKeys", self._max_keys),
             self.key_field("Delimiter", self.delimiter or None),
             xml.field("EncodingType", self._encoding),
             xml.field("IsTruncated", page.is_truncated),
-            *(xml.element(entry, self.key_field("Key", key), _description(file), more) for key, file in page.objects),
+            *(
+                xml.element("Contents", self.key_field("Key", key), description(file), more)
+                for key, file in page.objects
+            ),
+            *entries,
             *(xml.element("CommonPrefixes", self.key_field("Prefix", each)) for each in page.prefixes),
         )
 
 
-def _description(file: File) -> str:
+def description(file: File) -> str:
+    """Return the elements that describe an object in a listing."""
     checksums = checksums_of(file.attributes)
     return (
         f"<LastModified>{xml_date(file.modified_us)}</LastModified>{xml.field('ETag', etag_of(file))}"
@@ -159,7 +173,7 @@ async def list_objects(call: S3Call) -> Response:
         return await _list_objects_v2(call)
     if list_type != "1":
         raise invalid_argument("list-type", list_type, "list-type must be 2.")
-    listing, marker = _Listing(call), call.query.get("marker", "")
+    listing, marker = Listing(call), call.query.get("marker", "")
     page = await listing.page(marker)
     return listing.response(
         "ListBucketResult",
@@ -171,7 +185,7 @@ async def list_objects(call: S3Call) -> Response:
 
 
 async def _list_objects_v2(call: S3Call) -> Response:
-    listing, token, after = _Listing(call), call.query.get("continuation-token"), call.query.get("start-after")
+    listing, token, after = Listing(call), call.query.get("continuation-token"), call.query.get("start-after")
     page = await listing.page(key_in_token(token) if token else after or "")
     return listing.response(
         "ListBucketResult",
@@ -181,21 +195,4 @@ async def _list_objects_v2(call: S3Call) -> Response:
         xml.field("NextContinuationToken", token_for(page.last) if page.is_truncated else None),
         xml.field("KeyCount", len(page.objects) + len(page.prefixes)),
         more=xml.element("Owner", OWNER) if call.query.get("fetch-owner", "").lower() == "true" else "",
-    )
-
-
-async def list_versions(call: S3Call) -> Response:
-    """Answer ListObjectVersions: each object has the one version ``null``."""
-    listing, marker, version = _Listing(call), call.query.get("key-marker", ""), call.query.get("version-id-marker", "")
-    check_version_id(version or None)
-    page = await listing.page(marker)
-    return listing.response(
-        "ListVersionsResult",
-        page,
-        listing.key_field("KeyMarker", marker),
-        xml.field("VersionIdMarker", version),
-        listing.key_field("NextKeyMarker", page.last if page.is_truncated else None),
-        xml.field("NextVersionIdMarker", "null" if page.is_truncated else None),
-        entry="Version",
-        more=xml.field("VersionId", "null") + xml.field("IsLatest", True) + xml.element("Owner", OWNER),
     )

@@ -17,11 +17,11 @@ from typing import Final, NamedTuple
 from urllib.parse import quote
 from xml.etree.ElementTree import Element
 
-from fileserver.client.errors import BadRequestError, NoSuchFileError, VersionError
+from fileserver.client.errors import BadRequestError, ClientError, NoSuchFileError, VersionError
 from fileserver.client.session import Reply, expect
 from fileserver.gateway.http.messages import Response
 from fileserver.gateway.s3 import checksums, xml
-from fileserver.gateway.s3.api import metadata
+from fileserver.gateway.s3.api import metadata, versions
 from fileserver.gateway.s3.api.call import S3Call, invalid_argument, number, xml_response
 from fileserver.gateway.s3.api.conditions import attempts, copy_source, write_conditionally
 from fileserver.gateway.s3.api.objects import digests_of
@@ -129,8 +129,8 @@ def checksum_fields(attributes: Attributes) -> str:
     return metadata.part_checksum_fields(metadata.checksums_of(attributes))
 
 
-async def _commit(call: S3Call, command: BeginUpload | CompleteUpload) -> None:
-    await write_conditionally(call, lambda checks: call.commit(*checks, command))
+async def _commit(call: S3Call, command: BeginUpload | CompleteUpload) -> Reply:
+    return await write_conditionally(call, lambda checks: call.commit(*checks, command))
 
 
 # Beginning and aborting
@@ -152,6 +152,8 @@ async def create_upload(call: S3Call) -> Response:
     )
     if scheme:
         response.headers |= {_ALGORITHM_HEADER: scheme.algorithm.upper(), _TYPE_HEADER: scheme.type}
+    with suppress(ClientError):  # The upload has begun, so the request must not fail any more.
+        response.headers |= await versions.abort_headers(call, time.time_ns() // 1000)
     return response
 
 
@@ -210,7 +212,7 @@ async def copy_part(call: S3Call) -> Response:
     upload, size_max = await find_upload(call), call.config.max_file_bytes
     scheme = scheme_of(upload)
     for _ in attempts():
-        source, file = await copy_source(call)
+        source, file, _, _, source_headers = await copy_source(call)
         start, length = _copied_range(call.request.headers.get(_RANGE_HEADER), file.size)
         with suppress(NoSuchFileError, VersionError), _requiring_upload(call):  # The source has changed.
             query = ReadRange(source.name, start, length, file.version)
@@ -218,12 +220,14 @@ async def copy_part(call: S3Call) -> Response:
             place = upload.name, upload.id, part_number
             copy = CopyPart(source.name, file.version, start, length, *place, size_max, attributes)
             await call.sender.session.call(Proposal((copy,)))
-            return xml_response(
+            response = xml_response(
                 "CopyPartResult",
                 xml.field("LastModified", metadata.xml_date(time.time_ns() // 1000)),
                 xml.field("ETag", f'"{dict(attributes)[metadata.ETAG_ATTRIBUTE]}"'),
                 checksum_fields(attributes),
             )
+            response.headers |= source_headers
+            return response
     raise AssertionError("the last attempt raises an error")
 
 
@@ -248,17 +252,17 @@ async def complete_upload(call: S3Call) -> Response:
     target = call.target
     choices = _parse_choices(await call.document("CompleteMultipartUpload", with_checksum=False))
     try:
-        attributes = await _complete(call, choices)
+        attributes, result = await _complete(call, choices)
     except S3Error as error:
         # A client that repeats its request must not be told that it has lost against itself.
         file = await call.lookup(target.name) if error.code in ("NoSuchUpload", "PreconditionFailed") else None
         made = {(_UPLOAD_ATTRIBUTE, call.query["uploadId"]), (metadata.ETAG_ATTRIBUTE, _combined_etag(choices))}
         if file is None or not made.issubset(file.attributes):
             raise
-        attributes = file.attributes
+        attributes, result = file.attributes, file.version
     origin = f"{'https' if call.request.is_encrypted else 'http'}://{call.request.headers.get('host', '')}"
     path = target.key if call.request.bucket_in_host else f"{target.bucket}/{target.key}"
-    return xml_response(
+    response = xml_response(
         "CompleteMultipartUploadResult",
         xml.field("Location", f"{origin}/{quote(path)}"),
         xml.field("Bucket", target.bucket),
@@ -266,6 +270,8 @@ async def complete_upload(call: S3Call) -> Response:
         xml.field("ETag", f'"{_combined_etag(choices)}"'),
         metadata.checksum_fields(metadata.checksums_of(attributes)),
     )
+    response.headers |= await versions.written_headers(call, result)
+    return response
 
 
 def _parse_choices(root: Element | None) -> list[_Choice]:
@@ -293,8 +299,8 @@ def _combined_etag(choices: Sequence[_Choice]) -> str:
     return f"{hashlib.md5(b''.join(digests), usedforsecurity=False).hexdigest()}-{len(choices)}"
 
 
-async def _complete(call: S3Call, choices: Sequence[_Choice]) -> Attributes:
-    """Create the object, and return its attributes."""
+async def _complete(call: S3Call, choices: Sequence[_Choice]) -> tuple[Attributes, Reply]:
+    """Create the object, and return its attributes and its version."""
     numbers, size_max = b" ".join(b"%d" % each.number for each in choices), call.config.max_file_bytes
 
     for _ in attempts():
@@ -303,8 +309,7 @@ async def _complete(call: S3Call, choices: Sequence[_Choice]) -> Attributes:
         command = CompleteUpload(upload.name, upload.id, upload.revision, numbers, size_max, attributes)
         try:
             with _requiring_upload(call):
-                await _commit(call, command)
-            return attributes
+                return attributes, await _commit(call, command)
         except BadRequestError as error:
             if error.reason is not Reason.PART_CHANGED:
                 raise

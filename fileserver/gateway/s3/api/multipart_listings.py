@@ -14,6 +14,7 @@ from fileserver.gateway.s3.api.call import OWNER, S3Call, invalid_argument, numb
 from fileserver.gateway.s3.api.listings import after_all, common_prefix, start_name, url_encoding
 from fileserver.gateway.s3.api.metadata import xml_date
 from fileserver.gateway.s3.api.multipart import checksum_fields, etag_of, find_upload, scheme_of
+from fileserver.gateway.s3.api.versions import abort_headers
 from fileserver.model.answers import UploadList
 from fileserver.model.files import PATH_BYTES_MAX
 from fileserver.model.multipart import LISTED_MAX, MultipartUpload
@@ -33,7 +34,7 @@ async def list_parts(call: S3Call) -> Response:
     upload = await find_upload(call, count, after)
     last, scheme = max(upload.parts, default=after), scheme_of(upload)
     is_truncated = 0 < count == len(upload.parts) and bool((await find_upload(call, 1, last)).parts)
-    return xml_response(
+    response = xml_response(
         "ListPartsResult",
         xml.field("Bucket", call.target.bucket),
         xml.field("Key", call.target.key),
@@ -57,6 +58,8 @@ async def list_parts(call: S3Call) -> Response:
             for part_number, part in upload.parts.items()
         ),
     )
+    response.headers |= await abort_headers(call, upload.began_us)
+    return response
 
 
 async def list_uploads(call: S3Call) -> Response:

@@ -13,13 +13,13 @@ from fileserver.client.errors import ClientError, GoneError, NoSuchFileError
 from fileserver.client.session import expect
 from fileserver.gateway.http.messages import Response
 from fileserver.gateway.s3 import checksums, xml
-from fileserver.gateway.s3.api import metadata
+from fileserver.gateway.s3.api import metadata, versions
 from fileserver.gateway.s3.api.call import S3Call, invalid_argument, number, xml_response
 from fileserver.gateway.s3.api.conditions import Checks, copy_source, write_conditionally
 from fileserver.gateway.s3.errors import S3Error
 from fileserver.gateway.s3.integrity import BodyVerifier, check_size
 from fileserver.host.responses import http_date
-from fileserver.model.commands import Check, Copy, Write
+from fileserver.model.commands import Check, Copy, CopyVersion, Write
 from fileserver.model.files import MICROSECONDS, Attributes, File, with_flags
 from fileserver.model.queries import MayWrite, ReadRange
 
@@ -40,9 +40,10 @@ async def put_object(call: S3Call) -> Response:
     with call.content() as payload:
         if algorithm := _requested_algorithm(call):
             payload.verifier.ensure_checksum(algorithm)
-        await write_conditionally(call, partial(payload.send, Write(call.target.name, b""), describe))
+        result = await write_conditionally(call, partial(payload.send, Write(call.target.name, b""), describe))
     stored = dict([payload.checksum] if payload.checksum else ())
-    return Response(200, {"ETag": f'"{payload.md5.hex()}"', **metadata.checksum_headers(stored)})
+    headers = {"ETag": f'"{payload.md5.hex()}"', **metadata.checksum_headers(stored)}
+    return Response(200, headers | await versions.written_headers(call, result))
 
 
 def _requested_algorithm(call: S3Call) -> str | None:
@@ -60,9 +61,10 @@ async def copy_object(call: S3Call) -> Response:
     algorithm = _requested_algorithm(call)
     await call.refuse_body()
 
-    async def copy(checks: Checks) -> File:
-        source, file = await copy_source(call)
-        if source == target and replacement is None and algorithm is None and "x-amz-storage-class" not in headers:
+    async def copy(checks: Checks) -> tuple[File, dict[str, str]]:
+        source, file, is_kept, is_named_version, source_headers = await copy_source(call)
+        changes_metadata = replacement is not None or algorithm is not None or "x-amz-storage-class" in headers
+        if source == target and not (changes_metadata or is_named_version):
             raise S3Error("InvalidRequest", f"To copy an object to itself, change its metadata: {_DIRECTIVE}: REPLACE.")
         if source != target:  # The source may date from a time with a higher limit.
             check_size(file.size, call.config.max_file_bytes)
@@ -76,20 +78,26 @@ async def copy_object(call: S3Call) -> Response:
             digests = await digests_of(call, query, algorithm or min(stored, default=None))
             values = metadata.without_digests(values) | metadata.digest_attributes(*digests)
         attributes = metadata.fitting(values)
-        command = Copy(source.name, target.name, attributes, keeps_attributes=False)
-        version = expect(int, await call.commit(*checks, Check(source.name, file.version), command))
-        return file._replace(version=version, attributes=attributes, modified_us=time.time_ns() // 1000)
+        if is_kept:
+            reply = await call.commit(*checks, CopyVersion(source.name, file.version, target.name, attributes, False))
+        else:
+            command = Copy(source.name, target.name, attributes, keeps_attributes=False)
+            reply = await call.commit(*checks, Check(source.name, file.version), command)
+        made = file._replace(version=expect(int, reply), attributes=attributes, modified_us=time.time_ns() // 1000)
+        return made, source_headers
 
-    result = await write_conditionally(call, copy)
+    result, source_headers = await write_conditionally(call, copy)
     with suppress(ClientError):  # The copy has been made, and only its exact date is missing.
         if (current := await call.lookup(target.name)) is not None and current.version == result.version:
             result = current
-    return xml_response(
+    response = xml_response(
         "CopyObjectResult",
         xml.field("LastModified", metadata.xml_date(result.modified_us)),
         xml.field("ETag", metadata.etag_of(result)),
         metadata.checksum_fields(metadata.checksums_of(result.attributes)),
     )
+    response.headers |= source_headers | await versions.written_headers(call, result.version)
+    return response
 
 
 async def digests_of(call: S3Call, query: ReadRange, algorithm: str | None) -> tuple[bytes, tuple[str, str] | None]:
@@ -110,7 +118,7 @@ async def digests_of(call: S3Call, query: ReadRange, algorithm: str | None) -> t
 
 async def get_attributes(call: S3Call) -> Response:
     """Answer GetObjectAttributes."""
-    file = await call.require_object(call.target)
+    file, version = await versions.require_object(call, call.target, versions.requested_id(call))
     stored = metadata.checksums_of(file.attributes)
     # Only this operation gives a checksum of parts without their number.
     checksum = metadata.part_checksum_fields({name: text.partition("-")[0] for name, text in stored.items()})
@@ -128,6 +136,7 @@ async def get_attributes(call: S3Call) -> Response:
         raise invalid_argument(_WANTED, text, f"{_WANTED} must name some of {', '.join(known)}.")
     response = xml_response("GetObjectAttributesResponse", *(known[each] for each in known if each in wanted))
     response.headers["Last-Modified"] = http_date(file.modified_us // MICROSECONDS)
+    response.headers |= await versions.id_headers(call, call.target, version, versions.ID_HEADER)
     return response
 
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 from typing import Final, NamedTuple, TypeAlias
 
@@ -13,15 +13,20 @@ from fileserver.gateway.s3.api import (
     buckets,
     deletions,
     downloads,
+    lifecycle,
     listings,
     multipart,
     multipart_listings,
     objects,
     settings,
+    version_listings,
+    versioning,
+    versions,
 )
-from fileserver.gateway.s3.api.call import OWNER_ID, S3Call, check_version_id
+from fileserver.gateway.s3.api.call import OWNER_ID, S3Call, invalid_argument
 from fileserver.gateway.s3.api.conditions import COPY_SOURCE
 from fileserver.gateway.s3.errors import S3Error
+from fileserver.model.kept import NULL_ID
 
 Handler: TypeAlias = Callable[[S3Call], Awaitable[Response]]
 
@@ -42,7 +47,12 @@ _ROUTES: Final = {
     "HEAD bucket": _Route(buckets.head_bucket),
     "DELETE bucket": _Route(buckets.delete_bucket),
     "GET bucket": _Route(listings.list_objects),
-    "GET bucket versions": _Route(listings.list_versions),
+    "GET bucket versions": _Route(version_listings.list_versions),
+    "GET bucket versioning": _Route(versioning.get_versioning),
+    "PUT bucket versioning": _Route(versioning.put_versioning),
+    "GET bucket lifecycle": _Route(lifecycle.get_lifecycle),
+    "PUT bucket lifecycle": _Route(lifecycle.put_lifecycle),
+    "DELETE bucket lifecycle": _Route(lifecycle.delete_lifecycle),
     "POST bucket delete": _Route(deletions.delete_objects),
     "GET object": _Route(downloads.get_object, _ON_READ),
     "HEAD object": _Route(downloads.get_object, _ON_READ),
@@ -114,6 +124,12 @@ def handler_for(call: S3Call) -> Handler:
         why = "The specified method is not allowed against this resource."
         allow = {"Allow": ", ".join(each for each in _METHODS if f"{each} {kind}" in _ROUTES)}
         raise S3Error("MethodNotAllowed", why, allow, Method=request.method, ResourceType=kind.upper())
+    if (
+        call.query
+        and versions.requested_id(call) not in (None, NULL_ID)
+        and not _takes_version(method, kind, subresources)
+    ):
+        raise invalid_argument("versionId", call.query["versionId"], "This operation doesn't accept a version id.")
     is_storing = request.method in ("PUT", "POST")
     for name, value in request.headers.items():
         if (_GUARDED_HEADERS.match(name) or (is_storing and _STORED_HEADERS.match(name))) and name not in route.headers:
@@ -123,12 +139,17 @@ def handler_for(call: S3Call) -> Handler:
     return route.handler
 
 
+def _takes_version(method: str, kind: str, subresources: Sequence[str]) -> bool:
+    """Return whether an operation is about an existing version, as opposed to a new one, an upload or a bucket."""
+    is_write = method in ("PUT", "COPY", "POST") and not subresources
+    return kind == "object" and not is_write and {"uploadId", "uploads"}.isdisjoint(subresources)
+
+
 def _subresources(call: S3Call) -> list[str]:
     """Return the parameters that select the operation.
 
     For a change, that includes unknown ones: otherwise a new kind of request could overwrite or delete the object.
     """
-    check_version_id(call.query.get("versionId"))
     if call.request.method in ("GET", "HEAD"):
         names = sorted(name for name in call.query if name in _SUBRESOURCES or name.lower() in CONDITION_HEADERS)
         return names and names + [name for name in _ITEMS if name in call.query]

@@ -1,4 +1,4 @@
-"""The settings of buckets and objects. None can be changed, so each gets Amazon's answer for one that isn't set."""
+"""The settings of buckets and objects that can't be changed. Each gets Amazon's answer for one that isn't set."""
 
 from __future__ import annotations
 
@@ -6,6 +6,7 @@ from typing import Final
 
 from fileserver.gateway.http.messages import Response
 from fileserver.gateway.s3 import xml
+from fileserver.gateway.s3.api import versions
 from fileserver.gateway.s3.api.call import OWNER, OWNER_ID, S3Call, xml_response
 from fileserver.gateway.s3.errors import S3Error
 from fileserver.model.queries import MayWrite
@@ -13,7 +14,6 @@ from fileserver.model.queries import MayWrite
 _ERRORS: Final = {
     "bucket cors": "NoSuchCORSConfiguration",
     "bucket encryption": "ServerSideEncryptionConfigurationNotFoundError",
-    "bucket lifecycle": "NoSuchLifecycleConfiguration",
     "bucket metadataConfiguration": "MetadataConfigurationNotFound",
     "bucket metadataTable": "MetadataTableConfigurationNotFound",
     "bucket object-lock": "ObjectLockConfigurationNotFoundError",
@@ -46,7 +46,6 @@ _DOCUMENTS: Final[dict[str, tuple[str, dict[str, str]]]] = {
     "bucket metrics": ("ListMetricsConfigurationsResult", _WHOLE_LIST),
     "bucket notification": ("NotificationConfiguration", {}),
     "bucket requestPayment": ("RequestPaymentConfiguration", {"Payer": "BucketOwner"}),
-    "bucket versioning": ("VersioningConfiguration", {}),
     "object annotation": ("ListObjectAnnotationsOutput", {"AnnotationCount": "0"}),
     "object tagging": ("Tagging", {"TagSet": ""}),
 }
@@ -108,4 +107,7 @@ async def _confirm(call: S3Call, status: int) -> Response:
 
 
 async def _require_target(call: S3Call) -> None:
-    await (call.require_object(call.target) if call.target.key else call.require_bucket(call.target))
+    if call.target.key:
+        await versions.require_object(call, call.target, versions.requested_id(call))
+    else:
+        await call.require_bucket(call.target)

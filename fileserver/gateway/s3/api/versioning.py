@@ -1,0 +1,60 @@
+"""GetBucketVersioning and PutBucketVersioning. Versioning is the rule that keeps the versions under ``bucket/``."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from fileserver.gateway.http.messages import Response
+from fileserver.gateway.s3 import xml
+from fileserver.gateway.s3.api.call import S3Call, xml_response
+from fileserver.gateway.s3.api.versions import require_bucket_or_versions
+from fileserver.gateway.s3.errors import S3Error
+from fileserver.model.commands import SetRule
+from fileserver.model.kept import RuleState
+from fileserver.model.queries import MayWrite
+
+_ROOT: Final = "VersioningConfiguration"
+_STATES: Final = {"Enabled": RuleState.KEEPING, "Suspended": RuleState.SUSPENDED}
+
+
+async def get_versioning(call: S3Call) -> Response:
+    """Answer GetBucketVersioning. A rule with a shorter prefix counts too, and one that has ended is suspended."""
+    await require_bucket_or_versions(call, call.target)
+    rule = (await call.rules(call.target)).rule_for(call.target.marker)
+    status = None if rule is None else "Enabled" if rule.state is RuleState.KEEPING else "Suspended"
+    return xml_response(_ROOT, xml.field("Status", status))
+
+
+async def put_versioning(call: S3Call) -> Response:
+    """Answer PutBucketVersioning. The limits that apply to the bucket stay as they are."""
+    marker, state = call.target.marker, await _requested_state(call)
+    await call.require_bucket(call.target)
+    rule = (await call.rules(call.target)).rule_for(marker)
+    if state is None:
+        await call.sender.session.call(MayWrite(marker))
+        if rule is not None:
+            raise S3Error("IllegalVersioningConfigurationException", "Set Status to Enabled or Suspended.")
+        return Response(200)
+    command = SetRule(marker, state)
+    if rule is not None and rule.prefix != marker and rule.state is not RuleState.ENDED:
+        command = SetRule(marker, state, rule.age_us, rule.versions)
+    await call.sender.session.change(command)
+    await call.keep_bucket()
+    return Response(200)
+
+
+async def _requested_state(call: S3Call) -> RuleState | None:
+    document = await call.document(_ROOT)
+    if document is None:
+        raise S3Error("MalformedXML", f"Send a {_ROOT} with the Status Enabled or Suspended.")
+    fields = {each.tag: (each.text or "").strip() for each in document}
+    if len(fields) < len(document):
+        raise S3Error("MalformedXML", f"An element of the {_ROOT} is repeated.")
+    status, mfa_delete = fields.pop("Status", None), fields.pop("MfaDelete", "Disabled")
+    if status not in (None, *_STATES) or mfa_delete not in ("Enabled", "Disabled"):
+        raise S3Error("MalformedXML", "Status must be Enabled or Suspended, and MfaDelete must be Disabled.")
+    if mfa_delete == "Enabled":
+        raise S3Error("NotImplemented", "MfaDelete isn't supported. Only an admin of the bucket can delete versions.")
+    if fields:
+        raise S3Error("NotImplemented", f"Versioning can't have the setting {min(fields)}.")
+    return None if status is None else _STATES[status]

@@ -1,0 +1,177 @@
+"""The versions of objects: their ids, finding them, and the headers that describe them."""
+
+from __future__ import annotations
+
+import re
+from contextlib import suppress
+from typing import Final
+from urllib.parse import quote
+
+from fileserver.client.errors import ClientError, NoSuchFileError
+from fileserver.client.session import Reply, expect, versions_in
+from fileserver.gateway.s3.api.call import Location, S3Call, invalid_argument
+from fileserver.gateway.s3.api.metadata import header_value
+from fileserver.gateway.s3.errors import S3Error
+from fileserver.host.responses import http_date
+from fileserver.model.answers import FoundVersion
+from fileserver.model.files import MICROSECONDS, VERSION_MAX, File, Name
+from fileserver.model.kept import LATEST_ID, NULL_ID, RuleState, Version
+from fileserver.model.lifecycle import first_abort, first_expiry
+from fileserver.model.queries import FindVersion, ListAllVersions
+
+ID_HEADER: Final = "x-amz-version-id"
+MARKER_HEADER: Final = "x-amz-delete-marker"
+_NULL: Final = "null"
+_YEAR_10000_US: Final = 253_402_300_800 * MICROSECONDS
+"""HTTP has no form for later dates."""
+_is_id: Final = re.compile(r"[0-9a-f]{16}").fullmatch
+
+
+def format_id(version_id: int) -> str:
+    """Return an id, or `NULL_ID`, as clients see it."""
+    return _NULL if version_id == NULL_ID else f"{version_id:016x}"
+
+
+def id_of(version: Version) -> str:
+    """Return the id of a version as clients see it."""
+    return format_id(NULL_ID if version.is_null else version.id)
+
+
+def parse_id(text: str | None, parameter: str = "versionId") -> int | None:
+    """Read what `format_id` returned, if there is any text. Raises S3Error."""
+    if text is None:
+        return None
+    if text == _NULL:
+        return NULL_ID
+    if not (_is_id(text) and 0 < int(text, 16) < VERSION_MAX):
+        raise invalid_argument(parameter, text, "Invalid version id specified")
+    return int(text, 16)
+
+
+def requested_id(call: S3Call) -> int | None:
+    """Return the id in the query, if there is one. Raises S3Error."""
+    return parse_id(call.query.get("versionId"))
+
+
+# Finding versions
+
+
+async def find_version(call: S3Call, name: Name, wanted: int) -> Version | None:
+    """Return what `FindVersion` finds. Unlike a read, it never finds a version that only the history has."""
+    try:
+        return expect(FoundVersion, await call.sender.session.call(FindVersion(name, wanted))).version
+    except NoSuchFileError:
+        return None
+
+
+async def find_by_id(call: S3Call, name: Name, wanted: int) -> Version | None:
+    """Return the version or marker with an id that a client has sent."""
+    version = await find_version(call, name, wanted)
+    return version if version is not None and wanted in (NULL_ID, version.id) else None
+
+
+async def has_versions(call: S3Call, marker: Name) -> bool:
+    """Return whether a bucket has any object, kept version or delete marker, apart from those of its own marker."""
+    return bool(versions_in(await call.sender.session.call(ListAllVersions(1, prefix=marker, start=marker, before=1))))
+
+
+async def require_bucket_or_versions(call: S3Call, location: Location) -> None:
+    """Raise NoSuchBucket unless there is something to bring back. Another protocol may have deleted all files."""
+    try:
+        await call.require_bucket(location)
+    except S3Error:
+        if not (await call.rules(location) and await has_versions(call, location.marker)):
+            raise
+
+
+async def require_version(call: S3Call, location: Location, wanted: int) -> Version:
+    """Return the version with an id. Raises S3Error if it is missing or a marker."""
+    version = await find_by_id(call, location.name, wanted)
+    if version is None:
+        await require_bucket_or_versions(call, location)
+        if wanted == NULL_ID and (await call.rules(location)).rule_for(location.name) is None:
+            raise location.no_such_key()
+        why = "The specified version does not exist."
+        raise S3Error("NoSuchVersion", why, Key=location.key, VersionId=format_id(wanted))
+    if version.is_deletion:
+        date = http_date(version.file.modified_us // MICROSECONDS)
+        headers = marker_headers(id_of(version)) | {"Last-Modified": date, "Allow": "DELETE"}
+        why = "This version is a delete marker, which can only be deleted."
+        raise S3Error("MethodNotAllowed", why, headers, Method=call.request.method, ResourceType="DeleteMarker")
+    return version
+
+
+async def latest_marker(call: S3Call, location: Location) -> Version | None:
+    """Return the marker that hides an object, if any. Call this after the server has said that the file is missing."""
+    if (await call.rules(location)).rule_for(location.name) is None:
+        return None
+    version = await find_version(call, location.name, LATEST_ID)
+    return version if version is not None and version.is_deletion else None
+
+
+async def missing_object(call: S3Call, location: Location) -> S3Error:
+    """Return the error for a file that the server hasn't found. Raises NoSuchBucket."""
+    await call.require_bucket(location)
+    marker = await latest_marker(call, location)
+    return location.no_such_key(None if marker is None else marker_headers(id_of(marker)))
+
+
+async def require_object(call: S3Call, location: Location, wanted: int | None) -> tuple[File, Version | None]:
+    """Return the version with an id, or else the current one. The `Version` is None without rules. Raises S3Error."""
+    if wanted is None:
+        if (file := await call.lookup(location.name)) is None:
+            raise await missing_object(call, location)
+        if not (await call.rules(location)).affect(location.name):
+            return file, None
+        version = await find_version(call, location.name, LATEST_ID)
+        if version is None or version.is_deletion:
+            raise await missing_object(call, location)
+    else:
+        version = await require_version(call, location, wanted)
+    return version.file, version
+
+
+# Headers
+
+
+def marker_headers(version_id: str) -> dict[str, str]:
+    """Return the headers that describe a marker."""
+    return {MARKER_HEADER: "true", ID_HEADER: version_id}
+
+
+async def id_headers(call: S3Call, location: Location, version: Version | None, name: str) -> dict[str, str]:
+    """Return the header ``name`` with the id of a version, unless its object has no versioning."""
+    if version is None or (await call.rules(location)).rule_for(location.name) is None:
+        return {}
+    return {name: id_of(version)}
+
+
+async def version_headers(call: S3Call, version: Version) -> dict[str, str]:
+    """Return the id of a version of the target, and its expiry if it is current."""
+    target, file = call.target, version.file
+    headers, created_us = await id_headers(call, target, version, ID_HEADER), max(file.modified_us, version.renamed_us)
+    expiry = first_expiry((await call.rules(target)).lifecycle, target.key.encode(), file.size, created_us)
+    if version.is_latest and expiry is not None and expiry[0] < _YEAR_10000_US:
+        date = http_date(expiry[0] // MICROSECONDS)
+        headers["x-amz-expiration"] = f'expiry-date="{date}", rule-id="{quote(expiry[1])}"'
+    return headers
+
+
+async def written_headers(call: S3Call, result: Reply) -> dict[str, str]:
+    """Return the headers for the version that a change has just given the target. As at Amazon, null isn't named."""
+    name, headers = call.target.name, {}
+    with suppress(ClientError):  # The change has been made, so the request must not fail any more.
+        if (rules := await call.rules(call.target)).affect(name):
+            if rules.state_of(name) is RuleState.KEEPING:
+                headers = {ID_HEADER: format_id(expect(int, result))}
+            if (version := await find_version(call, name, expect(int, result))) is not None:
+                headers = await version_headers(call, version)
+    return {header: text for header, text in headers.items() if text != _NULL}
+
+
+async def abort_headers(call: S3Call, began_us: int) -> dict[str, str]:
+    """Return the headers that say when a lifecycle rule aborts an upload of the target."""
+    abort = first_abort((await call.rules(call.target)).lifecycle, call.target.key.encode(), began_us)
+    if abort is None or abort[0] >= _YEAR_10000_US:
+        return {}
+    return {"x-amz-abort-date": http_date(abort[0] // MICROSECONDS), "x-amz-abort-rule-id": header_value(abort[1])}

@@ -1,0 +1,81 @@
+"""The rules of buckets, cached so that a bucket without any costs no request to the server.
+
+The server shares a number with the gateway, the *generation* of the rules. It is 0 while there are no rules, and gets a
+new value whenever rules or permissions change. The server sets it while it applies the change, so before any reply that
+follows the change. Once a handler has had a reply, a cached entry of the present generation is therefore up to date.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Final
+
+from fileserver.client.errors import DeniedError
+from fileserver.client.session import retention_in
+from fileserver.gateway.s3.authentication import Sender
+from fileserver.model.files import Name
+from fileserver.model.kept import KeepRule, RuleState
+from fileserver.model.queries import ListRules
+from fileserver.model.retention import Retention
+
+_CACHED_MAX: Final = 50_000
+"""For entries and their rules together."""
+
+
+class BucketRules:
+    """The rules that apply to the part of a bucket that a user may read."""
+
+    def __init__(self, retention: Retention) -> None:
+        self.by_prefix: Final = {rule.prefix: rule for rule in retention.rules}
+        self.lifecycle: Final = [rule for rules in retention.lifecycles.values() for rule in rules]
+        self._lengths: Final = sorted({*map(len, self.by_prefix)}, reverse=True)
+
+    def __len__(self) -> int:
+        return len(self.by_prefix) + len(self.lifecycle)
+
+    def rule_for(self, name: Name) -> KeepRule | None:
+        """Return the rule for the next change of a file. It has ended only if all of the file's rules have."""
+        found = None
+        for length in self._lengths:
+            found = self.by_prefix.get(name[:length], found)
+            if found is not None and found.state is not RuleState.ENDED:
+                break
+        return found
+
+    def state_of(self, name: Name) -> RuleState:
+        """Return what happens to the versions of a file. Having no rule is like having one that has ended."""
+        rule = self.rule_for(name)
+        return RuleState.ENDED if rule is None else rule.state
+
+    def affect(self, name: Name) -> bool:
+        """Return whether an object may have a version id or an expiry."""
+        return bool(self.lifecycle) or self.rule_for(name) is not None
+
+
+NO_RULES: Final = BucketRules(Retention())
+
+
+class RuleCache:
+    """See the module's docstring."""
+
+    def __init__(self, generation: Callable[[], int]) -> None:
+        self._generation: Final = generation
+        self._entries: Final[dict[tuple[str, Name], BucketRules]] = {}
+        self._cached_generation = self._size = 0
+
+    async def get(self, sender: Sender, marker: Name) -> BucketRules:
+        """Return the rules of a bucket as of the server's last reply, or later. Raises ClientError."""
+        if not (generation := self._generation()):
+            return NO_RULES
+        if generation != self._cached_generation or self._size > _CACHED_MAX:
+            self._entries.clear()
+            self._cached_generation, self._size = generation, 0
+        if (rules := self._entries.get((sender.user, marker))) is None:
+            try:
+                rules = BucketRules(retention_in(await sender.session.call(ListRules(marker))))
+            except DeniedError:
+                return NO_RULES  # The request itself will be denied.
+            if generation == self._cached_generation:  # Otherwise the reply may be older than the other entries.
+                self._entries[sender.user, marker] = rules
+                self._size += 1 + len(rules)
+        return rules

@@ -1,0 +1,291 @@
+"""S3's versioning and lifecycle rules, with boto3 and one real server."""
+
+import itertools
+import socket
+import time
+from contextlib import closing
+from datetime import UTC, datetime, timedelta
+from email.utils import parsedate_to_datetime
+
+import pytest
+from botocore.exceptions import ClientError
+
+from fileserver import testing
+from fileserver.client import Client
+from tests.stage4_cluster.s3.test_s3_api import Bucket, error_of, raw, s3_client
+
+BUCKETS = (f"versions-{number}" for number in itertools.count())
+MISSING_ID = "00000000ffffffff"
+
+
+class Versioned(Bucket):
+    def set_status(self, status):
+        self.put_bucket_versioning(VersioningConfiguration={"Status": status})
+
+    def set_rules(self, *rules):
+        self.put_bucket_lifecycle_configuration(LifecycleConfiguration={"Rules": [*rules]})
+
+    def add(self, key, body=b"", **more):
+        return self.put_object(Key=key, Body=body, **more).get("VersionId")
+
+    def versions(self, **more):
+        return entries_of(self.list_object_versions(**more))
+
+    def remove(self, entries):
+        objects = [{"Key": key, "VersionId": version} for key, version, _ in entries]
+        return self.delete_objects(Delete={"Objects": objects})
+
+
+def entries_of(page):
+    entries = [*page.get("Versions", ()), *page.get("DeleteMarkers", ())]
+    return {(each["Key"], each["VersionId"], each["IsLatest"]) for each in entries}
+
+
+def refusal(method, **keywords):
+    """Return the status of an error, and what its headers say about a delete marker."""
+    with pytest.raises(ClientError) as caught:
+        method(**keywords)
+    metadata = caught.value.response["ResponseMetadata"]
+    return metadata["HTTPStatusCode"], *map(metadata["HTTPHeaders"].get, ("x-amz-delete-marker", "x-amz-version-id"))
+
+
+def line(cluster, request):
+    host, port = cluster.address(1, "client").host, cluster.address(1, "client").port
+    with socket.create_connection((host, port), timeout=30) as client, client.makefile("rb") as replies:
+        client.sendall(f"{request}\r\n".encode())
+        assert replies.readline().startswith(b"OK")
+
+
+@pytest.fixture(scope="module")
+def cluster():
+    with testing.cluster() as running:
+        yield running
+
+
+@pytest.fixture(scope="module")
+def s3(cluster):
+    with closing(s3_client(cluster)) as client:
+        yield client
+
+
+@pytest.fixture
+def plain(s3):
+    created = Versioned(s3, next(BUCKETS))
+    created.create_bucket()
+    return created
+
+
+@pytest.fixture
+def bucket(plain):
+    plain.set_status("Enabled")
+    return plain
+
+
+def test_versions_are_read_by_id_and_removing_one_brings_back_the_one_before(bucket):
+    large = bytes(range(256)) * 5000
+    first, second = bucket.add("k", large, Metadata={"a": "1"}), bucket.add("k", b"two")
+    old = bucket.get_object(Key="k", VersionId=first)
+    assert (old["Body"].read(), old["VersionId"], old["Metadata"]) == (large, first, {"a": "1"})
+    assert bucket.get("k", VersionId=first, Range="bytes=1-2", IfMatch=old["ETag"]) == b"\1\2"
+    assert error_of(bucket.get, "k", VersionId=second, IfMatch=old["ETag"]) == "PreconditionFailed"
+    assert bucket.get_object_attributes(Key="k", ObjectAttributes=["ETag"])["VersionId"] == second
+    assert error_of(bucket.get, "k", VersionId=MISSING_ID) == "NoSuchVersion"
+    assert error_of(bucket.delete_object, Key="k", VersionId=second, IfMatch=old["ETag"]) == "PreconditionFailed"
+    for _ in range(2):
+        assert bucket.delete_object(Key="k", VersionId=second)["VersionId"] == second
+    assert error_of(bucket.get, "k", VersionId=second) == "NoSuchVersion"
+    head = bucket.head_object(Key="k")
+    assert (head["VersionId"], head["ETag"], head["LastModified"]) == (first, old["ETag"], old["LastModified"])
+
+
+def test_a_delete_marker_hides_an_object_until_it_is_removed(bucket):
+    version = bucket.add("k", b"one")
+    first, second = (bucket.delete_object(Key="k")["VersionId"] for _ in range(2))
+    assert bucket.versions() == {("k", version, False), ("k", first, False), ("k", second, True)}
+    assert refusal(bucket.get_object, Key="k") == refusal(bucket.head_object, Key="k") == (404, "true", second)
+    assert refusal(bucket.get_object, Key="k", VersionId=first) == (405, "true", first)
+    assert error_of(bucket.delete_object, Key="k", IfMatch="*") == "PreconditionFailed"
+    source = {"Bucket": bucket.name, "Key": "k", "VersionId": first}
+    assert error_of(bucket.copy_object, Key="copy", CopySource=source) == "InvalidRequest"
+    for marker in (second, first):
+        assert bucket.delete_object(Key="k", VersionId=marker)["DeleteMarker"]
+    assert bucket.get("k") == b"one"
+
+
+def test_deleting_many_reports_each_marker(bucket):
+    versions = {(key, bucket.add(key), False) for key in "ab"}
+    objects = [{"Key": "a"}, {"Key": "b", "ETag": "other"}, {"Key": "never"}, {"Key": "a"}, {"Key": "b"}]
+    deleted = bucket.delete_objects(Delete={"Objects": objects})["Deleted"]
+    markers = {(each["Key"], each["DeleteMarkerVersionId"], at > 0) for at, each in enumerate(deleted)}
+    assert bucket.versions() == versions | markers
+    assert sum("DeleteMarker" in each for each in bucket.remove(versions | markers)["Deleted"]) == len(markers) == 4
+    assert not bucket.versions()
+
+
+def test_the_null_version_is_replaced_while_versioning_is_suspended(plain):
+    assert plain.add("k", b"before") is None
+    assert "VersionId" not in plain.head_object(Key="k")
+    plain.set_status("Enabled")
+    assert plain.head_object(Key="k")["VersionId"] == "null"
+    version = plain.add("k", b"kept")
+    assert plain.get("k", VersionId="null") == b"before"
+    plain.set_status("Suspended")
+    assert plain.get_bucket_versioning()["Status"] == "Suspended"
+    assert plain.add("k", b"after") is None
+    assert plain.get("k", VersionId="null") == b"after"
+    assert plain.delete_object(Key="k")["VersionId"] == "null"
+    assert plain.versions() == {("k", "null", True), ("k", version, False)}
+    assert plain.delete_object(Key="k", VersionId="null")["DeleteMarker"]
+    assert plain.get("k") == b"kept"
+
+
+def test_an_earlier_version_is_copied(bucket):
+    first, _ = bucket.add("k", b"one", Metadata={"a": "1"}), bucket.add("k", b"two")
+    source = {"Bucket": bucket.name, "Key": "k", "VersionId": first}
+    copy = bucket.copy_object(Key="k", CopySource=source)
+    restored = bucket.get_object(Key="k")
+    assert (copy["CopySourceVersionId"], copy["VersionId"]) == (first, restored["VersionId"])
+    assert (restored["Body"].read(), restored["Metadata"]) == (b"one", {"a": "1"})
+    upload = {"Key": "parts", "UploadId": bucket.create_multipart_upload(Key="parts")["UploadId"]}
+    part = bucket.upload_part_copy(**upload, PartNumber=1, CopySource=source)
+    assert part["CopySourceVersionId"] == first
+    parts = {"Parts": [{"PartNumber": 1, "ETag": part["CopyPartResult"]["ETag"]}]}
+    (version,) = {bucket.complete_multipart_upload(**upload, MultipartUpload=parts)["VersionId"] for _ in range(2)}
+    assert bucket.get("parts", VersionId=version) == b"one"
+
+
+def test_a_write_that_names_a_version_is_refused(cluster, bucket):
+    version = bucket.add("k", b"one")
+    assert raw(cluster, "PUT", f"/{bucket.name}/k?versionId={version}", body=b"two")[0] == 400
+
+
+@pytest.mark.parametrize(("delimiter", "deletes"), [("", False), ("/", False), ("-", False), ("", True)])
+def test_pages_of_versions_have_each_entry_once(plain, delimiter, deletes):
+    plain.add("a")
+    plain.set_status("Enabled")
+    for key in ("a", "a", "b/1", "b/2", "c d", "e-1", "e-2"):
+        plain.add(key)
+    plain.delete_objects(Delete={"Objects": [{"Key": key} for key in ("b/1", "b/2", "c d")]})
+    whole = plain.list_object_versions(Delimiter=delimiter)
+    entries, prefixes = [], []
+    paginator = plain.s3.get_paginator("list_object_versions")
+    for page in paginator.paginate(Bucket=plain.name, Delimiter=delimiter, PaginationConfig={"PageSize": 1}):
+        entries += entries_of(page)
+        prefixes += page.get("CommonPrefixes", ())
+        if deletes:  # The next page then begins after a version that no longer exists.
+            plain.remove(entries_of(page))
+    compared = slice(2 if deletes else 3)
+    assert sorted(each[compared] for each in entries) == sorted(each[compared] for each in entries_of(whole))
+    assert prefixes == whole.get("CommonPrefixes", [])
+    assert (len(entries), len(prefixes)) == {"": (11, 0), "/": (7, 1), "-": (9, 1)}[delimiter]
+
+
+def test_a_key_marker_alone_skips_all_versions_of_its_key(bucket):
+    *_, last = (bucket.add(key) for key in "aab")
+    assert bucket.versions(KeyMarker="a") == bucket.versions(Prefix="b") == {("b", last, True)}
+    assert error_of(bucket.versions, VersionIdMarker=last) == "InvalidArgument"
+
+
+def test_a_bucket_is_deleted_after_its_versions_and_takes_its_rules_with_it(bucket):
+    bucket.set_rules({"Status": "Enabled", "Filter": {}, "Expiration": {"Days": 1}})
+    bucket.add("k")
+    bucket.delete_object(Key="k")
+    assert error_of(bucket.delete_bucket) == "BucketNotEmpty"
+    bucket.remove(bucket.versions())
+    bucket.delete_bucket()
+    assert error_of(bucket.versions) == error_of(bucket.delete_object, Key="k") == "NoSuchBucket"
+    bucket.create_bucket()
+    assert "Status" not in bucket.get_bucket_versioning()
+    assert error_of(bucket.get_bucket_lifecycle_configuration) == "NoSuchLifecycleConfiguration"
+
+
+def test_a_rule_and_a_delete_of_another_protocol_are_seen_at_once(cluster, s3):
+    bucket = Versioned(s3, "line-bucket")
+    with Client(cluster.servers) as files:
+        files.write("line-bucket/k", b"one")
+        assert "Status" not in bucket.get_bucket_versioning()
+        line(cluster, "keep 1 0 0 line-")
+        files.delete("line-bucket/k")
+    assert bucket.get_bucket_versioning()["Status"] == "Enabled"
+    bucket.remove(each for each in bucket.versions() if each[2])
+    assert bucket.get("k") == b"one"
+
+
+def test_lifecycle_rules_are_returned_as_they_were_given(plain):
+    forms = [
+        {"Prefix": "", "Expiration": {"Days": 1}},
+        {"Filter": {}, "Expiration": {"ExpiredObjectDeleteMarker": False}},
+        {"Filter": {"Prefix": ""}, "AbortIncompleteMultipartUpload": {"DaysAfterInitiation": 2}},
+        {"Filter": {"ObjectSizeGreaterThan": 0}, "Expiration": {"Date": datetime(2099, 1, 1, tzinfo=UTC)}},
+        {
+            "Filter": {"And": {"Prefix": " ü&", "ObjectSizeLessThan": 9}},
+            "NoncurrentVersionExpiration": {"NoncurrentDays": 3, "NewerNoncurrentVersions": 4},
+        },
+    ]
+    rules = [{"ID": f"<{at}>", "Status": ("Enabled", "Disabled")[at % 2], **form} for at, form in enumerate(forms)]
+    plain.set_rules(*rules)
+    assert plain.get_bucket_lifecycle_configuration()["Rules"] == rules
+    plain.delete_bucket_lifecycle()
+    assert error_of(plain.get_bucket_lifecycle_configuration) == "NoSuchLifecycleConfiguration"
+
+
+def test_invalid_settings_are_refused(plain):
+    rule = {"ID": "a", "Status": "Enabled", "Filter": {}, "Expiration": {"Days": 1}}
+    for change, code in [
+        ({"Status": "enabled"}, "MalformedXML"),
+        ({"Prefix": "a"}, "MalformedXML"),
+        ({"Filter": {"Prefix": "a", "ObjectSizeLessThan": 1}}, "MalformedXML"),
+        ({"Expiration": {"Days": 1, "ExpiredObjectDeleteMarker": True}}, "MalformedXML"),
+        ({"ID": "a" * 256}, "InvalidArgument"),
+        ({"Expiration": {"Days": 0}}, "InvalidArgument"),
+        ({"Expiration": {"Date": datetime(2099, 1, 1, 1, tzinfo=UTC)}}, "InvalidArgument"),
+        ({"Filter": {"And": {"ObjectSizeGreaterThan": 2, "ObjectSizeLessThan": 1}}}, "InvalidRequest"),
+        ({"Filter": {"Tag": {"Key": "a", "Value": "b"}}}, "NotImplemented"),
+        ({"Transitions": [{"Days": 1, "StorageClass": "GLACIER"}]}, "NotImplemented"),
+    ]:
+        assert error_of(plain.set_rules, rule | change) == code, change
+    assert error_of(plain.set_rules, rule, rule) == "InvalidArgument"
+    assert error_of(plain.set_rules, {"Status": "Enabled", "Filter": {}}) == "InvalidRequest"
+    assert error_of(plain.set_status, "Disabled") == "MalformedXML"
+
+
+def test_responses_announce_what_lifecycle_rules_will_do(plain):
+    actions = {"Expiration": {"Days": 2}, "AbortIncompleteMultipartUpload": {"DaysAfterInitiation": 1}}
+    never = {"Status": "Enabled", "Filter": {}, "Expiration": {"Days": 2**31 - 1}}
+    plain.set_rules({"ID": "logs", "Status": "Enabled", "Filter": {"Prefix": "log/"}, **actions}, never)
+    announced, head = plain.put_object(Key="log/1")["Expiration"], plain.head_object(Key="log/1")
+    _, date, _, rule, _ = announced.split('"')
+    assert (head["Expiration"], rule, date[-12:]) == (announced, "logs", "00:00:00 GMT")
+    assert timedelta(2) <= parsedate_to_datetime(date) - head["LastModified"] <= timedelta(3)
+    assert "Expiration" not in plain.put_object(Key="other")
+    upload = plain.create_multipart_upload(Key="log/2")
+    assert upload["AbortRuleId"] == plain.list_parts(Key="log/2", UploadId=upload["UploadId"])["AbortRuleId"] == "logs"
+
+
+def test_a_rule_with_a_past_date_expires_objects_and_the_bucket_stays(plain):
+    plain.add("k")
+    plain.set_rules({"Status": "Enabled", "Filter": {}, "Expiration": {"Date": datetime(2020, 1, 1, tzinfo=UTC)}})
+    deadline = time.monotonic() + 30
+    while plain.keys():
+        assert time.monotonic() < deadline
+        time.sleep(0.05)
+
+
+def test_only_an_admin_changes_settings_or_removes_versions(cluster, bucket):
+    """This comes last, since it adds users."""
+    version = bucket.add("k", b"one")
+    with Client(cluster.servers, auth=cluster.operator) as files:
+        files.users.add("root", admin=[""])
+        files.users.add("anna", write=[f"{bucket.name}/"])
+        key = files.users.new_key("anna")
+    with closing(s3_client(cluster, "anna", key)) as s3:
+        writer = Versioned(s3, bucket.name)
+        assert writer.delete_object(Key="k")["DeleteMarker"]
+        assert error_of(writer.set_status, "Suspended") == "AccessDenied"
+        assert (
+            error_of(writer.set_rules, {"Status": "Enabled", "Prefix": "", "Expiration": {"Days": 1}}) == "AccessDenied"
+        )
+        for each in (version, MISSING_ID):
+            assert error_of(writer.delete_object, Key="k", VersionId=each) == "AccessDenied"
+        assert [each["Code"] for each in writer.remove(writer.versions())["Errors"]] == ["AccessDenied"] * 2
+        assert writer.get("k", VersionId=version) == b"one"
