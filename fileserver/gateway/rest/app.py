@@ -17,7 +17,7 @@ from fileserver.gateway.rest import cors, problems
 from fileserver.gateway.rest.arguments import path_of_url
 from fileserver.gateway.rest.authentication import Authenticator, identity_of
 from fileserver.gateway.rest.responses import json_response
-from fileserver.gateway.rest.routes import commands, files, folders, history, lists, moves
+from fileserver.gateway.rest.routes import commands, files, folders, history, lists, moves, rules, versions
 from fileserver.gateway.rest.routes.openapi import DESCRIPTION
 from fileserver.gateway.rest.routes.pages import ClusterStates, Page
 from fileserver.gateway.sessions import Connect, RequestSession, Sessions
@@ -67,6 +67,12 @@ class RestApi:
                 "MOVE": moves.move,
                 "COPY": moves.copy,
             },
+            "/versions": {"DELETE": versions.purge_folder},
+            "/versions/*": {**_readable(versions.list_versions), "DELETE": versions.purge_file},
+            "/deleted": _readable(versions.list_deleted),
+            "/revert": {"POST": versions.revert_folder},
+            "/revert/*": {"POST": versions.revert_file},
+            "/rules": {**_readable(rules.list_rules), "PUT": rules.set_rule, "DELETE": rules.end_rule},
             "/log": _readable(lists.list_changes),
             "/log/*": _readable(history.read_change),
             "/replaced": _readable(history.find_replaced),

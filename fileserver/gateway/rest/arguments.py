@@ -102,12 +102,12 @@ class Prefix:
         return path_of(name).startswith(self.path)
 
 
-def file_and_parameters(request: Request, *known: str) -> tuple[Name, Mapping[str, bytes]]:
+def file_and_parameters(request: Request, *known: str, route: bytes = _FILES) -> tuple[Name, Mapping[str, bytes]]:
     """Return the name of the file in ``/files/<path>`` or ``/files/?name=<path>``, and the parameters. Raises Problem.
 
     The second form is for paths such as ``..`` and ``a//b``, which browsers and proxies would change in the first.
     """
-    path = unquote_to_bytes(request.raw_path).removeprefix(_FILES)
+    path = unquote_to_bytes(request.raw_path).removeprefix(route)
     given = parameters(request, *known) if path else parameters(request, *known, "name")
     return checked_name(path or given.get("name", b"")), given
 
@@ -129,6 +129,12 @@ def destination(request: Request) -> bytes:
         why = f"Destination must be a percent-encoded URL such as /files/new%20name; it is {header!r}"
         raise Problem(HTTPStatus.BAD_REQUEST, why)
     return unquote_to_bytes(path) or _parse_query(query, ("name",)).get("name", b"")
+
+
+def refuse_body(request: Request, why: str) -> None:
+    """Raise Problem if a request has content, which would be ignored."""
+    if "transfer-encoding" in request.headers or request.headers.get("content-length", "0") != "0":
+        raise Problem(HTTPStatus.BAD_REQUEST, why)
 
 
 def may_overwrite(request: Request) -> bool:

@@ -27,7 +27,9 @@ _Refusal: TypeAlias = (
 _log: Final = logging.getLogger(__name__)
 _RETRY: Final = {"Retry-After": "1"}
 _PASSING: Final = (HTTPStatus.SERVICE_UNAVAILABLE, HTTPStatus.GATEWAY_TIMEOUT)
-_STATUS_OF_LIMITS: Final = {
+_STATUS_OF_REASONS: Final = {
+    errors.Reason.FUTURE_VERSION: HTTPStatus.NOT_FOUND,
+    errors.Reason.IS_CURRENT: HTTPStatus.CONFLICT,
     errors.Reason.TOO_LARGE: HTTPStatus.REQUEST_ENTITY_TOO_LARGE,
     errors.Reason.OVER_QUOTA: HTTPStatus.INSUFFICIENT_STORAGE,
     errors.Reason.OVER_QUOTA_KEPT: HTTPStatus.INSUFFICIENT_STORAGE,
@@ -88,7 +90,7 @@ def _problem_of(error: _Refusal) -> Problem:
         case errors.Gone(oldest):
             return Problem(HTTPStatus.GONE, f"the history begins with version {oldest}")
         case errors.Invalid():
-            return Problem(_STATUS_OF_LIMITS.get(error.reason, HTTPStatus.BAD_REQUEST), error.message)
+            return Problem(_STATUS_OF_REASONS.get(error.reason, HTTPStatus.BAD_REQUEST), error.message)
         case errors.Denied():
             return Problem(HTTPStatus.FORBIDDEN, error.message)
         case errors.Busy():

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from http import HTTPStatus
 
@@ -13,8 +13,8 @@ from fileserver.client.session import Reply, expect
 from fileserver.gateway.http import content_types
 from fileserver.gateway.http.conditions import requested_range
 from fileserver.gateway.http.messages import Request, Response
-from fileserver.gateway.rest import bodies, kept_attributes
-from fileserver.gateway.rest.arguments import author, expires_in, file_and_parameters, number
+from fileserver.gateway.rest import bodies, instants, kept_attributes
+from fileserver.gateway.rest.arguments import author, expires_in, file_and_parameters, number, refuse_body
 from fileserver.gateway.rest.preconditions import check_unchanged, conditions_in, has_conditions, required_version
 from fileserver.gateway.rest.responses import add_type, file_response, headers_of
 from fileserver.gateway.sessions import RequestSession
@@ -23,14 +23,38 @@ from fileserver.model.answers import Details, Excerpt, Status
 from fileserver.model.commands import ANY_VERSION, KEEP_EXPTIME, Append, Cas, Check, Delete, Touch, Write
 from fileserver.model.contents import PIECE_BYTES, bytes_of
 from fileserver.model.files import VERSION_MAX, Attributes
+from fileserver.model.kept import At
 from fileserver.model.queries import GetStatus, Info, ReadRange
 from fileserver.model.versions import REAL_FILES_SINCE
 
 
 async def read(request: Request, session: RequestSession) -> Response:
     """Answer a GET or HEAD."""
-    name, given = file_and_parameters(request, "version")
-    version = number(given, "version")
+    name, given = file_and_parameters(request, "version", "at")
+    if "at" in given:
+        return await _read_at(request, session, name, given)
+    return await _read_version(request, session, name, number(given, "version"))
+
+
+async def _read_at(request: Request, session: RequestSession, name: bytes, given: Mapping[str, bytes]) -> Response:
+    """Read the version that a file had at an instant."""
+    past, wanted = instants.Past(session, name, is_prefix=False), number(given, "version")
+    instant = await past.instant(given)
+    headers = instants.headers_for(instant)
+    async with past.explaining():
+        try:
+            version = (await session.ask(Info(name, version=At(instant.version)), Details)).file.version
+        except NoSuchFileError:
+            raise Problem(HTTPStatus.NOT_FOUND, "there was no such file at that instant", headers) from None
+        if wanted not in (None, version):
+            why = f"the file had version {version} at that instant; leave out either version or at"
+            raise Problem(HTTPStatus.NOT_FOUND, why, headers)
+        response = await _read_version(request, session, name, version)
+    response.headers |= headers
+    return response
+
+
+async def _read_version(request: Request, session: RequestSession, name: bytes, version: int | None) -> Response:
     if request.method == "GET" and "range" not in request.headers and not has_conditions(request.headers):
         return await _read_whole(session, name, version)
     while True:
@@ -170,8 +194,7 @@ async def touch(request: Request, session: RequestSession) -> Response:
     seconds = expires_in(request, given)
     if seconds is None:
         raise Problem(HTTPStatus.BAD_REQUEST, "PATCH needs Expires-In: the seconds from now, or 0 for never")
-    if "transfer-encoding" in request.headers or request.headers.get("content-length", "0") != "0":
-        raise Problem(HTTPStatus.BAD_REQUEST, "PATCH changes only when a file expires; use PUT or POST for content")
+    refuse_body(request, "PATCH changes only when a file expires; use PUT or POST for content")
     before = await look(request, session, name, may_create=False)
     await _conditionally(session, before.required, Touch(name, seconds), bodies.Body())
     return Response(HTTPStatus.OK, {"ETag": f'"{before.version}"'})

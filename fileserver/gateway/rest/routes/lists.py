@@ -11,12 +11,14 @@ import attrs
 
 from fileserver.gateway.http.messages import Request, Response
 from fileserver.gateway.rest.arguments import Prefix, compared_path, number, parameters
+from fileserver.gateway.rest.instants import Past, describe
 from fileserver.gateway.rest.routes.archives import zip_response
 from fileserver.gateway.sessions import RequestSession
 from fileserver.host.problems import Problem
 from fileserver.model.answers import EventPage, FilePage
 from fileserver.model.events import Event
 from fileserver.model.files import FOLDER, MICROSECONDS
+from fileserver.model.kept import Instant
 from fileserver.model.names import name_of, path_of, stored_name
 from fileserver.model.queries import ListFiles, Log
 from fileserver.protocol.details import format_date
@@ -36,14 +38,17 @@ class _Page:
     limit: int
     folders: list[str] | None
     """None if the list has the files of all folders instead."""
+    instant: Instant | None = None
+    """None for the present."""
     last_name: str | None = None
     has_more: bool = False
 
     def query(self) -> ListFiles:
         """Return the query for the entries. Lists are in order of path, so those with the prefix come first."""
         start = name_of(max(self.prefix.path, self.after))
+        at = None if self.instant is None else self.instant.version
         # `after` itself may be in the list, and one more entry tells whether there is a next page.
-        return ListFiles(self.prefix.stem, start, self.limit + 2, True, with_folders=self.folders is not None)
+        return ListFiles(self.prefix.stem, start, self.limit + 2, True, with_folders=self.folders is not None, at=at)
 
     def take(self, page: FilePage) -> list[Item]:
         """Return those of the next files that belong to the response, and keep the folders for the `end`."""
@@ -66,7 +71,7 @@ class _Page:
                     "path": path.decode(),
                     "version": file.version,
                     "size": file.size,
-                    "expires_in": file.exptime(page.clock_us) or None,
+                    "expires_in": (self.instant is None and file.exptime(page.clock_us)) or None,
                     "modified": format_date(file.modified_us),
                 }
             )
@@ -75,12 +80,13 @@ class _Page:
     def end(self) -> Item:
         """Return what follows the files."""
         folders = {} if self.folders is None else {"folders": self.folders}
-        return {**folders, "next": self.last_name if self.has_more else None}
+        at = {} if self.instant is None else {"at": describe(self.instant)}
+        return {**folders, **at, "next": self.last_name if self.has_more else None}
 
 
 async def list_files(request: Request, session: RequestSession) -> Response:
     """List files by path. ``after`` and ``next`` are names, since programs for release 0.2.0 pass those."""
-    given = parameters(request, "prefix", "after", "limit", "delimiter", "format")
+    given = parameters(request, "prefix", "after", "limit", "delimiter", "format", "at")
     form, delimiter, limit = given.get("format"), given.get("delimiter"), number(given, "limit")
     if form == b"zip":
         return await zip_response(request, session)
@@ -90,7 +96,14 @@ async def list_files(request: Request, session: RequestSession) -> Response:
         raise Problem(HTTPStatus.BAD_REQUEST, f"delimiter must be /; it is {delimiter.decode('utf-8', 'replace')!r}")
     after = compared_path(stored_name(given.get("after", b"")))
     page = _Page(Prefix.parse(given), after, _ALL if limit is None else limit, [] if delimiter else None)
-    return _response((await session.download(page.query())).pages(FilePage), "files", page.take, page.end)
+    if "at" in given:
+        past = Past(session, page.prefix.stem)
+        page.instant = await past.instant(given)
+        async with past.explaining():
+            download = await session.download(page.query())
+    else:
+        download = await session.download(page.query())
+    return _response(download.pages(FilePage), "files", page.take, page.end)
 
 
 async def list_changes(request: Request, session: RequestSession) -> Response:

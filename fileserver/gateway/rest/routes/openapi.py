@@ -9,6 +9,8 @@ from typing import Any, Final, TypeAlias
 
 from fileserver import __version__
 from fileserver.gateway.rest.kept_attributes import MODE_PATTERN
+from fileserver.gateway.rest.routes.rules import DAYS_MAX, VERSIONS_MAX
+from fileserver.gateway.rest.routes.versions import LISTED_MAX
 from fileserver.model.files import MAX_EXPTIME_SECONDS, PATH_BYTES_MAX
 from fileserver.model.users import USER_BYTES_MAX
 
@@ -30,6 +32,48 @@ _FILE: Final[Json] = {
     "type": "object",
     "required": ["name", "path", "version", "size", "expires_in", "modified"],
     "properties": {**_NAMES, "version": _WHOLE, "size": _WHOLE, "expires_in": _NULLABLE_SECONDS, "modified": _MODIFIED},
+}
+_DATE: Final[Json] = {"type": "string", "format": "date-time"}
+_WHEN: Final[Json] = {"type": "string", "anyOf": [{"pattern": "^[0-9]{1,18}$"}, {"format": "date-time"}]}
+_FOLDER: Final[Json] = {**_PATH, "pattern": "/$"}
+_INSTANT: Final[Json] = {
+    "type": "object",
+    "required": ["version", "date"],
+    "properties": {"version": _WHOLE, "date": {**_MODIFIED, "description": "of the last change up to that version"}},
+}
+_VERSION: Final[Json] = {
+    "type": "object",
+    "required": [*_FILE["required"], "attributes", "client"],
+    "properties": {
+        **_FILE["properties"],
+        "attributes": {"type": "object", "additionalProperties": _TEXT},
+        "client": {"type": ["string", "null"], "description": "who made it, if known"},
+        "deleted": {"const": True, "description": "it is a deletion"},
+        "kept": {"const": True, "description": "a rule keeps it"},
+        "latest": {"const": True, "description": "it is the current version, or the deletion that is in effect"},
+        "replaced": {**_DATE, "description": "when a kept version was replaced or deleted"},
+        "renamed": {**_DATE, "description": "when it got this path, if that was after it was written"},
+        "age": {**_WHOLE, "description": "seconds since the change, if only the history has it"},
+        "id": {**_WHOLE, "description": "S3's version id, if that isn't the version"},
+        "null": {"const": True, "description": "it is S3's null version"},
+    },
+}
+_USAGE: Final[Json] = {
+    "type": ["integer", "null"],
+    "description": "under the rule's prefix; null if you asked for a longer one, and 0 unless you may read all of it",
+}
+_RULE: Final[Json] = {
+    "type": "object",
+    "required": ["prefix", "state", "days", "versions", "known_since", "kept_versions", "kept_bytes"],
+    "properties": {
+        "prefix": _TEXT,
+        "state": {"enum": ["keeping", "suspended", "ended"], "description": "an ended rule lasts as its versions do"},
+        "days": {"type": ["number", "null"], "description": "null: for ever"},
+        "versions": {"type": ["integer", "null"], "description": "for each file; null: any number"},
+        "known_since": {**_INSTANT, "type": ["object", "null"], "description": "no earlier state is known"},
+        "kept_versions": _USAGE,
+        "kept_bytes": _USAGE,
+    },
 }
 _CHANGE: Final[Json] = {
     "type": "object",
@@ -63,7 +107,12 @@ _CLUSTER: Final[Json] = {
 _PROBLEM: Final[Json] = {
     "type": "object",
     "required": ["title", "status", "detail"],
-    "properties": {"title": _TEXT, "status": {"type": "integer"}, "detail": _TEXT},
+    "properties": {
+        "title": _TEXT,
+        "status": {"type": "integer"},
+        "detail": _TEXT,
+        "known_since": {**_INSTANT, "description": "with 410 for `at`: from when on the state is known"},
+    },
 }
 
 
@@ -82,7 +131,8 @@ _PROBLEMS: Final[Json] = {
     "403": _problem("The user has no permission, a page of another site is asking, or the Host header isn't allowed."),
     "404": _problem("There is no such file or version."),
     "408": _problem("The content stopped arriving."),
-    "410": _problem("The history no longer goes back so far."),
+    "409": _problem("The current version can't be purged."),
+    "410": _problem("That version, or the state at that instant, is no longer known."),
     "412": _problem("A condition isn't met.", "ETag"),
     "413": _problem("The file would become too large."),
     "416": _problem("The file is shorter.", "Content-Range"),
@@ -129,6 +179,37 @@ _PARAMETERS: Final[Json] = {
         required=True,
     ),
     "version": _parameter("query", "version", "Read the file as this change left it.", _WHOLE),
+    "at": _parameter("query", "at", "Show the state at this version or date. That needs a rule.", _WHEN),
+    "reverted_at": _parameter("query", "at", "The version or date to go back to.", _WHEN, required=True),
+    "reverted_version": _parameter("query", "version", "A kept version.", _WHOLE, required=True),
+    "reverted_prefix": _parameter(
+        "query",
+        "prefix",
+        "A folder with its final `/`; empty for all files.",
+        {**_FOLDER, "minLength": 0, "pattern": "^$|/$"},
+        required=True,
+    ),
+    "purged_version": _parameter(
+        "query", "version", "A kept version, or `all`.", {**_TEXT, "pattern": "^([0-9]{1,18}|all)$"}, required=True
+    ),
+    "purged_prefix": _parameter("query", "prefix", "A folder with its final `/`.", _FOLDER, required=True),
+    "before": _parameter("query", "before", "Only versions below this one, such as the last `next`.", _WHOLE),
+    "page_limit": _parameter("query", "limit", f"How many to return; by default and at most {LISTED_MAX}.", _WHOLE),
+    "rule_prefix": _parameter(
+        "query", "prefix", "The beginning of the paths; empty for all.", {**_PATH, "minLength": 0}, required=True
+    ),
+    "days": _parameter(
+        "query",
+        "days",
+        "How long a version stays after it was replaced; 0 or missing: for ever.",
+        {"type": "number", "minimum": 0, "maximum": DAYS_MAX},
+    ),
+    "versions": _parameter(
+        "query",
+        "versions",
+        "How many kept versions a file can have; 0 or missing: any number.",
+        {**_WHOLE, "maximum": VERSIONS_MAX},
+    ),
     "expires_in": _parameter("query", "expires_in", "The same as Expires-In.", _SECONDS),
     "new_expiry": _parameter(
         "query", "expires_in", "Seconds from now; 0: never. Expires-In can have it instead.", _SECONDS, required=True
@@ -192,7 +273,7 @@ _PARAMETERS: Final[Json] = {
     "val": _parameter("query", "val", "The content.", _TEXT, required=True),
 }
 _CONDITIONS: Final = ("If-Match", "If-None-Match", "If-Unmodified-Since")
-_OF_FILES: Final = ("ETag", "Last-Modified", "Expires-In")
+_OF_FILES: Final = ("ETag", "Last-Modified", "Expires-In", "At-Version", "At-Date")
 _BODY: Final[Json] = {"requestBody": {"content": {"application/octet-stream": {"schema": {}}}}}
 _WRITTEN: Final[Json] = {
     "200": {"description": "Changed.", "headers": _headers("ETag")},
@@ -206,7 +287,7 @@ def _read(summary: str, whole: Json) -> Json:
         "206": _ok("A part of it.", _ANYTHING, "Content-Range", *_OF_FILES),
         "304": {"description": "The client has this version already.", "headers": _headers("ETag")},
     }
-    parameters = ("version", *_CONDITIONS, "If-Modified-Since", "Range", "If-Range")
+    parameters = ("version", "at", *_CONDITIONS, "If-Modified-Since", "Range", "If-Range")
     return _operation(summary, responses, "404", "410", "412", "416", parameters=parameters)
 
 
@@ -230,14 +311,34 @@ _LIST: Final = _list_of(
     "File",
     {"next": {"type": ["string", "null"], "description": "the name of the last entry if there are more"}},
     folders={"type": "array", "items": _TEXT, "description": "their paths, if there is a delimiter"},
+    at={**_INSTANT, "description": "the instant that `at` has chosen; pass its version for further pages"},
 )
+_VERSIONS: Final = _list_of(
+    "versions", "Version", {"next": {"type": ["integer", "null"], "description": "the `before` of the next page"}}
+)
+_DELETED: Final = _list_of(
+    "files", "Version", {"next": {"type": ["string", "null"], "description": "the `after` of the next page"}}
+)
+_RULES: Final = _list_of(
+    "rules", "Rule", {"is_admin": {"type": "boolean", "description": "whether you may change rules with this prefix"}}
+)
+_REVERTED: Final[Json] = {
+    "type": "object",
+    "required": ["at", "before", "changed"],
+    "properties": {
+        "at": {**_INSTANT, "description": "the instant that was chosen"},
+        "before": {**_INSTANT, "description": "revert to this version to undo the revert"},
+        "changed": {**_WHOLE, "description": "how many files were written or deleted"},
+    },
+}
+_PURGED: Final[Json] = {"204": {"description": "Removed for good.", "headers": _headers("Version-Count")}}
 _PATHS: Final[Json] = {
     "/files": {
         "get": _operation(
             "List files by path, or download them",
             {"200": _ok("The files.", {**_LIST, "application/zip": {"schema": {}}})},
-            "404",
-            parameters=("prefix", "after_name", "limit", "delimiter", "format"),
+            *("404", "410"),
+            parameters=("prefix", "after_name", "limit", "delimiter", "format", "at"),
         ),
         "delete": _operation(
             "Delete all files with a prefix",
@@ -281,6 +382,66 @@ _PATHS: Final[Json] = {
             "MOVE": _transfer("Rename a file, or a folder if the path ends in /", "ETag", "File-Count"),
             "COPY": _transfer("Copy a file", "ETag"),
         },
+    },
+    "/versions": {
+        "delete": _operation(
+            "Remove all kept versions in a folder, in steps", _PURGED, "504", parameters=("purged_prefix",)
+        ),
+    },
+    "/versions/{name}": {
+        "parameters": [{"$ref": "#/components/parameters/name"}],
+        "get": _operation(
+            "List the versions of a file that can be read, and its deletions, newest first",
+            {"200": _ok("The versions, if any.", _VERSIONS)},
+            parameters=("before", "page_limit"),
+        ),
+        "delete": _operation(
+            "Remove kept versions of a file", _PURGED, "404", "409", "504", parameters=("purged_version",)
+        ),
+    },
+    "/deleted": {
+        "get": _operation(
+            "List the deleted files that have a kept version, by path",
+            {"200": _ok("The newest kept version of each.", _DELETED)},
+            parameters=("prefix", "after_name", "page_limit"),
+        ),
+    },
+    "/revert": {
+        "post": _operation(
+            "Make a folder what it was at an instant, in one transaction",
+            {"200": _ok("Reverted.", _json(_REVERTED))},
+            *("404", "410", "504"),
+            parameters=("reverted_prefix", "reverted_at", "Client-Name"),
+        ),
+    },
+    "/revert/{name}": {
+        "parameters": [{"$ref": "#/components/parameters/name"}],
+        "post": _operation(
+            "Give a file the content and attributes of a kept version",
+            {"204": {"description": "Reverted.", "headers": _headers("ETag")}},
+            *("404", "412", "504"),
+            parameters=("reverted_version", *_CONDITIONS, "Client-Name"),
+        ),
+    },
+    "/rules": {
+        "get": _operation(
+            "List the rules that keep versions of any file with a prefix",
+            {"200": _ok("The rules, by prefix.", _RULES)},
+            parameters=("prefix",),
+        ),
+        "put": _operation(
+            "Add or replace a rule",
+            {"204": {"description": "Set."}},
+            "504",
+            parameters=("rule_prefix", "days", "versions"),
+        ),
+        "delete": _operation(
+            "End a rule; its versions stay",
+            {"204": {"description": "Ended."}},
+            "404",
+            "504",
+            parameters=("rule_prefix",),
+        ),
     },
     "/log": {
         "get": _operation(
@@ -342,13 +503,23 @@ DESCRIPTION: Final[Json] = {
             "basic": {"type": "http", "scheme": "basic", "description": "User and token."},
             "bearer": {"type": "http", "scheme": "bearer", "description": "The user, a dot, and the token."},
         },
-        "schemas": {"File": _FILE, "Change": _CHANGE, "Server": _SERVER, "Problem": _PROBLEM},
+        "schemas": {
+            "File": _FILE,
+            "Version": _VERSION,
+            "Rule": _RULE,
+            "Change": _CHANGE,
+            "Server": _SERVER,
+            "Problem": _PROBLEM,
+        },
         "parameters": _PARAMETERS,
         "responses": _PROBLEMS,
         "headers": {
             "ETag": {"description": "The version, in quotation marks.", "schema": {"type": "string"}},
             "Last-Modified": {"description": "When the content was last changed.", "schema": _TEXT},
             "File-Count": {"description": "How many files were moved or deleted.", "schema": _WHOLE},
+            "Version-Count": {"description": "How many versions and deletions were removed.", "schema": _WHOLE},
+            "At-Version": {"description": "The version that `at` has chosen.", "schema": _WHOLE},
+            "At-Date": {"description": "The date of the last change up to that version.", "schema": _DATE},
             "Expires-In": {"description": "Seconds until the file expires.", "schema": _SECONDS},
             "Content-Range": {"description": "Which part it is, and the size of the file.", "schema": _TEXT},
             "Retry-After": {"description": "Seconds.", "schema": _WHOLE},

@@ -48,6 +48,17 @@ def test_without_credentials_nothing_is_allowed(web: Web) -> None:
         ("GET", "/files?format=zip"),
         ("DELETE", "/files?prefix=conf/"),
         ("DELETE", "/files?prefix=conf/%25"),
+        ("GET", "/files?at=1"),
+        ("GET", "/files/conf/a?at=1"),
+        ("GET", "/versions/conf/a"),
+        ("DELETE", "/versions/conf/a?version=all"),
+        ("DELETE", "/versions?prefix=conf/"),
+        ("GET", "/deleted"),
+        ("POST", "/revert/conf/a?version=1"),
+        ("POST", "/revert?prefix=conf/&at=1"),
+        ("GET", "/rules"),
+        ("PUT", "/rules?prefix="),
+        ("DELETE", "/rules?prefix="),
         ("GET", "/log"),
         ("GET", "/log/1"),
         ("GET", "/replaced?path=a"),
@@ -182,3 +193,17 @@ def test_a_large_body_ends_the_connection_of_a_client_that_has_to_sign_in(web: W
     answer = web("PUT", "/files/conf/a", bytes(2_000_000))
     assert (answer.status, answer.headers.get("connection")) == (401, "close")
     assert "connection" not in web("PUT", "/files/conf/a", bytes(1000)).headers
+
+
+def test_only_an_admin_changes_rules_and_purges(web: Web) -> None:
+    root, anna = (partial(web, Authorization=basic(user, "secret")) for user in ("root", "anna"))
+    rule, file = "/rules?prefix=conf/anna/kept/", "conf/anna/kept/a"
+    assert (root("GET", rule).json["is_admin"], anna("GET", rule).json["is_admin"]) == (True, False)
+    assert (anna("PUT", rule).status, root("PUT", rule).status, anna("DELETE", rule).status) == (403, 204, 403)
+    version = anna("PUT", f"/files/{file}", b"one").etag.strip('"')
+    anna("DELETE", f"/files/{file}")
+    assert anna("DELETE", f"/versions/{file}?version=all").status == 403
+    assert anna("DELETE", "/versions?prefix=conf/anna/kept/").status == 403
+    assert anna("POST", f"/revert/{file}?version={version}").status == 204
+    assert anna("GET", "/versions/other").status == 403
+    anna("DELETE", f"/files/{file}")

@@ -1,0 +1,100 @@
+"""``/rules``: the rules that keep versions."""
+
+from __future__ import annotations
+
+import math
+import re
+from collections.abc import Mapping
+from http import HTTPStatus
+from typing import Any, Final
+
+from fileserver.client.errors import DeniedError, NoSuchFileError
+from fileserver.client.session import retention_in
+from fileserver.gateway.http.messages import Request, Response
+from fileserver.gateway.rest.arguments import Prefix, author, checked_name, number, parameters, refuse_body
+from fileserver.gateway.rest.instants import describe
+from fileserver.gateway.rest.preconditions import refuse_conditions
+from fileserver.gateway.rest.responses import json_response
+from fileserver.gateway.sessions import RequestSession
+from fileserver.host.problems import Problem
+from fileserver.model.answers import Users
+from fileserver.model.commands import SetRule
+from fileserver.model.files import Name
+from fileserver.model.kept import AGE_US_MAX, DAY_US, KeepRule, RuleState
+from fileserver.model.names import name_of, path_of
+from fileserver.model.queries import ListRules, ListUsers
+from fileserver.model.users import ADMIN
+
+DAYS_MAX: Final = AGE_US_MAX // DAY_US
+VERSIONS_MAX: Final = 10**9
+_is_decimal: Final = re.compile(rb"(\d+(\.\d+)?|\.\d+)([eE][-+]?\d+)?").fullmatch
+
+
+async def list_rules(request: Request, session: RequestSession) -> Response:
+    """List the rules that apply to any file with a prefix."""
+    prefix = Prefix.parse(parameters(request, "prefix"))
+    rules = retention_in(await session.call(ListRules(prefix.stem))).rules
+    own = [rule for rule in rules if prefix.selects(rule.prefix) or prefix.path.startswith(path_of(rule.prefix))]
+    is_admin = await _is_admin(session, name_of(prefix.path))
+    return json_response({"rules": [_item(rule, prefix) for rule in own], "is_admin": is_admin}, "no-cache")
+
+
+def _item(rule: KeepRule, prefix: Prefix) -> dict[str, Any]:
+    is_counted = rule.prefix.startswith(prefix.stem)  # The server counts only within what was asked for.
+    return {
+        "prefix": path_of(rule.prefix).decode(),
+        "state": rule.state.name.lower(),
+        "days": rule.age_us / DAY_US or None,
+        "versions": rule.versions or None,
+        "known_since": None if rule.state is RuleState.ENDED else describe(rule.known_since),
+        "kept_versions": rule.kept_versions if is_counted else None,
+        "kept_bytes": rule.kept_bytes if is_counted else None,
+    }
+
+
+async def _is_admin(session: RequestSession, prefix: Name) -> bool:
+    """Return whether the sender is an admin of a prefix. It sees only users whose permissions it has itself."""
+    try:
+        users = (await session.ask(ListUsers(), Users)).users
+    except DeniedError:
+        return False
+    permissions = (each for user in users for each in user.permissions)
+    return not users or any(level == ADMIN and prefix.startswith(granted) for level, granted in permissions)
+
+
+async def set_rule(request: Request, session: RequestSession) -> Response:
+    """Add or replace a rule. A limit that is left out doesn't apply."""
+    given = parameters(request, "prefix", "days", "versions")
+    refuse_body(request, "a rule takes no content; put prefix, days and versions into the URL")
+    if (versions := number(given, "versions") or 0) > VERSIONS_MAX:
+        raise Problem(HTTPStatus.BAD_REQUEST, f"versions is more than {VERSIONS_MAX}; leave it out for no limit")
+    return await _change(request, session, SetRule(_prefix(given), RuleState.KEEPING, _age_us(given), versions))
+
+
+async def end_rule(request: Request, session: RequestSession) -> Response:
+    """End a rule. Its versions stay."""
+    try:
+        return await _change(request, session, SetRule(_prefix(parameters(request, "prefix")), RuleState.ENDED))
+    except NoSuchFileError:
+        raise Problem(HTTPStatus.NOT_FOUND, "no rule has exactly this prefix; GET /rules lists them") from None
+
+
+async def _change(request: Request, session: RequestSession, command: SetRule) -> Response:
+    refuse_conditions(request.headers)
+    session.author = author(request)
+    await session.change(command)
+    return Response(HTTPStatus.NO_CONTENT, {})
+
+
+def _prefix(given: Mapping[str, bytes]) -> Name:
+    if "prefix" not in given:
+        raise Problem(HTTPStatus.BAD_REQUEST, "the parameter prefix is missing; an empty one stands for all files")
+    return given["prefix"] and checked_name(given["prefix"])
+
+
+def _age_us(given: Mapping[str, bytes]) -> int:
+    text = given.get("days") or b"0"
+    if not _is_decimal(text) or float(text) > DAYS_MAX:
+        why = f"days must be a number from 0 (for ever) to {DAYS_MAX}; it is {text.decode('utf-8', 'replace')!r}"
+        raise Problem(HTTPStatus.BAD_REQUEST, why)
+    return math.ceil(float(text) * DAY_US)

@@ -1,0 +1,141 @@
+"""``/versions``, ``/deleted`` and ``/revert``: listing, purging and bringing back kept versions.
+
+These are routes of their own, not parameters of ``/files``. So a client or proxy that drops or misspells a parameter
+never writes or deletes a file instead.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Mapping
+from http import HTTPStatus
+from typing import Final
+
+from fileserver.client.errors import NoSuchFileError
+from fileserver.client.session import expect, versions_in
+from fileserver.gateway.http.messages import Request, Response
+from fileserver.gateway.rest.arguments import (
+    Prefix,
+    author,
+    checked_name,
+    compared_path,
+    file_and_parameters,
+    number,
+    parameters,
+    refuse_body,
+)
+from fileserver.gateway.rest.instants import Past, describe
+from fileserver.gateway.rest.preconditions import has_conditions, refuse_conditions
+from fileserver.gateway.rest.responses import json_response
+from fileserver.gateway.rest.routes.files import look
+from fileserver.gateway.sessions import RequestSession
+from fileserver.host.problems import Problem
+from fileserver.model.commands import ANY_VERSION, Check, Purge, Revert, RevertAll
+from fileserver.model.files import VERSION_MAX, Name
+from fileserver.model.kept import PURGED_AT_ONCE, Version
+from fileserver.model.names import name_of, path_of, stored_name
+from fileserver.model.queries import ListAllVersions, ListVersions
+from fileserver.protocol.details import encode_version
+
+LISTED_MAX: Final = 1000
+
+
+async def list_versions(request: Request, session: RequestSession) -> Response:
+    """List the versions of a file, newest first."""
+    name, given = file_and_parameters(request, "before", "limit", route=b"/versions/")
+    before, limit = number(given, "before"), _limit(given)
+    try:
+        found = versions_in(
+            await session.call(ListVersions(name, limit + 1, VERSION_MAX if before is None else before))
+        )
+    except NoSuchFileError:
+        found = []
+    return _page("versions", found[:limit], found[limit - 1].file.version if len(found) > limit else None)
+
+
+async def list_deleted(request: Request, session: RequestSession) -> Response:
+    """List the newest kept version of each file that doesn't exist, by path."""
+    given = parameters(request, "prefix", "after", "limit")
+    prefix, limit, after = Prefix.parse(given), _limit(given), compared_path(stored_name(given.get("after", b"")))
+    # `after` itself may be in the list, and one more entry tells whether there is a next page.
+    query = ListAllVersions(limit + 2, only_deleted=True, prefix=prefix.stem, start=name_of(max(prefix.path, after)))
+    listed = versions_in(await session.call(query))
+    found = [each for each in listed if path_of(each.name) > after and prefix.selects(each.name)]
+    return _page("files", found[:limit], found[limit - 1].name.decode() if len(found) > limit else None)
+
+
+def _limit(given: Mapping[str, bytes]) -> int:
+    return min(number(given, "limit") or LISTED_MAX, LISTED_MAX)
+
+
+def _page(key: str, versions: list[Version], following: int | str | None) -> Response:
+    """Return versions as the line protocol has them. The client's parser has made their times relative to 0."""
+    items = [json.loads(encode_version(each, 0)) for each in versions]
+    return json_response({key: items, "next": following}, "no-cache")
+
+
+async def revert_file(request: Request, session: RequestSession) -> Response:
+    """Give a file the content and attributes of a kept version."""
+    name, given = file_and_parameters(request, "version", route=b"/revert/")
+    if (version := number(given, "version")) is None:
+        raise Problem(HTTPStatus.BAD_REQUEST, "the parameter version is missing; /versions/<path> lists the versions")
+    refuse_body(request, "a revert takes no content; use PUT /files/<path> to write a file")
+    session.author = author(request)
+    required = (await look(request, session, name)).required if has_conditions(request.headers) else None
+    checks = [] if required is None else [Check(name, required)]
+    try:
+        reverted = expect(int, await session.change(*checks, Revert(name, version)))
+    except NoSuchFileError:
+        if checks:
+            await look(request, session, name)  # If the file has just been deleted, it is the condition that fails.
+        why = f"version {version} of this file isn't kept; if /files/<path>?version={version} has it, write it again"
+        raise Problem(HTTPStatus.NOT_FOUND, why) from None
+    return Response(HTTPStatus.NO_CONTENT, {"ETag": f'"{reverted}"'})
+
+
+async def revert_folder(request: Request, session: RequestSession) -> Response:
+    """Make a folder what it was at an instant, in one transaction."""
+    given = parameters(request, "prefix", "at")
+    folder = b"" if given.get("prefix") == b"" else _folder(given)
+    refuse_conditions(request.headers)
+    refuse_body(request, "a revert takes no content; put prefix and at into the URL")
+    session.author = author(request)
+    past = Past(session, folder)
+    instant, before = await past.instant(given), await past.latest()
+    async with past.explaining():
+        count = expect(int, await session.change(RevertAll(folder, instant.version)))
+    return json_response({"at": describe(instant), "before": describe(before), "changed": count}, "no-store")
+
+
+async def purge_file(request: Request, session: RequestSession) -> Response:
+    """Remove one kept version of a file, or all of them."""
+    name, given = file_and_parameters(request, "version", route=b"/versions/")
+    # Nothing brings these versions back, so an empty or missing parameter must not mean all of them.
+    version = ANY_VERSION if given.get("version") == b"all" else number(given, "version")
+    if version is None:
+        raise Problem(HTTPStatus.BAD_REQUEST, "say what to purge: version=<number>, or version=all")
+    return await _purge(request, session, Purge(name, version))
+
+
+async def purge_folder(request: Request, session: RequestSession) -> Response:
+    """Remove all kept versions in a folder."""
+    return await _purge(request, session, Purge(_folder(parameters(request, "prefix")), is_prefix=True))
+
+
+async def _purge(request: Request, session: RequestSession, command: Purge) -> Response:
+    if has_conditions(request.headers):
+        raise Problem(HTTPStatus.BAD_REQUEST, "purging takes no conditions; leave out the If- headers")
+    session.author = author(request)
+    total, count = 0, PURGED_AT_ONCE
+    while count == PURGED_AT_ONCE:
+        count = expect(int, await session.change(command))
+        total += count
+    return Response(HTTPStatus.NO_CONTENT, {"Version-Count": str(total)})
+
+
+def _folder(given: Mapping[str, bytes]) -> Name:
+    """Return the parameter ``prefix``. Without its slash, ``shop`` would include ``shopping/``. Raises Problem."""
+    if not (path := given.get("prefix", b"")).endswith(b"/"):
+        why = f"prefix must be a folder with its final slash, such as shop/; it is {path.decode('utf-8', 'replace')!r}"
+        raise Problem(HTTPStatus.BAD_REQUEST, why)
+    return checked_name(path)

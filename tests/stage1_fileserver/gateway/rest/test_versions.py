@@ -1,0 +1,171 @@
+"""Kept versions, earlier states and rules over HTTP."""
+
+from __future__ import annotations
+
+from datetime import datetime, timedelta, timezone
+from email.utils import parsedate_to_datetime
+from urllib.parse import quote
+
+import pytest
+
+from fileserver.model.kept import PURGED_AT_ONCE
+from tests.support.gateway import Web
+
+
+@pytest.fixture
+def folder(web: Web, request: pytest.FixtureRequest) -> str:
+    """An empty folder with a rule."""
+    prefix = f"kept/{request.node.name}/"
+    assert web("PUT", f"/rules?prefix={prefix}").status == 204
+    return prefix
+
+
+def put(web: Web, path: str, content: bytes = b"", **headers: str) -> int:
+    return int(web("PUT", f"/files/{quote(path)}", content, **headers).etag.strip('"'))
+
+
+def test_a_kept_version_has_its_own_type_length_and_date(web: Web, folder: str) -> None:
+    content, url = b"%PDF" + bytes(2_500_000), f"/files/{folder}a"
+    old = put(web, f"{folder}a", content, Content_Type="application/pdf", Client_Name="anna")
+    new = put(web, f"{folder}a", b"{}", Content_Type="application/json", Expires_In="1000")
+    current, kept = web("GET", f"/versions/{folder}a").json["versions"]
+    assert (current["version"], current["latest"], current["expires_in"] > 900) == (new, True, True)
+    assert (kept["version"], kept["client"], kept["kept"], kept["size"]) == (old, "anna", True, len(content))
+    for query in (f"version={old}", f"at={old}", f"at={kept['modified']}"):
+        for method in ("GET", "HEAD"):
+            answer = web(method, f"{url}?{query}")
+            assert (answer.etag, answer.headers["content-type"]) == (f'"{old}"', "application/pdf")
+            assert answer.body == (content if method == "GET" else b"")
+            date = parsedate_to_datetime(answer.headers["last-modified"])
+            assert date == datetime.fromisoformat(kept["modified"]).replace(microsecond=0)
+        assert web("GET", f"{url}?{query}", Range="bytes=1-3").body == b"PDF"
+
+    assert web("POST", f"/revert/{folder}a?version={old}", If_Match=f'"{old}"').status == 412
+    reverted = web("POST", f"/revert/{folder}a?version={old}", If_Match=f'"{new}"')
+    answer = web("GET", url)
+    assert (answer.etag, answer.headers["content-type"], answer.body) == (reverted.etag, "application/pdf", content)
+
+
+def test_a_file_at_an_instant(web: Web, folder: str) -> None:
+    earlier, version, url = put(web, f"{folder}other"), put(web, f"{folder}a", b"one"), f"/files/{folder}a"
+    date = web("GET", f"/versions/{folder}a").json["versions"][0]["modified"]
+    web("DELETE", url)
+    local = datetime.fromisoformat(date).astimezone(timezone(timedelta(hours=2))).isoformat()
+    for at in (date, quote(local), local):  # People forget to encode the plus sign.
+        answer = web("GET", f"{url}?at={at}")
+        assert (answer.body, answer.headers["at-version"], answer.headers["at-date"]) == (b"one", str(version), date)
+    for query in (f"at={earlier}", "at=9999-01-01T00:00:00Z", f"at={10**15}", f"at={version}&version={earlier}"):
+        assert web("GET", f"{url}?{query}").status == 404, query
+    for at in ("", "2h", "2026-05-04T09:00:00", "2026-13-04T09:00:00Z", "-1"):
+        assert "with a time zone" in web("GET", f"{url}?at={at}").json["detail"]
+
+
+def test_a_folder_at_an_instant_in_pages(web: Web, folder: str) -> None:
+    *_, version = [put(web, folder + name) for name in ("a", "b c", "sub/1", "sub/2", "z")]
+    web("DELETE", f"/files?prefix={folder}")
+    put(web, f"{folder}new")
+    url, found, after = f"/files?prefix={folder}&at={version}&delimiter=/&limit=1", [], ""
+    while after is not None:
+        page = web("GET", f"{url}&after={quote(after)}").json
+        assert page["at"]["version"] == version
+        found += [*(file["path"] for file in page["files"]), *page["folders"]]
+        after = page["next"]
+    assert found == [folder + name for name in ("a", "b c", "sub/", "z")]
+    assert len(web("GET", f"/files?prefix={folder}&at={page['at']['date']}").json["files"]) == 5
+    assert web("GET", f"/files?prefix={folder}&at={version}&format=zip").status == 400, "it would show the present"
+
+
+def test_an_unknown_state_says_from_when_on_it_is_known(web: Web, folder: str) -> None:
+    since = web("GET", f"/rules?prefix={folder}").json["rules"][0]["known_since"]
+    put(web, f"{folder}a")
+    for method, url in (("GET", "/files?prefix={}&"), ("GET", "/files/{}a?"), ("POST", "/revert?prefix={}&")):
+        answer = web(method, url.format(folder) + "at=1960-01-01T00:00:00Z")
+        assert (answer.status, answer.json["known_since"]) == (410, since)
+        assert f"version {since['version']} on" in answer.json["detail"]
+        assert "no rule" not in answer.json["detail"]
+        assert "no rule" in web(method, url.format("unruled/") + "at=0").json["detail"]
+    assert web.paths(folder) == ["a"]
+
+
+def test_versions_and_deleted_files_in_pages(web: Web, folder: str) -> None:
+    versions = [put(web, f"{folder}a", b"%d" % number) for number in range(3)]
+    web.write(f"{folder}b c", f"{folder}sub/d", f"{folder}there")
+    for name in ("a", "b%20c", "sub/d"):
+        web("DELETE", f"/files/{folder}{name}", Client_Name="ben")
+    first = web("GET", f"/versions/?name={folder}a&limit=2").json
+    second = web("GET", f"/versions/{folder}a?limit=2&before={first['next']}").json
+    deletion, *others = first["versions"] + second["versions"]
+    assert (deletion["deleted"], deletion["client"], second["next"]) == (True, "ben", None)
+    assert [each["version"] for each in others] == versions[::-1]
+    assert web("GET", f"/versions/{folder}never").json == {"versions": [], "next": None}
+
+    first = web("GET", f"/deleted?prefix={folder}&limit=2").json
+    second = web("GET", f"/deleted?prefix={folder}&limit=2&after={quote(first['next'])}").json
+    assert [each["path"] for each in first["files"] + second["files"]] == [folder + it for it in ("a", "b c", "sub/d")]
+    assert (first["files"][0]["version"], second["next"]) == (versions[-1], None)
+    assert web("POST", f"/revert/{folder}a?version={deletion['version']}").status == 404
+    assert web("POST", f"/revert/{folder}a?version={versions[0]}", If_None_Match="*").status == 204
+    assert web("GET", f"/files/{folder}a").body == b"0"
+    assert len(web("GET", f"/deleted?prefix={folder}").json["files"]) == 2
+
+
+def test_reverting_a_folder_can_be_undone(web: Web, folder: str) -> None:
+    *_, version = [put(web, folder + name, b"good") for name in ("changed", "deleted", "same")]
+    put(web, f"{folder}changed", b"bad")
+    put(web, f"{folder}new")
+    web("DELETE", f"/files/{folder}deleted")
+    done = web("POST", f"/revert?prefix={folder}&at={version}").json
+    assert (done["at"]["version"], done["changed"], web.paths(folder)) == (version, 3, ["changed", "deleted", "same"])
+    assert web("GET", f"/files/{folder}changed").body == b"good"
+    assert web("POST", f"/revert?prefix={folder}&at={done['before']['version']}").json["changed"] == 3
+    assert (web.paths(folder), web("GET", f"/files/{folder}changed").body) == (["changed", "new", "same"], b"bad")
+
+
+def test_rules_and_purging(web: Web, folder: str) -> None:
+    url = f"/rules?prefix={folder}"
+    assert web("PUT", f"{url}&days=0.5&versions=900").status == 204
+    old, current = put(web, f"{folder}a", b"12345"), put(web, f"{folder}a")
+    assert [each["kept_bytes"] for each in web("GET", f"{url}sub/").json["rules"]] == [None]
+    (rule,) = web("GET", url).json["rules"]
+    del rule["known_since"]
+    costs = {"kept_versions": 1, "kept_bytes": 5}
+    assert rule == {"prefix": folder, "state": "keeping", "days": 0.5, "versions": 900, **costs}
+    web.write(*[f"{folder}b"] * 3, *[f"{folder}c"] * (PURGED_AT_ONCE + 2))
+    assert (web("DELETE", url).status, web("DELETE", url).status) == (204, 404)
+    assert web("GET", url).json["rules"][0]["state"] == "ended"
+    assert web("DELETE", f"/versions/{folder}a?version={current}").status == 409
+    assert web("DELETE", f"/versions/{folder}a?version={old}").headers["version-count"] == "1"
+    assert web("GET", f"/files/{folder}a?version={old}").status == 410
+    assert web("DELETE", f"/versions/{folder}b?version=all").headers["version-count"] == "2"
+    assert web("DELETE", f"/versions?prefix={folder}").headers["version-count"] == str(PURGED_AT_ONCE + 1)
+    assert web.paths(folder) == ["a", "b", "c"]
+
+
+def test_a_slip_changes_nothing(web: Web, folder: str) -> None:
+    old, _ = put(web, f"{folder}a", b"one"), put(web, f"{folder}a", b"two")
+    before = [web("GET", url).json for url in (f"/versions/{folder}a", f"/rules?prefix={folder}")]
+    for method, url in (
+        *(
+            (method, f"/files/{folder}a?{key}={old}")
+            for method in ("PUT", "POST", "DELETE")
+            for key in ("version", "at")
+        ),
+        ("DELETE", f"/files?prefix={folder}&at={old}"),
+        *(("DELETE", f"/versions/{folder}a{query}") for query in ("", "?version=", f"?versionId={old}")),
+        *(
+            ("DELETE", f"/versions{query}")
+            for query in ("", "?prefix=", f"?prefix={folder[:-1]}", f"/?prefix={folder}")
+        ),
+        ("DELETE", f"/versions?prefix={folder}&version={old}"),
+        *(("POST", f"/revert/{folder}a{query}") for query in ("", "?version=")),
+        *(
+            ("POST", f"/revert?{query}")
+            for query in (f"at={old}", f"prefix={folder}", f"prefix={folder[:-1]}&at={old}")
+        ),
+        *(("PUT", f"/rules?prefix={folder}&{query}") for query in ("days=-1", "days=nan", "days=1e999", "versions=.5")),
+        *((method, "/rules") for method in ("PUT", "DELETE")),
+    ):
+        assert web(method, url).status == 400, (method, url)
+    assert web("PUT", f"/rules?prefix={folder}", b'{"days": 1}').status == 400
+    assert web("GET", f"/revert/{folder}a?version={old}").status == 405
+    assert [web("GET", url).json for url in (f"/versions/{folder}a", f"/rules?prefix={folder}")] == before
