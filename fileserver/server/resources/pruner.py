@@ -50,12 +50,14 @@ class Pruner:
 
     async def _search(self) -> None:
         store = self._store
-        steps = Due(store, self._clock_us(), self._date_us()).commands()
+        due = Due(store, self._clock_us(), self._date_us())
+        steps = due.commands()
         while self._is_leader() and (some := [*islice(steps, STEPS_AT_ONCE)]):
             if proposals := [Proposal((command,), author=_AUTHOR) for command in some if command is not None]:
                 await self._execute(encode_batch(proposals, store.cluster_version, date_us=self._date_us()))
             elif len(some) == STEPS_AT_ONCE:
                 await self._sleep(PAUSE_US)
+            due.clock_us, due.date_us = self._clock_us(), self._date_us()
 
 
 def pruner_for(

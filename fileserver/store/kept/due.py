@@ -31,24 +31,24 @@ def _key_of(name: Name) -> bytes:
     return path_of(name.partition(b"/")[2])
 
 
-@attrs.frozen
+@attrs.define
 class Due:
-    """Decides what is due at one moment."""
+    """Decides what is due at a moment. A long search has to move that moment on."""
 
     _state: State
-    _clock_us: int
-    _date_us: int
+    clock_us: int
+    date_us: int
 
     def has_expired(self, name: Name, file: File) -> bool:
         """Return whether a lifecycle rule deletes a current file. A rename starts its days anew."""
         created_us = max(file.modified_us or self._state.first_date_us, renamed_us_of(file.attributes))
         expiry = first_expiry(self._state.kept.rules.lifecycle_of(name), _key_of(name), file.size, created_us)
-        return expiry is not None and expiry[0] <= self._date_us
+        return expiry is not None and expiry[0] <= self.date_us
 
     def is_abandoned(self, upload: MultipartUpload) -> bool:
         """Return whether a lifecycle rule aborts an upload."""
         abort = first_abort(self._state.kept.rules.lifecycle_of(upload.name), _key_of(upload.name), upload.began_us)
-        return abort is not None and abort[0] <= self._date_us
+        return abort is not None and abort[0] <= self.date_us
 
     def exceeds_limits(self, row: Row, *, is_first: bool) -> bool:
         """Return whether the limits of its rule remove a row. A marker stays as long as an older row does."""
@@ -67,11 +67,11 @@ class Due:
             old = [rule.newer_versions for rule in rules if self._is_older(row, rule.noncurrent_days * DAY_US)]
             return bool(old) and (not min(old) or self._newer(row) >= min(old))
         return bool(is_first and row.flags & MARKER) and any(
-            rule.expires_markers or (rule.days and rule.expiry_us(row.since_us) <= self._date_us) for rule in rules
+            rule.expires_markers or (rule.days and rule.expiry_us(row.since_us) <= self.date_us) for rule in rules
         )
 
     def _is_older(self, row: Row, age_us: int) -> bool:
-        return 0 < age_us <= self._clock_us - row.until_clock_us
+        return 0 < age_us <= self.clock_us - row.until_clock_us
 
     def _newer(self, row: Row) -> int:
         return self._state.kept.index.count_kept(row.name, row.id + 1)
@@ -96,7 +96,7 @@ class Due:
     def _past_lifecycle(self, bucket: Name, rules: Sequence[LifecycleRule]) -> Iterator[RemoveDue | None]:
         for rule in rules:
             prefix = bucket + name_of(stem_of(rule.prefix.encode()))
-            if rule.days or 0 < rule.date_us <= self._date_us:
+            if rule.days or 0 < rule.date_us <= self.date_us:
                 yield from self._files(prefix)
             if rule.days or rule.noncurrent_days or rule.expires_markers:
                 yield from self._rows(prefix, is_ordered=rule.size_above < 0 and not rule.size_below)
