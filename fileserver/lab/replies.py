@@ -19,6 +19,7 @@ _SIZE_AT: Final = {
     b"INFO": 0,
     b"DIR": 0,
     b"PARTS": 0,
+    b"VERSIONS": 0,
 }
 """Which field is the size of the content that follows the line."""
 

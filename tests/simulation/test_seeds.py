@@ -88,3 +88,18 @@ def test_waiters_get_the_lock_although(conditions: str) -> None:
     for seed in (3, 4, 5):
         outcome = run(Trial(seed=seed, duration_us=60 * SECOND_US, values=settings.parse(f"{LOCKERS} {conditions}")))
         assert outcome.failure is None, f"bin/simulate {outcome.trial}"
+
+
+KEEPERS = (
+    "servers=1 faults=none keepers=3 clients=2 think-us=100000 files=3 initial-files=0 big=0 old-servers=0 users=0 "
+    "lockers=0 memcached=0 programs=0 followers=0 uploaders=0 greedy=0 pass-us=0 apply-us=0 folders=0.4"
+)
+
+
+def test_keepers_succeed_with_every_kind_of_change() -> None:
+    scenario = settings.changed(settings.draw(1), settings.parse(KEEPERS))
+    simulation = Simulation(1, scenario.options, scenario.load)
+    simulation.run(8 * SECOND_US)
+    simulation.drop()
+    kinds = {"keep", "purge", "revert", "revert-all", "copy-version", "mark-deleted", "delete-version"}
+    assert kinds <= set(+simulation.environment.events)

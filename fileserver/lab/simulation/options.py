@@ -82,6 +82,8 @@ class Load:
     """The number of clients that compare the servers, as bin/fs verify does."""
     uploaders: int = 0
     """The number of clients that make multipart uploads."""
+    keepers: int = 0
+    """The number of clients that make rules for keeping versions, bring versions back, and read the past."""
 
     @property
     def has_large_state(self) -> bool:

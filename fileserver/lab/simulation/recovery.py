@@ -24,10 +24,11 @@ from fileserver.lab.simulation.cluster.server import SimulatedServer
 from fileserver.lab.simulation.environment import Environment
 from fileserver.lab.simulation.programs.program import Program
 from fileserver.model.blobs import BlobId
+from fileserver.model.contents import size_of
 from fileserver.model.files import attributes_bytes
 from fileserver.store.files.history import CHANGE_BYTES
 from fileserver.store.files.stored_file import StoredFile, as_file
-from fileserver.store.formats.snapshot_chunks import CLIENTS, QUOTAS, USERS
+from fileserver.store.formats.snapshot_chunks import CLIENTS, PURGED, QUOTAS, RULES, USERS
 from fileserver.store.store import Store
 from raftnode.disk_tasks.snapshot_keeper import NO_ROOM_PAUSE_US
 from raftnode.storage.errors import EntriesGone, LogCorrupt
@@ -45,7 +46,7 @@ ROUND_TRIP_US = 10_000
 ENTRY_BYTES = 200
 """The usual size of a log entry."""
 SETTLED_US = 60_000_000
-"""How long servers may take to become equal, including the time until the last file expires."""
+"""How long servers may take to become equal, including the time until the last file or kept version expires."""
 DELETED_US = 5_000_000
 """How long servers may take to delete what they no longer need."""
 REPAIRED_US = 15_000_000
@@ -60,6 +61,8 @@ SEGMENTS_MAX = 6
 SEGMENT_BYTES = 1 << 18
 FILE_BYTES_MAX = 100
 """The size of a file in a snapshot, apart from its content, its attributes and a long name."""
+ROW_BYTES_MAX = 200
+"""The same for a version under a rule, apart from its name."""
 CLIENT_BYTES_MAX = 200
 """What a snapshot has of one client, so that it can send its last change again."""
 _ZEROS = bytes(4096)
@@ -100,6 +103,8 @@ class _Recovery:
         if not self._loop.run_while(lambda: not self._is_settled(), self._loop.now_us + bound_us):
             if busy := [each.name for each in self._clients if isinstance(each, Program) and not each.is_idle]:
                 raise Violation(f"{busy} still wait after {bound_us / 1e6:g} s without faults: {self._describe()}")
+            if self._environment.consistency.model.kept.awaits_removal():
+                raise Violation(f"kept versions or ended rules are overdue: {self._describe()}")
             raise Violation(f"the servers were not equal within {bound_us / 1e6:g} s: {self._describe()}")
         running = [server for server in self._servers if server.up]
         for server in running:
@@ -176,6 +181,7 @@ class _Recovery:
                 for server in running
             )
             and leader.store.next_deadline_us() is None
+            and not self._environment.consistency.model.kept.awaits_removal()
         )
 
     def _describe(self) -> str:
@@ -219,11 +225,13 @@ class _Recovery:
         client_bytes = sum(len(chunk) for chunk in chunks if cbor2.loads(chunk)[0] == CLIENTS)
         if client_bytes > CLIENT_BYTES_MAX * clients:
             return f"server {server.server_id} keeps {client_bytes} bytes for the numbers of {clients} clients"
-        # Only the operator removes users and quotas.
-        state_bytes = sum(len(chunk) for chunk in chunks if cbor2.loads(chunk)[0] not in (CLIENTS, USERS, QUOTAS))
+        lasting = CLIENTS, USERS, QUOTAS, RULES, PURGED  # Only the operator removes users, quotas and rules.
+        state_bytes = sum(len(chunk) for chunk in chunks if cbor2.loads(chunk)[0] not in lasting)
         needed_bytes = server.store.bytes + FILE_BYTES_MAX * (server.store.files + 1)
         needed_bytes += sum(starmap(_details_bytes, server.store.table.files.items()))
         needed_bytes += sum(staged.size + FILE_BYTES_MAX for staged in server.store.stagings.staged())
+        for row in server.store.kept.index.all_rows():
+            needed_bytes += ROW_BYTES_MAX + len(row.name) + attributes_bytes(row.attributes) + size_of(row.content)
         history = server.store.history
         needed_bytes += history.kept_bytes + CHANGE_BYTES * (history.next_version - history.first_version + 1)
         needed_bytes += min(history.runs.large_bytes, history.limit_bytes)

@@ -10,8 +10,10 @@ from itertools import cycle
 from typing import ClassVar
 from unittest.mock import patch
 
+from fileserver.lab.simulation.checks.kept import GAPS_MAX
 from fileserver.lab.simulation.checks.model import ABANDONED_SECONDS, IDLE_SECONDS
 from fileserver.lab.simulation.clients.careless_client import CarelessClient
+from fileserver.lab.simulation.clients.keeping_client import KeepingClient
 from fileserver.lab.simulation.clients.line_client import SimulatedClient
 from fileserver.lab.simulation.clients.memcached_client import MemcachedClient
 from fileserver.lab.simulation.clients.uploading_client import UploadingClient
@@ -33,6 +35,7 @@ from fileserver.lab.simulation.watcher import Watcher
 from fileserver.model.blobs import BLOCK_BYTES
 from fileserver.server.service import staging
 from fileserver.store import changes, staging_table
+from fileserver.store.kept import rule_table
 from raftnode.node import entry_gate
 
 
@@ -82,6 +85,7 @@ class Simulation:
             (CarelessClient, "careless", load.careless),
             (VerifyingClient, "verifier", load.verifiers),
             (UploadingClient, "uploader", load.uploaders),
+            (KeepingClient, "keeper", load.keepers),
         ):
             self.clients += [kind(self.environment, self.servers, f"{name}-{number}") for number in range(count)]
         self.programs: list[Program] = [
@@ -109,6 +113,7 @@ class Simulation:
         with (
             patch.object(changes, "ABANDONED_SECONDS", ABANDONED_SECONDS),
             patch.object(staging_table, "IDLE_SECONDS", IDLE_SECONDS),
+            patch.object(rule_table, "GAPS_MAX", GAPS_MAX),
             # Simulated files have only a few blobs.
             patch.multiple(staging, RECHECKED_BLOBS=2, TRAVELLING_BYTES_MAX=3 * BLOCK_BYTES),
             patch.object(entry_gate, "LOOKAHEAD", 2),

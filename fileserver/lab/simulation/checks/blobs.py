@@ -13,6 +13,7 @@ from fileserver.lab.simulation.checks.requests import Violation
 from fileserver.model.blobs import Blob, BlobId, BlobIds
 from fileserver.model.contents import Content, bytes_of, extents_of, pieces_of, size_of, unused_bytes
 from fileserver.model.files import File
+from fileserver.store.kept.row import KEPT
 from fileserver.store.store import Store
 
 
@@ -40,10 +41,11 @@ def by_id(content: Content) -> object:
 
 
 def check_quotas(server_id: int, store: Store) -> None:
-    """Check that quotas count at least the blobs that files and uploads hold, and as much as a recount does."""
+    """Check that quotas count at least the blobs of files, kept versions and uploads, and as much as a recount does."""
     for quota in store.quotas if store.cluster_version >= 3 else ():
         files = filter(None, map(store.lookup, store.table.names_with(quota.prefix)))
         ropes = [pieces_of(file.content) for file in files]
+        ropes += [pieces_of(row.content) for row in store.kept.index.rows_with(quota.prefix, KEPT)]
         uploads = [upload.parts.values() for upload in store.multipart.copy() if upload.name.startswith(quota.prefix)]
         ropes += [tuple(piece for part in parts for piece in pieces_of(part.content)) for parts in uploads]
         held_bytes = sum(it.size for it in {extent.blob.id for rope in ropes for extent in extents_of(rope)})
@@ -55,7 +57,7 @@ def check_quotas(server_id: int, store: Store) -> None:
 class BlobChecker:
     """Knows from which entry to which the log of one cluster needs each blob. Methods raise :class:`Violation`.
 
-    Files and uploads count. The history doesn't, since each server may keep another amount of it.
+    Files, kept versions and uploads count. The history doesn't, since each server may keep another amount of it.
     """
 
     def __init__(self) -> None:
@@ -122,6 +124,7 @@ def _needed_by(store: Store) -> list[BlobId]:
     ropes: Iterator[Content] = chain(
         [file[place] for file in store.table.files.values() if type(file[place]) is tuple],  # type: ignore[misc]
         (part.content for upload in store.multipart.copy() for part in upload.parts.values()),
+        (row.content for row in store.kept.index.all_rows()),
         (staged.pieces for staged in store.stagings.staged()),
     )
     return [extent.blob.id for rope in ropes for extent in extents_of(rope)]

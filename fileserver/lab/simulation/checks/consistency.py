@@ -28,6 +28,7 @@ import attrs
 from fileserver.lab.replies import Reply
 from fileserver.lab.simulation.checks.blobs import BlobBytes, by_id, check_quotas
 from fileserver.lab.simulation.checks.history import HistoryChecker, HistoryLimits
+from fileserver.lab.simulation.checks.kept_rows import check_rows, check_rules
 from fileserver.lab.simulation.checks.model import (
     NEVER_WAS,
     Applied,
@@ -42,6 +43,7 @@ from fileserver.lab.simulation.checks.requests import (
     CACHED,
     LOCK,
     FolderCommand,
+    KeptCommand,
     Request,
     UploadCommand,
     Violation,
@@ -55,6 +57,9 @@ from fileserver.model.files import Attributes, File, with_flags, with_renamed_us
 from fileserver.model.queries import Info, ReadRange
 from fileserver.model.values import replace
 from fileserver.store.store import Store
+
+ROWS_CHECKED_EVERY = 20
+"""Comparing all kept versions after every entry would take most of a run's time."""
 
 
 @attrs.frozen(slots=True)
@@ -98,8 +103,8 @@ class ConsistencyChecker:
         self.served = 0
         """The number of replies that tell an outcome."""
         self.changes_acknowledged = 0
-        self.upload_changes: dict[RequestId | None, Applied] = {}
-        """The commands for multipart uploads, which all have an identity."""
+        self.scripted_changes: dict[RequestId | None, Applied] = {}
+        """The commands for multipart uploads and kept versions, which all have an identity."""
         self._results: dict[int, list[Outcome]] = {}
         self._state_hashes: dict[int, tuple[str, int]] = {}
         self._carried_out: dict[bytes, Applied] = {}
@@ -164,6 +169,9 @@ class ConsistencyChecker:
         if index == self.applied_index:
             self._check_uploads(server_id, store)
             check_quotas(server_id, store)
+        check_rules(server_id, store, kept := self.model.kept_at(index))
+        if index % ROWS_CHECKED_EVERY == 0:
+            check_rows(server_id, store, kept, self.blob_bytes)
         # The server's own hash doesn't cover every byte of every file.
         view = store.view()
         files = tuple(
@@ -195,7 +203,7 @@ class ConsistencyChecker:
         self.past = HistoryChecker(self.model, self._clock_bound_us, self._history_limits)
         self.past.limits_vary, self.past.last_old_version = earlier.limits_vary, earlier.last_old_version
         self._made.clear()
-        self.upload_changes.clear()
+        self.scripted_changes.clear()
         self.applied_index = self.known_index = 0
         for known in (self._results, self._state_hashes, self._carried_out, self._others, self._denied, self._refused):
             known.clear()
@@ -205,7 +213,7 @@ class ConsistencyChecker:
     def skip_versions(self, index: int, last: int) -> None:
         """Go on at ``index`` after the version ``last``, with a new history."""
         self.applied_index = self.known_index = index
-        self.model.skip_versions(last)
+        self.model.skip_versions(index, last)
         self.past.restart(index)
 
     def distrust_clocks(self) -> None:
@@ -229,8 +237,8 @@ class ConsistencyChecker:
             raise Violation(f"a change was proposed without all pieces of its content: {applied}")
         if applied.is_repetition or name_in(commands[0]).startswith((LOCK, CACHED)):
             return
-        if isinstance(commands[-1], UploadCommand):
-            if self.upload_changes.setdefault(proposal.once, applied) is not applied:
+        if isinstance(commands[-1], UploadCommand | KeptCommand):
+            if self.scripted_changes.setdefault(proposal.once, applied) is not applied:
                 raise Violation(f"a change was made twice: {applied}")
             return
         if not proposal.is_transaction and not isinstance(commands[0], (Write, Cas, Append)):
@@ -447,6 +455,8 @@ class ConsistencyChecker:
                 raise Violation(f"server {server_id} has another date for {name!r}: {record.modified_us}")
             if self.blob_bytes.of(record.content) != state.content:
                 raise Violation(f"server {server_id} has another content of {name!r}")
+        check_rules(server_id, store, self.model.kept)
+        check_rows(server_id, store, self.model.kept, self.blob_bytes)
         self.past.check_contents(server_id, store.history, self.blob_bytes)
 
 

@@ -253,11 +253,21 @@ class HistoryChecker:
 
     def _is_change(self, query: Read | ReadEntry, reply: Reply, kept: Kept) -> bool:
         """Return whether the reply to an entry, or to the read of a version, was true at that index."""
-        version = query.version or 0
-        if isinstance(query, Read) and (file := self._model.state_at(query.name, kept.index)).version == version:
-            line, _, exptime = reply.line.rpartition(b" ")
-            is_file = (line, reply.content) == (b"CONTENTS %d %d" % (version, len(file.content)), file.content)
-            return is_file and file.may_have_left(int(exptime))
+        version, lasting = query.version, self._model.kept_at(kept.index)
+        assert isinstance(version, int), "only the keeping client asks for instants"
+        if isinstance(query, Read):
+            current = self._model.state_at(query.name, kept.index)
+            if file := lasting.version_of(query.name, version, current):
+                line, _, exptime = reply.line.rpartition(b" ")
+                head = b"CONTENTS %d %d" % (file.version, len(file.content))
+                is_file = (line, reply.content) == (head, file.content)
+                return is_file and (file.may_have_left(int(exptime)) if file is current else exptime == b"0")
+        if version in lasting.purged:
+            return reply.line in (b"ERR_GONE %d" % (version + 1), b"ERR_GONE %d" % kept.first_with_content)
+        return self._is_remembered(query, version, reply, kept)
+
+    def _is_remembered(self, query: Read | ReadEntry, version: int, reply: Reply, kept: Kept) -> bool:
+        """Return whether a reply about a version that is neither current nor kept was true at that index."""
         if version > kept.version:
             return reply.line == b"ERR_FILE_NOT_FOUND"
         by, content = self._model.replaced.get(version, (0, b""))

@@ -17,8 +17,10 @@ from typing import NamedTuple, TypeAlias
 
 import attrs
 
+from fileserver.lab.simulation.checks.kept import Effect, KeptModel
 from fileserver.lab.simulation.checks.requests import (
     CACHED,
+    KeptCommand,
     UploadCommand,
     Violation,
     attributes_in,
@@ -33,9 +35,11 @@ from fileserver.model.errors import (
     NO_UPLOAD,
     NOT_FOUND,
     OVER_QUOTA,
+    OVER_QUOTA_KEPT,
     STAGING_LOST,
     TOO_LARGE,
     Error,
+    Gone,
     Invalid,
     OutcomeUnknown,
     Reason,
@@ -43,6 +47,7 @@ from fileserver.model.errors import (
 )
 from fileserver.model.events import EventKind
 from fileserver.model.files import Attributes, flags_of
+from fileserver.model.kept import PURGED_AT_ONCE, RuleState, VersionKind
 from fileserver.model.users import ANONYMOUS
 from fileserver.model.values import replace
 from fileserver.model.versions import SUPPORTED_VERSION
@@ -80,6 +85,10 @@ class FileState:
     def is_number(self) -> bool:
         """Whether memcached's clients can add to it."""
         return self.content.isdigit() and len(self.content) <= 20 and int(self.content) < 1 << 64
+
+    def is_like(self, other: FileState) -> bool:
+        """Return whether two files have the same content, flags and attributes."""
+        return (self.content, self.flags, self.attributes) == (other.content, other.flags, other.attributes)
 
     def may_have_left(self, seconds: int) -> bool:
         """Return whether the file could have that many seconds left at some time of this state."""
@@ -154,10 +163,24 @@ class Applied:
         return self.outcome.error if isinstance(self.outcome, Aborted) else self.outcome
 
 
+@attrs.frozen(slots=True)
+class Moment:
+    """The last version and the kept versions, from one log index until the next moment."""
+
+    index: int
+    version: int
+    kept: KeptModel
+
+    def oldest(self, name: bytes, *, is_prefix: bool) -> int:
+        """Return the first version at which a file or a prefix has to be readable."""
+        since = self.kept.known_since(name, is_prefix=is_prefix)
+        return self.version if since is None else since
+
+
 class FilesModel:
     """See the module's docstring."""
 
-    def __init__(self, promised: Mapping[tuple[int, int], bytes] = {}) -> None:
+    def __init__(self, promised: Mapping[tuple[int, int], bytes] = {}) -> None:  # noqa: PLR0915 - half are docstrings
         """Begin with no files at version 0. ``promised`` has the bytes that uploads have sent, by size and checksum."""
         self._promised = promised
         self.version = 0
@@ -193,6 +216,12 @@ class FilesModel:
         """The content of all completed multipart uploads. Even if it is short, it may be in blobs."""
         self.transactions: list[range] = []
         """The versions that were given out together. A single change or expiry is a transaction of its own."""
+        self.kept = KeptModel()
+        self._moments = [Moment(0, 0, KeptModel())]
+        self._effects: list[Effect] = []
+        """The changes of the present proposal that rules apply to."""
+        self._exempt: list[Effect] = []
+        """Those of its changes that bring back a version, which quotas don't limit."""
         self._quotas: dict[bytes, tuple[int, int]] = {}
         """The most bytes and files for each prefix, 0 for any number."""
         self._client = b""
@@ -226,6 +255,9 @@ class FilesModel:
         for name in sorted(due, key=lambda name: (self.past[name][-1].deadline_us, self.past[name][-1].version)):
             self._record(index, EventKind.EXPIRE, name, NEVER_WAS, b"")
             self.transactions.append(range(self.version, self.version + 1))
+            effect = self._effects.pop()
+            self.kept.record(effect, self.version, effect.old.deadline_us)
+        self._note_moment(index)
 
     def apply(self, index: int, clock_us: int, session: int, payload: bytes) -> list[Applied]:
         """Execute a batch, and return the outcome of each proposal."""
@@ -237,7 +269,29 @@ class FilesModel:
         applied = [self._execute(index, session, self._with_upload(session, each)) for each in proposals]
         if self.uploads is not self._past_uploads[-1][1]:
             self._past_uploads.append((index, self.uploads))
+        self._note_moment(index)
         return applied
+
+    def _note_moment(self, index: int) -> None:
+        last = self._moments[-1]
+        if (last.version, last.kept) != (self.version, self.kept):
+            if last.index == index:
+                self._moments.pop()  # States within an entry are invisible.
+            self._moments.append(Moment(index, self.version, self.kept.copy() if last.kept != self.kept else last.kept))
+
+    def moments_since(self, index: int) -> list[Moment]:
+        """Return the moment after an entry, and all later ones."""
+        return self._moments[bisect_right(self._moments, index, key=lambda moment: moment.index) - 1 :]
+
+    def kept_at(self, index: int) -> KeptModel:
+        """Return the rules and kept versions after an entry."""
+        return self._moments[bisect_right(self._moments, index, key=lambda moment: moment.index) - 1].kept
+
+    def files_at(self, prefix: bytes, at: int) -> dict[bytes, FileState]:
+        """Return the files with a prefix after the transaction that has a version, whether or not they were kept."""
+        last = next((versions[-1] for versions in reversed(self.transactions) if at in versions), at)
+        files = {it.name: it.left for version, it in self.changes.items() if version <= last}
+        return {name: file for name, file in files.items() if file.version and name.startswith(prefix)}
 
     def uploads_since(self, index: int) -> list[tuple[int, Uploads]]:
         """Return the multipart uploads after an entry and after each later one that changed them, with its index."""
@@ -274,7 +328,9 @@ class FilesModel:
     def _denial(self, credential: int, proposal: Proposal) -> Outcome | None:
         """Return the outcome if the client lacks a permission. All may read, and only the operator administers."""
         for position, command in enumerate(proposal.commands):
-            if not all(self.users.may_write(self._client, credential, name) for name in _written_by(command)):
+            needs_admin = isinstance(command, c.SetRule | c.Purge | c.DeleteVersion)
+            may_write = all(self.users.may_write(self._client, credential, name) for name in _written_by(command))
+            if not may_write or (needs_admin and not self.users.may_administer(credential)):
                 return Aborted(DENIED, position) if proposal.is_transaction else DENIED
         return None
 
@@ -289,11 +345,12 @@ class FilesModel:
         for position, command in enumerate(proposal.commands):  # noqa: B007 - it is needed afterwards
             if not isinstance(outcome := self._run(index, session, command), int):
                 break
-        for prefix, earlier in used.items() if isinstance(outcome, int) else ():
-            limits = self._quotas[prefix]
-            if any(old < new > most > 0 for old, new, most in zip(earlier, self._used(prefix), limits, strict=True)):
-                outcome = OVER_QUOTA
+        if isinstance(outcome, int) and (exceeded := [it for it in used if self._exceeds_quota(it, used[it])]):
+            outcome = OVER_QUOTA_KEPT if any(map(self.kept.overlaps, exceeded)) else OVER_QUOTA
+        effects, self._effects, self._exempt = self._effects, [], []
         if isinstance(outcome, int):
+            for effect in effects:
+                self.kept.record(effect, version + 1, self.clock_us)
             if versions := range(version + 1, self.version + 1):
                 self.transactions.append(versions)
             return self.version if proposal.is_transaction else outcome
@@ -303,6 +360,17 @@ class FilesModel:
             self.replaced.pop(last.version, None)
             self.moved.pop(last.version, None)
         return Aborted(outcome, position) if proposal.is_transaction else outcome
+
+    def _exceeds_quota(self, prefix: bytes, earlier: tuple[int, int]) -> bool:
+        """Return whether the present proposal adds to what exceeds a quota. ``earlier`` is what `_used` said before."""
+        exempt = [it for it in self._exempt if it.name.startswith(prefix) and it.new.version]
+        free = sum(len(it.new.content) - len(it.old.content) for it in exempt), sum(not it.old.version for it in exempt)
+        growth = self.kept.growth([it for it in self._effects if it.name.startswith(prefix) and it not in exempt])
+        columns = earlier, self._used(prefix), free, growth, self.kept.usage(prefix), self._quotas[prefix]
+        return any(
+            old + kept < new - unlimited + added + kept > most > 0
+            for old, new, unlimited, added, kept, most in zip(*columns, strict=True)
+        )
 
     def _used(self, prefix: bytes) -> tuple[int, int]:
         """Return the bytes and the number of the files and multipart uploads with a prefix."""
@@ -324,6 +392,7 @@ class FilesModel:
         if what is EventKind.EXPIRE:
             left = attrs.evolve(left, clock_us=old.deadline_us)
         self.changes[self.version] = PastChange(what, name, written, self._client, left)
+        self._effects.append(Effect(name, old, left, self.version, self._client, what is EventKind.APPEND))
         return self.version
 
     def _link(self, index: int, name: bytes, new: FileState, *, is_moved: bool) -> int:
@@ -349,9 +418,11 @@ class FilesModel:
         """How many clients have numbered a change in the last hour."""
         return sum(self.clock_us - made_at_us < CLIENT_REMEMBERED_US for _, _, made_at_us in self._clients.values())
 
-    def skip_versions(self, last: int) -> None:
+    def skip_versions(self, index: int, last: int) -> None:
         """Begin a new history after this version."""
+        self.changes = {version: it for version, it in self.changes.items() if version <= self.version}  # Not undone.
         self.version, self.first_version = last, last + 1
+        self._note_moment(index)
 
     def end_session(self, session: int) -> list[int]:
         """Drop the uploads of a session, and return their sizes."""
@@ -371,6 +442,8 @@ class FilesModel:
             return _refusal(command, self.past[command.name][-1]) or self._change_file(index, command)
         if isinstance(command, UploadCommand):
             return self._change_upload(index, command)
+        if isinstance(command, KeptCommand | c.RemoveDue):
+            return self._run_kept(index, command)
         match command:
             case c.CheckPrefix():
                 return self._check_prefix(command)
@@ -503,6 +576,99 @@ class FilesModel:
         self.uploads = {**others, key: upload}
         return TOO_LARGE if upload.size > 2 * command.size_max else revision
 
+    def _run_kept(self, index: int, command: KeptCommand | c.RemoveDue) -> int | Error:
+        kept, name = self.kept, command.name
+        match command:
+            case c.SetRule():
+                return 0 if kept.set_rule(command, self.version) else NOT_FOUND
+            case c.Revert() | c.CopyVersion():
+                return self._copy_version(index, command)
+            case c.RevertAll():
+                return self._revert_all(index, command)
+            case c.MarkDeleted():
+                if version := self.past[name][-1].version:
+                    return WrongVersion(version)
+                if kept.state_for(name) is RuleState.ENDED:
+                    return NOT_FOUND
+                return self._record(index, EventKind.DELETE, name, NEVER_WAS, b"")
+            case c.Purge():
+                return self._purge(command)
+            case c.DeleteVersion():
+                return self._delete_version(index, command)
+        if not command.version:
+            kept.drop_if_unused(name)
+        elif (entry := kept.find(name, command.version)) and kept.is_due(name, entry, self.clock_us):
+            kept.remove(name, entry)
+        return 0
+
+    def _copy_version(self, index: int, command: c.Revert | c.CopyVersion) -> int | Error:
+        name, current = command.name, self.past[command.name][-1]
+        if current.version != command.version and name in self._undo:
+            current = self._undo[name][1]  # What the transaction has replaced isn't kept yet, but can be used.
+        if (file := self.kept.version_of(name, command.version, current)) is None:
+            return NOT_FOUND
+        if isinstance(command, c.Revert):
+            return self._revert(index, name, file)
+        copy = attrs.evolve(file, deadline_us=0, modified_us=self._date_us, renamed_us=0)
+        return self._link(index, command.target, copy, is_moved=False)
+
+    def _revert(self, index: int, name: bytes, file: FileState) -> int:
+        new = attrs.evolve(file, deadline_us=self.past[name][-1].deadline_us, modified_us=self._date_us, renamed_us=0)
+        version = self._link(index, name, new, is_moved=False)
+        self._exempt.append(self._effects[-1])
+        return version
+
+    def _revert_all(self, index: int, command: c.RevertAll) -> int | Error:
+        if command.at > self.version:
+            return Invalid(Reason.FUTURE_VERSION, (self.version,))
+        if command.at < (oldest := Moment(index, self.version, self.kept).oldest(command.name, is_prefix=True)):
+            return Gone(oldest)
+        files, before = self.files_at(command.name, command.at), self.version
+        for name in sorted({*files, *self._names_with(command.name)}, key=unescaped):
+            then, now = files.get(name), self.past[name][-1]
+            if then is None:
+                self._record(index, EventKind.DELETE, name, NEVER_WAS, b"")
+            elif not (now.version and then.is_like(now)):
+                self._revert(index, name, then)
+        return self.version - before
+
+    def _purge(self, command: c.Purge) -> int | Error:
+        kept, name = self.kept, command.name
+        if command.version == ANY_VERSION:
+            found = kept.under(name) if command.is_prefix else [(name, entry) for entry in kept.of(name)]
+            found = [each for each in found if each[1].kind is not VersionKind.CURRENT][:PURGED_AT_ONCE]
+        else:
+            entry = kept.find(name, command.version)
+            if 0 < self.past[name][-1].version == (entry.version if entry else command.version):
+                return Invalid(Reason.IS_CURRENT)
+            if entry is None:
+                return NOT_FOUND
+            found = [(name, entry)]
+        for each in found:
+            kept.purge(*each)
+        return len(found)
+
+    def _delete_version(self, index: int, command: c.DeleteVersion) -> int | Error:
+        """Remove a version or a marker. If it was the latest, the entry before it takes its place."""
+        kept, name, file = self.kept, command.name, self.past[command.name][-1]
+        if entry := kept.find(name, command.id):
+            kept.purge(name, entry)
+            if entry.until:
+                return 0
+        elif not 0 < file.version == command.id:
+            return NOT_FOUND
+        if kept.of(name) and (previous := kept.of(name)[-1].file):
+            self._link(index, name, attrs.evolve(previous, deadline_us=0, renamed_us=self._date_us), is_moved=False)
+        elif file.version:
+            self._record(index, EventKind.DELETE, name, NEVER_WAS, b"")
+        self._exempt, self._effects = self._effects, []  # The point of this change is that nothing is kept of it.
+        if kept.of(name):
+            kept.uncover(name, self.version)
+        kept.purged |= {file.version}
+        if kept.known_since(name, is_prefix=False) is not None:
+            kept.add_gap(name, self.version)
+        return 0
+
     def _names_with(self, prefix: bytes) -> list[bytes]:
         return sorted(name for name, past in self.past.items() if name.startswith(prefix) and past[-1].version)
 
@@ -550,9 +716,9 @@ def _written_by(command: Command) -> tuple[bytes, ...]:
     """Return the names and prefixes that a command needs permission to write."""
     if isinstance(command, (c.Rename, c.RenameAll)):
         return command.name, command.target
-    if isinstance(command, c.Copy | c.CopyPart):
+    if isinstance(command, c.Copy | c.CopyPart | c.CopyVersion):
         return (command.target,)
-    return (command.name,) if isinstance(command, _Change | c.DeleteAll | UploadCommand) else ()
+    return (command.name,) if isinstance(command, _Change | c.DeleteAll | UploadCommand | KeptCommand) else ()
 
 
 def _refusal(command: _Change | c.Check, old: FileState) -> Error | None:

@@ -16,11 +16,18 @@ from fileserver.model.commands import (
     CompleteUpload,
     Copy,
     CopyPart,
+    CopyVersion,
     DeleteAll,
+    DeleteVersion,
+    MarkDeleted,
+    Purge,
     PutPart,
     Rename,
     RenameAll,
     RequestId,
+    Revert,
+    RevertAll,
+    SetRule,
     TransactionCommand,
     content_in,
     name_in,
@@ -40,6 +47,7 @@ _ESCAPE = re.compile(rb"%([01][0-9A-F]|20|7F|25(?=(?:25)*(?:[01][0-9A-F]|20|7F))
 
 FolderCommand: TypeAlias = Copy | Rename | RenameAll | DeleteAll
 UploadCommand: TypeAlias = BeginUpload | PutPart | CopyPart | CompleteUpload | AbortUpload
+KeptCommand: TypeAlias = SetRule | Revert | RevertAll | CopyVersion | MarkDeleted | Purge | DeleteVersion
 Operation: TypeAlias = (
     TransactionCommand | tuple[TransactionCommand, ...] | Read | ReadRange | Stat | Info | ListFiles | Log | ReadEntry
 )
@@ -107,7 +115,7 @@ def attributes_in(command: Command) -> Attributes:
 def needs_upgrade(commands: Iterable[Command]) -> bool:
     """Return whether cluster version 1 must refuse these changes."""
     return any(
-        isinstance(each, FolderCommand | CheckPrefix) or attributes_in(each) or len(name_in(each)) > 250
+        isinstance(each, FolderCommand | KeptCommand | CheckPrefix) or attributes_in(each) or len(name_in(each)) > 250
         for each in commands
     )
 

@@ -48,7 +48,7 @@ class Timeline:
         if change.left.version:
             self.files[change.name] = change.left.content
         else:
-            del self.files[change.name]
+            self.files.pop(change.name, None)  # A marker deletes a file that doesn't exist.
         return change
 
     def advance(self, version: int) -> None:

@@ -27,6 +27,10 @@ class UsersModel:
         own = self._writable.get(user, []) if credential else []
         return self.is_known(user, credential) and any(map(name.startswith, own + self._writable.get(ANYONE, [])))
 
+    def may_administer(self, credential: int) -> bool:
+        """Return whether a client may change rules and remove kept versions. No admin has a token."""
+        return not self.credentials or credential == BY_SERVER
+
     def set(self, user: bytes, *, is_new: bool, text: bytes) -> int | Invalid:
         """Add or change a user, and return the outcome."""
         if is_new == (user in self.credentials):

@@ -23,7 +23,7 @@ from fileserver.lab.simulation.clients.request_source import RequestSource
 from fileserver.lab.simulation.cluster.server import SimulatedServer
 from fileserver.lab.simulation.environment import Environment
 from fileserver.model.commands import DeleteAll, RenameAll, Write
-from fileserver.model.errors import NOT_FOUND, OVER_QUOTA, Invalid, Reason, WrongVersion
+from fileserver.model.errors import NOT_FOUND, OVER_QUOTA, OVER_QUOTA_KEPT, Invalid, Reason, WrongVersion
 from fileserver.model.queries import Read
 
 HURRIED_THINK_US = 1_000_000
@@ -231,13 +231,13 @@ def judge(environment: Environment, source: RequestSource, request: Request, rep
             request, version, whole[0] if whole else size, exptime, content if word == b"CONTENTS" else None
         )
     elif word in (b"LIST", b"DIR", b"INFO"):
-        consistency.saw_list(request, [*map(_listed if word == b"LIST" else _described, content.splitlines())])
+        consistency.saw_list(request, [*map(_listed if word == b"LIST" else described, content.splitlines())])
     else:
         raise Violation(f"a reply that isn't one: {reply.line!r} to {request}")
 
 
 def _refusal_by_the_store(reply: Reply) -> Invalid | None:
-    errors = (OVER_QUOTA, PATH_TOO_LONG) if reply.word == b"ERR_CMD_ERR" else ()
+    errors = (OVER_QUOTA, OVER_QUOTA_KEPT, PATH_TOO_LONG) if reply.word == b"ERR_CMD_ERR" else ()
     return next((error for error in errors if gives_reason(reply, error.reason)), None)
 
 
@@ -269,7 +269,8 @@ def _listed(line: bytes) -> Listed:
     return Listed(name, int(version), int(size), int(exptime))
 
 
-def _described(line: bytes) -> Listed:
+def described(line: bytes, *, with_exptime: bool = True) -> Listed:
+    """Return the file or folder in a line of JSON."""
     entry = json.loads(line)
     name = entry["name"].encode()
     if entry["path"].encode() != unescaped(name):
@@ -278,5 +279,5 @@ def _described(line: bytes) -> Listed:
         return Listed(name, 0, 0, 0)
     epoch, attributes = datetime.fromtimestamp(0, UTC), tuple(sorted(entry["attributes"].items()))
     age = datetime.fromisoformat(entry["modified"]) - epoch if entry["modified"] else timedelta()
-    numbers = entry["version"], entry["size"], entry["expires_in"] or 0
+    numbers = entry["version"], entry["size"], (entry["expires_in"] or 0) if with_exptime else 0
     return Listed(name, *numbers, attributes, age // timedelta(microseconds=1))

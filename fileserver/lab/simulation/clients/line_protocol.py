@@ -17,17 +17,21 @@ from fileserver.model.commands import (
     CheckPrefix,
     CompleteUpload,
     Copy,
+    CopyVersion,
     Delete,
     DeleteAll,
+    MarkDeleted,
     PutPart,
     Rename,
     RenameAll,
+    Revert,
     Touch,
     TransactionCommand,
     Write,
 )
 from fileserver.model.contents import PIECE_BYTES
 from fileserver.model.files import Attributes, flags_of
+from fileserver.model.kept import At
 from fileserver.model.queries import Info, ListFiles, Log, Read, ReadEntry, ReadRange, Stat
 from fileserver.model.values import replace
 
@@ -100,7 +104,10 @@ def _encode_request(what: Operation, once: bytes) -> bytes:  # noqa: C901 - one 
         case CompleteUpload():
             fields = once, what.name, what.upload, what.revision, len(bytes_in(what)), bytes_in(what)
             return b"%bupload-complete %b %b %d %d\r\n%b" % fields
+        case Revert() | CopyVersion() | MarkDeleted():
+            raise AssertionError(f"only the keeping client sends {what}, and it needs no encoder")
         case Read():
+            assert not isinstance(what.version, At), "only the keeping client asks for instants"
             return b"read %b" % what.name + (b" %d" % what.version if what.version else b"")
         case ReadRange():
             return b"range %b %d %d" % (what.name, what.start, what.length)

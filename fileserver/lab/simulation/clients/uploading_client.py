@@ -8,7 +8,7 @@ from fileserver.lab.simulation.checks.requests import Violation, bytes_in
 from fileserver.lab.simulation.clients.line_client import gives_reason
 from fileserver.lab.simulation.clients.scripted_client import Script, ScriptedClient
 from fileserver.model.commands import RequestId
-from fileserver.model.errors import Denied, Invalid, NotFound, Reason, WrongVersion
+from fileserver.model.errors import Denied, Gone, Invalid, NotFound, Reason, WrongVersion
 
 NAMES = (b"file-0/parts", b"file-1", b"file-1/parts")
 """Other clients use these files and folders too, and the last two may have a quota."""
@@ -59,14 +59,14 @@ class UploadingClient(ScriptedClient):
             reply = yield from self._ask(numbered + request)
         if reply is None or cluster is not environment.cluster:
             return
-        applied = environment.consistency.upload_changes.get(once)
+        applied = environment.consistency.scripted_changes.get(once)
         if applied is None:
             is_too_large = len(content) > min(environment.consistency.max_file_bytes)
-            if not (_awaits_upgrade(reply) or (is_too_large and reply.word == b"ERR_CMD_ERR")):
+            if not (awaits_upgrade(reply) or (is_too_large and reply.word == b"ERR_CMD_ERR")):
                 raise Violation(f"{reply.line!r} for {request[:80]!r}, which isn't in the log")
             self._disconnect()  # A refused content may close the connection.
             return
-        if not _tells(reply, applied.result) or bytes_in(*applied.proposal.commands) != content:
+        if not tells(reply, applied.result) or bytes_in(*applied.proposal.commands) != content:
             raise Violation(f"{reply.line!r} for {request[:80]!r}, but the log has {applied}")
         environment.consistency.saw_index(applied.index)
 
@@ -86,17 +86,20 @@ class UploadingClient(ScriptedClient):
         raise Violation(f"not true at any index since {known_index}: the upload {key} has the parts {shown}")
 
 
-def _awaits_upgrade(reply: Reply) -> bool:
+def awaits_upgrade(reply: Reply) -> bool:
+    """Return whether a reply says that the cluster version is too low."""
     return gives_reason(reply, Reason.UPGRADING) or gives_reason(reply, Reason.NEEDS_UPGRADE)
 
 
-def _tells(reply: Reply, result: object) -> bool:
+def tells(reply: Reply, result: object) -> bool:
     """Return whether a reply says this result."""
     match result:
         case int():
             return reply.line in (b"OK %d" % result, *(() if result else (b"OK",)))
         case WrongVersion(version):
             return reply.word == b"ERR_VERSION" and int(reply.fields[0]) == version
+        case Gone(oldest):
+            return reply.line == b"ERR_GONE %d" % oldest
         case Invalid(reason):
             return gives_reason(reply, reason)
     return (reply.word, type(result)) in ((b"ERR_FILE_NOT_FOUND", NotFound), (b"ERR_DENIED", Denied))

@@ -169,7 +169,8 @@ class Operator(ConnectedClient):
         """Draw a quota. Ranges of large files count with their blobs, which only `check_quotas` knows."""
         bytes_max, files_max, prefix = self._rng.choice(_QUOTAS)
         load = self._environment.load
-        return 0 if load.big and load.uploaders and prefix.startswith(b"file-") else bytes_max, files_max, prefix
+        has_ranges = load.big and (load.keepers or (load.uploaders and prefix.startswith(b"file-")))
+        return 0 if has_ranges else bytes_max, files_max, prefix
 
     def _lose_connection(self) -> None:
         self._awaits = 0

@@ -33,6 +33,8 @@ MORE_FAULTS: Final = {FaultKind.MEMBERS: 0.3, FaultKind.RECOVERY: 0.2, FaultKind
 """In this share of the runs, these happen under whatever other faults there are."""
 LARGE_CONTENT: Final = 0.4
 """In this share of the runs, much of the content is large."""
+KEPT_VERSIONS: Final = 0.28
+"""In this share of the runs that don't have thousands of files, rules keep versions."""
 
 
 class BadSetting(ValueError):
@@ -237,6 +239,7 @@ SETTINGS: Mapping[str, Setting] = {
         Setting("memcached", _Part.LOAD, "memcached", _Whole(0, 1_000)),
         Setting("careless", _Part.LOAD, "careless", _Whole(0, 1_000)),
         Setting("uploaders", _Part.LOAD, "uploaders", _Whole(0, 1_000)),
+        Setting("keepers", _Part.LOAD, "keepers", _Whole(0, 1_000)),
         Setting("verifiers", _Part.LOAD, "verifiers", _Whole(0, 1_000)),
     )
 }
@@ -258,6 +261,8 @@ def draw(seed: int) -> Scenario:
     for kind, share in MORE_FAULTS.items():
         if Random(f"{kind.value} {seed}").random() < share:
             options = attrs.evolve(options, faults=(*options.faults, kind))
+    if Random(f"kept versions {seed}").random() < KEPT_VERSIONS and not load.initial_files:
+        load = attrs.evolve(load, keepers=2)
     rng = Random(f"blobs {seed}")
     options = options.with_tiny_blobs(rng)
     if rng.random() < LARGE_CONTENT and not load.initial_files:

@@ -36,6 +36,7 @@ CALM: Mapping[str, Value] = {
     "careless": 0,
     "verifiers": 0,
     "uploaders": 0,
+    "keepers": 0,
     "old-servers": 0.0,
     "files": 1,
     "snapshot-log-bytes": 64 << 20,

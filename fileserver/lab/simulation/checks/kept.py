@@ -1,0 +1,285 @@
+"""The model's rules and kept versions: a plain list for each file, with the whole content of each version.
+
+It also knows from which version on the past has to be readable. What the files were then isn't taken from these lists,
+but from the record of all changes in :class:`~fileserver.lab.simulation.checks.model.FilesModel`. So a server that
+claims to know more than it has kept is found out even if this module makes the same claim.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import TYPE_CHECKING, NamedTuple
+
+import attrs
+
+from fileserver.lab.simulation.checks.requests import unescaped
+from fileserver.model.commands import SAME_LIMIT, SetRule
+from fileserver.model.kept import PURGED_AT_ONCE, RuleState, VersionKind
+
+if TYPE_CHECKING:
+    from fileserver.lab.simulation.checks.model import FileState
+
+GAPS_MAX = 6
+"""For how many files simulated servers note separately since when they are known. No run reaches the real limit."""
+
+
+class Rule(NamedTuple):
+    """A rule without its prefix."""
+
+    state: RuleState
+    age_us: int
+    versions: int
+    known_since: int
+    ended: int
+
+
+class Entry(NamedTuple):
+    """A version or a marker of one file."""
+
+    kind: VersionKind
+    id: int
+    version: int
+    since: int
+    """The first version of the transaction that has made it."""
+    is_null: bool
+    client: bytes = b""
+    until: int = 0
+    """The first version of the transaction that has replaced it."""
+    until_clock_us: int = 0
+    file: FileState | None = None
+    """Only for a kept version."""
+    is_free: bool = False
+    """Whether quotas ignore its bytes, because the next entry begins with them."""
+
+    @property
+    def charged_bytes(self) -> int:
+        """What it counts for quotas."""
+        return 0 if self.file is None or self.is_free else len(self.file.content)
+
+
+class Effect(NamedTuple):
+    """One change of one file. A state with the version 0 is no file."""
+
+    name: bytes
+    old: FileState
+    new: FileState
+    version: int
+    client: bytes
+    is_append: bool
+
+
+@attrs.define
+class KeptModel:
+    """See the module's docstring."""
+
+    rules: dict[bytes, Rule] = attrs.Factory(dict)
+    entries: dict[bytes, tuple[Entry, ...]] = attrs.Factory(dict)
+    """By name, oldest first."""
+    gaps: tuple[tuple[bytes, int], ...] = ()
+    """The files that have last lost a version, each with the version from which on it is known."""
+    purged: frozenset[int] = frozenset()
+    """What admins have removed. The history mustn't reveal it either."""
+
+    def copy(self) -> KeptModel:
+        """Return the present state, which later changes don't affect."""
+        return attrs.evolve(self, rules={**self.rules}, entries={**self.entries})
+
+    # Questions
+
+    def of(self, name: bytes) -> tuple[Entry, ...]:
+        """Return the entries of a file."""
+        return self.entries.get(name, ())
+
+    def find(self, name: bytes, number: int) -> Entry | None:
+        """Return the entry with an id or a version."""
+        return next((entry for entry in self.of(name) if number in (entry.id, entry.version)), None)
+
+    def version_of(self, name: bytes, number: int, current: FileState) -> FileState | None:
+        """Return the current or kept version of a file that has a number as its version or its id."""
+        entry = self.find(name, number)
+        if 0 < current.version == (entry.version if entry else number):
+            return current
+        return entry.file if entry else None
+
+    def under(self, prefix: bytes) -> list[tuple[bytes, Entry]]:
+        """Return the entries of all files with a prefix, by path."""
+        names = sorted((name for name in self.entries if name.startswith(prefix)), key=unescaped)
+        return [(name, entry) for name in names for entry in self.entries[name]]
+
+    def usage(self, prefix: bytes) -> tuple[int, int]:
+        """Return the bytes and the number of the kept versions with a prefix."""
+        sizes = [entry.charged_bytes for _, entry in self.under(prefix) if entry.file]
+        return sum(sizes), len(sizes)
+
+    def state_for(self, name: bytes) -> RuleState:
+        """Return what happens to the next change of a file."""
+        prefix = self._in_force(name)
+        return RuleState.ENDED if prefix is None else self.rules[prefix].state
+
+    def overlaps(self, prefix: bytes) -> bool:
+        """Return whether a rule covers any name with a prefix."""
+        return any(each.startswith(prefix) or prefix.startswith(each) for each in self.rules)
+
+    def known_since(self, name: bytes, *, is_prefix: bool) -> int | None:
+        """Return the version from which on a file or a prefix is completely known; None if no rule covers it."""
+        if not (covering := self._covering(name)):
+            return None
+        versions = [self.rules[covering[0]].known_since]
+        versions += [rule.known_since for each, rule in self.rules.items() if is_prefix and each.startswith(name)]
+        versions += [version for each, version in self.gaps if each == name or (is_prefix and each.startswith(name))]
+        return max(versions)
+
+    def is_due(self, name: bytes, entry: Entry, clock_us: float) -> bool:
+        """Return whether the limits of its rule allow removing an entry."""
+        prefix = self._limiting(name, entry.until if entry.file else entry.version)
+        if prefix is None or entry.kind is VersionKind.CURRENT:
+            return False
+        rule = self.rules[prefix]
+        if entry.kind is VersionKind.MARKER:
+            return entry is self.of(name)[0] and bool(rule.age_us or rule.versions)
+        newer = sum(each.id > entry.id for each in self._kept_of(name)) if rule.versions else 0
+        return 0 < rule.age_us <= clock_us - entry.until_clock_us or 0 < rule.versions <= newer
+
+    def awaits_removal(self) -> bool:
+        """Return whether the leader has to remove anything, now or later, even if no client does anything."""
+        entries = ((name, entry) for name, own in self.entries.items() for entry in own)
+        return any(self.is_due(*each, float("inf")) for each in entries) or any(map(self._is_unused, self.rules))
+
+    def _covering(self, name: bytes) -> list[bytes]:
+        return sorted(filter(name.startswith, self.rules), key=len, reverse=True)
+
+    def _in_force(self, name: bytes) -> bytes | None:
+        return next((each for each in self._covering(name) if self.rules[each].state is not RuleState.ENDED), None)
+
+    def _limiting(self, name: bytes, until: int) -> bytes | None:
+        """Return the longest prefix whose rule hadn't ended when a version was replaced."""
+        rules = ((each, self.rules[each]) for each in self._covering(name))
+        return next((each for each, rule in rules if rule.state is not RuleState.ENDED or until <= rule.ended), None)
+
+    def _kept_of(self, name: bytes) -> list[Entry]:
+        return [entry for entry in self.of(name) if entry.file]
+
+    def _entry_for(self, name: bytes, file: FileState) -> Entry:
+        """Return the entry of a file. One that was written without a rule has none yet, and is the null version."""
+        if (entries := self.of(name)) and entries[-1].version == file.version:
+            return entries[-1]
+        is_null = not any(entry.is_null for entry in entries)
+        return Entry(VersionKind.CURRENT, file.version, file.version, file.version, is_null)
+
+    def _keeps(self, effect: Effect) -> bool:
+        state = self.state_for(effect.name)
+        if not effect.old.version or state is RuleState.ENDED:
+            return False
+        return state is RuleState.KEEPING or not self._entry_for(effect.name, effect.old).is_null
+
+    def _surplus(self, name: bytes, added: int) -> Entry | None:
+        """Return the oldest version of a file if it has too many with ``added`` more."""
+        prefix, kept = self._in_force(name), self._kept_of(name)
+        if prefix is None or not 0 < self.rules[prefix].versions < len(kept) + added:
+            return None
+        return kept[0] if self._limiting(name, kept[0].until) == prefix else None
+
+    def growth(self, effects: Sequence[Effect]) -> tuple[int, int]:
+        """Return the bytes and versions that a proposal needs room for. Each file gets credit for one that leaves."""
+        keeping = [effect for effect in effects if self._keeps(effect)]
+        leaving = [entry for name in {effect.name for effect in keeping} if (entry := self._surplus(name, 1))]
+        added_bytes = sum(len(effect.old.content) for effect in keeping if not effect.is_append)
+        return added_bytes - sum(entry.charged_bytes for entry in leaving), len(keeping) - len(leaving)
+
+    # Changes
+
+    def record(self, effect: Effect, since: int, clock_us: int) -> None:
+        """Note a change that belongs to the transaction which begins with the version ``since``."""
+        name, old, new, version, client, is_append = effect
+        if not self._covering(name):
+            return
+        state, is_kept = self.state_for(name), self._keeps(effect)
+        replaced = self._entry_for(name, old)
+        for entry in self.of(name) if state is not RuleState.KEEPING else ():
+            if entry.is_null if state is RuleState.SUSPENDED else entry.kind is VersionKind.CURRENT:
+                self.remove(name, entry)
+        if state is RuleState.ENDED or (old.version and not is_kept):
+            self.add_gap(name, version)
+        entries = [entry for entry in self.of(name) if entry.kind is not VersionKind.CURRENT]
+        if is_kept:
+            entries.append(replaced._replace(kind=VersionKind.KEPT, file=old, is_free=is_append))
+        if entries and not entries[-1].until:
+            entries[-1] = entries[-1]._replace(until=since, until_clock_us=clock_us)
+        if state is not RuleState.ENDED:
+            kind = VersionKind.CURRENT if new.version else VersionKind.MARKER
+            entries.append(Entry(kind, version, version, since, state is RuleState.SUSPENDED, client))
+        self.entries[name] = tuple(entries)
+        if oldest := self._surplus(name, 0):
+            self.remove(name, oldest)
+            first = self.of(name)[0]
+            if first.kind is VersionKind.MARKER and first.since == oldest.until:
+                self.remove(name, first)
+
+    def remove(self, name: bytes, entry: Entry) -> None:
+        """Remove an entry. The file's past is then known only from where that entry no longer matters."""
+        entries = [*self.of(name)]
+        place = [each.id for each in entries].index(entry.id)
+        if not entries.pop(place).is_free and place:
+            entries[place - 1] = entries[place - 1]._replace(is_free=False)
+        self.entries[name] = tuple(entries)
+        self.add_gap(name, entry.until if entry.file else entry.since)
+
+    def purge(self, name: bytes, entry: Entry) -> None:
+        """Remove an entry for an admin."""
+        self.remove(name, entry)
+        self.purged |= {entry.id, entry.version}
+
+    def uncover(self, name: bytes, version: int) -> None:
+        """Make the last entry of a file the latest again. A kept version becomes current as ``version``."""
+        *earlier, last = self.of(name)
+        if last.file:
+            last = Entry(VersionKind.CURRENT, last.id, version, version, last.is_null, last.client)
+        self.entries[name] = *earlier, last._replace(until=0, until_clock_us=0)
+
+    def add_gap(self, name: bytes, version: int) -> None:
+        """Note that a file isn't known before a version."""
+        gaps = dict(self.gaps)
+        gaps[name] = max(gaps.pop(name, 0), version)
+        self.gaps = tuple(gaps.items())
+        if len(gaps) > GAPS_MAX:
+            self._forget_before(*self.gaps[0])
+            self.gaps = self.gaps[1:]
+
+    def _forget_before(self, name: bytes, version: int) -> None:
+        for prefix in self._covering(name)[:1]:
+            self.rules[prefix] = self.rules[prefix]._replace(known_since=max(self.rules[prefix].known_since, version))
+
+    def set_rule(self, command: SetRule, version: int) -> bool:
+        """Add, change or end a rule after a version. Return False if there is none to end."""
+        prefix, state = command.name, RuleState(command.state)
+        old = self.rules.get(prefix)
+        if old is None or old.state is RuleState.ENDED:
+            if state is RuleState.ENDED:
+                return False
+            old = Rule(state, 0, 0, 0, 0)
+        covering = self._covering(prefix)
+        self.rules[prefix] = Rule(
+            state,
+            old.age_us if command.age_us == SAME_LIMIT else command.age_us,
+            old.versions if command.versions == SAME_LIMIT else command.versions,
+            self.rules[covering[0]].known_since if covering else version,
+            version if state is RuleState.ENDED else 0,
+        )
+        self.drop_if_unused(prefix)
+        return True
+
+    def _is_unused(self, prefix: bytes) -> bool:
+        if prefix not in self.rules or self.rules[prefix].state is not RuleState.ENDED or self.usage(prefix)[1]:
+            return False
+        return len(self._covering(prefix)) > 1 or sum(each.startswith(prefix) for each in self.rules) == 1
+
+    def drop_if_unused(self, prefix: bytes) -> None:
+        """Remove an ended rule that has no versions, and the entries that no other rule covers."""
+        if not self._is_unused(prefix):
+            return
+        left = self.under(prefix)[:PURGED_AT_ONCE] if self._covering(prefix) == [prefix] else []
+        for name, entry in left:
+            self.remove(name, entry)
+        if len(left) < PURGED_AT_ONCE:
+            self._forget_before(prefix, self.rules.pop(prefix).known_since)
+            self.gaps = self.gaps if self.rules else ()

@@ -1,0 +1,52 @@
+"""Compares the rules and kept versions of a server with the model's. Functions raise :class:`Violation`."""
+
+from __future__ import annotations
+
+from itertools import zip_longest
+
+from fileserver.lab.simulation.checks.blobs import BlobBytes
+from fileserver.lab.simulation.checks.kept import Entry, KeptModel, Rule
+from fileserver.lab.simulation.checks.requests import Violation
+from fileserver.model.files import with_flags, with_renamed_us
+from fileserver.model.kept import VersionKind
+from fileserver.store.kept.row import KEPT, MARKER, NULL, Row
+from fileserver.store.store import Store
+
+
+def check_rules(server_id: int, store: Store, model: KeptModel) -> None:
+    """Compare the rules, what they claim to know, and the number of rows."""
+    retention = store.kept.rules.retention()
+    rules = {
+        it.prefix: Rule(it.state, it.age_us, it.versions, it.known_since.version, it.ended) for it in retention.rules
+    }
+    if rules != model.rules:
+        raise Violation(f"server {server_id} has the rules {rules}, and they should be {model.rules}")
+    if (gaps := tuple((name, instant.version) for name, instant in retention.gaps)) != model.gaps:
+        raise Violation(f"server {server_id} knows files since {gaps}, and it should be {model.gaps}")
+    if store.kept.rows != (rows := sum(map(len, model.entries.values()))):
+        raise Violation(f"server {server_id} has {store.kept.rows} versions under rules, and it should be {rows}")
+
+
+def check_rows(server_id: int, store: Store, model: KeptModel, blob_bytes: BlobBytes) -> None:
+    """Compare each version and marker, with its content."""
+    found = (_found(row, store, blob_bytes) for row in store.kept.index.all_rows())
+    for own, expected in zip_longest(found, (_expected(*each) for each in model.under(b""))):
+        if own != expected:
+            raise Violation(f"server {server_id} keeps {own!r:.600}, and it should be {expected!r:.600}")
+
+
+def _found(row: Row, store: Store, blob_bytes: BlobBytes) -> tuple[object, ...]:
+    kind = VersionKind.KEPT if row.flags & KEPT else VersionKind.MARKER if row.flags & MARKER else VersionKind.CURRENT
+    numbers = row.id, row.version, row.since, bool(row.flags & NULL), row.client, row.until, row.until_clock_us
+    if kind is not VersionKind.KEPT:
+        return row.name, kind, *numbers
+    file = store.kept.file_of(row)
+    return row.name, kind, *numbers, file.modified_us, file.attributes, blob_bytes.of(file.content)
+
+
+def _expected(name: bytes, entry: Entry) -> tuple[object, ...]:
+    head, file = (name, *entry[: Entry._fields.index("file")]), entry.file
+    if file is None:
+        return head
+    attributes = with_renamed_us(file.renamed_us, with_flags(file.flags, file.attributes))
+    return *head, file.modified_us, attributes, file.content
