@@ -18,19 +18,29 @@ from fileserver.model.commands import (
     Copy,
     CopyPart,
     CopyStaging,
+    CopyVersion,
     DeleteAll,
+    DeleteVersion,
     Extend,
     Fetch,
     Flush,
+    ImportVersion,
     Increment,
+    MarkDeleted,
     Prepend,
     Proposal,
+    Purge,
     PutPart,
     RefuseOverQuota,
+    RemoveDue,
     RemoveUser,
     Rename,
     RenameAll,
+    Revert,
+    RevertAll,
     SealStaging,
+    SetLifecycle,
+    SetRule,
     SetUser,
     StageBlob,
     Write,
@@ -40,11 +50,12 @@ from fileserver.model.files import MAX_EXPTIME_SECONDS
 from fileserver.model.users import Author
 from fileserver.server.backend import machine
 from fileserver.server.backend.machine import StoreMachine
-from fileserver.store import changes, executor, handlers, store, writes
+from fileserver.store import changes, executor, handlers, kept_handlers, store, writes
 from fileserver.store import staging_table as uploads
 from fileserver.store.files import file_table
 from fileserver.store.formats import batches, columns, fields, legacy
 from fileserver.store.formats.batches import BadBatch
+from fileserver.store.kept import due, past, rule_table, version_table
 from fileserver.store.store import Store
 from raftnode.sessions import entries, replica
 from raftnode.sessions.entries import BadEntry
@@ -78,6 +89,7 @@ from tests.stage1_fileserver.store.store_commands import (
 )
 
 _ANNA: Final = Author(b"anna", 1)
+_KEEP: Final = propose(SetRule(b"", 1))
 BATCHES: Final[tuple[tuple[Proposal, ...], ...]] = (
     (),
     (write(b"a", b"hello"),),
@@ -109,10 +121,17 @@ BATCHES: Final[tuple[tuple[Proposal, ...], ...]] = (
     (part(7, b"x" * 40), *map(propose, (SealStaging(7, 40), SealStaging(7, 1), CopyStaging(7, 8))), write(b"a", 8)),
     (part(7, b"x"), propose(StageBlob(7, 40, 1, b"big", 80)), propose(StageBlob(8, 1, 0, b"a", 0)), write(b"big", 7)),
     (once(b"job", 1, propose(RefuseOverQuota(b"a"))), propose(CopyStaging(1, 2))),
+    (_KEEP, write(b"a", b"new"), *map(propose, (Revert(b"a", 1), CopyVersion(b"a", 4, b"b"), RevertAll(b"", 4)))),
+    (_KEEP, append(b"a", b"z"), delete(b"a"), *map(propose, (MarkDeleted(b"a"), DeleteVersion(b"a", 6), Purge(b"a")))),
+    (_KEEP, delete(b"a"), *map(propose, (DeleteVersion(b"a", 5), SetRule(b"a", 2, 1, 1), Purge(b"", 1, True)))),
+    (_KEEP, write(b"a"), *map(propose, (SetRule(b"", 0, 1), RemoveDue(b"a", 1), RemoveDue(b"", 0)))),
+    (write(b"d/a"), *map(propose, (SetLifecycle(b"d/", b'{"id":"x","date_us":1}'), RemoveDue(b"d/a", 4)))),
+    (begin_import(b"backup", 9), propose(ImportVersion(b"old", b"x", 1, b"18,1,1,1,2,2,0,1,anna"))),
     (begin_import(b"backup", 9), import_file(b"old", 3, b"x", flags=1), end_import(b"backup", b"quota 1 2 a\n")),
 )
 
 _STORE: Final = (store, executor, handlers, changes, writes, uploads, file_table)
+_KEPT: Final = (kept_handlers, due, past, rule_table, version_table)
 
 # ------------------------------------------------------------------------------------------- commands
 
@@ -131,7 +150,9 @@ def run_commands(data: bytes) -> Hashable:
     assert len(results) == len(proposals)
     commands = [command for proposal in proposals for command in proposal.commands]
     # Each command can change a file, later ones can flush all of these, and a file that is due takes a version, too.
-    renames = sum(isinstance(each, Rename | RenameAll) for each in commands)  # Each may take two for every file.
+    renames = sum(
+        isinstance(each, Rename | RenameAll | RevertAll) for each in commands
+    )  # Each may take two for every file.
     assert version <= one.version <= version + 2 * (len(commands) + 1) * (1 + renames)
     assert one.state_hash() == two.state_hash() == restored(one.snapshot()).state_hash()
     one.advance(2**62)
@@ -146,7 +167,7 @@ def _encodings() -> list[bytes]:
     return [
         encode(*batch, cluster_version=version)
         for batch in BATCHES
-        for version in (1, 2)
+        for version in (1, 2, 3)
         if version >= _needed_version(batch)
     ]
 
@@ -155,7 +176,7 @@ _PREPARATION: Final = encode(write(b"a", b"before"), write(b"due", b"expires", 1
 
 COMMANDS = Target(
     "commands",
-    (batches, legacy, fields, columns, *_STORE),
+    (batches, legacy, fields, columns, *_STORE, *_KEPT),
     run_commands,
     (BadBatch,),
     _encodings,

@@ -8,6 +8,8 @@ from typing import Any, Final
 
 from fileserver.model.commands import BY_PREFIX_FILES_MAX, PREFIXES_MAX, TRANSACTION_COMMANDS_MAX
 from fileserver.model.files import ATTRIBUTES_BYTES_MAX, DATE_US_MAX
+from fileserver.model.kept import AGE_US_MAX, PURGED_AT_ONCE
+from fileserver.model.lifecycle import LIFECYCLE_BYTES_MAX, LIFECYCLE_RULES_MAX
 from fileserver.model.multipart import PARTS_MAX
 from fileserver.model.users import SETTINGS_BYTES_MAX, hash_token
 from fileserver.protocol.details import JSON_BYTES_MAX
@@ -48,6 +50,28 @@ _FIELDS: Final = {
         (b"copy a/1 c/1\r\nrename c/1 c/2\r\nrename-all c/ d/\r\ndelete-all d/\r\n",),
         [b"rename-all b/ c/\r\n" * (PREFIXES_MAX + step) for step in (0, 1)],
     ),
+    "many_versions": Field(
+        (b"write a/1 1\r\nx\r\nappend a/1 1\r\ny\r\n",),
+        [b"append a/1 1\r\ny\r\n" * count for count in (PURGED_AT_ONCE, PURGED_AT_ONCE + 1, 5000)],
+    ),
+    "state": Field((b"0", b"1", b"1", b"2"), (b"3", *NUMBERS)),
+    "microseconds": Field((b"*", b"0", b"1000000"), (*NUMBERS, *around(AGE_US_MAX))),
+    "versions": Field((b"*", b"0", b"2"), (*NUMBERS, *around(AGE_US_MAX))),
+    **dict.fromkeys(("folders", "deleted", "is-prefix", "is-date"), Field((b"0", b"1"), NUMBERS)),
+    "bucket": Field((b"a/", b"b/"), WORDS),
+    "details": Field(
+        (b"18,1,1,1,2,2,0,1,anna",),
+        (*WORDS, *(b"%b,1,1,1,2,2,0,%b," % (number, number) for number in NUMBERS)),
+    ),
+    "lifecycle_content": Field(
+        (b"", b'{"id":"old","noncurrent_days":1,"expires_markers":true}\n'),
+        (
+            *(b'{"id":"x","%b":%b}' % (key, it) for key in (b"days", b"date_us", b"prefix") for it in NUMBERS),
+            *(b'{"id":"x","days":1}\n' * (LIFECYCLE_RULES_MAX + step) for step in (0, 1)),
+            *(b'{"id":"x"}'.ljust(LIFECYCLE_BYTES_MAX + step) for step in (0, 1)),
+            *(b"{}", b"[]", b"\xff", b"[" * 50_000, rb'{"id":"\ud800","prefix":"\ud800"}'),
+        ),
+    ),
     "upload": Field((b"one", b"two"), WORDS),
     "part": Field((b"1", b"2"), (*NUMBERS, *around(PARTS_MAX))),
     "revision": Field((b"100",), NUMBERS),
@@ -70,7 +94,7 @@ _FIELDS: Final = {
     "numbytes": templates.CONTENT_SIZE,
     "content": templates.CONTENT,
     "exptime": templates.SECONDS,
-    **dict.fromkeys(("version", "after", "to"), templates.VERSION),
+    **dict.fromkeys(("version", "after", "to", "at", "before", "when"), templates.VERSION),
     **dict.fromkeys(("first", "count", "flags", "id"), templates.NUMBER),
     **dict.fromkeys(("bytes", "files"), Field((b"0", b"100000"), NUMBERS)),
     "from": Field((templates.RECENT, b"a/"), (*NUMBERS, *WORDS)),
@@ -105,6 +129,7 @@ _CONTENTS: Final = {
     "add-user": "user_content",
     "change-user": "user_content",
     "import-end": "backup_content",
+    "lifecycle": "lifecycle_content",
     "members": "members_content",
     "upload-complete": "parts_content",
 }
@@ -157,6 +182,11 @@ def grammar(server: Mapping[str, Any]) -> Grammar:
         "upload-begin a/1 one\r\nupload-part a/1 one {part} {numbytes}\r\n{content}\r\nparts a/1 one {count}\r\n",
         "upload-begin a/2 one\r\nupload-copy a/1 * {first} {count} a/2 one 1\r\nuploads {count} {prefix}\r\n",
         "upload-begin c one\r\nupload-part c one 1 0\r\n\r\nupload-complete c one 99 {numbytes}\r\n{parts_content}\r\n",
+        "keep 1 0 0 a/\r\n{many_versions}versions a/1\r\nall-versions {count}\r\nrevert-all {at} a/\r\npurge * 1\r\n",
+        "keep 1 * * a/\r\nwrite a/1 1\r\nx\r\nread a/1 @{at}\r\ninfo a/1 @{at}\r\nfetch a/1 {first} {count} @{at}\r\n",
+        "keep {state} * 1 a/\r\ndelete a/1\r\nmark-deleted a/1\r\ndelete-version a/1 {version}\r\nversion a/1 *\r\n",
+        "keep 1 0 0\r\n{many_files}delete-all many/\r\npast {at} {count} 1\r\nrevert-all {at}\r\nkeep 0 1 *\r\n",
+        "begin\r\nrevert a/1 {version}\r\ncopy-version a/1 {version} {target}\r\nmark-deleted {name}\r\ncommit\r\n",
         "checkpoint now\r\nstatus\r\ncompare now {other}\r\n",
     ]
     fields = {**_FIELDS, "members_content": _members(server)}
