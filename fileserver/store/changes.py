@@ -350,8 +350,7 @@ class Changes:
         if state.table.quotas.by_prefix:
             self._check_quotas()
         if state.kept.rules.by_prefix:
-            for change in self._changes():
-                state.kept.record(change)
+            state.kept.record(self._changes())
         if self._upload_change is not None:
             state.change_upload(self._upload_change)
         if self._version > state.version + 1 and history.transactions is not None:

@@ -14,7 +14,7 @@ Theory of operation
 from __future__ import annotations
 
 from bisect import bisect_right
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from itertools import accumulate, repeat
 
 from fileserver.model.commands import Aborted, Command, Proposal, Result, Staged
@@ -166,15 +166,15 @@ def _write_all(state: State, writes: Writes) -> range | None:
             return None
     deadlines = tuple(map(deadline_after, writes.exptimes, repeat(clock_us))) if writes.exptimes else ()
     if state.kept.rules.by_prefix:
-        _keep_replaced(state, writes, authors)
+        state.kept.record(_with_rules(state, writes, authors))
     replaced = state.table.put_all(names, last_version, deadlines, writes.contents, state.date_us)
     state.version += len(names)
     state.history.add_writes((names, writes.contents, writes.sizes, clock_us, deadlines, authors), *replaced)
     return versions
 
 
-def _keep_replaced(state: State, writes: Writes, authors: Sequence[bytes]) -> None:
-    """Record the writes that have a rule, before the table changes. The others of the run keep their shortcut."""
+def _with_rules(state: State, writes: Writes, authors: Sequence[bytes]) -> Iterator[Change]:
+    """Yield the writes that have a rule, before the table changes. The others of the run keep their shortcut."""
     written: dict[Name, File] = {}
     for at in state.kept.rules.covered(writes.names):
         name, version, date_us = writes.names[at], state.version + 1 + at, state.date_us
@@ -183,7 +183,7 @@ def _keep_replaced(state: State, writes: Writes, authors: Sequence[bytes]) -> No
         )
         new = written[name] = File(version, 0, writes.sizes[at], writes.contents[at], (), date_us)
         client = authors[at] if authors else b""
-        state.kept.record(Change(name, old, new, version, version, date_us, state.clock_us, client, False, unused))
+        yield Change(name, old, new, version, version, date_us, state.clock_us, client, False, unused)
 
 
 def _are_permitted(state: State, writes: Writes) -> bool:

@@ -128,18 +128,18 @@ class Store(State):
 
     def _expire(self, files: int) -> None:
         if self.kept.rules.by_prefix:
-            self._keep_expiring(files)
+            self.kept.record(self._expiries(files))
         for name, file in self.table.expire(files):
             self.history.add_replaced(name, file)
             self.history.add_removal(EventKind.EXPIRE, name, file.deadline_us)
         self.version += files
         self.history.trim(self.clock_us)
 
-    def _keep_expiring(self, files: int) -> None:
+    def _expiries(self, files: int) -> Iterator[Change]:
         for version, (deadline_us, _, name) in enumerate(self.table.deadlines[:files], self.version + 1):
             date_us = min(self.date_us + deadline_us - self.dated_clock_us, DATE_US_MAX)
             change = Change(name, self.table.get(name), None, version, version, date_us, deadline_us)
-            self.kept.record(change._replace(old_unused_bytes=self.table.unused.get(name, 0)))
+            yield change._replace(old_unused_bytes=self.table.unused.get(name, 0))
 
     def upgrade(self, cluster_version: int) -> None:
         """Use a higher cluster version from now on. Snapshots of the store neither contain nor change it."""

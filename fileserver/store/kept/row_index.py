@@ -13,7 +13,8 @@ Theory of operation
 from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
-from collections.abc import Iterator, Sequence
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Sequence
 from functools import cache, partial
 from itertools import compress, groupby
 from struct import Struct
@@ -27,6 +28,7 @@ from fileserver.store.kept.row import ANY_ROW, CURRENT, KEPT, NULL, NUMBERS, Row
 
 BUCKET_ROWS_MAX: Final = 96
 BUCKET_ROWS_MIN: Final = 24
+_MERGED_ROWS_MIN: Final = 5
 _NUMBER_FIELDS: Final = Row._fields[NUMBERS]
 _PACKED: Final = Struct(f"={len(_NUMBER_FIELDS)}q")
 _COLUMNS: Final = {field: slice(at, None, len(_NUMBER_FIELDS)) for at, field in enumerate(_NUMBER_FIELDS)}
@@ -124,6 +126,17 @@ class Span(NamedTuple):
         )
         return tuple.__new__(Span, (*columns, kept, charged_bytes, newest))
 
+    def merged(self, rows: Iterable[Row]) -> Span:
+        """Return the span with more rows, which replace those with their names and ids."""
+        size = _PACKED.size
+        packed = (self.numbers[start : start + size] for start in range(0, len(self.numbers), size))
+        own = zip(self.names, self.flags, packed, self.contents, self.attributes, self.clients, strict=True)
+        by_key = dict(zip(zip(map(path_of, self.names), self.names, self.column("id"), strict=True), own, strict=True))
+        for row in rows:
+            by_key[path_of(row.name), row.name, row.id] = (*row[:2], _PACKED.pack(*row.numbers), *row[-3:])
+        names, flags, numbers, *others = zip(*map(by_key.__getitem__, sorted(by_key)), strict=True)
+        return Span.of(names, bytes(flags), b"".join(numbers), *others)
+
 
 class RowIndex:
     """A sorted set of rows. It must not change while one of its iterators is in use; iterate over a `copy` then."""
@@ -151,6 +164,18 @@ class RowIndex:
         old = found if found is not None and found.id == first.id else None
         self._splice(number, place, place + (old is not None), rows)
         return old
+
+    def put_all(self, rows: Iterable[Row]) -> None:
+        """Add or replace rows in any order. Neighbours take a fraction of the time that `put` would."""
+        by_bucket = defaultdict[int, list[Row]](list)
+        for row in rows:
+            by_bucket[bisect_right(self._bounds, (path_of(row.name), row.name, row.id))].append(row)
+        for number, own in sorted(by_bucket.items(), reverse=True):  # Splitting a bucket moves the later ones.
+            if len(own) >= _MERGED_ROWS_MIN:
+                self._replace(number, self._buckets[number].merged(own))
+                continue
+            for row in own:
+                self.put(row)
 
     def remove(self, row: Row) -> None:
         """Remove a row, which must be there."""

@@ -109,13 +109,41 @@ class VersionTable:
             seen.add(name)
         return growth
 
-    def record(self, change: Change) -> None:
-        """Keep what a change replaces if a rule says so, and add the row of the change."""
+    def record(self, changes: Iterable[Change]) -> None:
+        """Keep what changes replace wherever a rule says so, and add the rows of the changes.
+
+        A rename of a folder has 10,000 changes. So the rows are added together, until a file comes up again.
+        """
+        waiting: dict[Name, KeepRule] = {}
+        rows: list[Row] = []
+        for change in changes:
+            if (rule := self.rules.in_force(change.name)) is not None:
+                if change.name in waiting:
+                    self._add(rows, waiting)
+                    waiting, rows = {}, []
+                waiting[change.name] = rule
+                rows += self._rows_for(change, rule)
+        if waiting:
+            self._add(rows, waiting)
+
+    def _add(self, rows: list[Row], rules: dict[Name, KeepRule]) -> None:
+        """Add counted rows, and remove the versions that they push beyond the limits of their files."""
+        if rows and len(rules) == 1:
+            self.index.put(*rows)
+        else:
+            self.index.put_all(rows)
+        for name, rule in rules.items():
+            if rule.versions and (oldest := self._oldest_beyond(rule, name, rule.versions)):
+                self.remove_with_marker(oldest)
+
+    def _rows_for(self, change: Change, rule: KeepRule) -> list[Row]:
+        """Return the completed last row of the file and that of the change, if any, and count them."""
         name, old, new, version, since, date_us, clock_us, client, is_append, _ = change
-        rule = self.rules.in_force(name)
-        if rule is None:
-            return
-        last = self._last_row(name, old)
+        stored = self.index.last_of(name)
+        if stored is not None and stored.flags & CURRENT and (old is None or old.version != stored.version):
+            self.remove(stored)  # Its file expired while a backup was restored.
+            stored = self.index.last_of(name)
+        last = stored if old is None else self.index.row_after(stored, name, old)
         if rule.state is not RuleState.KEEPING:
             last = self._drop_unkept(rule, change, last)
         rows = []
@@ -125,25 +153,17 @@ class VersionTable:
                 rows.append(self._completed(last, change))
             elif not last.until:
                 rows.append(last._replace(until=since, until_us=date_us, until_clock_us=clock_us))
+            if rows and last is stored:
+                self._count(last, -1)
         if rule.state is not RuleState.ENDED:
             flags = (MARKER if new is None else CURRENT) | NULL * (rule.state is RuleState.SUSPENDED)
             row = Row(name, flags, version, version, since, date_us, client=client)
             if is_append and new is not None and rows and rows[0].flags & KEPT:
                 row = row._replace(flags=flags | HAS_CONTENT, size=new.size, content=new.content)
             rows.append(row)
-        if rows:
-            self.put(*rows)
-        if rule.versions and (oldest := self._oldest_beyond(rule, name, rule.versions)):
-            self.remove_with_marker(oldest)
-
-    def _last_row(self, name: Name, file: File | None) -> Row | None:
-        last = self.index.last_of(name)
-        if last is not None and last.flags & CURRENT:
-            if file is not None and file.version == last.version:
-                return last
-            self.remove(last)  # Its file expired while a backup was restored.
-            last = self.index.last_of(name)
-        return last if file is None else self.index.row_after(last, name, file)
+        for row in rows:
+            self._count(row, 1)
+        return rows
 
     @staticmethod
     def _keeps(rule: KeepRule, row: Row) -> bool:
@@ -182,7 +202,7 @@ class VersionTable:
             return None
         oldest = self.index.next_of(name, mask=KEPT)
         assert oldest is not None, "it was just counted"
-        return oldest if self.rules.limiting(name, oldest.until) == rule else None
+        return oldest if (self.rules.limiting(name, oldest.until) or rule).prefix == rule.prefix else None
 
     # Changes of rows
 

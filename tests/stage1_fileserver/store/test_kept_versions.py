@@ -428,6 +428,17 @@ def test_a_prefix_that_ends_within_an_escape_selects_by_name(store):
     assert store.kept.usage(b"s/a%2") == (2, 2)
 
 
+def test_many_changes_at_once_keep_what_they_would_one_by_one(store):
+    single = restored(store.snapshot())
+    names = [b"s/%d%b" % (n, b"%20" * (n % 3)) for n in range(300)]
+    for step in (1, 1, 7, 50):
+        writes = [write(name, name) for name in names[::step]]
+        run(store, *writes)
+        for each in writes:
+            run(single, each)
+    assert (rows_of(store), store.state_hash()) == (rows_of(single), single.state_hash())
+
+
 def test_removing_the_last_of_many_rows(store):
     run(store, *[write(b"s/a")] * 200)
     run(store, *(propose(Purge(b"s/a", version)) for version in range(200, 10, -1)))
