@@ -15,7 +15,7 @@ from fileserver.client import Client
 from tests.stage4_cluster.s3.test_s3_api import Bucket, error_of, raw, s3_client
 
 BUCKETS = (f"versions-{number}" for number in itertools.count())
-MISSING_ID = "00000000ffffffff"
+MISSING_ID = "v00000000ffffffff"
 
 
 class Versioned(Bucket):
@@ -209,6 +209,10 @@ def test_a_rule_and_a_delete_of_another_protocol_are_seen_at_once(cluster, s3):
     assert bucket.get_bucket_versioning()["Status"] == "Enabled"
     bucket.remove(each for each in bucket.versions() if each[2])
     assert bucket.get("k") == b"one"
+    bucket.remove(bucket.versions())
+    bucket.delete_bucket()
+    bucket.create_bucket()  # The rule isn't the bucket's own, so it stays, and has kept the bucket's marker.
+    assert (bucket.get_bucket_versioning()["Status"], bucket.versions()) == ("Enabled", set())
 
 
 def test_lifecycle_rules_are_returned_as_they_were_given(plain):

@@ -8,7 +8,14 @@ import time
 from contextlib import suppress
 from typing import Final
 
-from fileserver.client.errors import BadRequestError, ClientError, DeniedError, NoSuchFileError, VersionError
+from fileserver.client.errors import (
+    BadRequestError,
+    ClientError,
+    DeniedError,
+    NoSuchFileError,
+    NotAppliedError,
+    VersionError,
+)
 from fileserver.client.session import expect, versions_in
 from fileserver.gateway.http.messages import Response
 from fileserver.gateway.s3 import xml
@@ -145,8 +152,9 @@ async def _delete_with_rules(call: S3Call, marker: File | None, rules: BucketRul
         await session.change(SetLifecycle(name, b""))
     try:
         await _delete_marker(call, marker)
-    except S3Error as error:
-        if rules.lifecycle and error.code != "NoSuchBucket":
+    except (S3Error, BadRequestError, NotAppliedError) as error:
+        is_gone = isinstance(error, S3Error) and error.code == "NoSuchBucket"
+        if rules.lifecycle and not is_gone:
             await session.change(SetLifecycle(name, encode_lifecycle(rules.lifecycle)))
         raise
     with suppress(ClientError):  # The bucket is gone in any case, and a leftover rule only keeps too much.

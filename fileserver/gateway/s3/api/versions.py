@@ -24,12 +24,13 @@ MARKER_HEADER: Final = "x-amz-delete-marker"
 _NULL: Final = "null"
 _YEAR_10000_US: Final = 253_402_300_800 * MICROSECONDS
 """HTTP has no form for later dates."""
-_is_id: Final = re.compile(r"[0-9a-f]{16}").fullmatch
+_is_id: Final = re.compile(r"v[0-9a-f]{16}").fullmatch
+"""The letter keeps YAML and spreadsheets from reading an id as a number."""
 
 
 def format_id(version_id: int) -> str:
     """Return an id, or `NULL_ID`, as clients see it."""
-    return _NULL if version_id == NULL_ID else f"{version_id:016x}"
+    return _NULL if version_id == NULL_ID else f"v{version_id:016x}"
 
 
 def id_of(version: Version) -> str:
@@ -43,9 +44,9 @@ def parse_id(text: str | None, parameter: str = "versionId") -> int | None:
         return None
     if text == _NULL:
         return NULL_ID
-    if not (_is_id(text) and 0 < int(text, 16) < VERSION_MAX):
+    if not (_is_id(text) and 0 < int(text[1:], 16) < VERSION_MAX):
         raise invalid_argument(parameter, text, "Invalid version id specified")
-    return int(text, 16)
+    return int(text[1:], 16)
 
 
 def requested_id(call: S3Call) -> int | None:
