@@ -38,6 +38,7 @@ async def read(request: Request, session: RequestSession) -> Response:
 
 async def _read_at(request: Request, session: RequestSession, name: bytes, given: Mapping[str, bytes]) -> Response:
     """Read the version that a file had at an instant."""
+    conditions_in(request.headers)  # A malformed header is reported even if the state isn't known.
     past, wanted = instants.Past(session, name, is_prefix=False), number(given, "version")
     instant = await past.instant(given)
     headers = instants.headers_for(instant)
