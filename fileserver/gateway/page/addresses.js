@@ -10,7 +10,15 @@ export function fileAddress(path, tab = "") {
   return `#/file/${readable(path)}${tab && `?${tab}`}`;
 }
 
-/** Return what the present address asks for: "#/overview", "#/files/<folder>", "#/file/<path>?<tab>" or "#/changes". */
+/** Return the address of a folder's deleted files, or of its state at a version or date. */
+export function pastAddress(folder, at = "") {
+  return `#/past/${readable(folder)}${at === "" ? "" : `?${at}`}`;
+}
+
+/**
+ * Return what the present address asks for: "#/overview", "#/files/<folder>", "#/file/<path>?<tab>",
+ * "#/past/<folder>?<tab>" or "#/changes".
+ */
 export function currentAddress() {
   const [, kind = "", encoded = "", tab = ""] = /^#\/([a-z]*)\/?([^?]*)\??(.*)$/.exec(location.hash) ?? [];
   return { kind, path: decoded(encoded), tab };

@@ -13,9 +13,11 @@ import { FilesView } from "./files/view.js";
 import { createFrame } from "./frame.js";
 import { OverviewView } from "./overview/view.js";
 import { Settings } from "./parts/settings.js";
+import { Kept } from "./past/requests.js";
+import { PastView } from "./past/view.js";
 import { handleShortcuts } from "./shortcuts.js";
 
-const VIEWS = { overview: OverviewView, files: FilesView, file: FilesView, changes: ChangesView };
+const VIEWS = { overview: OverviewView, files: FilesView, file: FilesView, past: PastView, changes: ChangesView };
 
 const settings = new Settings();
 const session = new Session(settings);
@@ -23,10 +25,11 @@ const servers = new Servers(session);
 const cluster = new Cluster(servers);
 const history = new History(servers);
 const files = new Files(servers, settings);
+const kept = new Kept(servers, files);
 const uploads = new Uploads(servers, cluster, files);
 
 /** What every view gets. */
-const page = { settings, session, servers, cluster, history, files, uploads };
+const page = { settings, session, servers, cluster, history, files, kept, uploads };
 
 let shown = null;
 
@@ -39,7 +42,7 @@ function route() {
     shown = new View(page);
     document.getElementById("view").replaceChildren(shown.element);
   }
-  frame.mark(View, shownPath(address.path));
+  frame.mark(View === PastView ? FilesView : View, shownPath(address.path));
   shown.show(address);
 }
 

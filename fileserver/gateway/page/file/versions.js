@@ -1,10 +1,10 @@
-/** The kept versions of a file: what each changed, and a way back. */
+/** The versions of a file that the history or a rule has: what each changed, and a way back. */
 
 import { shownPath } from "../files/paths.js";
 import { SHOWN_BYTES_MAX } from "../files/requests.js";
 import { attempt, notify } from "../parts/dialogs.js";
 import { element, fill } from "../parts/elements.js";
-import { ago, exactTime, size } from "../parts/format.js";
+import { ago, date, exactTime, size } from "../parts/format.js";
 import { icon } from "../parts/icons.js";
 import { comparison } from "./comparison.js";
 import { imageType, textOf } from "./kinds.js";
@@ -19,7 +19,10 @@ export class Versions {
   #page;
   #path;
   #file = null;
+  /** What the history has, and that together with the kept versions. Both have the newest first. */
+  #logged = [];
   #changes = [];
+  #loads = 0;
   #chosen = null;
   #shownMax = SHOWN_AT_ONCE;
   #list = element("ol", { "aria-label": "Versions" });
@@ -40,12 +43,15 @@ export class Versions {
   /** Load the versions, now that the file is as given. Null: there is no such file. */
   async show(file) {
     this.#file = file;
+    const load = ++this.#loads;
     await attempt(async () => {
-      const known = this.#changes;
+      const known = this.#logged;
       const news = known.length > 0 ? await this.#load(known[0].version + 1) : [];
-      this.#changes = news.length > 0 ? [...news, ...known] : await this.#load();
+      const logged = news.length > 0 ? [...news, ...known] : await this.#load();
+      const kept = await this.#page.kept.versions(this.#path, this.#shownMax + 1, this.#closed.signal);
+      if (load === this.#loads) [this.#logged, this.#changes] = [logged, merged(logged, kept)];
     });
-    if (this.#closed.signal.aborted) return;
+    if (this.#closed.signal.aborted || load !== this.#loads) return;
     if (this.#changes.length === 0) {
       const text =
         file === null
@@ -87,13 +93,13 @@ export class Versions {
               "aria-pressed": String(change.version === version),
               onclick: () => this.#choose(change.version),
             },
-            element("strong", {}, change.atMs === null ? "Before that" : ago(change.atMs)),
+            element("strong", {}, change.atMs === null ? "Before that" : (change.isKept ? date : ago)(change.atMs)),
             element(
               "span",
               {},
               change.atMs === null ? "replaced content" : `${change.client ?? ""} ${WHAT[change.what]}`,
             ),
-            element("small", {}, `version ${change.version}`),
+            element("small", {}, `version ${change.version}${change.isKept ? ", kept" : ""}`),
           ),
         ),
       ),
@@ -110,7 +116,7 @@ export class Versions {
 
   #showOlder() {
     this.#shownMax += SHOWN_AT_ONCE;
-    this.#choose(this.#chosen);
+    this.show(this.#file);
   }
 
   async #showChange(version) {
@@ -178,12 +184,29 @@ export class Versions {
 
   async #restore(change, content) {
     await attempt(async () => {
-      const expiresAtMs = (await this.#page.files.info(this.#path))?.expiresAtMs ?? null;
-      const isWhole = content.bytes.length === content.size;
-      const whole = isWhole ? content.bytes : await this.#page.files.readBlob(this.#path, change.version);
-      if (whole === null) throw new Error("The content of this version is no longer kept.");
-      await this.#page.files.write(this.#path, whole, this.#file?.version ?? null, expiresAtMs);
+      const present = this.#file?.version ?? null;
+      const isReverted = change.isKept && (await this.#page.kept.revert(this.#path, change.version, present));
+      if (!isReverted) await this.#writeAgain(change, content, present);
       notify(`${shownPath(this.#path)} is as it was in version ${change.version}`);
     });
   }
+
+  /** Upload a version that only the history has. */
+  async #writeAgain(change, content, present) {
+    const expiresAtMs = (await this.#page.files.info(this.#path))?.expiresAtMs ?? null;
+    const isWhole = content.bytes.length === content.size;
+    const whole = isWhole ? content.bytes : await this.#page.files.readBlob(this.#path, change.version);
+    if (whole === null) throw new Error("The content of this version is no longer kept.");
+    await this.#page.files.write(this.#path, whole, present, expiresAtMs);
+  }
+}
+
+/** Return both lists as one. Kept versions have exact dates, and only the history tells appends and expiries apart. */
+function merged(logged, kept) {
+  const byVersion = new Map(logged.map((change) => [change.version, change]));
+  for (const each of kept) {
+    const { what = each.what, client = null, atMs = null } = byVersion.get(each.version) ?? {};
+    byVersion.set(each.version, { ...each, what, client: each.client ?? client, atMs: each.atMs ?? atMs });
+  }
+  return [...byVersion.values()].sort((one, other) => other.version - one.version);
 }

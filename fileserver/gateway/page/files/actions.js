@@ -4,6 +4,7 @@ import { currentAddress, fileAddress, folderAddress } from "../addresses.js";
 import { ask, attempt, notify } from "../parts/dialogs.js";
 import { element } from "../parts/elements.js";
 import { size } from "../parts/format.js";
+import { ruleFor } from "../past/requests.js";
 import { asFolder, folderOf, shownPath, whyInvalidPath } from "./paths.js";
 import { confirmDeletion, pathField } from "./questions.js";
 import { Conflict } from "./requests.js";
@@ -51,7 +52,7 @@ export async function createFolder({ files }, parent) {
 }
 
 /** Delete a file if it still has the version of its entry, and offer to bring it back. */
-export async function deleteFile({ files, settings }, { path, version, size: bytes }) {
+export async function deleteFile({ files, kept, settings }, { path, version, size: bytes }) {
   const isLarge = bytes > UNDO_BYTES_MAX;
   const warning = `It has ${size(bytes)}, so it may be impossible to bring it back.`;
   if (isLarge && !(await confirmDeletion(`Delete ${shownPath(path)}?`, warning))) return;
@@ -61,7 +62,13 @@ export async function deleteFile({ files, settings }, { path, version, size: byt
     const mode = await files.remove(path, version);
     settings.dropDraft(path);
     if (currentAddress().path === path) location.hash = folderAddress(folderOf(path));
-    const undo = () => attempt(() => files.write(path, before.bytes, null, before.expiresAtMs, mode));
+    const undo = () =>
+      attempt(async () => {
+        // Only the server can bring back all attributes.
+        const isReverted = ruleFor(path, (await kept.rules(path)).rules) && (await kept.revert(path, version, null));
+        if (!isReverted) await files.write(path, before.bytes, null, before.expiresAtMs, mode);
+        else if (before.expiresAtMs !== null) await files.expire(path, before.expiresAtMs);
+      });
     notify(`Deleted ${shownPath(path)}`, { action: before && { text: "Undo", run: undo } });
   });
 }

@@ -1,11 +1,11 @@
 /** Deleting and restoring many files at once. Files that somebody else changes meanwhile are left as they are. */
 
-import { currentAddress, folderAddress } from "../addresses.js";
+import { currentAddress, folderAddress, pastAddress } from "../addresses.js";
 import { ask, attempt, notify } from "../parts/dialogs.js";
 import { element, fill } from "../parts/elements.js";
 import { ago, plural, size } from "../parts/format.js";
 import { forEach } from "./parallel.js";
-import { parentOf, shownPath } from "./paths.js";
+import { folderOf, parentOf, shownPath } from "./paths.js";
 import { confirmDeletion, someOf } from "./questions.js";
 
 /** Files that the same person deletes within this time of each other are offered together. */
@@ -50,7 +50,9 @@ export async function restoreDeleted(page, folder) {
   const where = folder === "" ? "" : ` in ${shownPath(folder)}`;
   const deletions = deletionsIn((await attempt(() => page.files.changes(folder))) ?? []);
   if (deletions.length === 0) {
-    notify(`The history knows of no deleted files${where}`);
+    const first = await attempt(() => page.kept.deleted(folder, { limit: 1 }).next());
+    if (first?.value?.length > 0) location.hash = pastAddress(folder);
+    else notify(`The history knows of no deleted files${where}`);
     return;
   }
   const names = element("p", { role: "status" });
@@ -77,10 +79,17 @@ export async function restoreDeleted(page, folder) {
 }
 
 /** Write files as they were in the given versions, unless they exist. A version is null if the log doesn't have it. */
-async function restore({ files }, deleted) {
+export async function restore({ files, kept }, deleted) {
   const lost = [];
+  const { rules = [] } = (await attempt(() => kept.rules(commonFolder(deleted)))) ?? {};
   const { done, left } = await forEach(deleted, "Restored", async (file) => {
-    const version = file.version ?? (await files.replacedVersion(file.path));
+    let { version } = file;
+    // The server brings back a kept version with all its attributes. A rule that has ended may still have it.
+    if (rules.some(({ prefix }) => file.path.startsWith(prefix))) {
+      version ??= (await kept.versions(file.path, 2)).find(({ what }) => what === "write")?.version ?? null;
+      if (version !== null && (await kept.revert(file.path, version, null))) return;
+    }
+    version ??= await files.replacedVersion(file.path);
     const before = version === null ? null : await files.readBlob(file.path, version);
     if (before === null) lost.push(file);
     else await files.write(file.path, before, null, null, file.mode);
@@ -90,11 +99,19 @@ async function restore({ files }, deleted) {
   notify(`Restored ${plural(countFiles(done) - countFiles(lost), "file")}`);
 }
 
+function commonFolder(files) {
+  let folder = folderOf(files[0].path);
+  for (const { path } of files) while (!path.startsWith(folder)) folder = parentOf(folder);
+  return folder;
+}
+
 /** Return the files whose last change was to delete them, newest first: `{client, atMs, files: [{path, version}]}`. */
 function deletionsIn(changes) {
   const last = new Map();
   for (const change of changes.toReversed()) {
-    const version = last.get(change.path)?.version ?? null;
+    const before = last.get(change.path);
+    // S3 can delete a file that doesn't exist, so one deletion may follow another.
+    const version = (["delete", "expire"].includes(before?.what) ? before.previous : before?.version) ?? null;
     last.delete(change.path); // So that it moves to the end.
     last.set(change.path, { ...change, previous: version });
   }

@@ -11,14 +11,14 @@ const PAUSE_MS = 250;
 const UNASKED_MAX = 10;
 const KEEP_BLOB_MS = 60_000;
 
-/** Save each of these entries. */
-export async function download({ servers }, entries) {
+/** Save each of these entries; with `isExact`, the versions that they name instead of the present ones. */
+export async function download({ servers }, entries, { isExact = false } = {}) {
   if (entries.length > UNASKED_MAX && !(await confirmMany(entries.length))) return;
   await attempt(async () => {
-    for (const { path, isFolder } of entries) {
+    for (const { path, isFolder, version } of entries) {
       const name = baseName(path).replace(/\/$/, "");
       if (isFolder) await save(servers, zipTarget(path), `${name || "files"}.zip`);
-      else await save(servers, fileTarget(path), name);
+      else await save(servers, fileTarget(path, isExact ? { version } : {}), name);
       await new Promise((resolve) => setTimeout(resolve, PAUSE_MS));
     }
   });

@@ -154,7 +154,7 @@ export class Files {
   async move(from, to, canReplace) {
     const answer = await this.#servers.request(fileTarget(from), {
       method: "MOVE",
-      headers: { ...this.#clientName(), Destination: `/${fileTarget(to)}`, Overwrite: canReplace ? "T" : "F" },
+      headers: { ...this.clientName(), Destination: `/${fileTarget(to)}`, Overwrite: canReplace ? "T" : "F" },
       accept: [404, 412],
     });
     if (answer.ok) return;
@@ -168,7 +168,7 @@ export class Files {
   async expire(path, expiresAtMs) {
     await this.#servers.request(fileTarget(path), {
       method: "PATCH",
-      headers: { ...this.#clientName(), "Expires-In": "0", ...expiry(expiresAtMs) },
+      headers: { ...this.clientName(), "Expires-In": "0", ...expiry(expiresAtMs) },
     });
   }
 
@@ -189,21 +189,22 @@ export class Files {
   /** Return the headers of a change to a file of this version. Null: there must be no such file. */
   headers(version, expiresAtMs = null) {
     const condition = version === null ? { "If-None-Match": "*" } : { "If-Match": `"${version}"` };
-    return { ...this.#clientName(), ...condition, ...expiry(expiresAtMs) };
+    return { ...this.clientName(), ...condition, ...expiry(expiresAtMs) };
   }
 
-  #clientName() {
+  /** Return the header that says who makes a change. */
+  clientName() {
     const name = this.#settings.clientName;
     return name ? { "Client-Name": encodeURIComponent(name) } : {};
   }
 }
 
-/** Return the URL of a file, relative to any server. */
-export function fileTarget(path, parameters = {}) {
+/** Return the URL of a file, relative to any server. The routes "versions" and "revert" have the same form. */
+export function fileTarget(path, parameters = {}, route = "files") {
   // Browsers and proxies resolve "." and ".." in a URL, even percent-encoded ones, and merge slashes.
   const isPlain = !path.split("/").some((part) => ["", ".", ".."].includes(part));
-  if (isPlain) return `files/${encodeURIComponent(path)}${queryOf(parameters)}`;
-  return `files/${queryOf({ name: path, ...parameters })}`;
+  if (isPlain) return `${route}/${encodeURIComponent(path)}${queryOf(parameters)}`;
+  return `${route}/${queryOf({ name: path, ...parameters })}`;
 }
 
 /** Return the URL of a zip file with all that is in a folder, relative to any server. */
@@ -211,7 +212,8 @@ export function zipTarget(folder) {
   return `files${queryOf({ prefix: folder, format: "zip" })}`;
 }
 
-function queryOf(parameters) {
+/** Return the query of a URL, without the parameters that are null. */
+export function queryOf(parameters) {
   const given = Object.entries(parameters).filter(([, value]) => value !== null);
   return given.map(([key, value], at) => `${at === 0 ? "?" : "&"}${key}=${encodeURIComponent(value)}`).join("");
 }

@@ -1,6 +1,6 @@
 /** The view of all files: folders on the left, and the open file next to them if there is room. */
 
-import { folderAddress } from "../addresses.js";
+import { folderAddress, pastAddress } from "../addresses.js";
 import { FilePanel } from "../file/panel.js";
 import { element, fill, setText } from "../parts/elements.js";
 import { count, plural, size } from "../parts/format.js";
@@ -65,6 +65,7 @@ export class FilesView {
     this.#columns,
   );
   #folderTools = {
+    past: iconButton("calendar", "Show this folder's past", () => (location.hash = pastAddress(this.#folder))),
     restore: iconButton("history", "Restore deleted files", () => restoreDeleted(this.#page, this.#folder)),
     download: iconButton("download", "Download this folder as a zip file", () => download(this.#page, [this.#own])),
     rename: iconButton("rename", "Rename this folder", () => rename(this.#page, this.#own)),
@@ -273,7 +274,7 @@ export class FilesView {
     else if (!listing.isComplete) setText(this.#summary, `Loading: ${count(listing.loaded)} so far…`);
     else setText(this.#summary, isSearching ? `${plural(entries.length, "file")} found` : summaryOf(entries));
     for (const [name, button] of Object.entries(this.#folderTools)) {
-      const isForAnyFolder = name === "restore" || name === "download";
+      const isForAnyFolder = ["past", "restore", "download"].includes(name);
       button.hidden = isSearching || (this.#folder === "" && !isForAnyFolder);
     }
     this.#folderTools.download.hidden ||= isEmpty;

@@ -75,5 +75,6 @@ export function contents({ files, bytes, version }) {
 export function overhead({ space: used }) {
   if (!used) return "";
   const uploads = `unfinished uploads ${size(used.upload_bytes)}`;
-  return `History ${size(used.history_bytes)} · ${uploads} · log ${size(used.log_bytes)}`;
+  const kept = used.kept_versions ? ` · ${plural(used.kept_versions, "kept version")} ${size(used.kept_bytes)}` : "";
+  return `History ${size(used.history_bytes)}${kept} · ${uploads} · log ${size(used.log_bytes)}`;
 }

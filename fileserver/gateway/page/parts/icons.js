@@ -5,6 +5,7 @@ import { element, svg } from "./elements.js";
 const PATHS = {
   alert: "M8 2 14.5 13.5H1.5ZM8 6.2v3.3M8 11.4v.1",
   back: "M10 3 5 8l5 5",
+  calendar: "M2.2 3.4h11.6v10.4H2.2ZM2.2 6.6h11.6M5.2 1.8v3M10.8 1.8v3",
   changes: "M1.5 8H5l2-5 2.5 10L11.5 8h3",
   check: "m3 8.5 3.3 3.3L13 4.7",
   clock: "M8 1.8a6.2 6.2 0 1 0 0 12.4A6.2 6.2 0 0 0 8 1.8M8 4.6V8l2.4 1.6",

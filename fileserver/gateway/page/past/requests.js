@@ -1,0 +1,142 @@
+/** Requests about kept versions, earlier states, and the rules that keep them. */
+
+import { Conflict, fileTarget, queryOf } from "../files/requests.js";
+
+/**
+ * @typedef {object} Rule
+ * @property {string} prefix
+ * @property {"keeping"|"suspended"|"ended"} state
+ * @property {number|null} days null for ever
+ * @property {number|null} versions null for any number
+ * @property {{version: number, date: string|null}|null} known_since
+ * @property {number|null} kept_versions with `kept_bytes`, null if the question was about a longer prefix
+ */
+
+/** During an upgrade, a server may not know these routes, or the cluster may not have rules yet. */
+const TOO_OLD = [400, 404];
+const LISTED_AT_ONCE = 1000;
+
+/** The files aren't completely known at the time that the user wants. */
+export class Unknown extends Error {
+  constructor(body) {
+    super("The state at that time is no longer completely known.");
+    const { version, date } = JSON.parse(body).known_since;
+    this.since = { version, atMs: Date.parse(date) || null };
+  }
+}
+
+export class Kept {
+  #servers;
+  #files;
+
+  constructor(servers, files) {
+    this.#servers = servers;
+    this.#files = files;
+  }
+
+  /** Return the `rules` that apply to any file in a folder, and whether the user `isAdmin` of it. */
+  async rules(prefix, signal = null) {
+    const { ok, body } = await this.#servers.request(`rules${queryOf({ prefix })}`, {
+      as: "json",
+      accept: TOO_OLD,
+      signal,
+    });
+    return ok ? { rules: body.rules, isAdmin: body.is_admin } : { rules: [], isAdmin: false };
+  }
+
+  /** Add or replace a rule. Null is no limit. */
+  async setRule(prefix, days, versions) {
+    await this.#change("PUT", `rules${queryOf({ prefix, days, versions })}`);
+  }
+
+  async endRule(prefix) {
+    await this.#change("DELETE", `rules${queryOf({ prefix })}`, { accept: [404] });
+  }
+
+  /** Return a file's current version, kept versions and kept deletions among its newest `count`, as changes. */
+  async versions(path, count, signal = null) {
+    const found = [];
+    for (let before = null; found.length < count;) {
+      const target = fileTarget(path, { before, limit: Math.min(count, LISTED_AT_ONCE) }, "versions");
+      const { ok, body } = await this.#servers.request(target, { as: "json", accept: TOO_OLD, signal });
+      if (ok) found.push(...body.versions);
+      before = ok ? body.next : null;
+      if (before === null) break;
+    }
+    return found
+      .filter(({ kept, latest }) => kept || latest)
+      .map(({ version, client, deleted, kept, modified, renamed }) => ({
+        version,
+        client,
+        what: deleted ? "delete" : "write",
+        atMs: Date.parse(renamed ?? modified) || null,
+        isKept: Boolean(kept),
+      }));
+  }
+
+  /** Yield the deleted files below a folder in parts: `{path, version, size, atMs}`, with their last kept versions. */
+  async *deleted(prefix, { limit = LISTED_AT_ONCE, signal = null } = {}) {
+    for (let after = ""; after !== null;) {
+      const target = `deleted${queryOf({ prefix, limit, after: after || null })}`;
+      const { ok, body } = await this.#servers.request(target, { as: "json", accept: TOO_OLD, signal });
+      if (!ok) return;
+      yield body.files.map((file) => entryOf(file, file.replaced));
+      after = body.next;
+    }
+  }
+
+  /** Yield the entries that a folder had at a version or date in parts: `{instant, entries}`. @throws {Unknown} */
+  async *state(prefix, when, signal = null) {
+    for (let [after, at] = ["", when]; after !== null;) {
+      const target = `files${queryOf({ prefix, delimiter: "/", at, limit: LISTED_AT_ONCE, after: after || null })}`;
+      const { ok, body } = await this.#servers.request(target, { as: "json", accept: [410], signal });
+      if (!ok) throw new Unknown(body);
+      const files = body.files.filter(({ path, size }) => path !== prefix || size > 0);
+      yield {
+        instant: { version: body.at.version, atMs: Date.parse(body.at.date) || null },
+        entries: [
+          ...body.folders.map((path) => ({ path, isFolder: true })),
+          ...files.map((file) => entryOf(file, file.modified)),
+        ],
+      };
+      [after, at] = [body.next, body.at.version];
+    }
+  }
+
+  /**
+   * Bring back a version of a file if it still has the `present` one, or with null doesn't exist.
+   *
+   * @returns whether the version is kept
+   * @throws {Conflict}
+   */
+  async revert(path, version, present) {
+    const { ok, status } = await this.#change("POST", fileTarget(path, { version }, "revert"), {
+      headers: this.#files.headers(present),
+      accept: [404, 412],
+    });
+    if (status !== 412) return ok;
+    // A first try may have succeeded although its answer got lost.
+    const content = await this.#files.readBlob(path, version);
+    if (content !== null && (await this.#files.has(path, content))) return true;
+    throw new Conflict((await this.#files.info(path))?.version ?? null);
+  }
+
+  /** Make a folder what it was at a version. Return how many files have `changed`, and the version `before`. */
+  async revertFolder(prefix, at) {
+    const { body } = await this.#change("POST", `revert${queryOf({ prefix, at })}`, { as: "json" });
+    return { changed: body.changed, before: body.before.version };
+  }
+
+  #change(method, target, options = {}) {
+    return this.#servers.request(target, { method, headers: this.#files.clientName(), ...options });
+  }
+}
+
+/** Return the rule that keeps versions of a file, or of all that is in a folder; undefined if there is none. */
+export function ruleFor(path, rules) {
+  return rules.findLast(({ prefix, state }) => state !== "ended" && path.startsWith(prefix));
+}
+
+function entryOf({ path, version, size }, date) {
+  return { path, isFolder: false, version, size, atMs: Date.parse(date) || null };
+}

@@ -1,0 +1,232 @@
+/** The past of a folder: its deleted files, or its state at an earlier time, and the way back to either. */
+
+import { fileAddress, folderAddress, pastAddress } from "../addresses.js";
+import { restore } from "../files/bulk.js";
+import { download } from "../files/downloads.js";
+import { keyOf } from "../files/listing.js";
+import { naturalOrder, parentOf, shownPath } from "../files/paths.js";
+import { ask, attempt, notify } from "../parts/dialogs.js";
+import { element, fill, setText } from "../parts/elements.js";
+import { count, date, exactTime, plural, size } from "../parts/format.js";
+import { icon, iconButton } from "../parts/icons.js";
+import { LongList } from "../parts/long_list.js";
+import { Unknown } from "./requests.js";
+import { changeRule, describeRules, loadRules } from "./rule.js";
+
+export class PastView {
+  #page;
+  #folder = "";
+  /** The version or date that the address asks for; empty for the deleted files. */
+  #at = "";
+  #loading = new AbortController();
+  #title = element("h1", {});
+  #back = element("a", { class: "button", "aria-label": "Back to the present" }, icon("back"));
+  #rule = element("p", { class: "note" });
+  #tabs = element("nav", { class: "tabs", "aria-label": "Parts of the past" });
+  #time = element("input", { id: "time", type: "datetime-local", step: "1", required: true });
+  #timeForm = element(
+    "form",
+    { onsubmit: (event) => this.#timeChosen(event) },
+    element("label", { for: "time" }, "Time"),
+    this.#time,
+    element("button", {}, "Show"),
+  );
+  #action = element("div", { class: "group" });
+  #head = element("div", { class: "row head" });
+  #empty = element("div", { class: "empty", hidden: true });
+  #summary = element("p", { class: "summary", role: "status" });
+  #list = new LongList({
+    label: "Earlier files",
+    makeRow: (entry) => this.#row(entry),
+    keyOf: (entry) => `${this.#at} ${keyOf(entry)} ${entry.version}`,
+  });
+
+  constructor(page) {
+    this.#page = page;
+    this.element = element(
+      "section",
+      { class: "browser past", "aria-label": "The past of a folder" },
+      element("header", {}, this.#back, this.#title),
+      this.#rule,
+      this.#tabs,
+      element("div", { class: "tools" }, this.#timeForm, this.#action),
+      this.#head,
+      this.#list.element,
+      this.#empty,
+      this.#summary,
+    );
+  }
+
+  close() {
+    this.#loading.abort();
+  }
+
+  show({ path, tab }) {
+    [this.#folder, this.#at] = [path, tab];
+    this.#back.href = folderAddress(path);
+    setText(this.#title, `The past of ${shownPath(path) || "all files"}`);
+    const link = (at, text) =>
+      element("a", { href: pastAddress(path, at), "aria-current": !at === !tab ? "page" : null }, text);
+    fill(this.#tabs, link("", "Deleted files"), link(tab || new Date().toISOString(), "At an earlier time"));
+    const columns = { name: "Name", size: "Size", changed: tab ? "Modified" : "Deleted" };
+    fill(
+      this.#head,
+      Object.entries(columns).map(([kind, text]) => element("div", { class: kind }, text)),
+    );
+    this.#timeForm.hidden = !tab;
+    this.#list.reset();
+    this.#load();
+  }
+
+  async #load() {
+    this.#loading.abort();
+    this.#loading = new AbortController();
+    const { signal } = this.#loading;
+    this.#list.set([]);
+    fill(this.#action);
+    setText(this.#summary, "Loading…");
+    let rules = null;
+    try {
+      rules = await loadRules(this.#page, this.#folder, signal);
+      this.#showRules(rules);
+      await (this.#at ? this.#showState(rules.rule, signal) : this.#showDeleted(signal));
+    } catch (error) {
+      if (signal.aborted) return;
+      if (error instanceof Unknown) this.#showUnknown(error.since, rules.rule);
+      else this.#showEntries([], "The files can't be listed", error.message);
+      setText(this.#summary, "");
+    }
+  }
+
+  /** Run something for the user, and then show what has become of the folder. */
+  async #act(run) {
+    await attempt(run);
+    if (this.element.isConnected) await this.#load();
+  }
+
+  #showRules(rules) {
+    const onclick = () => this.#act(() => changeRule(this.#page, this.#folder, rules));
+    const text = rules.rule?.prefix === this.#folder ? "Change the rule" : "Add a rule";
+    fill(this.#rule, element("span", {}, describeRules(rules)), rules.isAdmin && element("button", { onclick }, text));
+  }
+
+  async #showDeleted(signal) {
+    const entries = [];
+    for await (const some of this.#page.kept.deleted(this.#folder, { signal })) {
+      entries.push(...some);
+      setText(this.#summary, `Loading: ${count(entries.length)} so far…`);
+    }
+    entries.sort((one, other) => other.atMs - one.atMs || naturalOrder(one, other));
+    this.#showEntries(entries, "No deleted files", "Files that are deleted under a rule appear here.");
+    setText(this.#summary, plural(entries.length, "deleted file"));
+    if (entries.length > 0) this.#offer("Restore all", () => this.#restoreAll(entries));
+  }
+
+  async #restoreAll(entries) {
+    const pressed = await ask({
+      title: `Restore ${plural(entries.length, "deleted file")}?`,
+      content: [element("p", {}, "This includes files that were moved away. Files that exist again stay as they are.")],
+      buttons: [{ name: "restore", text: "Restore", kind: "main" }],
+    });
+    if (pressed) await restore(this.#page, entries);
+  }
+
+  async #showState(rule, signal) {
+    const [folder, entries] = [this.#folder, []];
+    const askedMs = /^\d+$/.test(this.#at) ? null : Date.parse(this.#at);
+    this.#showTime(askedMs);
+    let instant = null;
+    for await (const part of this.#page.kept.state(folder, this.#at, signal)) {
+      entries.push(...part.entries);
+      instant = part.instant;
+      setText(this.#summary, `Loading: ${count(entries.length)} so far…`);
+    }
+    this.#showTime(askedMs ?? instant.atMs);
+    this.#showEntries(entries.sort(naturalOrder), "This folder was empty", "Choose another time.");
+    const when = `version ${instant.version}${instant.atMs ? ` (${exactTime(instant.atMs)})` : ""}`;
+    setText(this.#summary, `${plural(entries.length, "item")} at ${when}`);
+    this.#offer("Revert the folder to this", () => this.#revert(folder, instant.version, when, rule));
+  }
+
+  #showUnknown(since, rule) {
+    const from = since.atMs ? exactTime(since.atMs) : `version ${since.version}`;
+    const href = pastAddress(this.#folder, since.version);
+    this.#showEntries(
+      [],
+      "That state isn't known",
+      rule ? `This folder is completely known from ${from} on.` : "Earlier states are only known under a rule.",
+      rule && element("a", { class: "button", href }, "Show the earliest state"),
+    );
+  }
+
+  async #revert(folder, version, when, rule) {
+    const { kept } = this.#page;
+    const hint =
+      rule?.state === "keeping"
+        ? "The rule keeps what is replaced, so you can undo this."
+        : "No rule keeps what is replaced, so it may be impossible to undo this.";
+    const pressed = await ask({
+      title: `Revert ${shownPath(folder) || "all files"}?`,
+      content: [
+        element("p", {}, `All files, also in subfolders, become what they were at ${when}. Newer files are deleted.`),
+        element("p", { class: "hint" }, hint),
+      ],
+      buttons: [{ name: "revert", text: "Revert", kind: "danger" }],
+    });
+    if (!pressed) return;
+    const { changed, before } = await kept.revertFolder(folder, version);
+    const undo = () =>
+      attempt(async () => {
+        await kept.revertFolder(folder, before);
+        notify("The revert is undone");
+      });
+    if (changed === 0) notify("The folder is like that already");
+    else notify(`Reverted ${plural(changed, "file")}`, { action: { text: "Undo", run: undo } });
+    location.hash = folderAddress(folder);
+  }
+
+  #offer(text, run) {
+    fill(this.#action, element("button", { class: "main", onclick: () => this.#act(run) }, icon("history"), text));
+  }
+
+  /** Show the entries, or if there are none, a title and an explanation. */
+  #showEntries(entries, title, text, link = null) {
+    const isEmpty = entries.length === 0;
+    [this.#empty.hidden, this.#head.hidden, this.#list.element.hidden] = [!isEmpty, isEmpty, isEmpty];
+    fill(this.#empty, isEmpty && [element("h2", {}, title), element("p", {}, text), link]);
+    this.#list.set(entries);
+  }
+
+  /** The field has the local time, without a zone. */
+  #showTime(atMs) {
+    if (atMs) this.#time.valueAsNumber = Math.floor(atMs / 1000) * 1000 - new Date(atMs).getTimezoneOffset() * 60_000;
+  }
+
+  #timeChosen(event) {
+    event.preventDefault();
+    // Dates are shown to the second, so a change with the chosen date has to be included.
+    location.hash = pastAddress(this.#folder, new Date(Date.parse(this.#time.value) + 999).toISOString());
+  }
+
+  #row(entry) {
+    const { path, isFolder, atMs } = entry;
+    const name = shownPath(path.slice(this.#at ? parentOf(path).length : this.#folder.length)) || "(no name)";
+    const href = isFolder ? pastAddress(path, this.#at) : fileAddress(path, "history");
+    const cell = (kind, ...content) => element("div", { role: "gridcell", class: kind }, content);
+    const link = element("a", { tabindex: "-1", class: "name", href, title: shownPath(path) }, name);
+    const button = this.#at
+      ? iconButton("download", `Download ${name}`, () => download(this.#page, [entry], { isExact: true }))
+      : iconButton("history", `Restore ${name}`, () => this.#act(() => restore(this.#page, [entry])));
+    // The list would take Enter for opening its active row.
+    button.addEventListener("keydown", (event) => event.key === "Enter" && event.stopPropagation());
+    const row = element(
+      "div",
+      { role: "row", class: isFolder ? "row folder" : "row" },
+      cell("first", icon(isFolder ? "folder" : "file"), link),
+      cell("size", !isFolder && size(entry.size)),
+      cell("changed", atMs && element("span", { title: exactTime(atMs) }, date(atMs))),
+      cell("action", !isFolder && button),
+    );
+    return { row, update: () => {} };
+  }
+}
