@@ -167,6 +167,7 @@ class AloneBackend:
             "version": store.version,
             "files": store.files,
             "bytes": store.bytes,
+            "space": {"kept_versions": store.kept.versions, "kept_bytes": store.kept.charged_bytes},
             "max_file_bytes": self._max_file_bytes,
             "clock": self.clock_us() / MICROSECONDS,
             "state_hash": store.state_hash(),
