@@ -21,6 +21,7 @@ from fileserver.client.errors import (
     NotAppliedError,
     OutcomeUnknownError,
     ProtocolError,
+    UnknownPastError,
     UnreachableError,
     UnsupportedError,
     VersionError,
@@ -28,7 +29,18 @@ from fileserver.client.errors import (
 from fileserver.client.locks.async_lock import AsyncHeldLock, AsyncLeaderWatch, AsyncLock
 from fileserver.client.locks.lock import HeldLock, LeaderWatch, Lock
 from fileserver.client.options import DEFAULT_TIMEOUT_SECONDS
-from fileserver.client.results import Change, File, FileInfo, Leader, ListedFile, LoggedChange, Summary
+from fileserver.client.results import (
+    Change,
+    File,
+    FileInfo,
+    FileVersion,
+    Instant,
+    Leader,
+    ListedFile,
+    LoggedChange,
+    Rule,
+    Summary,
+)
 from fileserver.client.transactions import AsyncTransaction, Transaction
 from fileserver.client.watches.mirror import AsyncMirror, Mirror
 from fileserver.client.watches.snapshot import Snapshot
@@ -55,9 +67,11 @@ __all__ = [
     "Dump",
     "File",
     "FileInfo",
+    "FileVersion",
     "GoneError",
     "HeldLock",
     "IncompleteError",
+    "Instant",
     "Leader",
     "LeaderWatch",
     "ListedFile",
@@ -70,10 +84,12 @@ __all__ = [
     "NotAppliedError",
     "OutcomeUnknownError",
     "ProtocolError",
+    "Rule",
     "Snapshot",
     "Summary",
     "TlsFiles",
     "Transaction",
+    "UnknownPastError",
     "UnreachableError",
     "UnsupportedError",
     "VersionError",

@@ -7,15 +7,16 @@ import operator
 import os
 import re
 from collections.abc import Iterable, Mapping
-from datetime import timedelta
+from datetime import UTC, datetime, timedelta
 from mmap import mmap
 from typing import Any, Final, TypeAlias
 
 from fileserver.client.errors import BadRequestError
 from fileserver.config import Address
 from fileserver.model import names
-from fileserver.model.commands import ANY_VERSION, KEEP_EXPTIME, Append, Cas, Copy, Delete, Touch, Write
+from fileserver.model.commands import ANY_VERSION, KEEP_EXPTIME, Append, Cas, Copy, Delete, SetRule, Touch, Write
 from fileserver.model.files import PATH_BYTES_MAX, VERSION_MAX, Attributes
+from fileserver.model.kept import AGE_US_MAX, DAY_US, RuleState
 from fileserver.model.names import is_forbidden, is_too_long, path_of, stored_name
 from fileserver.model.users import USER_BYTES_MAX
 from fileserver.protocol.details import attributes_of
@@ -26,6 +27,8 @@ ServerList: TypeAlias = str | Address | Iterable[str | Address]
 Content: TypeAlias = bytes | bytearray | memoryview | mmap | str
 AnyPath: TypeAlias = str | bytes | os.PathLike[str]
 Seconds: TypeAlias = float | timedelta
+When: TypeAlias = int | datetime | timedelta
+"""An instant of the past: a version, a date, or an age."""
 
 _SECOND: Final = timedelta(seconds=1)
 _is_plain = re.compile(rb"[!-~]{1,%d}" % PATH_BYTES_MAX).fullmatch
@@ -136,6 +139,19 @@ def check_version(version: int) -> int:
     return _not_negative(VERSION, whole_number("the version", version))
 
 
+def check_when(at: When) -> int | datetime:
+    """Return an instant as a version, or as a date with a time zone. A date without one is in local time."""
+    if isinstance(at, timedelta):
+        if at < timedelta():
+            raise ValueError(f"an age can't be negative, as {at.total_seconds():g} s is")
+        return datetime.now(UTC) - min(at, timedelta(days=365_000))  # Dates begin with the year 1.
+    if isinstance(at, datetime):
+        return at.astimezone() if at.utcoffset() is None else at
+    if isinstance(at, bool) or not hasattr(at, "__index__"):
+        raise TypeError(f"at must be a version, a datetime or a timedelta, not {at!r}")
+    return check_version(at)
+
+
 def check_count(meaning: str, count: int) -> int:
     """Return an offset, a length or a limit. Anything beyond the protocol's numbers is beyond any file too."""
     if whole_number(meaning, count) < 0:
@@ -227,3 +243,17 @@ def touch_command(name: bytes | str, expires_in_seconds: Seconds) -> Touch:
 def copy_command(name: bytes | str, target: bytes | str, attributes: Mapping[str, str] | None) -> Copy:
     """Return the command that copies a file, with its own attributes unless others are given."""
     return Copy(encode_name(name), encode_name(target), encode_attributes(attributes), attributes is None)
+
+
+def keep_command(prefix: bytes | str, days: float | timedelta | None, versions: int | None) -> SetRule:
+    """Return the command that replaces a rule. It takes 0 for no limit, which a caller who passes 0 doesn't mean."""
+    age_us = 0
+    if days is not None:
+        number = days / timedelta(days=1) if isinstance(days, timedelta) else check_wait("days", days)
+        if not 0 < number <= AGE_US_MAX // DAY_US:
+            most = AGE_US_MAX // DAY_US
+            raise ValueError(f"days must be above 0 and at most {most}, not {number:g}; leave it out for no limit")
+        age_us = max(round(number * DAY_US), 1)
+    if versions is not None and not 0 < whole_number("versions", versions) <= AGE_US_MAX:
+        raise ValueError(f"versions must be from 1 to {AGE_US_MAX}, not {versions}; leave it out for no limit")
+    return SetRule(encode_prefix(prefix), int(RuleState.KEEPING), age_us, int(versions or 0))

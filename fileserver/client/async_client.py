@@ -11,7 +11,7 @@ from collections.abc import AsyncIterator, Iterable
 from functools import partial
 from typing import TYPE_CHECKING
 
-from fileserver.client.arguments import AnyPath, Content, Seconds, ServerList, encode_content
+from fileserver.client.arguments import AnyPath, Content, Seconds, ServerList, When, encode_content
 from fileserver.client.core.servers import Auth
 from fileserver.client.dependents import Dependents
 from fileserver.client.dump import AsyncDump
@@ -111,12 +111,13 @@ class AsyncClient(Operations):
         dry_run: bool = False,
         force: bool = False,
         all_links: bool = False,
+        at: When | None = None,
     ) -> Summary:
         """Download a file or folder as `Client.get` does. Cancelling this leaves no file half written."""
         from fileserver.client.sync import methods  # noqa: PLC0415 - it takes time, and few need it
 
         job = methods.Job(self._current_options(), delete, exclude, dry_run, force, all_links)
-        return await methods.await_in_thread(job.get, path, local)
+        return await methods.await_in_thread(job.get, path, local, at)
 
     def transaction(self) -> AsyncTransaction:
         """Collect changes in ``async with``, as `Client.transaction` does. Collecting them needs no ``await``."""

@@ -8,11 +8,12 @@ with Client(["127.0.0.1:8080", "127.0.0.1:8081"]) as client:
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
+from datetime import timedelta
 from functools import partial
 from itertools import chain
 from typing import TYPE_CHECKING, Any
 
-from fileserver.client.arguments import AnyPath, Content, Seconds, ServerList, encode_content
+from fileserver.client.arguments import AnyPath, Content, Seconds, ServerList, When, encode_content
 from fileserver.client.core.driver import run
 from fileserver.client.core.servers import Auth
 from fileserver.client.dependents import Dependents
@@ -23,7 +24,17 @@ from fileserver.client.locks.election import Observer
 from fileserver.client.locks.lock import LeaderWatch, Lock
 from fileserver.client.operations import Operations, Scan
 from fileserver.client.options import DEFAULT_TIMEOUT_SECONDS, Options
-from fileserver.client.results import File, FileInfo, Leader, ListedFile, LoggedChange, Summary
+from fileserver.client.results import (
+    File,
+    FileInfo,
+    FileVersion,
+    Instant,
+    Leader,
+    ListedFile,
+    LoggedChange,
+    Rule,
+    Summary,
+)
 from fileserver.client.transactions import Transaction
 from fileserver.client.watches.mirror import Mirror
 from fileserver.client.watches.watch import Following, Watch, Watcher
@@ -92,18 +103,26 @@ class Client:
         run(self._core.close())
 
     def read(
-        self, name: bytes | str, *, version: int | None = None, offset: int = 0, length: int | None = None
+        self,
+        name: bytes | str,
+        *,
+        version: int | None = None,
+        at: When | None = None,
+        offset: int = 0,
+        length: int | None = None,
     ) -> File:
         """Return a file with its content; with ``version``, as that change left it.
 
         ``offset`` and ``length`` select a range of the content, which ends early where the file does. ``size_bytes`` is
         still that of the whole file.
 
+        Here and in `read_into`, `info`, `dir`, `list` and `get`, ``at`` selects an `instant` of the past.
+
         Raises:
             NoSuchFileError: there is no such file, or that change belongs to another file or deleted this one.
             GoneError: the cluster no longer remembers that version.
         """
-        return run(self._core.read(name, version=version, offset=offset, length=length))
+        return run(self._core.read(name, version=version, at=at, offset=offset, length=length))
 
     def read_into(
         self,
@@ -111,6 +130,7 @@ class Client:
         file: Writable,
         *,
         version: int | None = None,
+        at: When | None = None,
         offset: int = 0,
         length: int | None = None,
     ) -> File:
@@ -119,7 +139,7 @@ class Client:
         If a server fails in the middle, another one sends the rest of the same version. Raises like `read`; part of the
         content may have been written by then.
         """
-        return run(self._core.read_into(name, file, version=version, offset=offset, length=length))
+        return run(self._core.read_into(name, file, version=version, at=at, offset=offset, length=length))
 
     def exists(self, name: bytes | str) -> bool:
         """Return whether there is such a file; for a name that ends in ``/``, whether that folder has any files."""
@@ -208,24 +228,30 @@ class Client:
         """Delete up to 5,000 files with a prefix at one instant, and return their number."""
         return run(self._core.delete_all(prefix))
 
-    def info(self, name: bytes | str) -> FileInfo:
+    def info(self, name: bytes | str, *, at: When | None = None) -> FileInfo:
         """Return all that is known about a file except its content. Raises NoSuchFileError."""
-        return run(self._core.info(name))
+        return run(self._core.info(name, at=at))
 
     def dir(
-        self, prefix: bytes | str = b"", *, recursive: bool = False, after: bytes | str = b"", limit: int | None = None
+        self,
+        prefix: bytes | str = b"",
+        *,
+        recursive: bool = False,
+        after: bytes | str = b"",
+        limit: int | None = None,
+        at: When | None = None,
     ) -> tuple[FileInfo, ...]:
         """Return the files and folders in a folder such as ``"photos/"``, at one instant and sorted by path.
 
         With ``recursive``, return all files below it, and no folders. ``after`` and ``limit`` are as for `list`.
         """
-        return run(self._core.dir(prefix, recursive=recursive, after=after, limit=limit))
+        return run(self._core.dir(prefix, recursive=recursive, after=after, limit=limit, at=at))
 
     def list(
-        self, prefix: bytes | str = b"", *, after: bytes | str = b"", limit: int | None = None
+        self, prefix: bytes | str = b"", *, after: bytes | str = b"", limit: int | None = None, at: When | None = None
     ) -> tuple[ListedFile, ...]:
         """Return the files whose names start with a prefix, sorted by path: up to ``limit``, ``after`` a name."""
-        return run(self._core.list(prefix, after=after, limit=limit))
+        return run(self._core.list(prefix, after=after, limit=limit, at=at))
 
     def update(self, name: bytes | str, function: Callable[[bytes], Content]) -> int:
         """Replace a file's content with the function's result for it, and return the new version.
@@ -244,6 +270,62 @@ class Client:
         has forgotten some of those.
         """
         return run(self._core.log(prefix, since=since, until=until))
+
+    def keep(self, prefix: bytes | str, *, days: float | timedelta | None = None, versions: int | None = None) -> None:
+        """Make or replace the rule that keeps earlier versions of the files with a prefix. Only its admins may.
+
+        A version stays until it was replaced ``days`` ago, or until its file has ``versions`` newer kept ones. Without
+        limits it stays for ever.
+        """
+        run(self._core.keep(prefix, days=days, versions=versions))
+
+    def stop_keeping(self, prefix: bytes | str) -> None:
+        """End the rule for a prefix. What it has kept stays within its limits. Raises NoSuchFileError."""
+        run(self._core.stop_keeping(prefix))
+
+    def rules(self, prefix: bytes | str = b"") -> tuple[Rule, ...]:
+        """Return the rules that apply to any name with a prefix, including ended ones that still have versions."""
+        return run(self._core.rules(prefix))
+
+    def versions(self, name: bytes | str, *, limit: int | None = None) -> tuple[FileVersion, ...]:
+        """Return the versions of a file that can be read, and its deletions, newest first. Raises NoSuchFileError."""
+        return run(self._core.versions(name, limit=limit))
+
+    def instant(self, name: bytes | str, at: When) -> Instant:
+        """Return the version and date that ``at`` stands for, for a file or a folder such as ``"photos/"``.
+
+        ``at`` is a version, a datetime (in local time unless it has a zone), or a timedelta for an age. Pass the
+        result's version as ``at`` to let several requests see the same instant.
+
+        Raises:
+            UnknownPastError: no rule has kept all that existed then.
+        """
+        return run(self._core.instant(name, at))
+
+    def revert(self, name: bytes | str, version: int) -> int:
+        """Give a file the content and attributes of a kept version, and return its new version.
+
+        Its expiry stays the same. Raises NoSuchFileError unless the version is kept or current.
+        """
+        return run(self._core.revert(name, version))
+
+    def revert_all(self, prefix: bytes | str, at: When) -> int:
+        """Make the files with a prefix what they were then, at one instant, and return how many have changed.
+
+        Newer files are deleted. Raises UnknownPastError, and BadRequestError if over 5,000 files have changed since.
+        """
+        return run(self._core.revert_all(prefix, at))
+
+    def purge(self, name: bytes | str, version: int | None = None) -> int:
+        """Remove a file's kept versions and deletions for good, or one of them, and return their number.
+
+        Only admins may. Raises NoSuchFileError if ``version`` isn't kept.
+        """
+        return run(self._core.purge(name, version))
+
+    def purge_all(self, prefix: bytes | str) -> int:
+        """Remove the kept versions and deletions of all files with a prefix for good, and return their number."""
+        return run(self._core.purge_all(prefix))
 
     def leader(self, name: bytes | str) -> Leader | None:
         """Return who leads in the `election` of this name; None if nobody does."""
@@ -328,6 +410,7 @@ class Client:
         dry_run: bool = False,
         force: bool = False,
         all_links: bool = False,
+        at: When | None = None,
     ) -> Summary:
         """Download a file, or a folder's contents into a directory, as ``bin/fs get`` does. See `put`.
 
@@ -337,7 +420,7 @@ class Client:
         from fileserver.client.sync import methods  # noqa: PLC0415 - it takes time, and few need it
 
         job = methods.Job(self._current_options(), delete, exclude, dry_run, force, all_links)
-        return methods.run_in_thread(job.get, path, local)
+        return methods.run_in_thread(job.get, path, local, at)
 
     def transaction(self) -> Transaction:
         """Return a context manager that collects changes, and makes all of them at one instant at the end.

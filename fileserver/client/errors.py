@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from itertools import pairwise
 
-from fileserver.client.results import Summary
+from fileserver.client.results import Instant, Summary
 from fileserver.config import Address
 from fileserver.model.errors import Error, Explained, Reason
 
@@ -95,6 +95,19 @@ class GoneError(ClientError):
 
     def __str__(self) -> str:
         return f"the history begins with version {self.version}"
+
+
+class UnknownPastError(GoneError):
+    """The files aren't completely known at that instant. They are from `version` on."""
+
+    def __init__(self, message: str, version: int, known_since: Instant | None) -> None:
+        super().__init__(version)
+        self.args = message, version, known_since
+        self.known_since = known_since
+        """None if no rule keeps the versions of these files."""
+
+    def __str__(self) -> str:
+        return str(self.args[0])
 
 
 class IncompleteError(ClientError):

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import suppress
+from collections.abc import AsyncIterator, Callable, Iterator, Mapping, Sequence
+from contextlib import asynccontextmanager, suppress
+from datetime import timedelta
 from itertools import starmap
 from mmap import mmap
 from typing import Any, Final, TypeGuard, cast
@@ -11,6 +12,7 @@ from typing import Any, Final, TypeGuard, cast
 from fileserver.client.arguments import (
     Content,
     Seconds,
+    When,
     append_command,
     cas_command,
     check_count,
@@ -20,25 +22,56 @@ from fileserver.client.arguments import (
     encode_client,
     encode_name,
     encode_prefix,
+    keep_command,
     touch_command,
     write_command,
 )
 from fileserver.client.core.call import Call
-from fileserver.client.core.messages import expect, files_in
+from fileserver.client.core.messages import expect, files_in, retention_in, versions_in
 from fileserver.client.core.session import Session
 from fileserver.client.errors import NoSuchFileError, UnsupportedError, VersionError
 from fileserver.client.local_file import Readable, Writable
 from fileserver.client.locks.election import read_leader
-from fileserver.client.results import File, FileInfo, Leader, ListedFile, LoggedChange, described, logged
+from fileserver.client.past import explaining_gaps, find_instant, is_folder_name, version_at
+from fileserver.client.results import (
+    File,
+    FileInfo,
+    FileVersion,
+    Instant,
+    Leader,
+    ListedFile,
+    LoggedChange,
+    Rule,
+    described,
+    logged,
+    ruled,
+    versioned,
+)
 from fileserver.client.single_reader import SingleReader
 from fileserver.client.transfers import download, upload
 from fileserver.model import files
 from fileserver.model.admin import ChangeMembers, Compare, MoveLeader
 from fileserver.model.answers import Contents, Details, EventPage, Excerpt, Metadata, Status
-from fileserver.model.commands import Append, Cas, Checkpoint, Command, DeleteAll, Proposal, Rename, RenameAll, Write
+from fileserver.model.commands import (
+    ANY_VERSION,
+    Append,
+    Cas,
+    Checkpoint,
+    Command,
+    DeleteAll,
+    Proposal,
+    Purge,
+    Rename,
+    RenameAll,
+    Revert,
+    RevertAll,
+    SetRule,
+    Write,
+)
 from fileserver.model.contents import bytes_of
 from fileserver.model.files import MICROSECONDS, VERSION_MAX
-from fileserver.model.queries import GetStatus, Info, ListFiles, Log, Read, ReadRange, Stat
+from fileserver.model.kept import PURGED_AT_ONCE, At, RuleState
+from fileserver.model.queries import GetStatus, Info, ListFiles, ListRules, ListVersions, Log, Read, ReadRange, Stat
 from fileserver.model.values import replace
 
 PAGE_FILES: Final = 1000
@@ -56,10 +89,21 @@ class Operations:
         await self.session.close()
 
     async def read(
-        self, name: bytes | str, *, version: int | None = None, offset: int = 0, length: int | None = None
+        self,
+        name: bytes | str,
+        *,
+        version: int | None = None,
+        at: When | None = None,
+        offset: int = 0,
+        length: int | None = None,
     ) -> File:
         """Return a file with its content; with ``version``, as that change left it."""
-        reply = await self.session.call(_read_query(name, version, offset, length))
+        query = _read_query(name, version, offset, length)
+        if at is None:
+            reply = await self.session.call(query)
+        else:
+            async with self._file_at(query.name, at, version) as then:
+                reply = await self.session.call(replace(query, version=then))
         file = reply.file if isinstance(reply, Excerpt) else expect(Contents, reply).file
         content = reply.content if isinstance(reply, Excerpt) else file.content
         return File(file.version, file.size, file.deadline_us // MICROSECONDS, bytes_of(content))
@@ -70,11 +114,17 @@ class Operations:
         file: Writable,
         *,
         version: int | None = None,
+        at: When | None = None,
         offset: int = 0,
         length: int | None = None,
     ) -> File:
         """Write a file's content to a binary file object, in constant memory, and return the file without it."""
-        found = await download(self.session, _read_query(name, version, offset, length), file)
+        query = _read_query(name, version, offset, length)
+        if at is None:
+            found = await download(self.session, query, file)
+        else:
+            async with self._file_at(query.name, at, version) as then:
+                found = await download(self.session, replace(query, version=then), file)
         return File(found.version, found.size, found.deadline_us // MICROSECONDS)
 
     async def exists(self, name: bytes | str) -> bool:
@@ -153,25 +203,36 @@ class Operations:
         """Delete up to 5,000 files with a prefix at one instant, and return their number."""
         return await self._change(DeleteAll(encode_name(prefix)))
 
-    async def info(self, name: bytes | str) -> FileInfo:
+    async def info(self, name: bytes | str, *, at: When | None = None) -> FileInfo:
         """Return all that is known about a file except its content. Raises NoSuchFileError."""
-        details = expect(Details, await self.session.call(Info(encode_name(name))))
+        query = Info(encode_name(name))
+        if at is None:
+            details = expect(Details, await self.session.call(query))
+        else:
+            async with self._file_at(query.name, at) as then:
+                details = expect(Details, await self.session.call(replace(query, version=then)))
         return described(details.name, details.file)
 
     async def dir(
-        self, prefix: bytes | str = b"", *, recursive: bool = False, after: bytes | str = b"", limit: int | None = None
+        self,
+        prefix: bytes | str = b"",
+        *,
+        recursive: bool = False,
+        after: bytes | str = b"",
+        limit: int | None = None,
+        at: When | None = None,
     ) -> tuple[FileInfo, ...]:
         """Return the files and folders in a folder such as ``"photos/"``, at one instant and sorted by path."""
         query = ListFiles(encode_prefix(prefix), with_details=True, with_folders=not recursive)
-        return tuple(starmap(described, await self._list(query, after, limit)))
+        return tuple(starmap(described, await self._list(query, after, limit, at)))
 
     async def list(
-        self, prefix: bytes | str = b"", *, after: bytes | str = b"", limit: int | None = None
+        self, prefix: bytes | str = b"", *, after: bytes | str = b"", limit: int | None = None, at: When | None = None
     ) -> tuple[ListedFile, ...]:
         """Return the files whose names start with a prefix, sorted by path: up to ``limit``, ``after`` a name."""
         return tuple(
             ListedFile(name, file.version, file.size, file.deadline_us // MICROSECONDS)
-            for name, file in await self._list(ListFiles(encode_prefix(prefix)), after, limit)
+            for name, file in await self._list(ListFiles(encode_prefix(prefix)), after, limit, at)
         )
 
     async def update(self, name: bytes | str, function: Callable[[bytes], Content]) -> int:
@@ -196,6 +257,52 @@ class Operations:
             await self.session.call(Log(check_version(since or 0), check_version(until or 0), encode_prefix(prefix))),
         )
         return tuple(logged(event) for page in pages for event in expect(EventPage, page).events)
+
+    async def keep(
+        self, prefix: bytes | str, *, days: float | timedelta | None = None, versions: int | None = None
+    ) -> None:
+        """Make or replace the rule that keeps earlier versions of the files with a prefix."""
+        await self.session.call(Proposal((keep_command(prefix, days, versions),)))
+
+    async def stop_keeping(self, prefix: bytes | str) -> None:
+        """End the rule for a prefix. What it has kept stays within its limits. Raises NoSuchFileError."""
+        try:
+            await self.session.call(Proposal((SetRule(encode_prefix(prefix), int(RuleState.ENDED)),)))
+        except NoSuchFileError as error:
+            error.args = (f"there is no rule for the prefix {error.name!r}",)
+            raise
+
+    async def rules(self, prefix: bytes | str = b"") -> tuple[Rule, ...]:
+        """Return the rules that apply to any name with a prefix, including ended ones that still have versions."""
+        return tuple(map(ruled, retention_in(await self.session.call(ListRules(encode_prefix(prefix)))).rules))
+
+    async def versions(self, name: bytes | str, *, limit: int | None = None) -> tuple[FileVersion, ...]:
+        """Return the versions of a file that can be read, and its deletions, newest first. Raises NoSuchFileError."""
+        query = ListVersions(encode_name(name), None if limit is None else check_count("limit", limit))
+        return tuple(map(versioned, versions_in(await self.session.call(query))))
+
+    async def instant(self, name: bytes | str, at: When) -> Instant:
+        """Return the version and date that ``at`` stands for, for a file or a folder such as ``"photos/"``."""
+        encoded = encode_prefix(name)
+        return await find_instant(self.session, encoded, at, is_prefix=is_folder_name(encoded))
+
+    async def revert(self, name: bytes | str, version: int) -> int:
+        """Give a file the content and attributes of a kept version, and return its new version."""
+        return await self._change(Revert(encode_name(name), check_version(version)))
+
+    async def revert_all(self, prefix: bytes | str, at: When) -> int:
+        """Make the files with a prefix what they were then, at one instant, and return how many have changed."""
+        encoded = encode_prefix(prefix)
+        async with explaining_gaps(self.session, encoded, is_prefix=True):
+            return await self._change(RevertAll(encoded, await version_at(self.session, encoded, at, is_prefix=True)))
+
+    async def purge(self, name: bytes | str, version: int | None = None) -> int:
+        """Remove a file's kept versions and deletions for good, or one of them, and return their number."""
+        return await self._purge(Purge(encode_name(name), ANY_VERSION if version is None else check_version(version)))
+
+    async def purge_all(self, prefix: bytes | str) -> int:
+        """Remove the kept versions and deletions of all files with a prefix for good, and return their number."""
+        return await self._purge(Purge(encode_name(prefix), is_prefix=True))
 
     async def leader(self, name: bytes | str) -> Leader | None:
         """Return who leads in the `election` of this name; None if nobody does."""
@@ -222,12 +329,32 @@ class Operations:
         await self.session.call(Compare(encode_client(checkpoint), digest.encode()))
 
     async def _list(
-        self, query: ListFiles, after: bytes | str, limit: int | None
+        self, query: ListFiles, after: bytes | str, limit: int | None, at: When | None
     ) -> Sequence[tuple[bytes, files.File]]:
         start, limit = encode_prefix(after), None if limit is None else check_count("limit", limit)
         # A server begins with the name ``start`` itself, so one more file may be needed.
         query = replace(query, start=start, limit=limit and min(limit + bool(start), VERSION_MAX))
-        return [each for each in files_in(await self.session.call(query)) if each[0] != start][:limit]
+        if at is None:
+            listing = await self.session.call(query)
+        else:
+            async with explaining_gaps(self.session, query.prefix, is_prefix=True):
+                version = await version_at(self.session, query.prefix, at, is_prefix=True)
+                listing = await self.session.call(replace(query, at=version, with_details=True))
+        return [each for each in files_in(listing) if each[0] != start][:limit]
+
+    @asynccontextmanager
+    async def _file_at(self, name: bytes, at: When, version: int | None = None) -> AsyncIterator[At]:
+        """Yield what a query about a file has in place of a version, and explain a GoneError of the block."""
+        if version is not None:
+            raise ValueError("pass either version or at, not both")
+        async with explaining_gaps(self.session, name, is_prefix=False):
+            yield At(await version_at(self.session, name, at, is_prefix=False))
+
+    async def _purge(self, command: Purge) -> int:
+        total = count = await self._change(command)
+        while count == PURGED_AT_ONCE:
+            total += (count := await self._change(command))
+        return total
 
     async def _read_with_attributes(self, name: bytes) -> files.File:
         try:

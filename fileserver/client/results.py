@@ -11,6 +11,7 @@ from fileserver.model import files
 from fileserver.model.contents import bytes_of
 from fileserver.model.events import Event, EventKind
 from fileserver.model.files import MICROSECONDS
+from fileserver.model.kept import DAY_US, KeepRule, Version, VersionKind
 from fileserver.model.names import path_of
 from fileserver.protocol.details import date_of
 
@@ -111,6 +112,46 @@ class LoggedChange(_Named):
 
 
 @attrs.frozen(slots=True)
+class FileVersion(FileInfo):
+    """An entry in the result of `Client.versions`. For a deletion, `modified` is the date of that."""
+
+    client: str
+    """The name of the client that made the change; empty if that isn't known."""
+    is_deletion: bool
+    is_latest: bool
+    is_kept: bool
+    """False for the current version, and for those that only the history has, without dates and attributes."""
+    replaced: datetime | None
+    """When a kept version was replaced or deleted."""
+
+
+@attrs.frozen(slots=True)
+class Rule:
+    """An entry in the result of `Client.rules`. None stands for no limit."""
+
+    prefix: bytes
+    state: str
+    """``keeping``; ``suspended`` through S3; or ``ended``, while the rule still has versions."""
+    days: float | None
+    versions: int | None
+    kept_versions: int
+    """With `kept_bytes`, all that is kept under the prefix; 0 unless the user may read all of it."""
+    kept_bytes: int
+
+
+@attrs.frozen(slots=True)
+class Instant:
+    """The state of some files after a version."""
+
+    version: int
+    date: datetime | None
+    """When the last of these files had been changed, or their rule made, in UTC."""
+
+    def __str__(self) -> str:
+        return f"version {self.version}" + (f" ({local_date(self.date)})" if self.date else "")
+
+
+@attrs.frozen(slots=True)
 class Leader:
     """The candidate that leads in an election."""
 
@@ -152,3 +193,26 @@ def logged(event: Event) -> LoggedChange:
     """Return the change for an event in the reply to a `log`."""
     version, kind, name, size_bytes, _, clock_us, client, _ = event
     return LoggedChange(version, _WHAT[kind], name, size_bytes, -clock_us // MICROSECONDS, client.decode())
+
+
+def versioned(version: Version) -> FileVersion:
+    """Return the result for a version in a reply."""
+    return FileVersion(
+        **attrs.asdict(described(version.name, version.file), recurse=False),
+        client=version.client.decode(),
+        is_deletion=version.is_deletion,
+        is_latest=version.is_latest,
+        is_kept=version.kind in (VersionKind.KEPT, VersionKind.MARKER),
+        replaced=date_of(version.replaced_us),
+    )
+
+
+def ruled(rule: KeepRule) -> Rule:
+    """Return the result for a rule in a reply."""
+    days, state = rule.age_us / DAY_US or None, rule.state.name.lower()
+    return Rule(rule.prefix, state, days, rule.versions or None, rule.kept_versions, rule.kept_bytes)
+
+
+def local_date(date: datetime) -> str:
+    """Return a date in the local time zone. A date without its fraction would select the version before it."""
+    return date.astimezone().isoformat(" ", "microseconds")

@@ -19,7 +19,16 @@ from fileserver.client.arguments import (
 from fileserver.client.core.driver import run
 from fileserver.client.core.messages import expect
 from fileserver.client.core.session import Session
-from fileserver.model.commands import Check, CheckPrefix, DeleteAll, Proposal, Rename, RenameAll, TransactionCommand
+from fileserver.model.commands import (
+    Check,
+    CheckPrefix,
+    DeleteAll,
+    Proposal,
+    Rename,
+    RenameAll,
+    Revert,
+    TransactionCommand,
+)
 
 
 class _Changes:
@@ -97,6 +106,10 @@ class _Changes:
     def rename(self, name: bytes | str, target: bytes | str) -> None:
         """Rename a file, and require that it exists."""
         self._add(Rename(encode_name(name), encode_name(target)))
+
+    def revert(self, name: bytes | str, version: int) -> None:
+        """Bring back a version of a file, and require that it is kept or current."""
+        self._add(Revert(encode_name(name), check_version(version)))
 
     def rename_all(self, prefix: bytes | str, target: bytes | str) -> None:
         """Replace a prefix in the names of all files that have it."""

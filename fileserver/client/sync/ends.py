@@ -8,6 +8,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from os.path import abspath, basename, exists, isdir, split
 from typing import NamedTuple
 
+from fileserver.client.arguments import When, check_when
 from fileserver.client.errors import BadRequestError, NoSuchFileError
 from fileserver.client.sync.local import Directory
 from fileserver.client.sync.parallel import gathered
@@ -55,10 +56,17 @@ async def transfers_to_put(
 
 
 async def transfers_to_get(
-    client: Remote, sources: Sequence[bytes], local: bytes | None, report: Report, rules: Rules, *, follows: bool
+    client: Remote,
+    sources: Sequence[bytes],
+    local: bytes | None,
+    report: Report,
+    rules: Rules,
+    *,
+    follows: bool,
+    at: When | None = None,
 ) -> list[Transfer]:
     """Return what ``get`` does. Missing sources are reported, unless all are missing."""
-    return _transfers(client, [await _get_ends(client, sources, local, report, follows=follows)], report, rules)
+    return _transfers(client, [await _get_ends(client, sources, local, report, follows=follows, at=at)], report, rules)
 
 
 def _transfers(client: Remote, ends: Sequence[_Ends], report: Report, rules: Rules) -> list[Transfer]:
@@ -109,13 +117,17 @@ async def _check_folders(client: Remote, path: bytes) -> None:
 
 
 async def _get_ends(
-    client: Remote, arguments: Sequence[bytes], local: bytes | None, report: Report, *, follows: bool
+    client: Remote, arguments: Sequence[bytes], local: bytes | None, report: Report, *, follows: bool, at: When | None
 ) -> _Ends:
+    when = None if at is None else check_when(at)
+
     async def find(argument: bytes) -> bytes | None:
         """An argument is a path, or else the name that another command has printed."""
         for path in dict.fromkeys((argument, path_of(argument))):
-            if (found := await _found(client, path)) is not None:
+            if (found := await (_found(client, path) if when is None else client.go_back(path, when))) is not None:
                 return found
+        if when is not None:
+            return None
         if not argument or (is_directory(argument) and (follows or len(arguments) == 1)):
             return argument
         if not is_directory(argument):
@@ -129,6 +141,8 @@ async def _get_ends(
     for missing in (argument for argument, path in found.items() if path is None):
         if follows or not paths:
             hint = "; to wait for a folder, end its path with /" if follows else ""
+            if client.shown_instant is not None:
+                hint = f" at {client.shown_instant}"
             raise NoSuchFileError(f"there is no such file or folder: {missing.decode()}{hint}")
         report.failed(missing, "there is no such file or folder")
     if len(arguments) > 1 and local is not None:

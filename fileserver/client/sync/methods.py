@@ -16,7 +16,7 @@ import anyio
 import anyio.to_thread
 from anyio.from_thread import start_blocking_portal
 
-from fileserver.client.arguments import AnyPath
+from fileserver.client.arguments import AnyPath, When
 from fileserver.client.errors import IncompleteError
 from fileserver.client.options import Options
 from fileserver.client.results import Summary
@@ -58,11 +58,11 @@ class Job:
                 await Put(transfer).run()
         return self._result()
 
-    async def get(self, path: bytes | str, local: AnyPath | None) -> Summary:
+    async def get(self, path: bytes | str, local: AnyPath | None, at: When | None = None) -> Summary:
         """Download a file or folder."""
         source, target = _remote(path), None if local is None else _local(local)
         async with Remote.connected(self._options) as client:
-            (transfer,) = await transfers_to_get(client, [source], target, self, self._rules, follows=False)
+            (transfer,) = await transfers_to_get(client, [source], target, self, self._rules, follows=False, at=at)
             self._paths_of = partial(transfer.whole_paths, is_put=False)
             with closing(transfer.directory):
                 await Get(transfer, follows=False).run()

@@ -5,11 +5,14 @@ from __future__ import annotations
 import stat
 from collections.abc import AsyncIterator, Mapping
 from contextlib import asynccontextmanager
+from datetime import datetime
 from typing import NamedTuple
 
 from fileserver.client.errors import BadRequestError, DeniedError, GoneError, NoSuchFileError
 from fileserver.client.operations import Operations
 from fileserver.client.options import Options
+from fileserver.client.past import explaining_gaps, locate
+from fileserver.client.results import Instant
 from fileserver.client.session import expect, files_in
 from fileserver.client.sync.checksums import Checksum, checksum_in
 from fileserver.client.sync.paths import is_directory
@@ -19,6 +22,7 @@ from fileserver.model.files import MTIME_ATTRIBUTE, File, Name
 from fileserver.model.metadata import MODE_ATTRIBUTE, mode_in, parse_mtime, permissions_of
 from fileserver.model.names import is_too_long, name_of, path_of
 from fileserver.model.queries import Info, ListFiles, Stat
+from fileserver.model.values import replace
 from fileserver.model.versions import REAL_FILES_SINCE
 
 
@@ -46,6 +50,8 @@ class Remote(Operations):
     """Whether the cluster version has dates and attributes."""
     has_damage = False
     """Whether a server has found damaged content, and hasn't been able to repair it."""
+    shown_instant: Instant | None = None
+    """The instant that `tree` and `find` show; None for the present."""
 
     @classmethod
     @asynccontextmanager
@@ -73,13 +79,20 @@ class Remote(Operations):
     async def tree(self, folder: bytes, limit: int | None = None) -> dict[bytes, RemoteFile]:
         """Return the files below a folder at one instant, by their relative paths."""
         query = ListFiles(_name_of_prefix(folder), limit=limit, with_details=self.keeps_attributes)
-        files = files_in(await self.session.call(query))
+        if self.shown_instant is None:
+            files = files_in(await self.session.call(query))
+        else:
+            async with explaining_gaps(self.session, query.prefix, is_prefix=True):
+                files = files_in(await self.session.call(replace(query, at=self.shown_instant.version)))
         return {path_of(name)[len(folder) :]: _described(name, file) for name, file in files}
 
     async def find(self, path: bytes) -> RemoteFile | None:
         """Return the file with this path, if there is one."""
         name = name_of(path)
         try:
+            if self.shown_instant is not None:
+                async with self._file_at(name, self.shown_instant.version) as then:
+                    return _described(name, expect(Details, await self.session.call(Info(name, version=then))).file)
             if self.keeps_attributes:
                 return _described(name, expect(Details, await self.session.call(Info(name))).file)
             return _described(name, expect(Metadata, await self.session.call(Stat(name))).file)
@@ -94,6 +107,16 @@ class Remote(Operations):
             return bool(await (self.tree(path, limit=1) if is_directory(path) else self.find(path)))
         except DeniedError:  # A permission for conf/ doesn't include conf.
             return False
+
+    async def go_back(self, path: bytes, at: int | datetime) -> bytes | None:
+        """Show an instant of the past from now on. Return the file that had a path then, or else the folder."""
+        if is_too_long(name := _name_of_prefix(path)):
+            return None
+        found = await locate(self.session, name, at, prefers_folder=False)
+        # A date stands for each source's last change. The latest of those shows all sources as they were at that date.
+        if self.shown_instant is None or self.shown_instant.version < found.instant.version:
+            self.shown_instant = found.instant
+        return path_of(found.name) if found.existed else None
 
     async def may_read_all(self, folder: bytes) -> bool:
         """Return whether the user may read all of a folder. Otherwise listings silently leave out files."""
