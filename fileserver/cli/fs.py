@@ -11,6 +11,7 @@ import os
 import signal
 import sys
 from collections.abc import Callable
+from datetime import datetime
 from typing import Any, Final
 
 import click
@@ -29,6 +30,7 @@ from fileserver.cli.common import (
 from fileserver.cli.fs_commands.admin import status_table
 from fileserver.cli.fs_commands.admin.backup import backup, copy, restore
 from fileserver.cli.fs_commands.admin.certificates import certificates
+from fileserver.cli.fs_commands.admin.keeping import keep, purge
 from fileserver.cli.fs_commands.admin.leader import leader
 from fileserver.cli.fs_commands.admin.members import members
 from fileserver.cli.fs_commands.admin.stop import stop
@@ -39,13 +41,15 @@ from fileserver.cli.fs_commands.connection import connected, tls_for
 from fileserver.cli.fs_commands.errors import EXIT_STATUS, EXIT_UNWRITABLE
 from fileserver.cli.fs_commands.files.content import takes_content
 from fileserver.cli.fs_commands.files.file_command import FileCommand
-from fileserver.cli.fs_commands.files.history import explaining_absence, log, revert
+from fileserver.cli.fs_commands.files.history import explaining_absence, log, versions
 from fileserver.cli.fs_commands.files.listing import info, list_files, ls, stat
 from fileserver.cli.fs_commands.files.organizing import cp, mkdir, mv, rm
+from fileserver.cli.fs_commands.files.reverting import revert
 from fileserver.cli.fs_commands.files.sync import get, put
 from fileserver.cli.fs_commands.files.targets import warn_of_odd_name
 from fileserver.cli.fs_commands.files.text_output import NotText, TextOutput
 from fileserver.cli.fs_commands.files.usage import du
+from fileserver.cli.fs_commands.instants import AT, file_at
 from fileserver.cli.fs_commands.lock import lock
 from fileserver.cli.fs_commands.spelling import find_name, shown
 from fileserver.cli.terminal import is_terminal
@@ -59,7 +63,7 @@ from raftnode.network.tls.files import TlsFiles
 SECTIONS: Final = {
     "Files and folders": ("ls", "cat", "put", "get", "cp", "mv", "rm", "mkdir", "du", "info"),
     "Single files, for scripts": ("read", "write", "append", "cas", "delete", "touch", "stat", "list", "lock"),
-    "History": ("log", "revert"),
+    "History": ("log", "versions", "revert", "keep", "purge"),
     "Backups": ("backup", "restore", "copy"),
     "Users and security": ("users", "quota", "certificates"),
     "The cluster": ("status", "members", "leader", "verify", "stop"),
@@ -182,15 +186,20 @@ EXPIRES = click.option(
 
 @main.command()
 @NAME
-@click.option("--version", type=PlainNumber(), help="Print the file as it was at this version (see log).")
+@click.option("--version", type=PlainNumber(), help="Print the file as it was at this version (see versions).")
+@AT
 @FORCE
 @click.pass_context
-def read(context: click.Context, name: str, version: int | None, force: bool) -> None:
+def read(context: click.Context, name: str, version: int | None, at: int | datetime | None, force: bool) -> None:
     """Print a file's content unchanged.
 
     On a terminal it is printed only if it is text, because control characters can disturb the terminal.
     """
+    if version is not None and at is not None:
+        raise click.UsageError("--version and --at can't be combined")
     with connected(context) as client:
+        if at is not None:
+            version = file_at(client, find_name(client, name), at).version
         _print_file(client, name, version, force)
 
 
@@ -328,7 +337,24 @@ def status(context: click.Context, as_json: bool) -> None:
 
 for command in (certificates, stop, members, leader, verify, log, revert, lock, backup, restore, copy, users, quota):
     main.add_command(command)
-for command in (ls, list_files, info, stat, put, get, mv, cp, rm, mkdir, du, completion, complete):
+for command in (
+    ls,
+    list_files,
+    info,
+    stat,
+    put,
+    get,
+    mv,
+    cp,
+    rm,
+    mkdir,
+    du,
+    versions,
+    keep,
+    purge,
+    completion,
+    complete,
+):
     main.add_command(command)
 
 if __name__ == "__main__":

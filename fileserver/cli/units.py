@@ -32,7 +32,7 @@ _PREFIXES: Final = "KMGTP"
 _EXAMPLES: Final = "such as 90s, 15m, 1h30m or 7d"
 
 
-def _seconds_in(text: str) -> Fraction | None:
+def seconds_in(text: str) -> Fraction | None:
     """Return a duration in seconds; None unless it has units."""
     if not text or _TERM.sub("", text):
         return None
@@ -46,7 +46,7 @@ class Duration(FiniteRange):
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> float:
         """Return the seconds; see click."""
-        if isinstance(value, str) and (seconds := _seconds_in(value)) is not None:
+        if isinstance(value, str) and (seconds := seconds_in(value)) is not None:
             value = float(seconds)
         return super().convert(value, param, ctx)
 
@@ -59,7 +59,7 @@ class WholeDuration(click.IntRange):
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> int:
         """Return the seconds; see click."""
         if isinstance(value, str):
-            seconds = _seconds_in(f"{value}s" if re.fullmatch(_NUMBER, value) else value)
+            seconds = seconds_in(f"{value}s" if re.fullmatch(_NUMBER, value) else value)
             if seconds is None or seconds.denominator != 1:
                 self.fail(f"{value!r} is not a whole number of seconds, or a duration {_EXAMPLES}.", param, ctx)
             value = int(seconds)

@@ -10,6 +10,7 @@ import os
 import re
 import sys
 from collections.abc import Callable
+from contextlib import suppress
 from typing import Final
 
 import click
@@ -19,13 +20,19 @@ from click.shell_completion import ShellComplete, split_arg_string
 from fileserver.cli.fs_commands.connection import connected
 from fileserver.cli.fs_commands.spelling import with_spaces
 from fileserver.cli.terminal import visible
-from fileserver.client import FileInfo
+from fileserver.client import FileInfo, UnsupportedError
 from fileserver.client.arguments import encode_prefix
+from fileserver.client.results import described
+from fileserver.client.session import run, versions_in
+from fileserver.model.files import VERSION_MAX
 from fileserver.model.names import name_of, stem_of
+from fileserver.model.queries import ListAllVersions
 
 _TIMEOUT_SECONDS: Final = 1.0
 _CURSOR: Final = "\0"
 """Marks the end of the line, so that the last word exists even if it is empty. No argument can contain it."""
+_FOR_DELETED_FILES: Final = ("versions", "revert", "purge")
+"""The commands that take the names of deleted files even without ``--at``."""
 _LOCAL: Final = "local"
 """The first line of the output if the shell should complete local files."""
 
@@ -157,4 +164,10 @@ def _entries(context: click.Context, prefix: bytes) -> tuple[FileInfo, ...]:
     assert program.command.callback is not None, "it sets the options for connections"
     program.invoke(program.command.callback, **options)
     with connected(program) as client:
-        return client.dir(prefix)
+        entries = {each.name: each for each in client.dir(prefix)}
+        if context.command.name in _FOR_DELETED_FILES or context.params.get("at") is not None:
+            query = ListAllVersions(VERSION_MAX, with_folders=True, only_deleted=True, prefix=prefix)
+            with suppress(UnsupportedError):
+                deleted = versions_in(run(client.session.call(query)))
+                entries |= {each.name: described(each.name, each.file) for each in deleted}
+        return tuple(entries.values())

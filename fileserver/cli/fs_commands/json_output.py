@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import sys
+from datetime import datetime
 from typing import Any, Final
 
 import click
@@ -31,6 +32,11 @@ def fields_of(file: FileInfo) -> dict[str, Any]:
         "version": file.version,
         "size": file.size_bytes,
         "expires_in": file.expires_in_seconds or None,
-        "modified": file.modified and f"{file.modified:%Y-%m-%dT%H:%M:%S.%fZ}",
+        "modified": json_date(file.modified),
         "attributes": file.attributes,
     }
+
+
+def json_date(date: datetime | None) -> str | None:
+    """Return a date in UTC as the line protocol has it."""
+    return None if date is None else f"{date:%Y-%m-%dT%H:%M:%S.%fZ}"

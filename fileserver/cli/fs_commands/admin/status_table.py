@@ -146,7 +146,19 @@ def table(rows: Iterable[Row], width: float) -> list[Text]:
     texts = [Text(header, "bold")]
     for row, line in zip(rows, lines, strict=True):
         texts.append(Text(line) if row.answers else Text(f"{line}{_GAP}{visible(str(row.status))}", "red"))
-    return texts + [Text(visible(note), "yellow") for row in rows for note in _notes(row)]
+    return (
+        texts
+        + [*map(Text, _kept_space(rows))]
+        + [Text(visible(note), "yellow") for row in rows for note in _notes(row)]
+    )
+
+
+def _kept_space(rows: Sequence[Row]) -> Iterator[str]:
+    """Yield what kept versions take besides the files, according to the server that has applied the most."""
+    statuses = [row.status for row in rows if not isinstance(row.status, str)]
+    space = max(statuses, key=lambda status: status.get("applied_index") or 0, default={}).get("space", {})
+    if versions := space.get("kept_versions"):
+        yield f"kept versions: {versions}, with {space['kept_bytes']} bytes"
 
 
 def _notes(row: Row) -> Iterator[str]:

@@ -51,12 +51,12 @@ def _permissions(command: Callable[..., None]) -> Any:
         command(*arguments, permissions=permissions, **others)
         for level, prefixes in given.items():
             for prefix in prefixes:
-                _warn_unless_folder(f"--{level}", prefix)
+                warn_unless_folder(f"--{level}", prefix)
 
     return with_permissions
 
 
-def _warn_unless_folder(subject: str, prefix: str) -> None:
+def warn_unless_folder(subject: str, prefix: str) -> None:
     """Warn of a prefix that was probably meant as a folder. One that ends in a separator is deliberate."""
     if prefix.endswith("*"):
         folder = prefix.rstrip("*") or "''"
@@ -65,7 +65,8 @@ def _warn_unless_folder(subject: str, prefix: str) -> None:
         warn(f"warning: {subject} {prefix} also covers names such as {prefix}2/; for only the folder, use {prefix}/")
 
 
-def _shown_prefix(prefix: bytes) -> str:
+def shown_prefix(prefix: bytes) -> str:
+    """Return a prefix as it can be typed."""
     return visible(shown(prefix.decode("utf-8", "replace"))) or "''"
 
 
@@ -92,7 +93,7 @@ def users(context: click.Context, as_json: bool) -> None:
                 continue
             for level, prefixes in (("read", user.read), ("write", user.write), ("admin", user.admin)):
                 for prefix in prefixes:
-                    print(user.name, level, _shown_prefix(prefix))
+                    print(user.name, level, shown_prefix(prefix))
             if user.requests_per_second:
                 print(user.name, "requests", user.requests_per_second)
 
@@ -184,7 +185,8 @@ def quota(
     """Limit what all files whose names begin with PREFIX take together, or list all quotas.
 
     Each line of the list has the prefix, the bytes that are used and the maximum, and the same for the number of files.
-    A maximum of 0 means any. Limits that you leave out stay as they are.
+    A maximum of 0 means any. Limits that you leave out stay as they are. Kept versions count like files; keep
+    shows their share.
     """
     administrator(context)
     with connected(context) as client:
@@ -193,14 +195,14 @@ def quota(
                 if as_json:
                     print_json(**attrs.asdict(each))
                     continue
-                print(_shown_prefix(each.prefix), each.used_bytes, each.bytes_max, each.used_files, each.files_max)
+                print(shown_prefix(each.prefix), each.used_bytes, each.bytes_max, each.used_files, each.files_max)
         elif is_none:
             client.users.set_quota(os.fsencode(prefix))
         elif size is None and files is None:
             raise click.UsageError("say what the quota is, with --bytes or --files, or remove it with --none")
         else:
             _change_quota(client, encode_prefix(os.fsencode(prefix)), size, files)
-            _warn_unless_folder("the quota for", prefix)
+            warn_unless_folder("the quota for", prefix)
 
 
 def _change_quota(client: Client, prefix: bytes, size: int | None, files: int | None) -> None:

@@ -1,26 +1,26 @@
-"""The commands of ``bin/fs`` for earlier versions: ``log`` and ``revert``."""
+"""The commands of ``bin/fs`` for earlier versions: ``log`` and ``versions``."""
 
 from __future__ import annotations
 
 import sys
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 
 import click
 
-from fileserver.cli.common import PlainNumber, warn
+from fileserver.cli.common import PlainNumber
 from fileserver.cli.fs_commands.completion import complete_name
 from fileserver.cli.fs_commands.connection import connected
-from fileserver.cli.fs_commands.files.content import from_pieces
-from fileserver.cli.fs_commands.files.listing import describe
-from fileserver.cli.fs_commands.json_output import JSON, print_json
+from fileserver.cli.fs_commands.files.file_command import FileCommand
+from fileserver.cli.fs_commands.files.listing import print_line
+from fileserver.cli.fs_commands.json_output import JSON, fields_of, json_date, print_json
 from fileserver.cli.fs_commands.spelling import find_name, shown
 from fileserver.cli.terminal import is_terminal, visible
-from fileserver.client import Client, FileInfo, LoggedChange, NoSuchFileError
+from fileserver.client import Client, GoneError, LoggedChange, NoSuchFileError, UnsupportedError
 from fileserver.client.arguments import encode_name
+from fileserver.client.past import has_rule
+from fileserver.client.results import local_date
 from fileserver.client.session import run
-from fileserver.model.files import after_edit
-from fileserver.model.queries import Read
 
 _HEADINGS = f"{'version':>12}  {'seconds ago':>11}  {'change':<6}  {'bytes':>13}  {'client':<12}  name"
 _NOBODY = "-"
@@ -94,31 +94,32 @@ def _show(change: LoggedChange, author: str | None, as_json: bool) -> None:
         sys.stdout.buffer.write(line.encode())
 
 
-@click.command()
+@click.command(cls=FileCommand)
 @click.argument("name", shell_complete=complete_name)
-@click.option("--version", type=PlainNumber(), required=True, help="The version to return to (see log).")
+@JSON
 @click.pass_context
-def revert(context: click.Context, name: str, version: int) -> None:
-    """Bring back an earlier version of a file.
+def versions(context: click.Context, name: str, as_json: bool) -> None:
+    """List the versions of a file that can be read, newest first.
 
-    The file gets the content that it had then and a new version, which is printed. If somebody else changes the file at
-    the same moment, that change is kept, and the exit status is 3. Its expiry and its attributes stay the same,
-    except for mtime and checksums. A deleted file comes back without its mode and other attributes.
+    Each has a line with its number, its state, its size in bytes, its date and its client (-: unknown). The state is
+    current, kept, deleted for a deletion, or recent if only the history has the version, which soon drops it.
     """
     with connected(context) as client:
-        encoded = find_name(client, name)
-        try:
-            current = describe(client, encoded)
-        except NoSuchFileError:
-            current = FileInfo(encoded, 0, 0, 0, None, {})
-        with explaining_absence(client, encoded, version):
-            download = run(client.session.download(Read(encoded, version)))
-        seconds, attributes = current.expires_in_seconds, dict(after_edit(tuple(current.attributes.items())))
-        with download:
-            content = from_pieces(iter(lambda: run(download.read()), b""))
-            print(client.cas(encoded, current.version, content, expires_in_seconds=seconds, attributes=attributes))
-    if not current.version and is_terminal(sys.stderr):
-        warn(f"warning: the mode and other attributes that {name} had aren't known, so get gives it the default mode")
+        found = client.versions(find_name(client, name))
+    is_table = is_terminal(sys.stdout) and not as_json
+    if is_table:
+        click.secho(f"{'version':>12}  {'state':<7}  {'bytes':>13}  {'date':<32}  client", bold=True)
+    for each in found:
+        state = "deleted" if each.is_deletion else "kept" if each.is_kept else "current" if each.is_latest else "recent"
+        date, author = local_date(each.modified) if each.modified else "-", each.client or _NOBODY
+        if as_json:
+            flags = {"deleted": each.is_deletion, "kept": each.is_kept, "latest": each.is_latest}
+            optional = {key: it for key, it in (flags | {"replaced": json_date(each.replaced)}).items() if it}
+            print_json(**fields_of(each), client=each.client or None, **optional)
+        elif is_table:
+            print_line(f"{each.version:>12}  {state:<7}  {each.size_bytes:>13,}  {date:<32}  {author}")
+        else:
+            print_line(f"{each.version} {state} {each.size_bytes} {date.replace(' ', 'T')} {author}")
 
 
 @contextmanager
@@ -126,6 +127,12 @@ def explaining_absence(client: Client, name: bytes, version: int | None) -> Iter
     """Say why if the ``with`` block finds that a file didn't exist at a version."""
     try:
         yield
+    except GoneError:
+        with suppress(UnsupportedError):
+            if version is not None and run(has_rule(client.session, name)):
+                text = name.decode("utf-8", "replace")
+                raise NoSuchFileError(f"version {version} of {text} isn't kept; see versions {text}") from None
+        raise
     except NoSuchFileError:
         if version is None:
             raise

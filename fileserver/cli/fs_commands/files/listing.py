@@ -5,6 +5,7 @@ from __future__ import annotations
 import sys
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
+from datetime import datetime
 from functools import partial
 from typing import Final
 
@@ -17,6 +18,7 @@ from fileserver.cli.fs_commands.connection import connected
 from fileserver.cli.fs_commands.errors import EXIT_STATUS
 from fileserver.cli.fs_commands.files.file_command import FileCommand
 from fileserver.cli.fs_commands.files.targets import command_line, plain_path
+from fileserver.cli.fs_commands.instants import AT, absence, announce
 from fileserver.cli.fs_commands.json_output import JSON, fields_of, print_json
 from fileserver.cli.fs_commands.spelling import find_name, folders_above, shown, with_slash
 from fileserver.cli.terminal import is_terminal, one_line, visible
@@ -24,6 +26,7 @@ from fileserver.cli.units import short_size
 from fileserver.client import Client, DeniedError, FileInfo, NoSuchFileError, UnsupportedError
 from fileserver.client.arguments import encode_name
 from fileserver.client.dump import download_newest
+from fileserver.client.past import locate
 from fileserver.client.results import described
 from fileserver.client.session import Download, expect, run
 from fileserver.model.answers import FilePage
@@ -43,11 +46,18 @@ HUMAN_READABLE: Final = click.option(
 @click.option("-l", "is_long", is_flag=True, help="Also show the size and the local time, and on a terminal the mode.")
 @click.option("-R", "--recursive", is_flag=True, help="Also list everything below the folders.")
 @click.option("-a", "-1", is_flag=True, hidden=True, expose_value=False)  # Habits that ask for what happens anyway.
+@AT
 @HUMAN_READABLE
 @JSON
 @click.pass_context
 def ls(
-    context: click.Context, folders: Sequence[str], is_long: bool, recursive: bool, is_short: bool, as_json: bool
+    context: click.Context,
+    folders: Sequence[str],
+    is_long: bool,
+    recursive: bool,
+    at: int | datetime | None,
+    is_short: bool,
+    as_json: bool,
 ) -> None:
     """List the files and folders in a folder.
 
@@ -60,13 +70,25 @@ def ls(
     with connected(context) as client:
         for folder in folders or [""]:
             name = find_name(client, folder) if folder else b""
-            if (found := _entries(client, name, recursive)) is None:
+            version = None
+            if at is not None:
+                then = run(locate(client.session, name, at, prefers_folder=True))
+                if name and not then.existed:
+                    warn(shown(str(absence(name, then.instant)), sys.stderr))
+                    exit_status = EXIT_STATUS[NoSuchFileError]
+                    continue
+                announce(then.instant)
+                name, version = then.name, then.instant.version
+                if name and not name.endswith(b"/"):
+                    files.append(client.info(name, at=version))
+                    continue
+            if (found := _entries(client, name, recursive, version)) is None:
                 report_missing(context, name)
                 exit_status = EXIT_STATUS[NoSuchFileError]
                 continue
             prefix, entries = found
             if shows_modes and not recursive:
-                entries = [_with_attributes(client, each) for each in entries]
+                entries = [_with_attributes(client, each, version) for each in entries]
             if name and not prefix:
                 files.extend(entries)
             else:
@@ -98,10 +120,10 @@ def _print_entries(
         print_line(f"{_mode(entry):<10}  {line}" if shows_modes else line)
 
 
-def _entries(client: Client, name: bytes, recursive: bool) -> tuple[bytes, Sequence[FileInfo]] | None:
+def _entries(client: Client, name: bytes, recursive: bool, at: int | None) -> tuple[bytes, Sequence[FileInfo]] | None:
     """Return the prefix of a folder and its entries, or else no prefix and the file of this name, or else None."""
     prefix = name and with_slash(name)
-    if (entries := () if is_too_long(prefix) else client.dir(prefix, recursive=recursive)) or not name:
+    if (entries := () if is_too_long(prefix) else client.dir(prefix, recursive=recursive, at=at)) or not name:
         below = [each for each in entries if each.name != prefix]  # The marker stands for the folder itself.
         return prefix, _with_folders(prefix, below) if recursive else below
     with suppress(NoSuchFileError):
@@ -131,11 +153,11 @@ def _with_folders(prefix: bytes, files: Sequence[FileInfo]) -> list[FileInfo]:
     return [*entries.values()]
 
 
-def _with_attributes(client: Client, entry: FileInfo) -> FileInfo:
+def _with_attributes(client: Client, entry: FileInfo, at: int | None) -> FileInfo:
     """Give a folder the attributes of its own file, which the listing of its parent lacks."""
     if entry.is_folder:
         with suppress(NoSuchFileError, DeniedError):
-            return attrs.evolve(entry, attributes=client.info(entry.name).attributes)
+            return attrs.evolve(entry, attributes=client.info(entry.name, at=at).attributes)
     return entry
 
 

@@ -9,6 +9,7 @@ import click
 from click.shell_completion import CompletionItem
 
 from fileserver.cli.fs_commands.completion import complete_path
+from fileserver.cli.fs_commands.instants import AT
 
 _OPTIONS: Final = (
     click.option(
@@ -62,6 +63,7 @@ def put(context: click.Context, /, arguments: Sequence[str], **options: Any) -> 
 @click.argument("arguments", nargs=-1, required=True, metavar="PATH... [LOCAL]", shell_complete=_complete)
 @_with_options
 @click.option("--all-links", "allows_all_links", is_flag=True, help="Also create links that point outside LOCAL.")
+@AT
 @click.option("--follow", "follows", is_flag=True, help="Keep LOCAL up to date until interrupted.")
 @click.option("--exec", "command", metavar="COMMAND", help="Run this shell command after each group of changes.")
 @click.pass_context

@@ -7,6 +7,7 @@ import signal
 import sys
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import closing
+from datetime import datetime
 from functools import partial
 from types import FrameType
 from typing import Final
@@ -20,6 +21,7 @@ from fileserver.cli.fs_commands.connection import client_options
 from fileserver.cli.fs_commands.errors import EXIT_STATUS, explained_errors
 from fileserver.cli.fs_commands.files.sync_report import PrintedReport
 from fileserver.cli.fs_commands.files.targets import command_line, refuse_local_target
+from fileserver.cli.fs_commands.instants import announce
 from fileserver.client import ClientError, OutcomeUnknownError
 from fileserver.client.sync.ends import UsageError, transfers_to_get, transfers_to_put
 from fileserver.client.sync.exclusions import Exclusions
@@ -46,6 +48,7 @@ class Options:
     allows_all_links: bool = False
     follows: bool = False
     command: str | None = None
+    at: int | datetime | None = None
 
 
 def put(context: click.Context, sources: Sequence[str], target: str | None, options: Options) -> None:
@@ -88,6 +91,8 @@ def get(context: click.Context, sources: Sequence[str], target: str | None, opti
     """Download files and folders, once or whenever they change."""
     if options.follows and options.is_dry_run:
         raise click.UsageError("--follow and --dry-run can't be combined")
+    if options.follows and options.at is not None:
+        raise click.UsageError("--follow and --at can't be combined, because the past doesn't change")
     if target == "-":
         raise click.UsageError("for standard output, use the command read; for a local file named -, write ./-")
     _check_not_empty(target)
@@ -95,6 +100,8 @@ def get(context: click.Context, sources: Sequence[str], target: str | None, opti
     report, paths, local = run.report, [*map(os.fsencode, sources)], None if target is None else os.fsencode(target)
 
     async def download(transfer: Transfer) -> None:
+        if transfer.client.shown_instant is not None:
+            announce(transfer.client.shown_instant)
         runs = Get(transfer, follows=options.follows)
         run.tidy = runs.target.tidy
         is_held_back = False
@@ -133,7 +140,9 @@ def get(context: click.Context, sources: Sequence[str], target: str | None, opti
 
     run.start(
         context,
-        lambda client: transfers_to_get(client, paths, local, report, run.rules, follows=options.follows),
+        lambda client: transfers_to_get(
+            client, paths, local, report, run.rules, follows=options.follows, at=options.at
+        ),
         download,
     )
 

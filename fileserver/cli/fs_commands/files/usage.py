@@ -42,6 +42,7 @@ def du(
 
     A line has the bytes of all files below a folder, a tab, and the folder. The total comes last. Without FOLDER, it is
     that of the whole cluster, whose name is ''. As for quotas, a copy counts although it shares the original's content.
+    Kept versions count only for quotas; keep shows their size.
     """
 
     def show(name: bytes, size_bytes: int, files: int) -> None:

@@ -1,0 +1,158 @@
+"""The commands of ``bin/fs`` that decide which earlier versions stay: ``keep`` and ``purge``."""
+
+from __future__ import annotations
+
+import os
+import sys
+from collections.abc import Iterator
+from contextlib import suppress
+
+import attrs
+import click
+
+from fileserver.cli.common import PlainNumber, warn
+from fileserver.cli.fs_commands.admin.users import shown_prefix, warn_unless_folder
+from fileserver.cli.fs_commands.completion import complete_name
+from fileserver.cli.fs_commands.connection import administrator, connected
+from fileserver.cli.fs_commands.files.file_command import FileCommand
+from fileserver.cli.fs_commands.files.listing import print_line
+from fileserver.cli.fs_commands.json_output import JSON, print_json
+from fileserver.cli.fs_commands.spelling import find_name, is_file, is_folder, shown, with_slash
+from fileserver.client import BadRequestError, Client, DeniedError, NoSuchFileError, Rule
+from fileserver.client.results import ruled
+from fileserver.client.session import retention_in, run, versions_in
+from fileserver.model.lifecycle import LifecycleRule
+from fileserver.model.names import is_too_long
+from fileserver.model.queries import ListAllVersions, ListRules
+from fileserver.protocol.details import format_date
+
+
+@click.command()
+@click.argument("prefix", required=False, shell_complete=complete_name)
+@click.option("--days", type=float, metavar="N", help="Remove a version N days after it was replaced; 0.5 is 12 hours.")
+@click.option("--versions", type=int, metavar="N", help="Keep at most N earlier versions of each file.")
+@click.option("--off", "is_off", is_flag=True, help="End the rule. What it has kept stays within its limits.")
+@JSON
+@click.pass_context
+def keep(
+    context: click.Context, prefix: str | None, days: float | None, versions: int | None, is_off: bool, as_json: bool
+) -> None:
+    """Keep the earlier versions of files, or list the rules for that.
+
+    The rule covers all files whose names begin with PREFIX, unless a longer prefix has a rule. It replaces an earlier
+    rule for PREFIX as a whole: a limit that you leave out is removed, and without limits versions stay for ever. Only
+    an admin of PREFIX can change its rule.
+    """
+    has_limits = days is not None or versions is not None
+    if prefix is None and (has_limits or is_off):
+        raise click.UsageError("name the PREFIX of the rule; '' stands for all files")
+    if is_off and has_limits:
+        raise click.UsageError("--off can't be combined with --days or --versions")
+    administrator(context)
+    with connected(context) as client:
+        if prefix is None:
+            _list_rules(client, as_json)
+        elif is_off:
+            client.stop_keeping(os.fsencode(prefix))
+        else:
+            try:
+                client.keep(os.fsencode(prefix), days=days, versions=versions)
+            except ValueError as error:
+                raise click.UsageError(f"--{error}, or end the rule with --off") from None
+            warn_unless_folder("the rule for", prefix)
+
+
+def _list_rules(client: Client, as_json: bool) -> None:
+    retention = retention_in(run(client.session.call(ListRules())))
+    for rule in map(ruled, retention.rules):
+        prefix, cost = shown_prefix(rule.prefix), f"{_counted(rule.kept_versions, 'version')}, {rule.kept_bytes} bytes"
+        if rule.state == "ended":
+            if rule.kept_versions:
+                warn(f"the rule for {prefix} has ended, but still holds {cost} ({_limits(rule)}); purge removes them")
+        elif as_json:
+            print_json(**attrs.asdict(rule))
+        else:
+            print_line(f"{prefix} {_limits(rule)}{', suspended' * (rule.state == 'suspended')}; holds {cost}")
+    for bucket, rules in retention.lifecycles.items():
+        for each in (each for each in rules if each.is_enabled):
+            prefix_bytes, actions = bucket + each.prefix.encode(), [*_actions(each)]
+            if as_json:
+                print_json(prefix=prefix_bytes, lifecycle=each.id, removes=actions)
+            else:
+                print_line(f"{shown_prefix(prefix_bytes)} lifecycle rule {each.id!r} removes {', '.join(actions)}")
+
+
+def _counted(number: float, noun: str) -> str:
+    return f"{number:.10g} {noun}{'s' * (number != 1)}"
+
+
+def _limits(rule: Rule) -> str:
+    limits = [f"for {_counted(rule.days, 'day')}"] if rule.days else []
+    limits += [f"up to {_counted(rule.versions, 'version')} of each file"] if rule.versions else []
+    return ", ".join(limits) or "for ever"
+
+
+def _actions(rule: LifecycleRule) -> Iterator[str]:
+    """Yield what a lifecycle rule of S3 removes."""
+    sizes = " of some sizes" if rule.size_above >= 0 or rule.size_below else ""
+    if rule.days:
+        yield f"files{sizes} after {_counted(rule.days, 'day')}"
+    if rule.date_us:
+        yield f"files{sizes} from {format_date(rule.date_us)} on"
+    if rule.noncurrent_days:
+        spared = f" except the newest {rule.newer_versions}" if rule.newer_versions else ""
+        yield f"kept versions{sizes} after {_counted(rule.noncurrent_days, 'day')}{spared}"
+    if rule.expires_markers:
+        yield "delete markers without versions"
+    if rule.abort_days:
+        yield f"unfinished uploads after {_counted(rule.abort_days, 'day')}"
+
+
+@click.command(cls=FileCommand)
+@click.argument("name", shell_complete=complete_name)
+@click.option("-r", "-R", "--recursive", is_flag=True, help="NAME is a folder: include all files below it.")
+@click.option("--version", type=PlainNumber(), help="Remove only this version (see versions).")
+@click.pass_context
+def purge(context: click.Context, name: str, recursive: bool, version: int | None) -> None:
+    """Remove the kept versions of a file for good.
+
+    The current version stays. purge -r test means the folder test/, and never test2. Only an admin can purge, and it
+    can't be undone: --at no longer reaches the instants at which those versions existed.
+    """
+    if recursive and version is not None:
+        raise click.UsageError("--version is for a single file, and can't be combined with -r")
+    if not name:
+        raise click.UsageError("NAME is empty, which would stand for all files: name a file or a folder")
+    administrator(context)
+    with connected(context) as client:
+        encoded = find_name(client, name, destroys=True)
+        count = _purge(client, encoded, recursive) if version is None else _purge_version(client, encoded, version)
+    warn(f"purged {_counted(count, 'version')} of {shown(encoded.decode('utf-8', 'replace'), sys.stderr)}")
+
+
+def _purge_version(client: Client, name: bytes, version: int) -> int:
+    try:
+        return client.purge(name, version)
+    except NoSuchFileError as error:
+        raise NoSuchFileError(f"version {version} of {error.name} isn't kept; see versions {error.name}") from None
+
+
+def _purge(client: Client, name: bytes, recursive: bool) -> int:
+    """Choose between a file and a folder of the same name as ``rm`` does, but count deleted files too."""
+    text, was_folder = name.decode("utf-8", "replace"), _was_folder(client, name)
+    if recursive and was_folder:
+        return client.purge_all(with_slash(name))
+    if not name.endswith(b"/") and ((count := client.purge(name)) or is_file(client, name)):
+        return count
+    if was_folder:
+        raise BadRequestError(f"{text} is a folder: add -r to include all its files")
+    raise NoSuchFileError(f"there is no such file or folder, and no kept version: {text}")
+
+
+def _was_folder(client: Client, name: bytes) -> bool:
+    """Return whether a folder has files, kept versions or deletions."""
+    if not is_too_long(prefix := with_slash(name)):
+        with suppress(DeniedError):
+            query = ListAllVersions(1, prefix=prefix)
+            return is_folder(client, name) or bool(versions_in(run(client.session.call(query))))
+    return False

@@ -1,0 +1,101 @@
+"""The option ``--at``: an instant of the past, typed as a version, a date or an age."""
+
+from __future__ import annotations
+
+import re
+from datetime import UTC, datetime, timedelta, tzinfo
+from typing import Any, Final
+from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
+
+import click
+
+from fileserver.cli.common import warn
+from fileserver.cli.units import seconds_in
+from fileserver.client import Client, FileInfo, Instant, NoSuchFileError
+from fileserver.client.arguments import check_when
+from fileserver.model.files import MAX_EXPTIME_SECONDS
+
+_DATE: Final = re.compile(
+    r"(?P<day>\d{4}-\d\d-\d\d|\d{8})"
+    r"(?:[Tt _](?P<time>\d\d(?::?\d\d(?::?\d\d(?:[.,]\d+)?)?)?) ?(?P<offset>[Zz]|[+-]\d\d(?::?[0-5]\d)?)?)?"
+    r"(?: ?(?P<zone>UTC|GMT|[A-Za-z]+/[\w/+-]+))?",
+    re.ASCII,
+)
+"""Python alone would take any character after the day for a separator, and so an offset for the time."""
+_FORMS: Final = "a version, a date such as '2026-05-04 09:00' or 2026-05-04T07:00:00Z, or an age such as 90s, 2h or 7d"
+
+
+def parse_when(text: str) -> int | datetime:
+    """Return a version, or a date with its time zone. Raises ValueError, which explains the problem."""
+    if re.fullmatch("[0-9]{1,19}", text):
+        return int(text)
+    if (seconds := seconds_in(text.removesuffix(" ago"))) is not None:
+        return check_when(timedelta(seconds=float(min(seconds, MAX_EXPTIME_SECONDS))))
+    if (match := _DATE.fullmatch(text)) is None:
+        raise ValueError(f"{text!r} is not {_FORMS}")
+    time = re.sub(r"(?<=:59):60(?:[.,]\d+)?$", ":59.999999", match["time"] or "00")  # RFC 3339 has leap seconds.
+    try:
+        date = datetime.fromisoformat(f"{match['day']}T{time}{(match['offset'] or '').upper()}")
+        if date.tzinfo is not None:
+            return date
+        zone = _zone(match["zone"])
+        candidates = {datetime.fromtimestamp(date.replace(tzinfo=zone, fold=n).timestamp(), UTC) for n in (0, 1)}
+        readings = [each.astimezone(zone) for each in sorted(candidates)]
+    except (ValueError, OverflowError) as error:
+        raise ValueError(f"{text!r} is not a valid date: {error}") from None
+    if len(readings) > 1:  # Guessing could be wrong by an hour of changes.
+        how = "occurs twice" if readings[0].replace(tzinfo=None) == date else "doesn't exist"
+        choices = " or ".join(f"'{each.isoformat(' ')}'" for each in readings)
+        raise ValueError(f"{text!r} {how}, because the clocks change then: write {choices}")
+    return readings[0]
+
+
+def _zone(name: str | None) -> tzinfo | None:
+    """Return a time zone; None for the local one. Raises ValueError."""
+    if name is None:
+        return None
+    try:
+        return ZoneInfo(name) if "/" in name else UTC
+    except (ZoneInfoNotFoundError, OSError):
+        raise ValueError(f"the time zone {name} is unknown; give an offset such as +02:00") from None
+
+
+class _When(click.ParamType[int | datetime]):
+    name = "when"
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> int | datetime:
+        """Return the version or date; see click."""
+        try:
+            return parse_when(value.strip()) if isinstance(value, str) else check_when(value)
+        except ValueError as error:
+            self.fail(f"{error}.", param, ctx)
+
+
+AT: Final = click.option(
+    "--at",
+    type=_When(),
+    metavar="WHEN",
+    help="An instant of the past (see keep): a version, a date such as '2026-05-04 09:00', which is in local time "
+    "unless it names a zone, or an age such as 2h.",
+)
+
+
+def announce(instant: Instant) -> None:
+    """Say which version and date ``--at`` stands for."""
+    warn(f"as of {instant}")
+
+
+def absence(name: bytes, instant: Instant, what: str = "file or folder") -> NoSuchFileError:
+    """Return the error for a name that didn't exist at an instant."""
+    return NoSuchFileError(f"there was no such {what} at {instant}: {name.decode('utf-8', 'replace')}")
+
+
+def file_at(client: Client, name: bytes, at: int | datetime) -> FileInfo:
+    """Return a file as it was, and say which instant that is. Raises ClientError."""
+    instant = client.instant(name, at)
+    try:
+        file = client.info(name, at=instant.version)
+    except NoSuchFileError:
+        raise absence(name, instant, "file") from None
+    announce(instant)
+    return file
