@@ -116,12 +116,15 @@ class VersionTable:
         """
         waiting: dict[Name, KeepRule] = {}
         rows: list[Row] = []
+        has_limits = False
         for change in changes:
             if (rule := self.rules.in_force(change.name)) is not None:
-                if change.name in waiting:
+                # The order of gaps is replicated state, so it mustn't depend on how a server groups expiries.
+                if change.name in waiting or (has_limits and rule.state is not RuleState.KEEPING):
                     self._add(rows, waiting)
-                    waiting, rows = {}, []
+                    waiting, rows, has_limits = {}, [], False
                 waiting[change.name] = rule
+                has_limits = has_limits or (rule.versions > 0 and rule.state is not RuleState.ENDED)
                 rows += self._rows_for(change, rule)
         if waiting:
             self._add(rows, waiting)
