@@ -30,7 +30,7 @@ def parse_when(text: str) -> int | datetime:
     if re.fullmatch("[0-9]{1,19}", text):
         return int(text)
     if (seconds := seconds_in(text.removesuffix(" ago"))) is not None:
-        return check_when(timedelta(seconds=float(min(seconds, MAX_EXPTIME_SECONDS))))
+        return check_when(timedelta(seconds=min(float(seconds), MAX_EXPTIME_SECONDS)))
     if (match := _DATE.fullmatch(text)) is None:
         raise ValueError(f"{text!r} is not {_FORMS}")
     time = re.sub(r"(?<=:59):60(?:[.,]\d+)?$", ":59.999999", match["time"] or "00")  # RFC 3339 has leap seconds.

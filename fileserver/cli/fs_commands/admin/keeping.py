@@ -127,7 +127,7 @@ def purge(context: click.Context, name: str, recursive: bool, version: int | Non
     with connected(context) as client:
         encoded = find_name(client, name, destroys=True)
         count = _purge(client, encoded, recursive) if version is None else _purge_version(client, encoded, version)
-    warn(f"purged {_counted(count, 'version')} of {shown(encoded.decode('utf-8', 'replace'), sys.stderr)}")
+    warn(f"versions and deletions purged from {shown(encoded.decode('utf-8', 'replace'), sys.stderr)}: {count}")
 
 
 def _purge_version(client: Client, name: bytes, version: int) -> int:
