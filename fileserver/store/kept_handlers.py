@@ -7,7 +7,9 @@ from typing import Final, TypeAlias, assert_never
 
 from fileserver.model.commands import (
     ANY_VERSION,
+    BY_PREFIX_FILES_MAX,
     SAME_LIMIT,
+    TRANSACTION_COMMANDS_MAX,
     CopyVersion,
     DeleteVersion,
     ImportVersion,
@@ -43,6 +45,8 @@ KeptCommand: TypeAlias = (
     | ImportVersion
 )
 _STATES: Final = frozenset(map(int, RuleState))
+_TRANSACTION_VERSIONS_MAX: Final = 2 * (BY_PREFIX_FILES_MAX + TRANSACTION_COMMANDS_MAX)
+"""A rename takes two versions."""
 
 
 def handle_kept(command: KeptCommand, changes: Changes) -> int:
@@ -144,8 +148,10 @@ def _set_lifecycle(command: SetLifecycle, state: State) -> None:
 def _remove_for_good(row: Row, state: State) -> None:
     """Remove a row, and keep the history from offering the same version."""
     state.kept.remove(row)
+    # `until` is where a transaction begins, and the history may still have the later change that replaced the row.
+    replaced_by = row.until + _TRANSACTION_VERSIONS_MAX if row.until else state.version
     for version in dict.fromkeys((row.id, row.version)):
-        state.history.purge(version, row.until or state.version)
+        state.history.purge(version, replaced_by)
 
 
 def _purge(command: Purge, state: State) -> int:

@@ -404,6 +404,15 @@ def test_the_history_doesnt_offer_what_was_purged():
     assert not store.history.purged
 
 
+def test_a_purge_hides_what_the_end_of_a_half_forgotten_transaction_has_replaced():
+    store = new_store(History(4000, 100))
+    others = [write(b"x/%d" % number, bytes(1000)) for number in range(10)]
+    run(store, keep(), write(b"s/a", b"secret"), together(*others, delete(b"s/a")))
+    assert 2 < store.history.first_with_content <= store.version
+    run(store, propose(Purge(b"s/a")))
+    assert not any(readable_versions(store, b"s/a", VERSION_MAX))
+
+
 def test_the_versions_in_the_history_include_the_one_that_its_oldest_change_has_replaced():
     store = new_store(History(100_000, 1))
     run(store, write(b"a", b"old"))
