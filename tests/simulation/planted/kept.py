@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from contextlib import AbstractContextManager
 from typing import Any
 from unittest.mock import patch
@@ -9,13 +10,11 @@ from unittest.mock import patch
 import attrs
 
 from fileserver.model.retention import Retention
-from fileserver.store import executor
 from fileserver.store.kept.due import Due
 from fileserver.store.kept.past import Past
 from fileserver.store.kept.row import Row
 from fileserver.store.kept.rule_table import RuleTable
-from fileserver.store.kept.version_table import VersionTable
-from fileserver.store.store import Store
+from fileserver.store.kept.version_table import Change, VersionTable
 from tests.simulation.planted.buggy_server import BuggyServer
 
 _KEEPING = "keepers=2 users=0 watchers=0 clients=2 think-us=200000 expires=0.3 pipelined=0.3 transactions=0.3"
@@ -29,7 +28,12 @@ class ExpiredFileNotKept(BuggyServer):
 
     def patched(self) -> AbstractContextManager[object]:
         """Let files expire without a look at the rules."""
-        return patch.object(Store, "_keep_expiring", lambda _store, _files: None)
+        record = VersionTable.record
+
+        def without_expiries(table: VersionTable, changes: Iterable[Change]) -> None:
+            record(table, (each for each in changes if not (each.old and each.old.deadline_us == each.clock_us)))
+
+        return patch.object(VersionTable, "record", without_expiries)
 
 
 class FastPathKeepsNothing(BuggyServer):
@@ -39,7 +43,7 @@ class FastPathKeepsNothing(BuggyServer):
 
     def patched(self) -> AbstractContextManager[object]:
         """Forget the rules in the shortcut for writes."""
-        return patch.object(executor, "_keep_replaced", lambda _state, _writes, _authors: None)
+        return patch.object(RuleTable, "covered", lambda _table, _names: [])
 
 
 class PastShowsHalfATransaction(BuggyServer):
