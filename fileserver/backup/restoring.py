@@ -26,7 +26,7 @@ from fileserver.backup.dumps import Dump, Interrupted, dump_in
 from fileserver.backup.progress import Progress
 from fileserver.client import Client, DeniedError, NoSuchFileError, OutcomeUnknownError, ProtocolError, VersionError
 from fileserver.client.session import run
-from fileserver.model.commands import BeginImport, EndImport, ImportFile, ImportVersion, Proposal
+from fileserver.model.commands import BeginImport, EndImport, ImportFile, ImportVersion, Proposal, SetRule
 from fileserver.model.files import File, Name
 from fileserver.model.settings import ClusterSettings
 from fileserver.model.versions import KEPT_VERSIONS_SINCE, REAL_FILES_SINCE, RECENT_IMPORTS_SINCE
@@ -131,6 +131,9 @@ def restore(client: Client, file: BinaryIO, progress: Progress) -> Backup:
     try:
         with naming("restore"):
             run(client.session.call_idempotent([BeginImport(name, base)]))
+            # Files may expire during the restore. The limits come at the end, with the other settings.
+            if rules := [SetRule(it.prefix, int(it.state)) for it in backup.settings.retention.rules if it.state]:
+                run(client.session.call_idempotent(rules))
         progress.start(backup.files + backup.settings.rows)
         _send_files(Sender(client, progress), file, with_dates=not backup.has_lost_dates)
         _end(client, name, backup.settings)

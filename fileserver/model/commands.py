@@ -210,7 +210,10 @@ class Revert:
 
 @command(44, "revert-all", since=3)
 class RevertAll:
-    """Make the files with a prefix what they were at a version. The result is the number of files that change."""
+    """Make the files with a prefix what they were at a version. The result is the number of files that change.
+
+    These files never expire afterwards.
+    """
 
     name: Name
     at: int

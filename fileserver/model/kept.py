@@ -35,6 +35,17 @@ class Instant(NamedTuple):
         return Instant(max(self.version, other.version), max(self.date_us, other.date_us))
 
 
+BEGINNING: Final = Instant(0, 0)
+
+
+class Gap(NamedTuple):
+    """A time in which a file isn't known, because its version was removed or wasn't kept."""
+
+    start: Instant
+    end: Instant
+    """The first instant that is known again."""
+
+
 @value
 class At:
     """Stands for whichever version a file had at an instant. A transaction counts as a whole."""
@@ -61,7 +72,7 @@ class KeepRule(NamedTuple):
     """How long a version stays after it was replaced, on the cluster clock; 0 for ever."""
     versions: int = 0
     """How many kept versions a file can have; 0 for any number."""
-    known_since: Instant = Instant(0, 0)
+    known_since: Instant = BEGINNING
     """No earlier state of these files is completely known."""
     ended: int = 0
     """The last version when the rule ended. Its limits still apply to what was kept until then."""

@@ -28,6 +28,11 @@ class Quota:
     unused_bytes: int = attrs.field(default=0, eq=False)
     """The rest of the blobs that copied ranges keep on disk. It counts towards the limit, but only servers know it."""
 
+    @property
+    def is_exceeded(self) -> bool:
+        """Whether more is used than a limit allows."""
+        return 0 < self.bytes_max < self.used_bytes + self.unused_bytes or 0 < self.files_max < self.used_files
+
     def is_exceeded_by(self, added_bytes: int, added_files: int) -> bool:
         """Return whether a change that adds this much has to be refused."""
         return (added_bytes > 0 and 0 < self.bytes_max < self.used_bytes + self.unused_bytes + added_bytes) or (

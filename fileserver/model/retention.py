@@ -1,10 +1,11 @@
 """The rules for keeping and expiring as text, which is the same in snapshots, in backups and in the reply to ``rules``.
 
-There are three kinds of line::
+There are four kinds of line::
 
     keep <state> <age> <versions> <known since: version> <date> <ended> <kept versions> <kept bytes> <prefix>
     lifecycle <bucket>/ <rule as JSON>
-    gap <version> <date> <name>
+    gap <start: version> <date> <end: version> <date> <name>
+    gaps <start: version> <date> <end: version> <date> <prefix of a rule>
 """
 
 from __future__ import annotations
@@ -15,10 +16,10 @@ from typing import Final
 import attrs
 
 from fileserver.model.files import NAME_BYTES_MAX, VERSION_MAX, Name
-from fileserver.model.kept import Instant, KeepRule, RuleState
+from fileserver.model.kept import Gap, Instant, KeepRule, RuleState
 from fileserver.model.lifecycle import LifecycleRule, encode_lifecycle, parse_lifecycle
 
-RETENTION_WORDS: Final = (b"keep", b"lifecycle", b"gap")
+RETENTION_WORDS: Final = (b"keep", b"lifecycle", b"gap", b"gaps")
 
 
 @attrs.frozen
@@ -28,8 +29,10 @@ class Retention:
     rules: Sequence[KeepRule] = ()
     lifecycles: Mapping[Name, Sequence[LifecycleRule]] = attrs.field(factory=dict)
     """By the prefix of the bucket."""
-    gaps: Sequence[tuple[Name, Instant]] = ()
-    """Files whose past is known only from a later instant than their rule says, oldest first."""
+    gaps: Sequence[tuple[Name, Gap]] = ()
+    """Those of single files, beginning with the file that has had none for longest."""
+    rule_gaps: Sequence[tuple[Name, Gap]] = ()
+    """Those that count for all files of a rule."""
 
     def __bool__(self) -> bool:
         return bool(self.rules or self.lifecycles)
@@ -41,13 +44,14 @@ class Retention:
             yield b"keep %d %d %d %d %d %d %d %d %b\n" % (*numbers, prefix)
         for bucket, rules in self.lifecycles.items():
             yield from (b"lifecycle %b %b" % (bucket, encode_lifecycle((rule,))) for rule in rules)
-        for name, instant in self.gaps:
-            yield b"gap %d %d %b\n" % (*instant, name)
+        for word, gaps in ((b"gaps", self.rule_gaps), (b"gap", self.gaps)):
+            yield from (b"%b %d %d %d %d %b\n" % (word, *start, *end, name) for name, (start, end) in gaps)
 
     @classmethod
     def parse(cls, text: bytes) -> Retention:
         """Read what `lines` yielded. Raises ValueError."""
-        rules, gaps = [], []
+        rules = []
+        gaps: dict[bytes, list[tuple[Name, Gap]]] = {b"gap": [], b"gaps": []}
         lifecycles: dict[Name, list[LifecycleRule]] = {}
         for line in filter(None, text.split(b"\n")):
             word, _, rest = line.partition(b" ")
@@ -57,12 +61,12 @@ class Retention:
             elif word == b"lifecycle":
                 bucket, rule = rest.split(b" ", 1)
                 lifecycles.setdefault(_fields(bucket, 0)[1], []).extend(parse_lifecycle(rule))
-            elif word == b"gap":
-                numbers, name = _fields(rest, 2)
-                gaps.append((name, Instant(*numbers)))
+            elif word in gaps:
+                numbers, name = _fields(rest, 4)
+                gaps[word].append((name, Gap(Instant(*numbers[:2]), Instant(*numbers[2:]))))
             else:
                 raise ValueError("a line isn't about a rule")
-        return cls(rules, lifecycles, gaps)
+        return cls(rules, lifecycles, gaps[b"gap"], gaps[b"gaps"])
 
 
 def _fields(text: bytes, count: int) -> tuple[list[int], Name]:

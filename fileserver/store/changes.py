@@ -71,7 +71,7 @@ class Changes:
         "_effects",
         "_is_staging_lost",
         "_overlay",
-        "_reverted",
+        "_reverts",
         "_selected",
         "_selections",
         "_sources",
@@ -92,10 +92,9 @@ class Changes:
         self._is_staging_lost = is_staging_lost
         self._version = state.version
         self._overlay: dict[Name, File | None] = {}
-        self._selections = self._selected = self._steps = 0
+        self._reverts = self._selections = self._selected = self._steps = 0
         self._sources: dict[int, _Source] = {}  # By the new version.
         self._unused: dict[int, int] = {}  # The unused bytes of new versions that have extents.
-        self._reverted: set[int] = set()  # The new versions that quotas don't limit.
         self._effects: list[_Effect] = []
         self._upload_change: UploadChange | None = None
 
@@ -244,12 +243,10 @@ class Changes:
             self._unused[new.version] = unused_bytes(new.content)
         return new
 
-    def revert(self, name: Name, file: File) -> File:
-        """Bring back a kept version. That takes no room, so it works even if the mistake has used up the quota."""
-        current = self.open(name)
-        new = self.copy_version(name, file, name, file.attributes, current.deadline_us if current else 0)
-        self._reverted.add(new.version)
-        return new
+    def revert(self, name: Name, file: File, deadline_us: int) -> File:
+        """Bring back a kept version."""
+        self._reverts += 1
+        return self.copy_version(name, file, name, file.attributes, deadline_us)
 
     def mark_deleted(self, name: Name) -> int:
         """Add a deletion of a file that doesn't exist, and return its version."""
@@ -362,10 +359,8 @@ class Changes:
                 self._record(effect)
 
     def _check_quotas(self) -> None:
-        state, reverted = self._state, self._reverted
+        state = self._state
         quotas, effects = state.table.quotas, self._effects
-        if reverted:
-            effects = [each for each in effects if each[3] is None or each[3].version not in reverted]
         growth = [
             (name, (new.size if new else 0) - (old.size if old else 0), bool(new) - bool(old))
             for _, name, old, new in effects
@@ -374,11 +369,20 @@ class Changes:
             unused = self._unused_in
             growth += [(name, unused(name, new) - unused(name, old), 0) for _, name, old, new in effects]
         if state.kept.rules.by_prefix:
-            growth += state.kept.growth(each for each in self._changes() if each.version not in reverted)
+            growth += state.kept.growth(self._changes())
         if self._upload_change is not None:
             growth += growth_of(self._upload_change)
             growth += [(name, size, 0) for name, size in unused_growth_of(self._upload_change, quotas)]
-        if exceeded := quotas.exceeded_by(growth):
+        exceeded = quotas.exceeded_by(growth)
+        if (
+            self._reverts == sum(kind is not None and new is not None for kind, _, _, new in effects) > 0
+            and self._upload_change is None
+        ):
+            # Reverts add no content, and have to work even if the mistake has used up the quota. They do add rows, so
+            # only an admin of the files can go on once the quota is exceeded.
+            is_admin = all(name.startswith(self.rights.admin) for _, name, _, _ in effects)
+            exceeded = [each for each in exceeded if not is_admin and quotas.by_prefix[each].is_exceeded]
+        if exceeded:
             raise Refused(state.quota_error(exceeded))
 
     def quota_error(self, name: Name) -> Error:

@@ -387,6 +387,8 @@ def _import_file(command: ImportFile, state: State) -> int:
     file = state.table.get(command.name)
     if file is None:
         deadline_us = deadline_after(command.exptime, state.unfinished_import.since_us)
+        if 0 < deadline_us <= state.clock_us and _has_yet_to_be_kept(command, state):
+            deadline_us = state.clock_us + 1
         if not 0 < deadline_us <= state.clock_us:
             content, modified_us = state.sealer.seal(command.content), command.modified_us or state.date_us
             file = File(command.version, deadline_us, size_of(content), content, command.attributes, modified_us)
@@ -395,6 +397,12 @@ def _import_file(command: ImportFile, state: State) -> int:
         _require_version(file, command.version)
         state.table.put(command.name, file._replace(attributes=command.attributes or file.attributes))
     return command.version
+
+
+def _has_yet_to_be_kept(command: ImportFile, state: State) -> bool:
+    """Return whether a file that has expired already must be created all the same, so that its rule keeps it."""
+    has_rule = state.kept.rules.in_force(command.name) is not None
+    return has_rule and state.kept.index.next_of(command.name, command.version + 1) is None
 
 
 def _end_import(command: EndImport, state: State) -> None:

@@ -23,7 +23,7 @@ from fileserver.model.commands import (
 )
 from fileserver.model.errors import NOT_FOUND, Invalid, Reason, WrongVersion
 from fileserver.model.files import File, Name
-from fileserver.model.kept import AGE_US_MAX, PURGED_AT_ONCE, RULES_MAX, Instant, KeepRule, RuleState
+from fileserver.model.kept import AGE_US_MAX, PURGED_AT_ONCE, RULES_MAX, Gap, Instant, KeepRule, RuleState
 from fileserver.model.lifecycle import parse_lifecycle
 from fileserver.store.changes import Changes
 from fileserver.store.kept.due import Due
@@ -53,12 +53,16 @@ def handle_kept(command: KeptCommand, changes: Changes) -> int:
     """Execute a command and return its result. Raises Refused."""
     match command:
         case SetRule():
-            _set_rule(command, changes.administer_prefix(command.name))
+            # A restore sets its rules first, so that files which expire meanwhile are kept.
+            _set_rule(
+                command, changes.administer() if changes.rights.has_all else changes.administer_prefix(command.name)
+            )
         case SetLifecycle():
             _set_lifecycle(command, changes.administer_prefix(command.name))
         case Revert():
-            changes.open(command.name)
-            return changes.revert(command.name, _require_version(command.name, command.version, changes)).version
+            deadline_us = current.deadline_us if (current := changes.open(command.name)) else 0
+            file = _require_version(command.name, command.version, changes)
+            return changes.revert(command.name, file, deadline_us).version
         case RevertAll():
             return _revert_all(command, changes)
         case CopyVersion():
@@ -95,7 +99,7 @@ def _revert_all(command: RevertAll, changes: Changes) -> int:
         if file is None:
             changes.delete(name)
         else:
-            changes.revert(name, file)
+            changes.revert(name, file, 0)  # The expiry may be part of the damage.
     return len(files)
 
 
@@ -183,11 +187,13 @@ def _delete_version(command: DeleteVersion, changes: Changes) -> None:
     if not is_current and (row is None or row.until or file is not None):
         return
     previous = kept.index.last_of(name)
+    start = None if file is None else (row or kept.index.row_of(name, file)).began
     if previous is not None and previous.flags & KEPT:
+        start = previous.gap.end if previous.id == previous.version else previous.began
         version = changes.replace_unkept(name, kept.file_of(previous))
         # The row goes on holding its content, which older versions may need.
         flags = previous.flags & (NULL | HAS_CONTENT) | CURRENT
-        row = Row(previous.name, flags, previous.id, version, version, state.date_us, client=previous.client)
+        row = Row(previous.name, flags, previous.id, version, *previous.began, client=previous.client)
         kept.put(row._replace(size=previous.size, content=previous.content))
     else:
         if is_current:
@@ -196,8 +202,8 @@ def _delete_version(command: DeleteVersion, changes: Changes) -> None:
             kept.put(previous._replace(until=0, until_us=0, until_clock_us=0))
     if file is not None:
         state.history.purge(file.version, state.version)
-    if next(kept.rules.covering(name), None):
-        kept.rules.add_gap(name, Instant(state.version, state.date_us))
+    if start is not None and next(kept.rules.covering(name), None):
+        kept.rules.add_gap(name, Gap(start, Instant(state.version, state.date_us)))
 
 
 def _remove_due(command: RemoveDue, changes: Changes) -> None:
@@ -236,7 +242,7 @@ def _import_version(command: ImportVersion, state: State) -> None:
     if not is_complete(row):
         raise Refused(Invalid(Reason.BAD_VERSION))
     following, current = kept.index.next_of(name, row.id), state.table.get(name)
-    if following is not None and (following.id == row.id or row.flags & CURRENT):
+    if following is not None and (following.id == row.id or row.flags & CURRENT):  # Such as after an expiry.
         return
     if row.flags & (KEPT | HAS_CONTENT) == KEPT and not _can_supply(following, row):
         return  # The settings of the backup have a gap for the lost content.

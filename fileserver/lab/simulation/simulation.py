@@ -10,7 +10,6 @@ from itertools import cycle
 from typing import ClassVar
 from unittest.mock import patch
 
-from fileserver.lab.simulation.checks.kept import GAPS_MAX
 from fileserver.lab.simulation.checks.model import ABANDONED_SECONDS, IDLE_SECONDS
 from fileserver.lab.simulation.clients.careless_client import CarelessClient
 from fileserver.lab.simulation.clients.keeping_client import KeepingClient
@@ -113,7 +112,8 @@ class Simulation:
         with (
             patch.object(changes, "ABANDONED_SECONDS", ABANDONED_SECONDS),
             patch.object(staging_table, "IDLE_SECONDS", IDLE_SECONDS),
-            patch.object(rule_table, "GAPS_MAX", GAPS_MAX),
+            # The model knows all gaps exactly.
+            patch.multiple(rule_table, GAPS_MAX=1 << 30, NAMES_WITH_GAPS_MAX=1 << 30),
             # Simulated files have only a few blobs.
             patch.multiple(staging, RECHECKED_BLOBS=2, TRAVELLING_BYTES_MAX=3 * BLOCK_BYTES),
             patch.object(entry_gate, "LOOKAHEAD", 2),

@@ -120,7 +120,7 @@ class Comparison:
             if not await self._add(digest, files, checkpoint):
                 checkpoint.close()
                 return
-            self.files += len(files)
+            self.files += 0 if SEPARATOR in files[0][0] else len(files)
         if self._store.checkpoint is checkpoint:  # Otherwise a later one has ended the view.
             self._report(checkpoint, digest.hexdigest())
 

@@ -12,7 +12,7 @@ import attrs
 from fileserver.model.answers import FilePage, FoundInstant, RulePage, StreamItem, VersionPage
 from fileserver.model.errors import NOT_FOUND, Error, Gone, Invalid, Reason
 from fileserver.model.files import VERSION_MAX, Name
-from fileserver.model.kept import Instant, KeepRule, Version, VersionKind
+from fileserver.model.kept import BEGINNING, Instant, KeepRule, Version, VersionKind
 from fileserver.model.names import path_of
 from fileserver.model.queries import FindInstant, ListAllVersions, ListFiles, ListVersions
 from fileserver.model.retention import Retention
@@ -95,18 +95,20 @@ class KeptStreams:
         store, past = self._store, Past(self._store)
         if not query.is_date and query.when > store.version:
             return Invalid(Reason.FUTURE_VERSION, (store.version,))
-        since = past.known_since(self._prefixes, is_prefix=query.is_prefix)
-        if since is None:
-            is_now = not query.is_date and query.when == store.version
+        gaps = past.gaps(self._prefixes, is_prefix=query.is_prefix)
+        when, is_date = query.when, query.is_date
+        if gaps is None:
+            is_now = not is_date and when == store.version
             return FoundInstant(Instant(store.version, store.date_us)) if is_now else Gone(store.version)
-        if query.when < (since.date_us if query.is_date else since.version):
-            return Gone(since.version)
-        last = since
-        for found in past.changes_up_to(self._prefixes, "since_us" if query.is_date else "since", query.when):
+        if any(start[is_date] <= when < end[is_date] for start, end in gaps):
+            return Gone(max(gap.end.version for gap in gaps))
+        last = max((gap.end for gap in gaps if gap.end[is_date] <= when), default=BEGINNING)
+        for found in past.changes_up_to(self._prefixes, when, is_date=is_date):
             last = max(last, found)
             self._charge(_STEPS)
             yield _NO_VERSIONS
-        return FoundInstant(last if query.is_date else last._replace(version=max(last.version, query.when)))
+        last = last if is_date else last._replace(version=max(last.version, when))
+        return past.unknown(self._prefixes, last.version, is_prefix=query.is_prefix) or FoundInstant(last)
 
     def rules(self) -> Pages:
         """List the rules. What is kept under a prefix is only revealed to those who may read all of it."""

@@ -11,7 +11,7 @@ from typing import Final
 
 from fileserver.model.contents import pieces_of, size_of, unused_bytes
 from fileserver.model.files import VERSION_MAX, File, Name, with_renamed_us
-from fileserver.model.kept import Instant
+from fileserver.model.kept import BEGINNING, Gap
 from fileserver.model.users import USER_BYTES_MAX
 from fileserver.store.kept.row import CURRENT, HAS_CONTENT, KEPT, MARKER, NULL, Row
 from fileserver.store.kept.row_index import RowIndex
@@ -40,10 +40,11 @@ def row_from(name: Name, details: bytes, file: File, clock_us: int) -> Row:
     return row._replace(content=file.content, attributes=file.attributes)
 
 
-def gap_without(dumped_name: Name) -> tuple[Name, Instant]:
+def gap_without(dumped_name: Name) -> tuple[Name, Gap]:
     """Return the gap that a row leaves if its content is lost. Raises ValueError."""
     name, _, details = dumped_name.partition(SEPARATOR)
-    return name, row_from(name, details, File(VERSION_MAX - 1, 0, 0, b""), 0).known_without
+    row = row_from(name, details, File(VERSION_MAX - 1, 0, 0, b""), 0)
+    return name, Gap(BEGINNING, row.gap.end.at_least(row.began))  # Earlier versions may have needed its content.
 
 
 def is_complete(row: Row) -> bool:

@@ -57,13 +57,14 @@ def find_version(state: State, name: Name, wanted: int) -> Version | None:
 
 def readable_versions(state: State, name: Name, before: int) -> Iterator[Version | None]:
     """Yield the versions of a file below a number, with those that only the history has, newest first."""
-    lasting = _versions_of(state.kept.index.copy(), name, state.table.get(name), before - 1)
+    index = state.kept.index.copy()
+    lasting = _versions_of(index, name, state.table.get(name), before - 1)
     numbered = ((each.file.version, each) for each in lasting if each.file.version < before)
     recent = _recent_versions(state.history.copy(), name, before)
     deletion = None
     for _, group in groupby(merge(numbered, recent, key=itemgetter(0), reverse=True), itemgetter(0)):
         found = [each for _, each in group if each is not None]
-        if not found:
+        if not found or (found[0].kind is VersionKind.RECENT and _is_id(index, found[0])):
             yield None
         elif found[0].kind is VersionKind.RECENT_DELETION:
             deletion = found[0]  # It is of no use unless an older version can be read.
@@ -71,6 +72,11 @@ def readable_versions(state: State, name: Name, before: int) -> Iterator[Version
             yield from filter(None, [deletion])
             deletion = None
             yield found[0]._replace(client=found[0].client or found[-1].client)  # The file may be older than its rule.
+
+
+def _is_id(index: RowIndex, version: Version) -> bool:
+    """Return whether a version has become current again, and so is listed under a later number."""
+    return any(index.rows_of(version.name, version.id, version.id))
 
 
 def _recent_versions(history: History, name: Name, before: int) -> Iterator[tuple[int, Version | None]]:

@@ -12,7 +12,7 @@ import attrs
 
 from fileserver.model.errors import Gone
 from fileserver.model.files import FOLDER, File, Name, with_renamed_us
-from fileserver.model.kept import Instant
+from fileserver.model.kept import Gap, Instant
 from fileserver.model.names import path_of, path_ranges
 from fileserver.store.kept.row import CURRENT, KEPT, MARKER, Row
 from fileserver.store.state import State
@@ -38,20 +38,21 @@ class Past:
 
     _state: State
 
-    def known_since(self, names: Iterable[Name], *, is_prefix: bool = True) -> Instant | None:
-        """Return from when on all these files or prefixes are completely known; None if one has no rule."""
-        latest = Instant(0, 0)
+    def gaps(self, names: Iterable[Name], *, is_prefix: bool = True) -> list[Gap] | None:
+        """Return when any of these files or prefixes isn't known; None if one has no rule."""
+        gaps = []
         for name in names:
-            if (since := self._state.kept.rules.known_since(name, is_prefix=is_prefix)) is None:
+            if (own := self._state.kept.rules.gaps_of(name, is_prefix=is_prefix)) is None:
                 return None
-            latest = latest.at_least(since)
-        return latest
+            gaps += own
+        return gaps
 
     def unknown(self, names: Iterable[Name], at: int, *, is_prefix: bool = True) -> Gone | None:
         """Return an error unless these files or prefixes are completely known at a version."""
-        since = self.known_since(names, is_prefix=is_prefix)
-        oldest = self._state.version if since is None else since.version
-        return Gone(oldest) if at < oldest else None
+        if (gaps := self.gaps(names, is_prefix=is_prefix)) is None:
+            return Gone(self._state.version) if at < self._state.version else None
+        is_unknown = any(start.version <= at < end.version for start, end in gaps)
+        return Gone(max(gap.end.version for gap in gaps)) if is_unknown else None
 
     def file(self, name: Name, at: int) -> File | Gone | None:
         """Return a file as it was at a version; None if it didn't exist."""
@@ -64,11 +65,13 @@ class Past:
         row = self._row_at(name, at)
         if row is None or row.flags & MARKER or 0 < row.until <= at:
             return None
+        version = row.id if at < row.version else row.version
+        if version != row.version and self.unknown((name,), at, is_prefix=False):
+            return None  # Another version was current for a while.
         if row.flags & CURRENT:
-            return current if current is not None and current.version == row.version else None
-        return (
-            kept.file_of(row) if with_content else File(row.version, 0, row.size, b"", row.attributes, row.modified_us)
-        )
+            return current._replace(version=version) if current and current.version == row.version else None
+        content = kept.file_of(row).content if with_content else b""
+        return File(version, 0, row.size, content, row.attributes, row.modified_us)
 
     def _row_at(self, name: Name, at: int) -> Row | None:
         """Return the last row that has begun at a version. The rest of that transaction has higher ids."""
@@ -125,12 +128,12 @@ class Past:
         pairs = ((name, self._known_file(name, at)) for name in names)
         return [(name, file) for name, file in pairs if not is_same(file, self._state.table.get(name))]
 
-    def changes_up_to(self, prefixes: Iterable[Name], field: str, limit: int) -> Iterator[Instant]:
-        """Search in steps for the last change under these prefixes whose row has at most ``limit`` in a field."""
+    def changes_up_to(self, prefixes: Iterable[Name], limit: int, *, is_date: bool) -> Iterator[Instant]:
+        """Search in steps for the last change under these prefixes up to a version or a date."""
         index = self._state.kept.index.copy()
         spans = (span for prefix in prefixes for span in index.spans(prefix))
         while some := [*islice(spans, _SPANS_AT_ONCE)]:
-            yield max(span.last_change(field, limit) for span in some)
+            yield max(span.last_change(limit, is_date=is_date) for span in some)
 
     def version(self, name: Name, version: int) -> File | None:
         """Return a current or kept version."""

@@ -6,7 +6,7 @@ from typing import Final, NamedTuple
 
 from fileserver.model.contents import Content
 from fileserver.model.files import Attributes, Name
-from fileserver.model.kept import Instant
+from fileserver.model.kept import Gap, Instant
 
 # A row has exactly one of the first three flags.
 CURRENT: Final = 1
@@ -23,7 +23,8 @@ class Row(NamedTuple):
     """A current version, a kept version or the marker of a deletion.
 
     `since` and `until` are the first versions of transactions. So a row is visible at the version ``at`` if
-    ``since <= at < until``, and no instant shows half of a transaction.
+    ``since <= at < until``, and no instant shows half of a transaction. A row that has become current again keeps
+    its `since`, and the time in between is a gap.
     """
 
     name: Name
@@ -52,9 +53,14 @@ class Row(NamedTuple):
         return self[2:12]
 
     @property
-    def known_without(self) -> Instant:
-        """The instant from which on the file's past is known without this row."""
-        return Instant(self.until, self.until_us) if self.flags & KEPT else Instant(self.since, self.since_us)
+    def began(self) -> Instant:
+        """When the row became the latest."""
+        return Instant(self.since, self.since_us)
+
+    @property
+    def gap(self) -> Gap:
+        """What is unknown without a kept version."""
+        return Gap(self.began, Instant(self.until, self.until_us))
 
 
 NUMBERS: Final = slice(Row._fields.index("id"), Row._fields.index("content"))

@@ -64,13 +64,13 @@ class Span(NamedTuple):
     """How many of the rows are kept versions."""
     charged_bytes: int = 0
     newest: int = 0
-    """At least the highest ``since``."""
+    """At least the highest ``since`` and ``until``."""
 
     @classmethod
     def of(cls, names: tuple[Name, ...], flags: bytes, numbers: bytes, *others: Any) -> Span:
         """Return a span with these columns."""
         view = memoryview(numbers).cast("q")
-        totals = sum(view[_COLUMNS["charged_bytes"]]), max(view[_COLUMNS["since"]], default=0)
+        totals = sum(view[_COLUMNS["charged_bytes"]]), max((0, *view[_COLUMNS["since"]], *view[_COLUMNS["until"]]))
         return tuple.__new__(cls, (names, flags, numbers, *others, flags.translate(_selector(KEPT)).count(1), *totals))
 
     def column(self, field: str) -> memoryview:
@@ -84,18 +84,22 @@ class Span(NamedTuple):
             (self.names[at], self.flags[at], *numbers, self.contents[at], self.attributes[at], self.clients[at])
         )
 
-    def last_change(self, field: str, limit: int) -> Instant:
-        """Return the last change among the rows whose ``field`` doesn't exceed a limit; zeros if there is none."""
-        changes = zip(self.column("version"), self.column("since_us"), strict=True)
-        return Instant(*max(compress(changes, map(limit.__ge__, self.column(field))), default=(0, 0)))
+    def last_change(self, limit: int, *, is_date: bool) -> Instant:
+        """Return the last change that has begun or ended a row up to a version or a date; zeros if there is none."""
+        last = 0, 0
+        for version, edge in (("id", "since"), ("until", "until")):
+            dates = self.column(f"{edge}_us")
+            is_early = map(limit.__ge__, dates if is_date else self.column(edge))
+            last = max(last, max(compress(zip(self.column(version), dates, strict=True), is_early), default=last))
+        return Instant(*last)
 
     def names_changed_after(self, version: int) -> Iterator[Name]:
-        """Yield the names of the rows that later changes have made, perhaps repeatedly."""
+        """Yield the names of the rows that later changes have begun or ended, perhaps repeatedly."""
         if self.newest <= version:
             return iter(())
         if self.names[0] == self.names[-1] and self.column("since")[-1] > version:
             return iter(self.names[:1])
-        return compress(self.names, map(version.__lt__, self.column("since")))
+        return compress(self.names, map(version.__lt__, map(max, self.column("since"), self.column("until"))))
 
     def part(self, start: int, end: int) -> Span:
         """Return some of the rows."""
@@ -113,7 +117,7 @@ class Span(NamedTuple):
         for row in rows:
             kept += row.flags & KEPT != 0
             charged_bytes += row.charged_bytes
-            newest = max(newest, row.since)
+            newest = max(newest, row.since, row.until)
         new = [*zip(*rows, strict=True)] or _NO_ROWS
         packed = b"".join([_PACKED.pack(*row.numbers) for row in rows])
         columns = (

@@ -1,28 +1,49 @@
-"""The rules of a store, and from when on the past of their files is known.
+"""The rules of a store, and which of the past of their files is known.
 
 Theory of operation
     A rule begins without any knowledge of the past, unless another one has covered its files before. Whenever a version
-    is removed or isn't kept, that leaves a *gap*: the file's past is known only from then on. The latest gaps are noted
-    by name, so that one busy file or one purge doesn't end the past of its neighbours. Older gaps count for all files
-    of their rule, which bounds their memory.
+    is removed or isn't kept, that leaves a *gap* for the time in which it was current. The latest gaps are noted by
+    name, so that one busy file or one purge doesn't end the past of its neighbours. Older gaps count for all files of
+    their rule, and those that are close together become one, which bounds their memory.
 """
 
 from __future__ import annotations
 
 from bisect import bisect_right
-from collections.abc import Iterator, Sequence
-from itertools import takewhile
+from collections.abc import Iterable, Iterator, Sequence
+from itertools import pairwise, takewhile
 from typing import Final
 
 import attrs
 from sortedcontainers import SortedList
 
 from fileserver.model.files import Name
-from fileserver.model.kept import Instant, KeepRule, RuleState
+from fileserver.model.kept import BEGINNING, Gap, Instant, KeepRule, RuleState
 from fileserver.model.lifecycle import LifecycleRule
 from fileserver.model.retention import Retention
 
-GAPS_MAX: Final = 1000
+NAMES_WITH_GAPS_MAX: Final = 1000
+GAPS_MAX: Final = 8
+"""For one file or rule."""
+
+
+def _joined(left: Gap, right: Gap) -> Gap:
+    start = Instant(min(left.start.version, right.start.version), min(left.start.date_us, right.start.date_us))
+    return Gap(start, left.end.at_least(right.end))
+
+
+def _with_gaps(old: Iterable[Gap], new: Iterable[Gap]) -> tuple[Gap, ...]:
+    """Return few gaps, in order, that include all of these.
+
+    Those that are closest by date are joined, so that a burst of removals today can't hide last week.
+    """
+    gaps: list[Gap] = []
+    for gap in sorted((*old, *new)):
+        gaps.append(_joined(gaps.pop(), gap) if gaps and gap.start.version <= gaps[-1].end.version else gap)
+    while len(gaps) > GAPS_MAX:
+        _, at = min((right.start.date_us - left.end.date_us, -at) for at, (left, right) in enumerate(pairwise(gaps)))
+        gaps[-at : 2 - at] = [_joined(gaps[-at], gaps[1 - at])]
+    return tuple(gaps)
 
 
 @attrs.define(eq=False, repr=False)
@@ -32,8 +53,9 @@ class RuleTable:
     by_prefix: dict[Name, KeepRule] = attrs.field(factory=dict, init=False)
     lifecycles: dict[Name, Sequence[LifecycleRule]] = attrs.field(factory=dict, init=False)
     """By the prefix of the bucket."""
-    _gaps: dict[Name, Instant] = attrs.field(factory=dict, init=False)
-    """The oldest comes first."""
+    _gaps: dict[Name, tuple[Gap, ...]] = attrs.field(factory=dict, init=False)
+    """The file that has had no new one for longest comes first."""
+    _rule_gaps: dict[Name, tuple[Gap, ...]] = attrs.field(factory=dict, init=False)
     _prefixes: SortedList = attrs.field(factory=SortedList, init=False)
     _roots: list[Name] = attrs.field(factory=list, init=False)
     """The prefixes that begin with no other one, in order."""
@@ -43,7 +65,11 @@ class RuleTable:
     def retention(self) -> Retention:
         """Return everything, in an order that is the same on all servers."""
         rules = [*map(self.by_prefix.__getitem__, self._prefixes)]
-        return Retention(rules, dict(sorted(self.lifecycles.items())), [*self._gaps.items()])
+        gaps = (
+            [(name, gap) for name, own in each for gap in own]
+            for each in (self._gaps.items(), sorted(self._rule_gaps.items()))
+        )
+        return Retention(rules, dict(sorted(self.lifecycles.items())), *gaps)
 
     def load(self, retention: Retention) -> None:
         """Add what a snapshot or a backup has."""
@@ -51,8 +77,10 @@ class RuleTable:
             self.put(rule)
         for bucket, rules in retention.lifecycles.items():
             self.lifecycles[bucket] = (*self.lifecycles.get(bucket, ()), *rules)
-        for name, instant in retention.gaps:
-            self.add_gap(name, instant)
+        for prefix, gap in retention.rule_gaps:
+            self._add_to_rule(prefix, (gap,))
+        for name, gap in retention.gaps:
+            self.add_gap(name, gap)
 
     # Finding rules
 
@@ -115,7 +143,9 @@ class RuleTable:
         place = bisect_right(self._roots, rule.prefix) - 1
         if self._roots[place] == rule.prefix:
             del self._roots[place]
-        self._forget_before(rule.prefix, rule.known_since)
+        self._add_to_rule(rule.prefix, self._rule_gaps.pop(rule.prefix, ()))
+        if parent := next(self.covering(rule.prefix), None):
+            self.by_prefix[parent.prefix] = parent._replace(known_since=parent.known_since.at_least(rule.known_since))
         if not self.by_prefix:
             self._gaps.clear()
 
@@ -129,25 +159,30 @@ class RuleTable:
 
     # What is known
 
-    def known_since(self, name: Name, *, is_prefix: bool) -> Instant | None:
-        """Return the instant from which on a file, or all files with a prefix, are known; None without a rule."""
-        rule = next(self.covering(name), None)
-        if rule is None:
+    def gaps_of(self, name: Name, *, is_prefix: bool) -> list[Gap] | None:
+        """Return when a file, or any file with a prefix, isn't known; None if no rule covers it.
+
+        The time before a rule is a gap as well.
+        """
+        covering = [*self.covering(name)]
+        if not covering:
             return None
-        if not is_prefix:
-            return rule.known_since.at_least(self._gaps.get(name, rule.known_since))
-        instants = [each.known_since for each in self.within(name)]
-        instants += [instant for each, instant in self._gaps.items() if each.startswith(name)]
-        return Instant(*map(max, zip(rule.known_since, *instants, strict=True))) if instants else rule.known_since
+        within = [*self.within(name)] if is_prefix else []
+        gaps = [Gap(BEGINNING, rule.known_since) for rule in (covering[0], *within)]
+        gaps += [gap for rule in (*covering, *within) for gap in self._rule_gaps.get(rule.prefix, ())]
+        if is_prefix:
+            return gaps + [gap for each, own in self._gaps.items() if each.startswith(name) for gap in own]
+        return [*gaps, *self._gaps.get(name, ())]
 
-    def add_gap(self, name: Name, instant: Instant) -> None:
-        """Note that a file isn't known before an instant."""
+    def add_gap(self, name: Name, gap: Gap) -> None:
+        """Note that a file isn't known for some time."""
         gaps = self._gaps
-        gaps[name] = gaps.pop(name, instant).at_least(instant)
-        if len(gaps) > GAPS_MAX:
+        if gap.start.version < gap.end.version:
+            gaps[name] = _with_gaps(gaps.pop(name, ()), (gap,))
+        if len(gaps) > NAMES_WITH_GAPS_MAX:
             oldest = next(iter(gaps))
-            self._forget_before(oldest, gaps.pop(oldest))
+            self._add_to_rule(oldest, gaps.pop(oldest))
 
-    def _forget_before(self, name: Name, instant: Instant) -> None:
-        if rule := next(self.covering(name), None):
-            self.by_prefix[rule.prefix] = rule._replace(known_since=rule.known_since.at_least(instant))
+    def _add_to_rule(self, name: Name, gaps: Sequence[Gap]) -> None:
+        if gaps and (rule := next(self.covering(name), None)):
+            self._rule_gaps[rule.prefix] = _with_gaps(self._rule_gaps.get(rule.prefix, ()), gaps)

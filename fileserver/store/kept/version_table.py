@@ -11,7 +11,7 @@ Theory of operation
 Invariants
     The rows of a name are in order of id, and also of ``version`` and ``since``. Only the last can be current.
     A kept version without content is directly followed by a row of its name that has, or leads to, that content.
-    Whatever removes a row or fails to keep a version adds a gap (:mod:`fileserver.store.kept.rule_table`).
+    Whatever removes a version or fails to keep one adds a gap (:mod:`fileserver.store.kept.rule_table`).
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ import attrs
 
 from fileserver.model.contents import Content, memory_of, pieces_of, slice_from_end, unused_bytes
 from fileserver.model.files import File, Name
-from fileserver.model.kept import PURGED_AT_ONCE, Instant, KeepRule, RuleState
+from fileserver.model.kept import BEGINNING, PURGED_AT_ONCE, Gap, Instant, KeepRule, RuleState
 from fileserver.model.quotas import Growth
 from fileserver.store.files.quota_table import QuotaTable
 from fileserver.store.kept.row import CURRENT, HAS_CONTENT, KEPT, MARKER, NULL, Row
@@ -144,7 +144,8 @@ class VersionTable:
         name, old, new, version, since, date_us, clock_us, client, is_append, _ = change
         stored = self.index.last_of(name)
         if stored is not None and stored.flags & CURRENT and (old is None or old.version != stored.version):
-            self.remove(stored)  # Its file expired while a backup was restored.
+            self.remove(stored)  # The backup from which it was restored lacked its file.
+            self.rules.add_gap(name, Gap(stored.began, Instant(since, date_us)))
             stored = self.index.last_of(name)
         last = stored if old is None else self.index.row_after(stored, name, old)
         if rule.state is not RuleState.KEEPING:
@@ -182,8 +183,10 @@ class VersionTable:
             dropped = self.find(name, last.id) if last is not None and is_lost else None
         if dropped is not None:
             self.remove(dropped)
-        if is_lost or rule.state is RuleState.ENDED:
-            self.rules.add_gap(name, Instant(change.version, change.date_us))
+        if rule.state is RuleState.ENDED:  # The change gets no row, so a revert to any earlier instant would miss it.
+            self.rules.add_gap(name, Gap(BEGINNING, Instant(change.version, change.date_us)))
+        elif last is not None and is_lost:
+            self.rules.add_gap(name, Gap(last.began, Instant(change.since, change.date_us)))
         return None if is_lost or (last is not None and dropped is not None and dropped.id == last.id) else last
 
     @staticmethod
@@ -227,7 +230,8 @@ class VersionTable:
             )
         self.index.remove(row)
         self._count(row, -1)
-        self.rules.add_gap(row.name, row.known_without)
+        if row.flags & KEPT:  # A marker says nothing that the version before it doesn't.
+            self.rules.add_gap(row.name, row.gap)
         self.removed += 1
 
     def remove_with_marker(self, row: Row) -> None:
@@ -268,6 +272,7 @@ class VersionTable:
             rows = [] if self._has_parent(rule) else [*islice(self.index.rows_with(rule.prefix), PURGED_AT_ONCE)]
             for row in rows:
                 self.remove(row)
+                self.rules.add_gap(row.name, Gap(BEGINNING, Instant(row.version, row.since_us)))
             if len(rows) < PURGED_AT_ONCE:
                 self.rules.remove(self.rules.by_prefix[rule.prefix])
 

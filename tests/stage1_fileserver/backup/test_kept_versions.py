@@ -47,4 +47,4 @@ def test_a_lost_version_leaves_a_gap_in_the_past():
     settings = b"keep 1 0 0 0 0 0 0 0 s/\nrows 1\n"
     dump = b"SETTINGS %d\r\n%b\r\nDUMP 9 1\r\nLOST s/a\t18,1,1,5,7,8,0,3,\r\nEND\r\n" % (len(settings), settings)
     found = check(backup(dump, has_details=True))
-    assert (found.files, found.lost, found.settings.retention.gaps) == (0, (), [(b"s/a", (7, 8))])
+    assert (found.files, found.lost, found.settings.retention.gaps) == (0, (), [(b"s/a", ((0, 0), (7, 8)))])

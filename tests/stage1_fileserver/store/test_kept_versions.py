@@ -343,6 +343,17 @@ def test_a_mistake_that_has_used_up_the_quota_can_be_reverted(store):
     assert content_of_file(store, b"s/a") == b"one"
 
 
+def test_reverts_are_no_way_around_a_quota(store):
+    users = (b"root", b"admin \ntoken a b"), (b"anna", b"write s/\ntoken a b")
+    run(store, delete(b"s/a"), quota(b"s/", 4))
+    run(store, *(by(Author(b"", BY_SERVER), propose(SetUser(*each, False))) for each in users))
+    root, anna = (Author(name, store.users.by_name[name].credential) for name, _ in users)
+    revert = propose(Revert(b"s/a", 1))
+    smuggling = together(revert, delete(b"s/a"), write(b"s/b", b"12"))
+    results = run(store, by(anna, smuggling), by(anna, revert), by(anna, revert), by(root, revert))
+    assert results == [Aborted(OVER_QUOTA_KEPT, 2), 3, OVER_QUOTA_KEPT, 4]
+
+
 # The past
 
 
@@ -352,12 +363,28 @@ def test_no_instant_shows_half_of_a_transaction(store):
 
 
 def test_the_past_is_known_from_the_rule_on_and_a_purge_ends_only_that_of_its_folders(store, monkeypatch):
-    monkeypatch.setattr("fileserver.store.kept.rule_table.GAPS_MAX", 1)
+    monkeypatch.setattr("fileserver.store.kept.rule_table.NAMES_WITH_GAPS_MAX", 1)
     run(store, write(b"s/x/1"), write(b"s/y/1"), write(b"s/x/1"), write(b"s/y/1"), propose(Purge(b"s/x/1")))
     assert [state_at(store, prefix, 3) for prefix in (b"s/", b"s/y/", b"")] == [Gone(4), {b"s/y/1": b""}, Gone(5)]
     assert (state_at(store, b"s/y/", 0), Past(store).file(b"s/x/1", 3)) == (Gone(1), Gone(4))
     run(store, propose(Purge(b"s/y/1")))
-    assert state_at(store, b"s/z/", 3) == Gone(4)
+    assert state_at(restored(store.snapshot()), b"s/z/", 3) == Gone(4)
+
+
+def test_no_removal_hides_an_instant_whose_versions_are_all_there(store, monkeypatch):
+    monkeypatch.setattr("fileserver.store.kept.rule_table.NAMES_WITH_GAPS_MAX", 2)
+    run(store, keep(seconds=9), keep(b"s/cache/", versions=1), write(b"s/a", b"good"), propose(Purge(b"s/a")))
+    run(store, write(b"s/b"), date_us=TODAY_US + 1)
+    for n in range(30):
+        junk = [write(b"s/cache/%d" % n)] * 3
+        run(store, *junk, write(b"s/c"), delete(b"s/c"), propose(Purge(b"s/c")), date_us=TODAY_US + DAY_US + n)
+    run(store, propose(MarkDeleted(b"s/never")), delete(b"s/a"))
+    run(store, propose(DeleteVersion(b"s/a", store.version)), write(b"s/a", b"bad", 60), delete(b"s/b"))
+    run(store, propose(Purge(b"s/b", store.version)))
+    prune(store)
+    assert state_at(store, b"s/", 3) == {b"s/a": b"good", b"s/b": b""}
+    assert run(store, propose(RevertAll(b"s/", 3))) == [32]
+    assert (store.files, store.lookup(b"s/a").deadline_us) == (2, 0)
 
 
 def test_a_folder_is_listed_only_if_it_had_a_file(store):
@@ -373,7 +400,7 @@ def test_a_revert_is_one_transaction_that_moves_no_content_and_can_be_undone(sto
     after = state_at(store, b"s/", 7)
     assert run(store, propose(RevertAll(b"s/", 3)), propose(RevertAll(b"s/", 3))) == [3, 0]
     assert (state_at(store, b"s/", 8), store.sealer.next_number) == (before, blob_number)
-    assert store.lookup(b"s/a").deadline_us == 50 * SECOND_US
+    assert not store.lookup(b"s/a").deadline_us
     assert (run(store, propose(RevertAll(b"s/", 7))), state_at(store, b"s/", store.version)) == ([3], after)
 
 
@@ -562,10 +589,19 @@ def test_a_backup_without_some_content_gives_no_version_the_wrong_content(store)
     imports = imports_of(store)
     new = from_backup(store, [*imports[:2], imports[3]])
     lost = imports[2].commands[0]
-    assert (kept(new, b"s/a"), gap_without(lost.name + SEPARATOR + lost.details)[1].version) == ([(3, b"other")], 3)
+    assert (kept(new, b"s/a"), gap_without(lost.name + SEPARATOR + lost.details)[1].end.version) == ([(3, b"other")], 3)
 
 
-def test_a_file_that_expires_during_a_restore_leaves_its_earlier_versions(store):
+def test_files_that_expire_during_a_restore_are_kept():
+    store = new_store()
+    imports = import_file(b"s/a", 1, b"early", 1), import_file(b"s/b", 2, b"late", 1)
+    run(store, begin_import(b"b", 5), keep(), imports[0])
+    for seconds in (2, 3, 4):
+        run(store, *imports, clock_us=seconds * SECOND_US)
+    assert (store.files, store.kept.versions, kept(store, b"s/b")[0]) == (0, 2, (2, b"late"))
+
+
+def test_a_file_that_a_backup_lacks_leaves_its_earlier_versions(store):
     run(store, append(b"s/a", b"+"))
     new = from_backup(store, with_files=False)
     assert Past(new).version(b"s/a", 2) is None

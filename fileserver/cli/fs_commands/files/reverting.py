@@ -64,8 +64,8 @@ def revert(
     """Bring back an earlier version of a file or folder.
 
     A file gets the content and attributes that it had then and a new version, which is printed. Its expiry stays the
-    same. With -r, files that didn't exist then are deleted. Up to 5,000 changed files are reverted at one instant, and
-    more in parts.
+    same. With -r, files that didn't exist then are deleted, and those that are brought back never expire. Up to 5,000
+    changed files are reverted at one instant, and more in parts.
 
     Of a version that isn't kept, the history has only the content. The file then keeps its present attributes, except
     for mtime and checksums, and the exit status is 3 if somebody else changes it at the same moment.
@@ -156,10 +156,14 @@ def _revert_folder(context: click.Context, client: Client, folder: bytes, versio
     except BadRequestError as error:
         if error.reason not in (Reason.TOO_MANY_CHANGED, Reason.TOO_MUCH_WORK):
             raise
-        differences = _differences(client, folder, version)
+        differences = [each for each in _differences(client, folder, version) if not _has_changed_back(client, each)]
         # This comes first, because an interruption leaves only a part done.
         warn(f"{len(differences):,} files have changed: they are reverted in parts, not all at once; {undo}")
         count = _revert_in_parts(client, differences)
+    with suppress(ClientError):
+        if expiring := [each.name for each in client.list(folder) if each.expires_in_seconds]:
+            advice = f"if that is part of the damage, run {command_line(context, 'touch', _shown(expiring[0]), '0')}"
+            warn(f"warning: {len(expiring):,} of the files will expire; {advice}")
     if not count:
         warn("nothing was changed: the files are as they were then")
         return
@@ -210,6 +214,7 @@ def _revert_part(client: Client, part: Sequence[_Difference]) -> int:
                     transaction.delete(name)
                 else:
                     transaction.revert(name, old.version)
+                    transaction.touch(name, 0)
     except (NoSuchFileError, BadRequestError) as error:
         if isinstance(error, BadRequestError) and error.reason is not Reason.TOO_MUCH_WORK:
             raise

@@ -19,9 +19,6 @@ from fileserver.model.kept import PURGED_AT_ONCE, RuleState, VersionKind
 if TYPE_CHECKING:
     from fileserver.lab.simulation.checks.model import FileState
 
-GAPS_MAX = 6
-"""For how many files simulated servers note separately since when they are known. No run reaches the real limit."""
-
 
 class Rule(NamedTuple):
     """A rule without its prefix."""
@@ -75,8 +72,8 @@ class KeptModel:
     rules: dict[bytes, Rule] = attrs.Factory(dict)
     entries: dict[bytes, tuple[Entry, ...]] = attrs.Factory(dict)
     """By name, oldest first."""
-    gaps: tuple[tuple[bytes, int], ...] = ()
-    """The files that have last lost a version, each with the version from which on it is known."""
+    gaps: frozenset[tuple[bytes, int, int]] = frozenset()
+    """Each name with the first version at which it isn't known, and the first at which it is again."""
     purged: frozenset[int] = frozenset()
     """What admins have removed. The history mustn't reveal it either."""
 
@@ -120,14 +117,13 @@ class KeptModel:
         """Return whether a rule covers any name with a prefix."""
         return any(each.startswith(prefix) or prefix.startswith(each) for each in self.rules)
 
-    def known_since(self, name: bytes, *, is_prefix: bool) -> int | None:
-        """Return the version from which on a file or a prefix is completely known; None if no rule covers it."""
+    def unknown(self, name: bytes, *, is_prefix: bool) -> list[range] | None:
+        """Return the versions at which a file or a prefix isn't completely known; None if no rule covers it."""
         if not (covering := self._covering(name)):
             return None
-        versions = [self.rules[covering[0]].known_since]
-        versions += [rule.known_since for each, rule in self.rules.items() if is_prefix and each.startswith(name)]
-        versions += [version for each, version in self.gaps if each == name or (is_prefix and each.startswith(name))]
-        return max(versions)
+        rules = covering[:1] + [each for each in self.rules if is_prefix and each.startswith(name)]
+        gaps = [range(*gap) for each, *gap in self.gaps if each == name or (is_prefix and each.startswith(name))]
+        return gaps + [range(self.rules[each].known_since) for each in rules]
 
     def is_due(self, name: bytes, entry: Entry, clock_us: float) -> bool:
         """Return whether the limits of its rule allow removing an entry."""
@@ -198,8 +194,10 @@ class KeptModel:
         for entry in self.of(name) if state is not RuleState.KEEPING else ():
             if entry.is_null if state is RuleState.SUSPENDED else entry.kind is VersionKind.CURRENT:
                 self.remove(name, entry)
-        if state is RuleState.ENDED or (old.version and not is_kept):
-            self.add_gap(name, version)
+        if state is RuleState.ENDED:
+            self.add_gap(name, 0, version)
+        elif old.version and not is_kept:
+            self.add_gap(name, replaced.since, since)
         entries = [entry for entry in self.of(name) if entry.kind is not VersionKind.CURRENT]
         if is_kept:
             entries.append(replaced._replace(kind=VersionKind.KEPT, file=old, is_free=is_append))
@@ -216,13 +214,14 @@ class KeptModel:
                 self.remove(name, first)
 
     def remove(self, name: bytes, entry: Entry) -> None:
-        """Remove an entry. The file's past is then known only from where that entry no longer matters."""
+        """Remove an entry. If it is a kept version, the file is no longer known for that version's time."""
         entries = [*self.of(name)]
         place = [each.id for each in entries].index(entry.id)
         if not entries.pop(place).is_free and place:
             entries[place - 1] = entries[place - 1]._replace(is_free=False)
         self.entries[name] = tuple(entries)
-        self.add_gap(name, entry.until if entry.file else entry.since)
+        if entry.file:
+            self.add_gap(name, entry.since, entry.until)
 
     def purge(self, name: bytes, entry: Entry) -> None:
         """Remove an entry for an admin."""
@@ -233,17 +232,14 @@ class KeptModel:
         """Make the last entry of a file the latest again. A kept version becomes current as ``version``."""
         *earlier, last = self.of(name)
         if last.file:
-            last = Entry(VersionKind.CURRENT, last.id, version, version, last.is_null, last.client)
+            self.add_gap(name, last.until if last.id == last.version else last.since, version)
+            last = Entry(VersionKind.CURRENT, last.id, version, last.since, last.is_null, last.client)
         self.entries[name] = *earlier, last._replace(until=0, until_clock_us=0)
 
-    def add_gap(self, name: bytes, version: int) -> None:
-        """Note that a file isn't known before a version."""
-        gaps = dict(self.gaps)
-        gaps[name] = max(gaps.pop(name, 0), version)
-        self.gaps = tuple(gaps.items())
-        if len(gaps) > GAPS_MAX:
-            self._forget_before(*self.gaps[0])
-            self.gaps = self.gaps[1:]
+    def add_gap(self, name: bytes, start: int, end: int) -> None:
+        """Note that a file isn't known from one version to before another."""
+        if start < end:
+            self.gaps |= {(name, start, end)}
 
     def _forget_before(self, name: bytes, version: int) -> None:
         for prefix in self._covering(name)[:1]:
@@ -280,6 +276,7 @@ class KeptModel:
         left = self.under(prefix)[:PURGED_AT_ONCE] if self._covering(prefix) == [prefix] else []
         for name, entry in left:
             self.remove(name, entry)
+            self.add_gap(name, 0, entry.version)
         if len(left) < PURGED_AT_ONCE:
             self._forget_before(prefix, self.rules.pop(prefix).known_since)
-            self.gaps = self.gaps if self.rules else ()
+            self.gaps = self.gaps if self.rules else frozenset()

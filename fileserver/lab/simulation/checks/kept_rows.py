@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from itertools import zip_longest
 
 from fileserver.lab.simulation.checks.blobs import BlobBytes
@@ -13,6 +14,17 @@ from fileserver.store.kept.row import KEPT, MARKER, NULL, Row
 from fileserver.store.store import Store
 
 
+def _unknown(gaps: Iterable[tuple[bytes, int, int]]) -> list[tuple[bytes, int, int]]:
+    """Return gaps in order, with those joined that touch."""
+    joined: list[tuple[bytes, int, int]] = []
+    for name, start, end in sorted(gaps):
+        if joined and joined[-1][0] == name and start <= joined[-1][2]:
+            _, start, earlier_end = joined.pop()
+            end = max(end, earlier_end)
+        joined.append((name, start, end))
+    return joined
+
+
 def check_rules(server_id: int, store: Store, model: KeptModel) -> None:
     """Compare the rules, what they claim to know, and the number of rows."""
     retention = store.kept.rules.retention()
@@ -21,8 +33,9 @@ def check_rules(server_id: int, store: Store, model: KeptModel) -> None:
     }
     if rules != model.rules:
         raise Violation(f"server {server_id} has the rules {rules}, and they should be {model.rules}")
-    if (gaps := tuple((name, instant.version) for name, instant in retention.gaps)) != model.gaps:
-        raise Violation(f"server {server_id} knows files since {gaps}, and it should be {model.gaps}")
+    gaps = [(name, start.version, end.version) for name, (start, end) in retention.gaps]
+    if _unknown(gaps) != _unknown(model.gaps):
+        raise Violation(f"server {server_id} has the gaps {gaps}, and they should be {sorted(model.gaps)}")
     if store.kept.rows != (rows := sum(map(len, model.entries.values()))):
         raise Violation(f"server {server_id} has {store.kept.rows} versions under rules, and it should be {rows}")
 

@@ -171,10 +171,10 @@ class Moment:
     version: int
     kept: KeptModel
 
-    def oldest(self, name: bytes, *, is_prefix: bool) -> int:
-        """Return the first version at which a file or a prefix has to be readable."""
-        since = self.kept.known_since(name, is_prefix=is_prefix)
-        return self.version if since is None else since
+    def oldest(self, name: bytes, at: int, *, is_prefix: bool) -> int:
+        """Return 0 if a file or a prefix has to be readable at a version, and else from which one on it has to be."""
+        gaps = self.kept.unknown(name, is_prefix=is_prefix) or [range(self.version)]
+        return max(gap.stop for gap in gaps) if any(at in gap for gap in gaps) else 0
 
 
 class FilesModel:
@@ -221,7 +221,7 @@ class FilesModel:
         self._effects: list[Effect] = []
         """The changes of the present proposal that rules apply to."""
         self._exempt: list[Effect] = []
-        """Those of its changes that bring back a version, which quotas don't limit."""
+        """Those of its changes that bring back a version, which quotas limit only once they are exceeded."""
         self._quotas: dict[bytes, tuple[int, int]] = {}
         """The most bytes and files for each prefix, 0 for any number."""
         self._client = b""
@@ -345,7 +345,9 @@ class FilesModel:
         for position, command in enumerate(proposal.commands):  # noqa: B007 - it is needed afterwards
             if not isinstance(outcome := self._run(index, session, command), int):
                 break
-        if isinstance(outcome, int) and (exceeded := [it for it in used if self._exceeds_quota(it, used[it])]):
+        is_admin = self.users.may_administer(proposal.author.credential if proposal.author else 0)
+        exceeded = [it for it in used if self._exceeds_quota(it, used[it], is_admin=is_admin)]
+        if isinstance(outcome, int) and exceeded:
             outcome = OVER_QUOTA_KEPT if any(map(self.kept.overlaps, exceeded)) else OVER_QUOTA
         effects, self._effects, self._exempt = self._effects, [], []
         if isinstance(outcome, int):
@@ -361,16 +363,16 @@ class FilesModel:
             self.moved.pop(last.version, None)
         return Aborted(outcome, position) if proposal.is_transaction else outcome
 
-    def _exceeds_quota(self, prefix: bytes, earlier: tuple[int, int]) -> bool:
+    def _exceeds_quota(self, prefix: bytes, earlier: tuple[int, int], *, is_admin: bool) -> bool:
         """Return whether the present proposal adds to what exceeds a quota. ``earlier`` is what `_used` said before."""
-        exempt = [it for it in self._exempt if it.name.startswith(prefix) and it.new.version]
-        free = sum(len(it.new.content) - len(it.old.content) for it in exempt), sum(not it.old.version for it in exempt)
-        growth = self.kept.growth([it for it in self._effects if it.name.startswith(prefix) and it not in exempt])
-        columns = earlier, self._used(prefix), free, growth, self.kept.usage(prefix), self._quotas[prefix]
-        return any(
-            old + kept < new - unlimited + added + kept > most > 0
-            for old, new, unlimited, added, kept, most in zip(*columns, strict=True)
-        )
+        growth = self.kept.growth([it for it in self._effects if it.name.startswith(prefix)])
+        columns = [
+            *zip(earlier, self._used(prefix), growth, self.kept.usage(prefix), self._quotas[prefix], strict=True)
+        ]
+        only_reverts = bool(self._exempt) and all(it in self._exempt for it in self._effects if it.new.version)
+        if only_reverts and (is_admin or not any(old + kept > most > 0 for old, _, _, kept, most in columns)):
+            return False
+        return any(old + kept < new + added + kept > most > 0 for old, new, added, kept, most in columns)
 
     def _used(self, prefix: bytes) -> tuple[int, int]:
         """Return the bytes and the number of the files and multipart uploads with a prefix."""
@@ -608,12 +610,12 @@ class FilesModel:
         if (file := self.kept.version_of(name, command.version, current)) is None:
             return NOT_FOUND
         if isinstance(command, c.Revert):
-            return self._revert(index, name, file)
+            return self._revert(index, name, file, self.past[name][-1].deadline_us)
         copy = attrs.evolve(file, deadline_us=0, modified_us=self._date_us, renamed_us=0)
         return self._link(index, command.target, copy, is_moved=False)
 
-    def _revert(self, index: int, name: bytes, file: FileState) -> int:
-        new = attrs.evolve(file, deadline_us=self.past[name][-1].deadline_us, modified_us=self._date_us, renamed_us=0)
+    def _revert(self, index: int, name: bytes, file: FileState, deadline_us: int) -> int:
+        new = attrs.evolve(file, deadline_us=deadline_us, modified_us=self._date_us, renamed_us=0)
         version = self._link(index, name, new, is_moved=False)
         self._exempt.append(self._effects[-1])
         return version
@@ -621,7 +623,9 @@ class FilesModel:
     def _revert_all(self, index: int, command: c.RevertAll) -> int | Error:
         if command.at > self.version:
             return Invalid(Reason.FUTURE_VERSION, (self.version,))
-        if command.at < (oldest := Moment(index, self.version, self.kept).oldest(command.name, is_prefix=True)):
+        if command.at < (
+            oldest := Moment(index, self.version, self.kept).oldest(command.name, command.at, is_prefix=True)
+        ):
             return Gone(oldest)
         files, before = self.files_at(command.name, command.at), self.version
         for name in sorted({*files, *self._names_with(command.name)}, key=unescaped):
@@ -629,7 +633,7 @@ class FilesModel:
             if then is None:
                 self._record(index, EventKind.DELETE, name, NEVER_WAS, b"")
             elif not (now.version and then.is_like(now)):
-                self._revert(index, name, then)
+                self._revert(index, name, then, 0)
         return self.version - before
 
     def _purge(self, command: c.Purge) -> int | Error:
@@ -665,8 +669,8 @@ class FilesModel:
         if kept.of(name):
             kept.uncover(name, self.version)
         kept.purged |= {file.version}
-        if kept.known_since(name, is_prefix=False) is not None:
-            kept.add_gap(name, self.version)
+        if file.version and kept.unknown(name, is_prefix=False) is not None:
+            kept.add_gap(name, entry.since if entry else file.version, self.version)
         return 0
 
     def _names_with(self, prefix: bytes) -> list[bytes]:

@@ -145,7 +145,7 @@ def _is_refusal(name: bytes, at: int, reply: Reply, moment: Moment, *, is_prefix
     """Return whether a reply rightly says that an instant is in the future, or no longer known."""
     if at > moment.version:
         return gives_reason(reply, Reason.FUTURE_VERSION)
-    oldest = moment.oldest(name, is_prefix=is_prefix)
+    oldest = moment.oldest(name, at, is_prefix=is_prefix)
     return at < oldest and reply.line == b"ERR_GONE %d" % oldest
 
 
