@@ -489,6 +489,7 @@ def test_deleting_the_latest_version_brings_back_the_one_before_it_with_its_id(s
     assert find_version(store, b"s/a", LATEST_ID).id == 3
     run(store, propose(DeleteVersion(b"s/a", 3)))
     assert (content_of_file(store, b"s/a"), find_version(store, b"s/a", LATEST_ID).id) == (b"one+", 2)
+    assert (Past(store).file(b"s/a", 2).version, Past(store).file(b"s/a", 3)) == (2, Gone(5))
     assert run(store, propose(MarkDeleted(b"s/a")), propose(DeleteVersion(b"s/a", 2))) == [WrongVersion(5), 0]
     assert (content_of_file(store, b"s/a"), find_version(store, b"s/a", NULL_ID).is_latest) == (b"one", True)
     assert run(store, *[propose(DeleteVersion(b"s/a", 1))] * 2) == [0, NOT_FOUND]
