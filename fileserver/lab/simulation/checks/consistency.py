@@ -27,13 +27,13 @@ import attrs
 
 from fileserver.lab.replies import Reply
 from fileserver.lab.simulation.checks.blobs import BlobBytes, by_id, check_quotas
+from fileserver.lab.simulation.checks.file_state import FileState
 from fileserver.lab.simulation.checks.history import HistoryChecker, HistoryLimits
 from fileserver.lab.simulation.checks.kept_rows import check_rows, check_rules
 from fileserver.lab.simulation.checks.model import (
     NEVER_WAS,
     Applied,
     FilesModel,
-    FileState,
     Outcome,
     UploadState,
     batch_in,

@@ -8,16 +8,14 @@ claims to know more than it has kept is found out even if this module makes the 
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 import attrs
 
+from fileserver.lab.simulation.checks.file_state import FileState
 from fileserver.lab.simulation.checks.requests import unescaped
 from fileserver.model.commands import SAME_LIMIT, SetRule
 from fileserver.model.kept import PURGED_AT_ONCE, RuleState, VersionKind
-
-if TYPE_CHECKING:
-    from fileserver.lab.simulation.checks.model import FileState
 
 
 class Rule(NamedTuple):

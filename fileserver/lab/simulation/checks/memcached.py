@@ -10,7 +10,8 @@ from typing import Final, NamedTuple
 
 import attrs
 
-from fileserver.lab.simulation.checks.model import FilesModel, FileState
+from fileserver.lab.simulation.checks.file_state import FileState
+from fileserver.lab.simulation.checks.model import FilesModel
 from fileserver.lab.simulation.checks.requests import Violation
 
 STORAGE_MODES: Final = {"set": "S", "add": "E", "replace": "R", "append": "A", "prepend": "P", "cas": "S"}

@@ -17,6 +17,7 @@ from typing import NamedTuple, TypeAlias
 
 import attrs
 
+from fileserver.lab.simulation.checks.file_state import FileState
 from fileserver.lab.simulation.checks.kept import Effect, KeptModel
 from fileserver.lab.simulation.checks.requests import (
     CACHED,
@@ -46,7 +47,7 @@ from fileserver.model.errors import (
     WrongVersion,
 )
 from fileserver.model.events import EventKind
-from fileserver.model.files import Attributes, flags_of
+from fileserver.model.files import flags_of
 from fileserver.model.kept import PURGED_AT_ONCE, RuleState, VersionKind
 from fileserver.model.users import ANONYMOUS
 from fileserver.model.values import replace
@@ -57,42 +58,6 @@ Outcome: TypeAlias = int | Error | Aborted
 """A result, with a version in place of a file."""
 _Change: TypeAlias = c.Write | c.Cas | c.Delete | c.Append | c.Touch | c.Extend | c.Prepend | c.Increment | c.Fetch
 PATH_TOO_LONG = Invalid(Reason.PATH_TOO_LONG, (1024,))
-
-
-@attrs.frozen(slots=True)
-class FileState:
-    """A file from one log index until the next state; version 0 if there is no file."""
-
-    index: int
-    version: int
-    content: bytes
-    deadline_us: int
-    clock_us: int
-    """The cluster time at which it began."""
-    flags: int = 0
-    attributes: Attributes = ()
-    """Without the flags."""
-    modified_us: int = 0
-    """0 if no batch has had a date until then."""
-    renamed_us: int = 0
-
-    @property
-    def seconds_left(self) -> int:
-        """How many seconds the file had left when this state began, rounded up; 0 if it never expires."""
-        return -((self.clock_us - self.deadline_us) // 1_000_000) if self.deadline_us else 0
-
-    @property
-    def is_number(self) -> bool:
-        """Whether memcached's clients can add to it."""
-        return self.content.isdigit() and len(self.content) <= 20 and int(self.content) < 1 << 64
-
-    def is_like(self, other: FileState) -> bool:
-        """Return whether two files have the same content, flags and attributes."""
-        return (self.content, self.flags, self.attributes) == (other.content, other.flags, other.attributes)
-
-    def may_have_left(self, seconds: int) -> bool:
-        """Return whether the file could have that many seconds left at some time of this state."""
-        return (1 if self.deadline_us else 0) <= seconds <= self.seconds_left
 
 
 class PastChange(NamedTuple):
