@@ -328,6 +328,8 @@ async def test_the_status_says_what_takes_the_space(make_cluster: MakeCluster) -
         status = await client.status()
     assert status["bytes"] == len(b"small")
     assert {key: size // MIB for key, size in status["space"].items()} == {
+        "kept_versions": 0,
+        "kept_bytes": 0,
         "history_bytes": 2,
         "upload_bytes": 2,
         "log_bytes": 1,
