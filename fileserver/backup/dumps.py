@@ -37,7 +37,7 @@ class Dump:
         self.lost: Final[list[Name]] = []
         """The files so far that are left out because no server could read them. The head counts them."""
         self.lost_versions: Final[list[Name]] = []
-        """The same for kept versions, with their details."""
+        """The kept versions so far that no server could read, with their details."""
         self._items: Final = items
         self._left_bytes = 0
 

@@ -27,7 +27,7 @@ class Located(NamedTuple):
     """What a name stood for at an instant."""
 
     name: Name
-    """That of a file, or of a folder with its slash."""
+    """The name of a file, or of a folder with its slash."""
     instant: Instant
     existed: bool
 

@@ -221,7 +221,7 @@ class RevertAll:
 
 @command(45, "copy", since=3)
 class CopyVersion:
-    """Do what `Copy` does with a current or kept version."""
+    """Create or replace a file with the content of a current or kept version. The result is its version."""
 
     name: Name
     version: int
@@ -453,7 +453,7 @@ class EndImport:
 
     name: Name
     content: Content
-    """Its users, quotas and rules (:mod:`fileserver.model.settings`)."""
+    """The backup's users, quotas and rules (:mod:`fileserver.model.settings`)."""
 
 
 @command(18, "checkpoint")

@@ -133,7 +133,7 @@ class WrongVersion:
 
 @value
 class Gone:
-    """That version, or the state at that version, is no longer known."""
+    """The requested version, or the state at that version, is no longer known."""
 
     oldest: int
 

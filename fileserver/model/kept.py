@@ -57,7 +57,7 @@ class RuleState(IntEnum):
     """What a rule does with further changes. The log and snapshots contain the numbers."""
 
     ENDED = 0
-    """It keeps nothing more, and gives way to a rule with a shorter prefix. It exists as long as its versions."""
+    """The rule keeps nothing more, gives way to one with a shorter prefix, and exists as long as its versions."""
     KEEPING = 1
     SUSPENDED = 2
     """As in S3: each change replaces the null version, and other versions are still kept."""

@@ -30,9 +30,9 @@ class Retention:
     lifecycles: Mapping[Name, Sequence[LifecycleRule]] = attrs.field(factory=dict)
     """By the prefix of the bucket."""
     gaps: Sequence[tuple[Name, Gap]] = ()
-    """Those of single files, beginning with the file that has had none for longest."""
+    """The gaps of single files, beginning with the file whose last gap was added first."""
     rule_gaps: Sequence[tuple[Name, Gap]] = ()
-    """Those that count for all files of a rule."""
+    """The gaps that count for all files of a rule."""
 
     def __bool__(self) -> bool:
         return bool(self.rules or self.lifecycles)
@@ -70,7 +70,7 @@ class Retention:
 
 
 def _fields(text: bytes, count: int) -> tuple[list[int], Name]:
-    """Return so many numbers, and the name that follows them."""
+    """Return ``count`` numbers, and the name that follows them."""
     *words, name = text.split(b" ", count)
     numbers = [*map(int, words)]
     if len(numbers) < count or not all(0 <= each <= VERSION_MAX for each in numbers) or len(name) > NAME_BYTES_MAX:

@@ -233,7 +233,7 @@ class Changes:
         return files
 
     def copy_version(self, name: Name, file: File, target: Name, attributes: Attributes, deadline_us: int = 0) -> File:
-        """Do what `copy` does with a version that may be a kept one."""
+        """Create or replace a file with the content of a current or kept version, and return it."""
         new = File(
             self._version + 1, deadline_us, file.size, file.content, with_renamed_us(0, attributes), self.date_us
         )

@@ -56,7 +56,7 @@ NO_RULES: Final = BucketRules(Retention())
 
 
 class RuleCache:
-    """See the module's docstring."""
+    """Caches each user's view of a bucket's rules until their generation changes."""
 
     def __init__(self, generation: Callable[[], int]) -> None:
         self._generation: Final = generation

@@ -67,7 +67,7 @@ def readable_versions(state: State, name: Name, before: int) -> Iterator[Version
         if not found or (found[0].kind is VersionKind.RECENT and _is_id(index, found[0])):
             yield None
         elif found[0].kind is VersionKind.RECENT_DELETION:
-            deletion = found[0]  # It is of no use unless an older version can be read.
+            deletion = found[0]  # A deletion is of no use unless an older version can be read.
         else:
             yield from filter(None, [deletion])
             deletion = None

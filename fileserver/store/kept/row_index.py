@@ -85,7 +85,7 @@ class Span(NamedTuple):
         )
 
     def last_change(self, limit: int, *, is_date: bool) -> Instant:
-        """Return the last change that has begun or ended a row up to a version or a date; zeros if there is none."""
+        """Return the last change that has begun or ended a row up to a version or a date, or else zeros."""
         last = 0, 0
         for version, edge in (("id", "since"), ("until", "until")):
             dates = self.column(f"{edge}_us")
@@ -238,7 +238,7 @@ class RowIndex:
         return self.row_after(self.last_of(name), name, file)
 
     def row_after(self, row: Row | None, name: Name, file: File) -> Row:
-        """Do what `row_of` does, given the last row of the name."""
+        """Return the real or supposed row of a current file, given the last row of its name."""
         version = file.version
         if row is not None and row.version == version:
             return row

@@ -188,7 +188,7 @@ def test_reverting_a_folder_can_be_tried_and_undone(fs, ok, client):
     before = contents(client, "re/")
     client.write("re/changed", "new")
     client.rename("re/deleted", "re/added")
-    after, revert = contents(client, "re/"), f"revert -r re --at {empty + 1}"  # That is in the transaction.
+    after, revert = contents(client, "re/"), f"revert -r re --at {empty + 1}"  # A version inside the transaction.
     assert ok(f"{revert} -n") == ["delete re/added", "revert re/changed", "revert re/deleted"]
     assert "add -r" in one_line(fs("revert", "re", "--at", empty + 1))
     assert contents(client, "re/") == after

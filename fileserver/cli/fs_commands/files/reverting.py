@@ -113,7 +113,7 @@ def _revert_to_instant(
     context: click.Context, client: Client, name: bytes, at: int | datetime, *, recursive: bool, dry_run: bool
 ) -> None:
     if recursive and name and is_folder(client, name):
-        name = with_slash(name)  # It is meant even if it had no files then.
+        name = with_slash(name)  # The folder is meant even if it had no files then.
     then = run(locate(client.session, name, at, prefers_folder=recursive))
     is_tree = is_folder_name(then.name)
     if not then.existed and not (recursive and is_tree and client.list(then.name, limit=1)):

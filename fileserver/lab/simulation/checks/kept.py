@@ -65,7 +65,7 @@ class Effect(NamedTuple):
 
 @attrs.define
 class KeptModel:
-    """See the module's docstring."""
+    """The rules, kept versions and gaps that every server must have."""
 
     rules: dict[bytes, Rule] = attrs.Factory(dict)
     entries: dict[bytes, tuple[Entry, ...]] = attrs.Factory(dict)
@@ -244,7 +244,7 @@ class KeptModel:
             self.rules[prefix] = self.rules[prefix]._replace(known_since=max(self.rules[prefix].known_since, version))
 
     def set_rule(self, command: SetRule, version: int) -> bool:
-        """Add, change or end a rule after a version. Return False if there is none to end."""
+        """Add, change or end a rule after a version. Return False if the rule to end is missing."""
         prefix, state = command.name, RuleState(command.state)
         old = self.rules.get(prefix)
         if old is None or old.state is RuleState.ENDED:

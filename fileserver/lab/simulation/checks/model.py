@@ -186,7 +186,7 @@ class FilesModel:
         self._effects: list[Effect] = []
         """The changes of the present proposal that rules apply to."""
         self._exempt: list[Effect] = []
-        """Those of its changes that bring back a version, which quotas limit only once they are exceeded."""
+        """The reverts of the present proposal, which only an exceeded quota refuses."""
         self._quotas: dict[bytes, tuple[int, int]] = {}
         """The most bytes and files for each prefix, 0 for any number."""
         self._client = b""

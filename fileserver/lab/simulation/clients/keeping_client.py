@@ -114,7 +114,7 @@ class KeepingClient(ScriptedClient):
         if self._rng.random() < 0.8:
             lines.insert(0, AS_OPERATOR.rstrip())
         else:
-            self._disconnect()  # It becomes anyone, who may write but not destroy.
+            self._disconnect()  # The client becomes anyone, who may write but not destroy.
         reply = yield from self._ask(b"".join(line + b"\r\n" for line in lines), len(lines))
         if reply is None or cluster is not environment.cluster:
             return
