@@ -16,7 +16,7 @@ from fileserver.config import Address
 from fileserver.model import names
 from fileserver.model.commands import ANY_VERSION, KEEP_EXPTIME, Append, Cas, Copy, Delete, SetRule, Touch, Write
 from fileserver.model.files import PATH_BYTES_MAX, VERSION_MAX, Attributes
-from fileserver.model.kept import AGE_US_MAX, DAY_US, RuleState
+from fileserver.model.keeping.kept import AGE_US_MAX, DAY_US, RuleState
 from fileserver.model.names import is_forbidden, is_too_long, path_of, stored_name
 from fileserver.model.users import USER_BYTES_MAX
 from fileserver.protocol.details import attributes_of

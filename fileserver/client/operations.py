@@ -70,7 +70,7 @@ from fileserver.model.commands import (
 )
 from fileserver.model.contents import bytes_of
 from fileserver.model.files import MICROSECONDS, VERSION_MAX
-from fileserver.model.kept import PURGED_AT_ONCE, At, RuleState
+from fileserver.model.keeping.kept import PURGED_AT_ONCE, At, RuleState
 from fileserver.model.queries import GetStatus, Info, ListFiles, ListRules, ListVersions, Log, Read, ReadRange, Stat
 from fileserver.model.values import replace
 

@@ -15,7 +15,7 @@ from fileserver.client.errors import DeniedError, GoneError, NoSuchFileError, Un
 from fileserver.client.results import Instant
 from fileserver.model.answers import FoundInstant
 from fileserver.model.files import Name
-from fileserver.model.kept import At
+from fileserver.model.keeping.kept import At
 from fileserver.model.names import is_too_long
 from fileserver.model.queries import FindInstant, Info, ListFiles, ListRules
 from fileserver.protocol.details import date_of

@@ -11,7 +11,7 @@ from fileserver.model import files
 from fileserver.model.contents import bytes_of
 from fileserver.model.events import Event, EventKind
 from fileserver.model.files import MICROSECONDS
-from fileserver.model.kept import DAY_US, KeepRule, Version, VersionKind
+from fileserver.model.keeping.kept import DAY_US, KeepRule, Version, VersionKind
 from fileserver.model.names import path_of
 from fileserver.protocol.details import date_of
 

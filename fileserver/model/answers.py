@@ -15,10 +15,10 @@ from fileserver.model.blobs import Location
 from fileserver.model.contents import Content
 from fileserver.model.events import Event
 from fileserver.model.files import DATE_US_MAX, File, Name
-from fileserver.model.kept import Instant, Version
+from fileserver.model.keeping.kept import Instant, Version
+from fileserver.model.keeping.retention import Retention
 from fileserver.model.multipart import MultipartUpload
 from fileserver.model.quotas import Quota
-from fileserver.model.retention import Retention
 from fileserver.model.users import User
 from fileserver.model.values import value
 

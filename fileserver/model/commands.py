@@ -177,7 +177,7 @@ class DeleteAll:
     name: Name
 
 
-# Kept versions (:mod:`fileserver.model.kept`)
+# Kept versions (:mod:`fileserver.model.keeping.kept`)
 
 
 @command(41, "keep", since=3, needs_memory=False, needs_disk=False)
@@ -197,7 +197,7 @@ class SetLifecycle:
 
     name: Name
     content: Content
-    """As :func:`fileserver.model.lifecycle.encode_lifecycle` returns them."""
+    """As :func:`fileserver.model.keeping.lifecycle.encode_lifecycle` returns them."""
 
 
 @command(43, "revert", since=3)

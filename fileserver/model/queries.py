@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TypeAlias
 
 from fileserver.model.files import VERSION_MAX, Name
-from fileserver.model.kept import At
+from fileserver.model.keeping.kept import At
 from fileserver.model.values import value
 
 # Files

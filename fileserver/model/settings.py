@@ -1,8 +1,8 @@
 """Users, quotas and rules as text, as backups have them.
 
 Each line is ``user <name> <setting>``, where the setting is one that :class:`~fileserver.model.users.Settings` reads,
-``quota <bytes> <files> <prefix>``, or one of :mod:`fileserver.model.retention`. A line ``rows <count>`` says how many
-of the backup's files stand for kept versions and markers.
+``quota <bytes> <files> <prefix>``, or one of :mod:`fileserver.model.keeping.retention`. A line ``rows <count>`` says
+how many of the backup's files stand for kept versions and markers.
 """
 
 from __future__ import annotations
@@ -13,8 +13,8 @@ from typing import Final
 import attrs
 
 from fileserver.model.files import MAX_EXPTIME_SECONDS, QUOTA_PREFIX_BYTES_MAX, Name
+from fileserver.model.keeping.retention import RETENTION_WORDS, Retention
 from fileserver.model.quotas import Quota
-from fileserver.model.retention import RETENTION_WORDS, Retention
 from fileserver.model.users import REQUESTS, SETTINGS_BYTES_MAX, USER_BYTES_MAX, User
 
 _NO_SETTING: Final = REQUESTS + b" 0"

@@ -19,7 +19,7 @@ from fileserver.model.files import (
     Name,
     attributes_bytes,
 )
-from fileserver.model.kept import Version, VersionKind
+from fileserver.model.keeping.kept import Version, VersionKind
 from fileserver.model.names import path_of
 
 JSON_BYTES_MAX: Final = 100_000

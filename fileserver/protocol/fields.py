@@ -15,7 +15,7 @@ from fileserver.model.files import (
     QUOTA_PREFIX_BYTES_MAX,
     VERSION_MAX,
 )
-from fileserver.model.kept import LATEST_ID, At, RuleState
+from fileserver.model.keeping.kept import LATEST_ID, At, RuleState
 from fileserver.model.names import is_forbidden, is_too_long
 from fileserver.model.users import USER_BYTES_MAX
 

@@ -13,7 +13,7 @@ from fileserver.model.commands import DECLARATIONS, Proposal, RequestId
 from fileserver.model.contents import PIECE_BYTES, Content, bytes_of
 from fileserver.model.errors import Reason
 from fileserver.model.files import with_flags
-from fileserver.model.lifecycle import LIFECYCLE_BYTES_MAX
+from fileserver.model.keeping.lifecycle import LIFECYCLE_BYTES_MAX
 from fileserver.model.settings import why_not_storable
 from fileserver.model.users import KEY_BYTES_MAX, SETTINGS_BYTES_MAX
 from fileserver.protocol import requests

@@ -62,10 +62,10 @@ from fileserver.model.contents import PIECE_BYTES
 from fileserver.model.errors import Error
 from fileserver.model.events import Event
 from fileserver.model.files import MICROSECONDS, File, Name, with_flags
-from fileserver.model.kept import Instant
+from fileserver.model.keeping.kept import Instant
+from fileserver.model.keeping.retention import Retention
 from fileserver.model.multipart import MultipartUpload, UploadedPart
 from fileserver.model.quotas import Quota
-from fileserver.model.retention import Retention
 from fileserver.model.users import LEVELS, REQUESTS, TOKEN, User
 from fileserver.model.values import value
 from fileserver.protocol.details import parse_attributes, parse_entry, parse_renamed_us, parse_version

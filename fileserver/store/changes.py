@@ -32,7 +32,7 @@ from fileserver.model.errors import (
 )
 from fileserver.model.events import EventKind
 from fileserver.model.files import Attributes, Exptime, File, Name, after_edit, deadline_after, with_renamed_us
-from fileserver.model.kept import RuleState
+from fileserver.model.keeping.kept import RuleState
 from fileserver.model.multipart import ABANDONED_SECONDS, MultipartUpload, UploadedPart, pieces_max
 from fileserver.model.users import Rights
 from fileserver.model.versions import BOUNDED_WORK_SINCE, RENAME_DATES_SINCE

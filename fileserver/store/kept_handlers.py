@@ -23,8 +23,8 @@ from fileserver.model.commands import (
 )
 from fileserver.model.errors import NOT_FOUND, Invalid, Reason, WrongVersion
 from fileserver.model.files import File, Name
-from fileserver.model.kept import AGE_US_MAX, PURGED_AT_ONCE, RULES_MAX, Gap, Instant, KeepRule, RuleState
-from fileserver.model.lifecycle import parse_lifecycle
+from fileserver.model.keeping.kept import AGE_US_MAX, PURGED_AT_ONCE, RULES_MAX, Gap, Instant, KeepRule, RuleState
+from fileserver.model.keeping.lifecycle import parse_lifecycle
 from fileserver.store.changes import Changes
 from fileserver.store.kept.due import Due
 from fileserver.store.kept.dump_view import is_complete, row_from
@@ -107,7 +107,7 @@ def _revert_all(command: RevertAll, changes: Changes) -> int:
 
 
 def _has_white_space(prefix: Name) -> bool:
-    """Return whether a prefix would break the lines of :mod:`fileserver.model.retention`. No name has it anyway."""
+    """Return whether a prefix would break the lines in which rules are saved. No name has white space anyway."""
     return b"".join(prefix.split()) != prefix
 
 

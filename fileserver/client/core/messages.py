@@ -22,9 +22,9 @@ from fileserver.model.commands import DECLARATIONS, Checkpoint, Proposal, conten
 from fileserver.model.contents import size_of
 from fileserver.model.errors import Reason
 from fileserver.model.files import File, Name
-from fileserver.model.kept import Version
+from fileserver.model.keeping.kept import Version
+from fileserver.model.keeping.retention import Retention
 from fileserver.model.queries import Dump, ListFiles
-from fileserver.model.retention import Retention
 from fileserver.protocol.encoder import encode_request
 from fileserver.protocol.error_parser import AbortedAt
 from fileserver.protocol.reply_parser import Item

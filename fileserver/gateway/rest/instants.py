@@ -18,7 +18,7 @@ from fileserver.gateway.sessions import RequestSession
 from fileserver.host.problems import Problem
 from fileserver.model.answers import FoundInstant
 from fileserver.model.files import DATE_US_MAX, Name
-from fileserver.model.kept import Instant, RuleState
+from fileserver.model.keeping.kept import Instant, RuleState
 from fileserver.model.queries import FindInstant, ListRules
 from fileserver.protocol.details import format_date
 

@@ -14,9 +14,9 @@ from fileserver.client.errors import DeniedError
 from fileserver.client.session import retention_in
 from fileserver.gateway.s3.authentication import Sender
 from fileserver.model.files import Name
-from fileserver.model.kept import KeepRule, RuleState
+from fileserver.model.keeping.kept import KeepRule, RuleState
+from fileserver.model.keeping.retention import Retention
 from fileserver.model.queries import ListRules
-from fileserver.model.retention import Retention
 
 _CACHED_MAX: Final = 50_000
 """For entries and their rules together."""

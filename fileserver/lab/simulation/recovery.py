@@ -62,7 +62,7 @@ SEGMENT_BYTES = 1 << 18
 FILE_BYTES_MAX = 100
 """The size of a file in a snapshot, apart from its content, its attributes and a long name."""
 ROW_BYTES_MAX = 200
-"""The most that a version under a rule takes on disk, apart from its name and content."""
+"""The size of a version under a rule in a snapshot, apart from its content, its attributes and its name."""
 CLIENT_BYTES_MAX = 200
 """What a snapshot has of one client, so that it can send its last change again."""
 _ZEROS = bytes(4096)

@@ -33,7 +33,7 @@ from fileserver.model.commands import (
 )
 from fileserver.model.errors import DENIED, Busy, Denied, Reason
 from fileserver.model.files import MICROSECONDS, Name
-from fileserver.model.kept import RuleState
+from fileserver.model.keeping.kept import RuleState
 from fileserver.model.queries import SignIn
 from fileserver.model.users import ANYONE, BY_SERVER, NO_RIGHTS, OPERATOR, WITHOUT_USERS, Author, Rights
 from fileserver.server.service.caller import Caller, Recipient, guarded

@@ -12,10 +12,10 @@ import attrs
 from fileserver.model.answers import FilePage, FoundInstant, RulePage, StreamItem, VersionPage
 from fileserver.model.errors import NOT_FOUND, Error, Gone, Invalid, Reason
 from fileserver.model.files import VERSION_MAX, Name
-from fileserver.model.kept import BEGINNING, Instant, KeepRule, Version, VersionKind
+from fileserver.model.keeping.kept import BEGINNING, Instant, KeepRule, Version, VersionKind
+from fileserver.model.keeping.retention import Retention
 from fileserver.model.names import path_of
 from fileserver.model.queries import FindInstant, ListAllVersions, ListFiles, ListVersions
-from fileserver.model.retention import Retention
 from fileserver.server.service.metadata import metadata_bytes
 from fileserver.server.service.scheduler import ITEM_COST, Account
 from fileserver.store.kept.listings import all_versions, readable_versions

@@ -31,7 +31,7 @@ from fileserver.model.contents import pieces_of, slice_of
 from fileserver.model.errors import IMPORTING, NO_UPLOAD, NOT_FOUND, Error, Gone, Invalid, Reason
 from fileserver.model.events import Event
 from fileserver.model.files import File, Name, renamed_us_of
-from fileserver.model.kept import At
+from fileserver.model.keeping.kept import At
 from fileserver.model.multipart import LISTED_MAX
 from fileserver.model.queries import (
     FindVersion,

@@ -1,7 +1,8 @@
 """The rules and the kept versions in a snapshot. A store without any has none of these chunks.
 
 ==========  ==========================================================================================================
-``RULES``   the number of rows, their digest, the clock at the last date, and lines of :mod:`fileserver.model.retention`
+``RULES``   the number of rows, their digest, the clock at the last date, and lines of
+            :mod:`fileserver.model.keeping.retention`
 ``ROWS``    for each row in order an array of its fields, without the attributes, followed by ``[key, value]`` pairs.
             Content is as in ``FILES``: a number can stand for earlier content, `IN_PLAIN` or, in the first row,
             `IN_PIECES`
@@ -18,8 +19,8 @@ import cbor2
 
 from fileserver.model.contents import PIECE_BYTES, content_of, group_up_to, pieces_of
 from fileserver.model.files import attributes_bytes
+from fileserver.model.keeping.retention import Retention
 from fileserver.model.names import path_of
-from fileserver.model.retention import Retention
 from fileserver.store.files.file_table import FEW_ATTRIBUTES, shared_attribute
 from fileserver.store.formats.fields import are_attributes
 from fileserver.store.formats.shared_content import PieceReader, PieceWriter, encode_plain

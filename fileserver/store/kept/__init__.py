@@ -1,4 +1,5 @@
-"""The versions that rules keep (:mod:`fileserver.model.kept`). Start with :mod:`fileserver.store.kept.version_table`.
+"""The versions that rules keep (:mod:`fileserver.model.keeping.kept`).
 
-Unlike the history, all of this is replicated state: it depends on no setting of a server.
+Start with :mod:`fileserver.store.kept.version_table`. Unlike the history, kept versions are replicated state, which
+depends on no setting of a server.
 """

@@ -15,8 +15,8 @@ import attrs
 
 from fileserver.model.commands import RemoveDue
 from fileserver.model.files import File, Name, renamed_us_of
-from fileserver.model.kept import DAY_US, KeepRule, RuleState
-from fileserver.model.lifecycle import LifecycleRule, first_abort, first_expiry
+from fileserver.model.keeping.kept import DAY_US, KeepRule, RuleState
+from fileserver.model.keeping.lifecycle import LifecycleRule, first_abort, first_expiry
 from fileserver.model.multipart import MultipartUpload
 from fileserver.model.names import name_of, path_of, path_ranges, stem_of
 from fileserver.store.kept.row import KEPT, MARKER, Row

@@ -11,7 +11,7 @@ from typing import Final
 
 from fileserver.model.contents import pieces_of, size_of, unused_bytes
 from fileserver.model.files import VERSION_MAX, File, Name, with_renamed_us
-from fileserver.model.kept import BEGINNING, Gap
+from fileserver.model.keeping.kept import BEGINNING, Gap
 from fileserver.model.users import USER_BYTES_MAX
 from fileserver.store.kept.row import CURRENT, HAS_CONTENT, KEPT, MARKER, NULL, Row
 from fileserver.store.kept.row_index import RowIndex

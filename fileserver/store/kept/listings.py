@@ -12,7 +12,7 @@ from typing import Final
 
 from fileserver.model.events import Event, EventKind
 from fileserver.model.files import FOLDER, File, Name, renamed_us_of
-from fileserver.model.kept import LATEST_ID, NULL_ID, Version, VersionKind
+from fileserver.model.keeping.kept import LATEST_ID, NULL_ID, Version, VersionKind
 from fileserver.model.names import path_of, path_ranges
 from fileserver.model.queries import ListAllVersions
 from fileserver.store.files.history import History

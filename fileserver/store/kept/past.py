@@ -12,7 +12,7 @@ import attrs
 
 from fileserver.model.errors import Gone
 from fileserver.model.files import FOLDER, File, Name, with_renamed_us
-from fileserver.model.kept import Gap, Instant
+from fileserver.model.keeping.kept import Gap, Instant
 from fileserver.model.names import path_of, path_ranges
 from fileserver.store.kept.row import CURRENT, KEPT, MARKER, Row
 from fileserver.store.state import State

@@ -6,7 +6,7 @@ from typing import Final, NamedTuple
 
 from fileserver.model.contents import Content
 from fileserver.model.files import Attributes, Name
-from fileserver.model.kept import Gap, Instant
+from fileserver.model.keeping.kept import Gap, Instant
 
 # A row has exactly one of the first three flags.
 CURRENT: Final = 1

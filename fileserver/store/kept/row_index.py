@@ -22,7 +22,7 @@ from typing import Any, Final, NamedTuple, TypeAlias
 
 from fileserver.model.contents import Content
 from fileserver.model.files import VERSION_MAX, Attributes, File, Name, renamed_us_of
-from fileserver.model.kept import Instant
+from fileserver.model.keeping.kept import Instant
 from fileserver.model.names import AFTER_ALL_PATHS, path_of, path_ranges, stem_of
 from fileserver.store.kept.row import ANY_ROW, CURRENT, KEPT, NULL, NUMBERS, Row
 

@@ -18,9 +18,9 @@ import attrs
 from sortedcontainers import SortedList
 
 from fileserver.model.files import Name
-from fileserver.model.kept import BEGINNING, Gap, Instant, KeepRule, RuleState
-from fileserver.model.lifecycle import LifecycleRule
-from fileserver.model.retention import Retention
+from fileserver.model.keeping.kept import BEGINNING, Gap, Instant, KeepRule, RuleState
+from fileserver.model.keeping.lifecycle import LifecycleRule
+from fileserver.model.keeping.retention import Retention
 
 NAMES_WITH_GAPS_MAX: Final = 1000
 GAPS_MAX: Final = 8

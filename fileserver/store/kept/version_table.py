@@ -24,7 +24,7 @@ import attrs
 
 from fileserver.model.contents import Content, memory_of, pieces_of, slice_from_end, unused_bytes
 from fileserver.model.files import File, Name
-from fileserver.model.kept import BEGINNING, PURGED_AT_ONCE, Gap, Instant, KeepRule, RuleState
+from fileserver.model.keeping.kept import BEGINNING, PURGED_AT_ONCE, Gap, Instant, KeepRule, RuleState
 from fileserver.model.quotas import Growth
 from fileserver.store.files.quota_table import QuotaTable
 from fileserver.store.kept.row import CURRENT, HAS_CONTENT, KEPT, MARKER, NULL, Row

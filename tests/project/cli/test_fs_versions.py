@@ -14,8 +14,8 @@ from fileserver.cli.fs_commands.instants import parse_when
 from fileserver.client import Client, DeniedError, NoSuchFileError, UnknownPastError
 from fileserver.client.session import run
 from fileserver.model.commands import BY_PREFIX_FILES_MAX, MarkDeleted, Proposal, SetLifecycle
-from fileserver.model.kept import PURGED_AT_ONCE
-from fileserver.model.lifecycle import LifecycleRule, encode_lifecycle
+from fileserver.model.keeping.kept import PURGED_AT_ONCE
+from fileserver.model.keeping.lifecycle import LifecycleRule, encode_lifecycle
 from tests.support.client_kinds import KINDS, clients_of
 from tests.support.programs import one_line
 

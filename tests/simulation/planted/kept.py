@@ -9,7 +9,7 @@ from unittest.mock import patch
 
 import attrs
 
-from fileserver.model.retention import Retention
+from fileserver.model.keeping.retention import Retention
 from fileserver.store.kept.due import Due
 from fileserver.store.kept.past import Past
 from fileserver.store.kept.row import Row

@@ -9,7 +9,7 @@ from fileserver.backup.saving import save
 from fileserver.client import Client
 from fileserver.client.session import retention_in, run, versions_in
 from fileserver.model.commands import Proposal, SetRule
-from fileserver.model.kept import At
+from fileserver.model.keeping.kept import At
 from fileserver.model.queries import ListAllVersions, ListRules, Read
 from tests.stage1_fileserver.backup.test_restoring import backup
 from tests.stage1_fileserver.backup.test_saving import Count

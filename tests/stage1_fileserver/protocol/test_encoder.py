@@ -20,7 +20,7 @@ from fileserver.model.files import (
     VERSION_MAX,
     with_flags,
 )
-from fileserver.model.kept import LATEST_ID, At
+from fileserver.model.keeping.kept import LATEST_ID, At
 from fileserver.model.queries import ListFiles, Read
 from fileserver.protocol import fields
 from fileserver.protocol.encoder import encode_line, encode_request

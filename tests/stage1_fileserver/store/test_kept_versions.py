@@ -42,8 +42,8 @@ from fileserver.model.errors import (
     WrongVersion,
 )
 from fileserver.model.files import FOLDER, VERSION_MAX, File
-from fileserver.model.kept import DAY_US, LATEST_ID, NULL_ID, PURGED_AT_ONCE, RuleState, VersionKind
-from fileserver.model.lifecycle import LifecycleRule, encode_lifecycle
+from fileserver.model.keeping.kept import DAY_US, LATEST_ID, NULL_ID, PURGED_AT_ONCE, RuleState, VersionKind
+from fileserver.model.keeping.lifecycle import LifecycleRule, encode_lifecycle
 from fileserver.model.names import path_of
 from fileserver.model.queries import ListAllVersions
 from fileserver.model.settings import ClusterSettings

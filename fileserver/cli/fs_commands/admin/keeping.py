@@ -21,7 +21,7 @@ from fileserver.cli.fs_commands.spelling import find_name, is_file, is_folder, s
 from fileserver.client import BadRequestError, Client, DeniedError, NoSuchFileError, Rule
 from fileserver.client.results import ruled
 from fileserver.client.session import retention_in, run, versions_in
-from fileserver.model.lifecycle import LifecycleRule
+from fileserver.model.keeping.lifecycle import LifecycleRule
 from fileserver.model.names import is_too_long
 from fileserver.model.queries import ListAllVersions, ListRules
 from fileserver.protocol.details import format_date

@@ -23,7 +23,7 @@ from fileserver.model.answers import Details, Excerpt, Status
 from fileserver.model.commands import ANY_VERSION, KEEP_EXPTIME, Append, Cas, Check, Delete, Touch, Write
 from fileserver.model.contents import PIECE_BYTES, bytes_of
 from fileserver.model.files import VERSION_MAX, Attributes
-from fileserver.model.kept import At
+from fileserver.model.keeping.kept import At
 from fileserver.model.queries import GetStatus, Info, ReadRange
 from fileserver.model.versions import REAL_FILES_SINCE
 

@@ -18,7 +18,7 @@ from fileserver.host.problems import Problem
 from fileserver.model.answers import EventPage, FilePage
 from fileserver.model.events import Event
 from fileserver.model.files import FOLDER, MICROSECONDS
-from fileserver.model.kept import Instant
+from fileserver.model.keeping.kept import Instant
 from fileserver.model.names import name_of, path_of, stored_name
 from fileserver.model.queries import ListFiles, Log
 from fileserver.protocol.details import format_date

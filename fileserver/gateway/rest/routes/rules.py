@@ -20,7 +20,7 @@ from fileserver.host.problems import Problem
 from fileserver.model.answers import Users
 from fileserver.model.commands import SetRule
 from fileserver.model.files import Name
-from fileserver.model.kept import AGE_US_MAX, DAY_US, KeepRule, RuleState
+from fileserver.model.keeping.kept import AGE_US_MAX, DAY_US, KeepRule, RuleState
 from fileserver.model.names import name_of, path_of
 from fileserver.model.queries import ListRules, ListUsers
 from fileserver.model.users import ADMIN

@@ -32,7 +32,7 @@ from fileserver.gateway.sessions import RequestSession
 from fileserver.host.problems import Problem
 from fileserver.model.commands import ANY_VERSION, Check, Purge, Revert, RevertAll
 from fileserver.model.files import VERSION_MAX, Name
-from fileserver.model.kept import PURGED_AT_ONCE, Version
+from fileserver.model.keeping.kept import PURGED_AT_ONCE, Version
 from fileserver.model.names import name_of, path_of, stored_name
 from fileserver.model.queries import ListAllVersions, ListVersions
 from fileserver.protocol.details import encode_version

@@ -29,8 +29,8 @@ from fileserver.gateway.s3.errors import S3Error
 from fileserver.model.answers import UploadList
 from fileserver.model.commands import AbortUpload, Cas, CheckPrefix, Delete, Proposal, Purge, SetLifecycle, SetRule
 from fileserver.model.files import File, Name
-from fileserver.model.kept import PURGED_AT_ONCE, RuleState, VersionKind
-from fileserver.model.lifecycle import encode_lifecycle
+from fileserver.model.keeping.kept import PURGED_AT_ONCE, RuleState, VersionKind
+from fileserver.model.keeping.lifecycle import encode_lifecycle
 from fileserver.model.multipart import LISTED_MAX
 from fileserver.model.names import name_of
 from fileserver.model.queries import ListFiles, ListUploads, ListVersions

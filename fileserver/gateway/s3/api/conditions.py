@@ -18,7 +18,7 @@ from fileserver.gateway.s3.api.metadata import etag_of
 from fileserver.gateway.s3.errors import S3Error
 from fileserver.model.commands import Check, CheckPrefix
 from fileserver.model.files import DATE_US_MAX, File, Name
-from fileserver.model.kept import Version, VersionKind
+from fileserver.model.keeping.kept import Version, VersionKind
 
 T = TypeVar("T")
 Checks: TypeAlias = tuple[Check | CheckPrefix, ...]

@@ -41,7 +41,7 @@ from fileserver.model.commands import (
     MarkDeleted,
 )
 from fileserver.model.files import MICROSECONDS, VERSION_MAX, File
-from fileserver.model.kept import NULL_ID, RuleState
+from fileserver.model.keeping.kept import NULL_ID, RuleState
 
 _Step: TypeAlias = Check | Delete | MarkDeleted
 IF_SIZE: Final = "x-amz-if-match-size"

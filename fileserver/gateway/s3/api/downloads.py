@@ -20,7 +20,7 @@ from fileserver.host.responses import http_date
 from fileserver.model.answers import Excerpt
 from fileserver.model.contents import bytes_of
 from fileserver.model.files import MICROSECONDS, File
-from fileserver.model.kept import Version
+from fileserver.model.keeping.kept import Version
 from fileserver.model.multipart import PARTS_MAX
 from fileserver.model.queries import ReadRange
 

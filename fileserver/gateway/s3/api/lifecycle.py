@@ -18,8 +18,8 @@ from fileserver.gateway.s3.api.metadata import xml_date
 from fileserver.gateway.s3.errors import S3Error
 from fileserver.model.commands import SetLifecycle
 from fileserver.model.files import MICROSECONDS, PATH_BYTES_MAX, VERSION_MAX
-from fileserver.model.kept import DAY_US
-from fileserver.model.lifecycle import (
+from fileserver.model.keeping.kept import DAY_US
+from fileserver.model.keeping.lifecycle import (
     ID_LENGTH_MAX,
     LIFECYCLE_BYTES_MAX,
     LIFECYCLE_RULES_MAX,

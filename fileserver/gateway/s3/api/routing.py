@@ -26,7 +26,7 @@ from fileserver.gateway.s3.api import (
 from fileserver.gateway.s3.api.call import OWNER_ID, S3Call, invalid_argument
 from fileserver.gateway.s3.api.conditions import COPY_SOURCE
 from fileserver.gateway.s3.errors import S3Error
-from fileserver.model.kept import NULL_ID
+from fileserver.model.keeping.kept import NULL_ID
 
 Handler: TypeAlias = Callable[[S3Call], Awaitable[Response]]
 

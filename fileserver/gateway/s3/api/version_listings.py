@@ -21,7 +21,7 @@ from fileserver.gateway.s3.api.listings import (
 from fileserver.gateway.s3.api.metadata import xml_date
 from fileserver.gateway.s3.api.versions import find_version, id_of, parse_id
 from fileserver.model.files import PATH_BYTES_MAX, VERSION_MAX
-from fileserver.model.kept import NULL_ID, Version
+from fileserver.model.keeping.kept import NULL_ID, Version
 from fileserver.model.names import name_of, path_of, stem_of
 from fileserver.model.queries import ListAllVersions
 

@@ -10,7 +10,7 @@ from fileserver.gateway.s3.api.call import S3Call, xml_response
 from fileserver.gateway.s3.api.versions import require_bucket_or_versions
 from fileserver.gateway.s3.errors import S3Error
 from fileserver.model.commands import SetRule
-from fileserver.model.kept import RuleState
+from fileserver.model.keeping.kept import RuleState
 from fileserver.model.queries import MayWrite
 
 _ROOT: Final = "VersioningConfiguration"

@@ -15,8 +15,8 @@ from fileserver.gateway.s3.errors import S3Error
 from fileserver.host.responses import http_date
 from fileserver.model.answers import FoundVersion
 from fileserver.model.files import MICROSECONDS, VERSION_MAX, File, Name
-from fileserver.model.kept import LATEST_ID, NULL_ID, RuleState, Version
-from fileserver.model.lifecycle import first_abort, first_expiry
+from fileserver.model.keeping.kept import LATEST_ID, NULL_ID, RuleState, Version
+from fileserver.model.keeping.lifecycle import first_abort, first_expiry
 from fileserver.model.queries import FindVersion, ListAllVersions
 
 ID_HEADER: Final = "x-amz-version-id"

@@ -15,7 +15,7 @@ import attrs
 from fileserver.lab.simulation.checks.file_state import FileState
 from fileserver.lab.simulation.checks.requests import unescaped
 from fileserver.model.commands import SAME_LIMIT, SetRule
-from fileserver.model.kept import PURGED_AT_ONCE, RuleState, VersionKind
+from fileserver.model.keeping.kept import PURGED_AT_ONCE, RuleState, VersionKind
 
 
 class Rule(NamedTuple):

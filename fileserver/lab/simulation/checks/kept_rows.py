@@ -9,7 +9,7 @@ from fileserver.lab.simulation.checks.blobs import BlobBytes
 from fileserver.lab.simulation.checks.kept import Entry, KeptModel, Rule
 from fileserver.lab.simulation.checks.requests import Violation
 from fileserver.model.files import with_flags, with_renamed_us
-from fileserver.model.kept import VersionKind
+from fileserver.model.keeping.kept import VersionKind
 from fileserver.store.kept.row import KEPT, MARKER, NULL, Row
 from fileserver.store.store import Store
 

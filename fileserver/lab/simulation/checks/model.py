@@ -48,7 +48,7 @@ from fileserver.model.errors import (
 )
 from fileserver.model.events import EventKind
 from fileserver.model.files import flags_of
-from fileserver.model.kept import PURGED_AT_ONCE, RuleState, VersionKind
+from fileserver.model.keeping.kept import PURGED_AT_ONCE, RuleState, VersionKind
 from fileserver.model.users import ANONYMOUS
 from fileserver.model.values import replace
 from fileserver.model.versions import SUPPORTED_VERSION

@@ -18,7 +18,7 @@ from fileserver.lab.simulation.cluster.server import AS_OPERATOR
 from fileserver.model.commands import RequestId
 from fileserver.model.errors import Reason
 from fileserver.model.events import EventKind
-from fileserver.model.kept import RuleState, VersionKind
+from fileserver.model.keeping.kept import RuleState, VersionKind
 
 SHARED = (b"file-", b"own-")
 """The files that it may change. Locks, probes and memcached's keys have checks that know all their writers."""

@@ -31,7 +31,7 @@ from fileserver.model.commands import (
 )
 from fileserver.model.contents import PIECE_BYTES
 from fileserver.model.files import Attributes, flags_of
-from fileserver.model.kept import At
+from fileserver.model.keeping.kept import At
 from fileserver.model.queries import Info, ListFiles, Log, Read, ReadEntry, ReadRange, Stat
 from fileserver.model.values import replace
 

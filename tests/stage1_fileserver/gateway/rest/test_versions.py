@@ -8,7 +8,7 @@ from urllib.parse import quote
 
 import pytest
 
-from fileserver.model.kept import PURGED_AT_ONCE
+from fileserver.model.keeping.kept import PURGED_AT_ONCE
 from tests.support.gateway import Web
 
 

@@ -9,7 +9,7 @@ import pytest
 
 from fileserver.model.answers import FoundInstant, RulePage, VersionPage
 from fileserver.model.commands import Delete, Proposal, SetUser, Write
-from fileserver.model.kept import Instant, KeepRule, RuleState, VersionKind
+from fileserver.model.keeping.kept import Instant, KeepRule, RuleState, VersionKind
 from fileserver.model.queries import FindVersion, ListAllVersions, ListFiles, ListVersions
 from fileserver.model.users import BY_SERVER, Author
 from fileserver.protocol.encoder import encode_request

@@ -16,8 +16,8 @@ from typing import Final
 import attrs
 
 from fileserver.model.files import NAME_BYTES_MAX, VERSION_MAX, Name
-from fileserver.model.kept import Gap, Instant, KeepRule, RuleState
-from fileserver.model.lifecycle import LifecycleRule, encode_lifecycle, parse_lifecycle
+from fileserver.model.keeping.kept import Gap, Instant, KeepRule, RuleState
+from fileserver.model.keeping.lifecycle import LifecycleRule, encode_lifecycle, parse_lifecycle
 
 RETENTION_WORDS: Final = (b"keep", b"lifecycle", b"gap", b"gaps")
 

@@ -12,7 +12,7 @@ from typing import Final, NamedTuple
 
 from fileserver.model.contents import PIECE_BYTES
 from fileserver.model.files import PATH_BYTES_MAX, VERSION_MAX
-from fileserver.model.kept import DAY_US
+from fileserver.model.keeping.kept import DAY_US
 
 LIFECYCLE_RULES_MAX: Final = 1000
 """For one bucket."""

@@ -1,0 +1,1 @@
+"""Kept versions: their rules, the lifecycle rules of S3, and both as text. Start with `kept`."""
