@@ -235,8 +235,8 @@ class _Recovery:
         history = server.store.history
         needed_bytes += history.kept_bytes + CHANGE_BYTES * (history.next_version - history.first_version + 1)
         needed_bytes += min(history.runs.large_bytes, history.limit_bytes)
-        if history.replaced is not None:  # It may be older than the history, and has a budget of its own.
-            needed_bytes += min(history.replaced.size_bytes, history.limit_bytes + history.kept_bytes)
+        # Replaced content may be older than the history, and has a budget of its own.
+        needed_bytes += min(history.replaced_bytes, history.limit_bytes + history.kept_bytes)
         if state_bytes > needed_bytes:
             return f"server {server.server_id} keeps {state_bytes} bytes for files of {needed_bytes} bytes"
         names = server.disk.names(server.directory)

@@ -18,9 +18,13 @@ Theory of operation
     Content that exceeds a budget by itself isn't kept at all. All of this follows from the log alone, so it is the same
     on every server.
 
-    What a change has replaced stays as long as that change (:mod:`fileserver.store.files.replaced`), unless it is large
-    and its run goes earlier. Small replaced content may exceed the content of the changes, much of which it shares, by
-    the limit. Beyond that, changes go too, but only after `GRACE_US`: otherwise watchers would miss a large deletion.
+    Each row also has the content that its changes have replaced or removed, so a version stays readable after its own
+    change has gone. Nearly every write replaces something, and hardly any of that is ever read. So there is no index to
+    maintain: the replaced versions are packed into one byte string, which a read searches.
+
+    Replaced content stays as long as its row, unless it is large and its run goes earlier. Small replaced content may
+    exceed the content of the changes, much of which it shares, by the limit. Beyond that, changes go too, but only
+    after `GRACE_US`: otherwise watchers would miss a large deletion.
 
     Before `separate_large`, which comes with cluster version 3, only appends make runs, and all content is small.
 
@@ -35,6 +39,7 @@ from __future__ import annotations
 from bisect import bisect_right
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from itertools import islice, repeat, takewhile
+from struct import Struct
 from typing import Final, TypeAlias
 
 import attrs
@@ -42,7 +47,6 @@ import attrs
 from fileserver.model.contents import PIECE_BYTES, Content, size_of
 from fileserver.model.events import Event, EventKind
 from fileserver.model.files import SHORT_NAME_BYTES_MAX, File, Name
-from fileserver.store.files.replaced import GROUP_CHANGES_MAX, ReplacedContent
 from fileserver.store.files.runs import Run, RunTable
 from fileserver.store.files.stored_file import StoredFile
 from fileserver.store.files.transaction_spans import TransactionSpans
@@ -52,7 +56,7 @@ CHANGES_MIN: Final = 1000
 CHANGE_BYTES: Final = 150
 """What a change takes besides its content, about."""
 GRACE_US: Final = 5_000_000
-WRITES_MAX: Final = GROUP_CHANGES_MAX
+WRITES_MAX: Final = 256
 """The most changes in one row."""
 ROWS_DROPPED: Final = 256
 """Old rows are dropped together, because that moves all others."""
@@ -62,6 +66,9 @@ _NAMES_PER_ROW: Final = 10
 """Looking at a row takes as long as comparing this many names."""
 _NAMES_PER_STEP: Final = 1000
 _KINDS: Final = {int(kind): kind for kind in EventKind}
+_VERSIONS: Final = tuple(Struct(f">{count}Q") for count in range(WRITES_MAX + 1))
+"""The packed form of each number of versions. Big-endian, because a search is fastest if the last byte varies most."""
+_VERSION_BYTES: Final = _VERSIONS[1].size
 
 ChangeRow: TypeAlias = tuple[int, Name, Content | int | None, int, int, int, int, bytes]
 """Kind, name, content, start, end, deadline, clock, client.
@@ -74,6 +81,13 @@ WritesRow: TypeAlias = tuple[
 ]
 """Names, content, sizes, clock, deadlines and clients of consecutive writes. The last two may be empty if all are."""
 Row: TypeAlias = ChangeRow | WritesRow
+_Replaced: TypeAlias = tuple[tuple[Content, ...], int]
+"""The content that each change of a row has replaced, and the sum of its sizes."""
+_NOTHING: Final[_Replaced] = (), 0
+
+
+def _changes_in(row: Row) -> int:
+    return len(row[0]) if len(row) == WRITES_FIELDS else 1
 
 
 def _cost_of(row: ChangeRow) -> int:
@@ -116,15 +130,20 @@ class History:
     rows: list[Row] = attrs.field(factory=list, init=False)
     _starts: list[int] = attrs.field(factory=list, init=False)
     """The first version of each row."""
+    _replaced: list[_Replaced] = attrs.field(factory=list, init=False)
+    """What each row has replaced."""
+    _replaced_versions: bytearray = attrs.field(factory=bytearray, init=False)
+    """The version that each change from `first_version` on has replaced; 0 for none."""
+    replaced_bytes: int = attrs.field(default=0, init=False)
+    """The size of the replaced content, without runs."""
     _gone: int = attrs.field(default=0, init=False)
     """How many of the first rows have no content any more."""
     runs: RunTable = attrs.field(factory=RunTable, init=False)
     replaced_runs: dict[int, tuple[int, int]] = attrs.field(factory=dict, init=False)
-    """By change: the run and the size of what it has replaced, if `replaced` has only the version."""
+    """By change: the run and the size of what it has replaced, if its row has empty content instead."""
     transactions: TransactionSpans | None = attrs.field(default=None, init=False)
     """None until `record_transactions`."""
-    replaced: ReplacedContent | None = attrs.field(default=None, init=False)
-    """None until `keep_replaced`."""
+    keeps_replaced: bool = attrs.field(default=False, init=False)
     purged: dict[int, int] = attrs.field(factory=dict, init=False)
     """Versions that an admin has removed, which mustn't be read from here either; each with the next change then."""
 
@@ -136,7 +155,7 @@ class History:
     @property
     def size_bytes(self) -> int:
         """About what the whole history takes. Replaced content is mostly that of earlier changes."""
-        return max(self.kept_bytes, self.replaced.size_bytes if self.replaced else 0) + self.runs.large_bytes
+        return max(self.kept_bytes, self.replaced_bytes) + self.runs.large_bytes
 
     # Recording. Each method gives the change the next version.
 
@@ -144,12 +163,13 @@ class History:
         """Forget everything; the next change has this version."""
         self.rows.clear()
         self._starts.clear()
+        self._replaced.clear()
+        self._replaced_versions.clear()
         self._gone = 0
         self.runs = RunTable(self.runs.separates_large, self.runs.last_number)
         self.replaced_runs.clear()
         self.purged.clear()
-        self._rows_bytes = 0
-        self.replaced = self.replaced and ReplacedContent()
+        self._rows_bytes = self.replaced_bytes = 0
         self.first_version = self.first_with_content = self.next_version = version
         self._trim_transactions()
 
@@ -160,8 +180,8 @@ class History:
             self.transactions.add(self.first_version, self.next_version - 1)
 
     def keep_replaced(self) -> None:
-        """Keep replaced content from now on, unless that is done already."""
-        self.replaced = self.replaced or ReplacedContent()
+        """Keep replaced content from now on."""
+        self.keeps_replaced = True
 
     def separate_large(self, version_of: Callable[[Name], int]) -> None:
         """Give large content its own budget, unless it has one. ``version_of`` returns 0 if there is no such file."""
@@ -178,8 +198,15 @@ class History:
                 number = runs.add(Run(row[2], size, size, version, owner))
                 self.rows[place] = (*row[:2], number, *row[3:])
                 self._rows_bytes -= size
-        for change, version, content in self.replaced.take_large() if self.replaced else ():
-            size = size_of(content)
+        ropes = [
+            (change, content)
+            for first, (contents, _) in zip(self._starts, self._replaced, strict=True)
+            if tuple in map(type, contents)
+            for change, content in enumerate(contents, first)
+            if isinstance(content, tuple)
+        ]
+        for change, content in ropes:
+            version, size = self._take_replaced(change), size_of(content)
             number = self._run_with(version) or runs.add(Run(content, size, size, change, None))
             runs.replace(number, runs.by_number[number]._replace(last_version=change))
             self.replaced_runs[change] = number, size
@@ -187,7 +214,7 @@ class History:
     def add_replaced(self, name: Name, old: StoredFile, run: int = 0) -> None:
         """Note that the next change replaces or removes a file. ``run`` is from `detach`, if its content has moved."""
         version, _, size, content, _, _ = old
-        if self.replaced is None or not self.limit_bytes or not (run or self._fits(size)):
+        if not self.keeps_replaced or not self.limit_bytes or not (run or self._fits(size)):
             return
         if not run and self.runs.is_large(content):
             run = self.runs.of_file(name, content, size, self.next_version)
@@ -195,7 +222,9 @@ class History:
             self.runs.refer_to(run, self.next_version)
             self.replaced_runs[self.next_version] = run, size
             content, size = b"", 0
-        self.replaced.add(self.next_version, (version,), (content,), size)
+        self._replaced.append(((content,), size))
+        self._replaced_versions += _VERSIONS[1].pack(version)
+        self.replaced_bytes += size
 
     def add_writes(
         self, row: WritesRow, old_versions: Sequence[int], old_sizes: Sequence[int], old_contents: Sequence[Content]
@@ -222,8 +251,12 @@ class History:
             self.rows.append(row)
             self._starts.append(version)
             self._rows_bytes += charged_bytes
-            if self.replaced is not None:
-                self.replaced.add(version, old_versions, tuple(old_contents), old_bytes)
+            self._replaced_versions += _VERSIONS[count].pack(*old_versions)
+            if self.keeps_replaced:
+                self._replaced.append((tuple(old_contents), old_bytes))
+                self.replaced_bytes += old_bytes
+            else:
+                self._replaced.append(_NOTHING)
 
     def _add_one_by_one(self, row: WritesRow, replaced: Iterable[File]) -> None:
         for event, old in zip(_writes_in(row, 0), replaced, strict=True):
@@ -284,10 +317,16 @@ class History:
 
     def _add(self, row: ChangeRow) -> None:
         if self.limit_bytes:
-            self.rows.append(row)
-            self._starts.append(self.next_version)
+            self._append(row, self.next_version)
             self._rows_bytes += _cost_of(row)
         self.next_version += 1
+
+    def _append(self, row: Row, version: int) -> None:
+        self.rows.append(row)
+        self._starts.append(version)
+        if len(self._replaced) < len(self.rows):  # Otherwise `add_replaced` has begun this row.
+            self._replaced.append(_NOTHING)
+            self._replaced_versions += bytes(_VERSION_BYTES * _changes_in(row))
 
     def _fits(self, size: int) -> bool:
         """Return whether content can be kept without displacing everything else, and then itself."""
@@ -315,7 +354,7 @@ class History:
 
     def next_trim_us(self) -> int | None:
         """Return when `trim` has to be called even if nothing changes; None if never."""
-        if self.replaced is None or self.replaced.size_bytes <= self.limit_bytes + self.kept_bytes:
+        if self.replaced_bytes <= self.limit_bytes + self.kept_bytes:
             return None
         row = self.rows[self._gone]
         return (row[3] if len(row) == WRITES_FIELDS else row[6]) + GRACE_US
@@ -331,13 +370,12 @@ class History:
         runs = self.runs
         if runs.large_bytes:
             runs.trim_large(self.limit_bytes, last_version)
-        rows, replaced = self.rows, self.replaced
+        rows, replaced = self.rows, self._replaced
         while (
             self._rows_bytes + runs.small_bytes > self.limit_bytes
             or (self.first_with_content <= last_version and not self.runs.separates_large)
             or (
-                replaced is not None
-                and replaced.size_bytes > self.limit_bytes  # This saves a call for most batches.
+                self.replaced_bytes > self.limit_bytes  # This saves a call for most batches.
                 and (self.next_trim_us() or clock_us + 1) <= clock_us
             )
         ):
@@ -352,14 +390,15 @@ class History:
             else:
                 self._drop_content(self._gone, row)
                 self.first_with_content += 1
+            self.replaced_bytes -= replaced[self._gone][1]
+            replaced[self._gone] = _NOTHING
             self._gone += 1
-            if replaced is not None:
-                replaced.drop_before(self.first_with_content)
         if self._gone < ROWS_DROPPED:
             return
         known = min(self._gone, bisect_right(self._starts, self.next_version - self.changes_min) - 1)
         if known >= ROWS_DROPPED:
-            del self.rows[:known], self._starts[:known]
+            del self.rows[:known], self._starts[:known], replaced[:known]
+            del self._replaced_versions[: self._offset_of(self._start(0))]
             self._gone -= known
             self.first_version = self._start(0)
             self._trim_transactions()
@@ -372,6 +411,9 @@ class History:
 
     def _start(self, row: int) -> int:
         return self._starts[row] if row < len(self._starts) else self.next_version
+
+    def _offset_of(self, change: int) -> int:
+        return _VERSION_BYTES * (change - self.first_version)
 
     def _drop_content(self, place: int, row: ChangeRow) -> None:
         version = self._starts[place]
@@ -393,18 +435,26 @@ class History:
 
     def deleted_bytes(self, change: int) -> int:
         """Return the size of the small content that is kept because a change has replaced or removed it."""
-        return self.replaced.size_of(change) if self.replaced else 0
+        return size_of(self._replaced_content(change) or b"")
 
     def forget_deleted(self, first_version: int, last_version: int) -> None:
         """Drop the small content that the deletions among these changes have removed."""
         for event in self.changes(max(first_version, self.first_with_content), last_version + 1):
-            if event.kind is EventKind.DELETE and self.replaced and self.deleted_bytes(event.version):
-                version = self.replaced.take(event.version)
+            if event.kind is EventKind.DELETE and self.deleted_bytes(event.version):
+                version = self._take_replaced(event.version)
                 self.replaced_runs[event.version] = 0, 0  # No run has this number.
                 if number := self._run_with(version):
                     self.runs.remove(number)
                 elif version >= self.first_with_content:
                     self._forget_write(version)
+
+    def _take_replaced(self, change: int) -> int:
+        """Drop the content that a change has replaced, and return its version, which stays."""
+        place, taken_bytes = bisect_right(self._starts, change) - 1, self.deleted_bytes(change)
+        (contents, size), offset = self._replaced[place], change - self._starts[place]
+        self._replaced[place] = (*contents[:offset], b"", *contents[offset + 1 :]), size - taken_bytes
+        self.replaced_bytes -= taken_bytes
+        return self.replaced_by(change)
 
     def _forget_write(self, version: int) -> None:
         place = bisect_right(self._starts, version) - 1
@@ -476,23 +526,40 @@ class History:
 
     def replaced_file(self, name: Name, version: int) -> File | None:
         """Return a version whose own change lacks its content, if a later one has replaced it; without attributes."""
-        if self.replaced is not None and 0 < version < self.next_version and not self.has_content(version):
-            for change, own in self.replaced.find(version):
+        if not 0 < version < self.next_version or self.has_content(version):
+            return None
+        pattern, offset = _VERSIONS[1].pack(version), -1
+        # A match can straddle two versions, and after imports several changes can have replaced the same version.
+        while (offset := self._replaced_versions.find(pattern, offset + 1)) >= 0:
+            if offset % _VERSION_BYTES == 0:
+                change = self.first_version + offset // _VERSION_BYTES
                 run, size = self.replaced_runs.get(change, (None, 0))
-                content = own if run is None else self.runs.slice(run, 0, size)
+                content = self._replaced_content(change) if run is None else self.runs.slice(run, 0, size)
                 if content is not None and next(self.changes(change, change + 1)).name == name:
                     return File(version, 0, size_of(content), content)
         return None
 
     def replaced_version(self, name: Name) -> int:
         """Return the version of a file that `replaced_file` finds; 0 if there is none. This searches all rows."""
-        if self.replaced is not None:
-            for place, row in enumerate(islice(self.rows, self._gone, None), self._gone):
-                if name in row[0] if len(row) == WRITES_FIELDS else name == row[1]:
-                    offset = row[0].index(name) if len(row) == WRITES_FIELDS else 0
-                    version = self.replaced.replaced_by(self._starts[place] + offset)
-                    return version if version < self.first_with_content and self.replaced_file(name, version) else 0
+        for place, row in enumerate(islice(self.rows, self._gone, None), self._gone):
+            if name in row[0] if len(row) == WRITES_FIELDS else name == row[1]:
+                offset = row[0].index(name) if len(row) == WRITES_FIELDS else 0
+                version = self.replaced_by(self._starts[place] + offset)
+                return version if version < self.first_with_content and self.replaced_file(name, version) else 0
         return 0
+
+    def replaced_by(self, change: int) -> int:
+        """Return the version that a change has replaced; 0 if none is kept."""
+        if self._replaced_content(change) is None:
+            return 0
+        return int(_VERSIONS[1].unpack_from(self._replaced_versions, self._offset_of(change))[0])
+
+    def _replaced_content(self, change: int) -> Content | None:
+        if change < self.first_with_content or not self.rows:
+            return None
+        place = bisect_right(self._starts, change) - 1
+        contents, offset = self._replaced[place][0], change - self._starts[place]
+        return contents[offset] if offset < len(contents) else None
 
     # Snapshots
 
@@ -504,12 +571,20 @@ class History:
         copy.runs, copy.replaced_runs, copy._rows_bytes = self.runs.copy(), self.replaced_runs.copy(), self._rows_bytes
         copy.transactions = self.transactions and self.transactions.copy()
         copy.purged = self.purged.copy()
-        copy.replaced = self.replaced and self.replaced.copy()
+        copy._replaced, copy._replaced_versions = self._replaced.copy(), self._replaced_versions.copy()
+        copy.keeps_replaced, copy.replaced_bytes = self.keeps_replaced, self.replaced_bytes
         return copy
 
     def numbered_rows(self) -> Iterator[tuple[int, Row]]:
         """Return all rows with their first versions."""
         return zip(self._starts, self.rows, strict=True)
+
+    def replaced_rows(self) -> Iterator[tuple[int, Sequence[int], tuple[Content, ...]]]:
+        """Yield the first change of each row that keeps replaced versions, with these versions and their content."""
+        for first, (contents, _) in zip(self._starts, self._replaced, strict=True):
+            if contents:
+                versions = _VERSIONS[len(contents)].unpack_from(self._replaced_versions, self._offset_of(first))
+                yield first, versions, contents
 
     def begin_loading(self, next_version: int, first_version: int, first_with_content: int) -> None:
         """Set the versions of a history whose changes come from a snapshot."""
@@ -517,12 +592,8 @@ class History:
 
     def load_row(self, row: Row) -> None:
         """Add the next row. Its run is there already if it needs one."""
-        version = self.first_version
-        if self.rows:
-            last = self.rows[-1]
-            version = self._starts[-1] + (len(last[0]) if len(last) == WRITES_FIELDS else 1)
-        self.rows.append(row)
-        self._starts.append(version)
+        version = self._starts[-1] + _changes_in(self.rows[-1]) if self.rows else self.first_version
+        self._append(row, version)
         if len(row) == WRITES_FIELDS:
             if row[1] is not None:
                 self._rows_bytes += sum(row[2]) + CHANGE_BYTES * len(row[2])
@@ -530,10 +601,21 @@ class History:
             self._rows_bytes += _cost_of(row)
         self._gone += version < self.first_with_content
 
+    def load_replaced(self, change: int, versions: Sequence[int], contents: tuple[Content, ...]) -> None:
+        """Add what the next changes of a loaded row have replaced. Raise ValueError or IndexError if there are none."""
+        place, size = bisect_right(self._starts, change) - 1, sum(map(size_of, contents))
+        earlier, earlier_bytes = self._replaced[place]
+        is_next = self.first_with_content <= change == self._starts[place] + len(earlier)
+        if not is_next or not len(earlier) < len(earlier + contents) <= min(_changes_in(self.rows[place]), WRITES_MAX):
+            raise ValueError("replaced content doesn't match a row of the history")
+        _VERSIONS[len(versions)].pack_into(self._replaced_versions, self._offset_of(change), *versions)
+        self._replaced[place] = earlier + contents, earlier_bytes + size
+        self.replaced_bytes += size
+
     def check_loaded(self) -> None:
         """Raise ValueError unless all changes are there, with their runs."""
         numbers = {row[2] for row in self.rows if len(row) != WRITES_FIELDS and isinstance(row[2], int)}
-        changes = sum(len(row[0]) if len(row) == WRITES_FIELDS else 1 for row in self.rows)
+        changes = sum(map(_changes_in, self.rows))
         runs = self.runs
         has_runs = max(numbers, default=0) <= runs.last_number if runs.separates_large else numbers <= {*runs.by_number}
         if changes != self.next_version - self.first_version or not has_runs:

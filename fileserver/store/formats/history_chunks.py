@@ -19,8 +19,8 @@ Theory of operation
     Since cluster version 3, the runs that files still have are in ``CURRENT_RUNS`` instead: the names (array), and
     the other fields of a ``RUN`` (columns).
 
-    ``REPLACED`` comes last (:mod:`fileserver.store.files.replaced`). Each row has the version of a change, the versions
-    that it and the next changes have replaced, and their content, or null where the history has that already.
+    ``REPLACED`` comes last. Each row has the version of a change, the versions that it and the next changes of the same
+    row of the history have replaced, and their content, or null where the history has that already.
 
     What the files have isn't repeated: instead of a content that a file still has there is `SHARED`. A content in
     pieces is in the chunks before; its row is the first of a chunk and has `IN_PIECES`.
@@ -37,7 +37,6 @@ import cbor2
 from fileserver.model.contents import PIECE_BYTES, Content, Rope, pieces_of, size_of
 from fileserver.model.events import EventKind
 from fileserver.store.files.history import WRITES_FIELDS, History, Row
-from fileserver.store.files.replaced import GROUP_CHANGES_MAX, ReplacedContent
 from fileserver.store.files.runs import Run, RunTable
 from fileserver.store.files.stored_file import StoredFile
 from fileserver.store.files.transaction_spans import TransactionSpans
@@ -77,7 +76,7 @@ def history_chunks(history: History, current_versions: Container[int], writer: P
     else:
         bounds = history.transactions.bounds
         newest = (history.runs.last_number, len(history.replaced_runs)) if history.runs.separates_large else ()
-        yield cbor2.dumps((*head, len(bounds) // 2, history.replaced.size_bytes if history.replaced else 0, *newest))
+        yield cbor2.dumps((*head, len(bounds) // 2, history.replaced_bytes, *newest))
         for start in range(0, len(bounds), _BOUNDS_PER_CHUNK):
             yield cbor2.dumps((SPANS, *bounds[start : start + _BOUNDS_PER_CHUNK]))
     in_runs = ((change, *place) for change, place in history.replaced_runs.items())
@@ -96,8 +95,7 @@ def history_chunks(history: History, current_versions: Container[int], writer: P
         chunk_bytes += size_bytes
     if rows:
         yield _rows_chunk(rows)
-    if history.replaced is not None:
-        yield from _replaced_chunks(history.replaced, history, writer)
+    yield from _replaced_chunks(history, writer)
 
 
 def _run_chunks(runs: RunTable, writer: PieceWriter) -> Iterator[bytes]:
@@ -127,10 +125,10 @@ def load_current_runs(history: History, fields: Sequence[Any], files: Mapping[by
         runs.add(Run(content, start, end, last_version, name), number)
 
 
-def _replaced_chunks(replaced: ReplacedContent, history: History, writer: PieceWriter) -> Iterator[bytes]:
+def _replaced_chunks(history: History, writer: PieceWriter) -> Iterator[bytes]:
     rows: list[tuple[int, list[int], list[Any]]] = []
     chunk_bytes = 0
-    for first, versions, contents in replaced.groups():
+    for first, versions, contents in history.replaced_rows():
         for change, version, content in zip(count(first), versions, contents):
             is_stored = not content or history.content(version) != content
             size_bytes = _ROW_BYTES + (size_of(content) if is_stored else 0)
@@ -156,8 +154,7 @@ def load_replaced(
     history: History, fields: Sequence[Any], reader: PieceReader, take_pieces: Callable[[], Content]
 ) -> None:
     """Add the rows of a ``REPLACED`` to a history."""
-    replaced, oldest = history.replaced, history.first_with_content
-    if replaced is None:
+    if not history.keeps_replaced:
         raise BadSnapshot("a history of cluster version 1 has replaced content")
     for change, versions, encoded in fields:
         require_numbers(change, *versions)
@@ -165,13 +162,9 @@ def load_replaced(
             history.content(version) if field is None else take_pieces() if field == IN_PIECES else field
             for version, field in zip(versions, reader.decode(encoded), strict=True)
         )
-        if (
-            not set(map(type, contents)) <= {bytes, tuple}
-            or not 0 < len(versions) <= GROUP_CHANGES_MAX
-            or not max(oldest, replaced.next_change) <= change <= history.next_version - len(versions)
-        ):
+        if not set(map(type, contents)) <= {bytes, tuple}:
             raise BadSnapshot("a row of replaced content is damaged")
-        replaced.add(change, versions, contents, sum(map(size_of, contents)))
+        history.load_replaced(change, versions, contents)
 
 
 def _rows_chunk(rows: Sequence[Sequence[Any]]) -> bytes:
@@ -214,8 +207,7 @@ class HistoryTotals(NamedTuple):
     def of(cls, history: History) -> HistoryTotals:
         """Count what has been loaded."""
         transactions = len(history.transactions.bounds) // 2 if history.transactions else 0
-        replaced_bytes = history.replaced.size_bytes if history.replaced else 0
-        return cls(len(history.runs.by_number), transactions, replaced_bytes, len(history.replaced_runs))
+        return cls(len(history.runs.by_number), transactions, history.replaced_bytes, len(history.replaced_runs))
 
 
 def begin_history(history: History, fields: Sequence[Any]) -> HistoryTotals:
@@ -229,7 +221,7 @@ def begin_history(history: History, fields: Sequence[Any]) -> HistoryTotals:
     history.begin_loading(next_version, first_version, first_with_content)
     history.runs = RunTable(bool(newest), last_run)
     if optional:
-        history.transactions, history.replaced = TransactionSpans(), ReplacedContent()
+        history.transactions, history.keeps_replaced = TransactionSpans(), True
     return HistoryTotals(runs, transactions, replaced_bytes, replaced_runs)
 
 

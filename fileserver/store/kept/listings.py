@@ -94,7 +94,7 @@ def _recent_versions(history: History, name: Name, before: int) -> Iterator[tupl
         elif found := history.file(version) or history.replaced_file(name, version):
             file = File(version, 0, found.size, b"")
             yield version, Version(name, VersionKind.RECENT, file, version, event.client, clock_us=event.clock_us)
-    version = 0 if oldest is None or history.replaced is None else history.replaced.replaced_by(oldest.version)
+    version = 0 if oldest is None else history.replaced_by(oldest.version)
     is_listed = not 0 < version < min(before, history.first_version) or version in history.purged
     if not is_listed and (found := history.replaced_file(name, version)):
         yield version, Version(name, VersionKind.RECENT, File(version, 0, found.size, b""), version)

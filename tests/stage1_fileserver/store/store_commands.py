@@ -189,9 +189,8 @@ def content_of_file(store: Store, name: bytes) -> bytes | None:
 
 def replaced_in(store: Store) -> tuple[int, list[tuple[int, int, bytes]]]:
     """Return the size of the replaced content, and each change with the version and content that it has replaced."""
-    replaced = store.history.replaced
-    return replaced.size_bytes, [
+    return store.history.replaced_bytes, [
         (first + place, version, joined(contents[place]))
-        for first, versions, contents in replaced.groups()
+        for first, versions, contents in store.history.replaced_rows()
         for place, version in enumerate(versions)
     ]

@@ -110,7 +110,7 @@ def held_bytes(store: Store) -> int:
     history, current = store.history, [file.content for _, file in store.view().next_slice(1000)]
     held = [run.content for run in history.runs.by_number.values()]
     held += [event.content for event in history.changes(history.first_version, history.next_version) if event.content]
-    held += [content for _, _, contents in history.replaced.groups() for content in contents]
+    held += [content for _, _, contents in history.replaced_rows() for content in contents]
     blobs = [{extent.blob.id for content in each for extent in extents_of(content)} for each in (held, current)]
     return sum(blob.size for blob in blobs[0] - blobs[1])
 
