@@ -3,7 +3,8 @@
 The log's next segment is prepared while the current one still has room. If that fails, the rest of the current segment
 is reserved for changes already in flight. Every message to the other servers then says that this disk is full, and the
 leader refuses new changes as long as its own disk or those of a majority are full. A leader with a full disk hands over
-to a server with room. The server keeps looking for room, so it recovers by itself.
+to a server with room. The refusal outlasts the election, since waiting changes would use up the reserve. The server
+keeps looking for room, so it recovers by itself.
 
 Deletes are how clients make room. They are accepted as long as the leader and a majority have a reserve for elections.
 
@@ -48,6 +49,7 @@ class Flag(enum.IntFlag):
 
 KNOWN_FLAGS = ~Flag(0)
 """Later versions may send further flags, which are ignored."""
+_NO_REFUSAL = Flag(0)
 
 
 class DiskSpace:
@@ -72,6 +74,7 @@ class DiskSpace:
         """The flags that each server sent last."""
         self._has_flags = False
         """Whether any server has sent flags other than 0."""
+        self._last_refusal = _NO_REFUSAL
         self._runtime = runtime
         self._wanted = runtime.signal()
         self._hand_over_at_us = 0
@@ -103,15 +106,13 @@ class DiskSpace:
     def own_flags(self) -> int:
         """Return the flags to send to other servers."""
         is_full = self._storage.disk_full
-        if not (is_full or self.is_memory_full or self.is_incomplete or self._has_flags):
+        if not (is_full or self.is_memory_full or self.is_incomplete or self._has_flags or self._last_refusal):
             return 0
-        leads = self._raft.is_leader
-        refuses_changes = leads and self.is_short()
+        leads, refusal = self._raft.is_leader, self._refusal()
         return (
             (is_full and Flag.DISK_FULL.value)
             | (is_full and self._storage.has_room_for_deletes and Flag.ROOM_FOR_DELETES.value)
-            | (refuses_changes and Flag.REFUSES_CHANGES.value)
-            | (refuses_changes and self.takes_deletes and Flag.TAKES_DELETES.value)
+            | (leads and refusal.value)
             | (self.is_memory_full and Flag.MEMORY_FULL.value)
             | (self.is_incomplete and Flag.INCOMPLETE.value)
             | (leads and self.refuses_growth and Flag.REFUSES_GROWTH.value)
@@ -129,19 +130,27 @@ class DiskSpace:
     @property
     def refuses_changes(self) -> bool:
         """Whether to refuse new changes, because the leader says that disks are full."""
-        if not self._has_flags and not self._storage.disk_full:
+        if not (self._has_flags or self._last_refusal or self._storage.disk_full):
             return False
-        leader = self._raft.leader_id
-        if leader == self._raft.server_id:
-            return self.is_short()
-        return leader is not None and Flag.REFUSES_CHANGES in self._flags_of.get(leader, Flag(0))
+        return Flag.REFUSES_CHANGES in self._refusal()
 
     @property
     def takes_deletes(self) -> bool:
         """Whether changes that free space are exempt from `refuses_changes`."""
-        leader, configuration = self._raft.leader_id, self._raft.configuration
-        if leader != self._raft.server_id:
-            return leader is not None and Flag.TAKES_DELETES in self._flags_of.get(leader, Flag(0))
+        return Flag.TAKES_DELETES in self._refusal()
+
+    def _refusal(self) -> Flag:
+        """Return what the leader says about changes and deletes; during an election, what the last leader said."""
+        leader = self._raft.leader_id
+        if leader == self._raft.server_id:
+            deletes = Flag.TAKES_DELETES if self._has_room_for_deletes() else _NO_REFUSAL
+            self._last_refusal = Flag.REFUSES_CHANGES | deletes if self._is_short() else _NO_REFUSAL
+        elif leader is not None:
+            self._last_refusal = self._flags_of.get(leader, _NO_REFUSAL) & (Flag.REFUSES_CHANGES | Flag.TAKES_DELETES)
+        return self._last_refusal
+
+    def _has_room_for_deletes(self) -> bool:
+        configuration = self._raft.configuration
         exhausted = {
             server
             for server, flags in self._flags_of.items()
@@ -180,11 +189,13 @@ class DiskSpace:
         raft = self._raft
         return self._storage.is_stuck and not raft.is_leader and raft.known_commit_index > raft.log.last_index
 
-    def is_short(self) -> bool:
+    def _is_short(self) -> bool:
         """Return whether the leader has to refuse changes: its own disk is full, or too few others have room."""
         if self._storage.disk_full:
             return True
         full = {server for server, flags in self._flags_of.items() if Flag.DISK_FULL in flags}
+        if self._last_refusal:  # A new leader doesn't know yet whether the other followers have room.
+            full.update(server for server, progress in self._raft.progress.items() if not progress.match_index)
         configuration = self._raft.configuration
         return bool(full) and not configuration.is_quorum(configuration.electors - full)
 

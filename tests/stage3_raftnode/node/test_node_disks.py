@@ -237,6 +237,26 @@ async def test_changes_are_refused_while_the_disks_of_a_majority_are_full(autoju
 
 
 @pytest.mark.usefixtures("tiny_segments")
+async def test_the_refusal_outlasts_an_election(autojump_clock: MockClock) -> None:
+    """Changes that waited for the new leader would use up the room that is left for deletes."""
+    async with open_cluster() as cluster:
+        old = await cluster.wait_leader()
+        full = cluster.others(old)[:3]
+        await fill_up(cluster, full)
+        await cluster.until(lambda: all(server.node.refuses_changes for server in cluster.running))
+        await old.cut_power()
+        for _ in range(3000):
+            await trio.sleep(0.001)
+            assert all(
+                server.node.refuses_changes and server.node.disk_space.takes_deletes for server in cluster.running
+            )
+        assert any(server.is_leader for server in cluster.running)
+        for server in full:
+            server.disk.space_bytes = None
+        await cluster.until(lambda: not any(server.node.refuses_changes for server in cluster.running))
+
+
+@pytest.mark.usefixtures("tiny_segments")
 async def test_all_servers_are_killed_while_their_disks_are_full(autojump_clock: MockClock) -> None:
     async with open_cluster() as cluster:
         for server in cluster.running:
