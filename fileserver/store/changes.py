@@ -14,7 +14,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from heapq import merge
 from itertools import islice
-from typing import Final, NamedTuple, TypeAlias
+from typing import Final, TypeAlias
 
 from fileserver.model.blobs import is_blob
 from fileserver.model.commands import BY_PREFIX_FILES_MAX, PREFIXES_MAX, STEPS_MAX, StageBlob
@@ -38,6 +38,7 @@ from fileserver.model.users import Rights
 from fileserver.model.versions import BOUNDED_WORK_SINCE, RENAME_DATES_SINCE
 from fileserver.store.checkpoint import CheckpointState
 from fileserver.store.files.file_table import FEW_ATTRIBUTES
+from fileserver.store.files.stored_file import as_file
 from fileserver.store.kept.past import Past
 from fileserver.store.kept.version_table import Change
 from fileserver.store.multipart_table import UploadChange, growth_of, unused_growth_of
@@ -50,17 +51,14 @@ _STEPS_PER_NAME: Final = 3
 _STEPS_PER_ATTRIBUTE: Final = 2
 _LIGHT_STEPS_MAX: Final = 100
 """A command with no more steps than this is executed however much work its batch has caused."""
+# Looking up a member of an enum takes as long as two calls.
+_WRITE: Final = EventKind.WRITE
+_APPEND: Final = EventKind.APPEND
+_DELETE: Final = EventKind.DELETE
 _Effect: TypeAlias = tuple[EventKind | None, Name, File | None, File | None]
 """The kind of a change, the name, and the file before and after. The kind is None if the file keeps its version."""
-
-
-class _Source(NamedTuple):
-    """The file whose content a copy or a rename shares."""
-
-    name: Name
-    file: File
-    is_moved: bool
-    """Whether the same command replaces or removes that file."""
+_Source: TypeAlias = tuple[Name, File, bool]
+"""The name and the file whose content a copy or a rename shares, and whether the command replaces or removes it."""
 
 
 class Changes:
@@ -154,7 +152,7 @@ class Changes:
             content = self._state.sealer.seal(content)
             self._unused[self._version + 1] = unused_bytes(pieces_of(content))
         new = File(self._version + 1, deadline_us, size_of(content), content, attributes, self._state.date_us)
-        self._add(EventKind.WRITE, name, old, new)
+        self._add(_WRITE, name, old, new)
         return new
 
     def put(self, name: Name, content: Content, deadline_us: int, attributes: Attributes) -> File:
@@ -168,25 +166,24 @@ class Changes:
         if old is not None and old.size == file.size:
             self._spend(0 if target == name else len(pieces_of(file.content)))
             if old.content == file.content:  # The target keeps its content, which may also be its own.
-                return self._link(_Source(target, old, is_moved=True), target, copy._replace(content=old.content))
-        return self._link(_Source(name, file, is_moved=False), target, copy)
+                return self._link(target, old, target, copy._replace(content=old.content), is_moved=True)
+        return self._link(name, file, target, copy, is_moved=False)
 
     def move(self, name: Name, file: File, target: Name) -> File:
         """Give a file another name, and return it. The command has to delete or replace the file under its old name."""
         state = self._state
         renamed_us = state.date_us if state.cluster_version >= RENAME_DATES_SINCE else 0
         _, deadline_us, size, content, attributes, modified_us = file
-        moved = File(
-            self._version + 1, deadline_us, size, content, with_renamed_us(renamed_us, attributes), modified_us
-        )
-        return self._link(_Source(name, file, is_moved=True), target, moved)
+        attributes = with_renamed_us(renamed_us, attributes)
+        moved = as_file((self._version + 1, deadline_us, size, content, attributes, modified_us))
+        return self._link(name, file, target, moved, is_moved=True)
 
-    def _link(self, source: _Source, target: Name, new: File) -> File:
+    def _link(self, name: Name, file: File, target: Name, new: File, *, is_moved: bool) -> File:
         if type(new.content) is tuple:
-            self._unused[new.version] = self._unused_in(source.name, source.file)
-        self._add(EventKind.WRITE, target, self.open(target), new)
+            self._unused[new.version] = self._unused_in(name, file)
+        self._add(_WRITE, target, self.open(target), new)
         if self._state.history.runs.separates_large:
-            self._sources[new.version] = source
+            self._sources[new.version] = name, file, is_moved
         return new
 
     def append(self, name: Name, content: Content, deadline_us: int, attributes: Attributes) -> File:
@@ -198,7 +195,7 @@ class Changes:
             self._unused[self._version + 1] = unused_bytes(whole)
         size = (old.size if old else 0) + size_of(content)
         new = File(self._version + 1, deadline_us, size, whole, after_edit(attributes), self._state.date_us)
-        self._add(EventKind.APPEND, name, old, new)
+        self._add(_APPEND, name, old, new)
         return new
 
     def update(self, name: Name, deadline_us: int, attributes: Attributes) -> None:
@@ -211,7 +208,7 @@ class Changes:
         """Delete a file, which must exist."""
         old = self.open(name)
         assert old is not None, "the handler has checked this"
-        self._add(EventKind.DELETE, name, old, None)
+        self._add(_DELETE, name, old, None)
 
     # Kept versions
 
@@ -234,10 +231,9 @@ class Changes:
 
     def copy_version(self, name: Name, file: File, target: Name, attributes: Attributes, deadline_us: int = 0) -> File:
         """Create or replace a file with the content of a current or kept version, and return it."""
-        new = File(
-            self._version + 1, deadline_us, file.size, file.content, with_renamed_us(0, attributes), self.date_us
-        )
-        self._link(_Source(name, file, is_moved=False), target, new)
+        attributes = with_renamed_us(0, attributes)
+        new = as_file((self._version + 1, deadline_us, file.size, file.content, attributes, self._state.date_us))
+        self._link(name, file, target, new, is_moved=False)
         if type(new.content) is tuple:
             self._spend(len(new.content))
             self._unused[new.version] = unused_bytes(new.content)
@@ -253,7 +249,7 @@ class Changes:
         rule = self._state.kept.rules.in_force(name)
         if rule is None or rule.state is RuleState.ENDED:
             raise Refused(NOT_FOUND)
-        self._add(EventKind.DELETE, name, None, None)
+        self._add(_DELETE, name, None, None)
         return self._version
 
     def replace_unkept(self, name: Name, file: File | None) -> int:
@@ -263,12 +259,12 @@ class Changes:
         """
         state = self._state
         if file is None:
-            self._record((EventKind.DELETE, name, state.table.get(name), None))
+            self._record((_DELETE, name, state.table.get(name), None))
         else:
             attributes = with_renamed_us(state.date_us, file.attributes)
             new = file._replace(version=state.version + 1, attributes=attributes)
             self._unused[new.version] = unused_bytes(pieces_of(new.content))
-            self._record((EventKind.WRITE, name, state.table.get(name), new), 0, 0)
+            self._record((_WRITE, name, state.table.get(name), new), 0, 0)
         self._version = state.version
         return state.version
 
@@ -276,11 +272,13 @@ class Changes:
         """Yield the effects that take a version. Call this before the table changes."""
         state = self._state
         version = state.version
+        common = version + 1, state.date_us, state.clock_us, self._client
+        has_unused = self._unused or state.table.unused
         for kind, name, old, new in self._effects:
             if kind is not None:
                 version += 1
-                place = version, state.version + 1, state.date_us, state.clock_us
-                yield Change(name, old, new, *place, self._client, kind is EventKind.APPEND, self._unused_in(name, old))
+                old_unused = self._unused_in(name, old) if has_unused else 0
+                yield Change._make((name, old, new, version, *common, kind is _APPEND, old_unused))
 
     # The overlay
 
@@ -408,28 +406,29 @@ class Changes:
             if source is None:
                 self._record(effect, old_run)
             else:
-                self._record(effect, old_run, run_of(source.name, source.file.version) if source.is_moved else 0)
+                source_name, file, is_moved = source
+                self._record(effect, old_run, run_of(source_name, file.version) if is_moved else 0)
 
     def _record(self, effect: _Effect, old_run: int = 0, new_run: int | None = None) -> None:
         """Apply an effect to the table and the history. ``new_run`` is None unless the content is shared."""
         kind, name, old, new = effect
         state = self._state
         history = state.history
-        if old is not None and kind is not None and kind is not EventKind.APPEND:
+        if old is not None and kind is not None and kind is not _APPEND:
             history.add_replaced(name, old, old_run)
         if new is None:
             if old is not None:
                 state.table.remove(name)
-            history.add_removal(EventKind.DELETE, name, state.clock_us, self._client)
+            history.add_removal(_DELETE, name, state.clock_us, self._client)
         else:
             state.table.put(name, new)
             if kind is not None and type(new.content) is tuple:
                 state.table.set_unused(name, self._unused.get(new.version, 0))
             if new_run is not None:
                 history.add_link(name, new, state.clock_us, self._client, new_run)
-            elif kind is EventKind.WRITE:
+            elif kind is _WRITE:
                 history.add_write(name, new, state.clock_us, self._client)
-            elif kind is EventKind.APPEND:
+            elif kind is _APPEND:
                 history.add_append(name, new, old.size if old else 0, state.clock_us, self._client)
         state.version += kind is not None
 

@@ -13,6 +13,7 @@ Theory of operation
 
 from __future__ import annotations
 
+import gc
 from bisect import bisect_right
 from collections.abc import Iterator, Sequence
 from itertools import accumulate, repeat
@@ -34,6 +35,17 @@ from fileserver.store.writes import Writes
 
 def execute_batch(state: State, session: int, batch: Sequence[Proposal | Writes]) -> Sequence[Result]:
     """Execute a batch, and return a result for each proposal."""
+    # A change of a whole folder makes 100,000 objects that end with it. They would set off a search of the whole heap.
+    collects = gc.isenabled()
+    gc.disable()
+    try:
+        return _execute_batch(state, session, batch)
+    finally:
+        if collects:
+            gc.enable()
+
+
+def _execute_batch(state: State, session: int, batch: Sequence[Proposal | Writes]) -> Sequence[Result]:
     results: list[Result] = []
     state.batch_steps = 0
     for item in batch:

@@ -199,7 +199,7 @@ def _delete_version(command: DeleteVersion, changes: Changes) -> None:
         if is_current:
             changes.replace_unkept(name, None)
         if previous is not None:
-            kept.put(previous._replace(until=0, until_us=0, until_clock_us=0))
+            kept.put(previous.ended(0, 0, 0))
     if file is not None:
         state.history.purge(file.version, state.version)
     if start is not None and next(kept.rules.covering(name), None):

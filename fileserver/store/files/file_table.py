@@ -11,7 +11,6 @@ Invariants
 
 from __future__ import annotations
 
-from bisect import bisect_left
 from collections.abc import Callable, Iterator, Sequence
 from functools import lru_cache
 from itertools import repeat
@@ -46,10 +45,9 @@ def fingerprint(version: int, deadline_us: int) -> int:
 
 def _total_of(attributes: Attributes) -> int:
     """Return the part of a file's fingerprint that depends on its attributes. Flags count as in cluster version 1."""
-    total = (sum(map(crc32, map(str.encode, map("\0".join, attributes)))) + len(attributes)) * (FLAGS_MAX + 1)
-    place = bisect_left(attributes, (FLAGS_ATTRIBUTE,))
-    if place < len(attributes) and (flags := attributes[place])[0] == FLAGS_ATTRIBUTE:
-        total += int(flags[1]) - (crc32("\0".join(flags).encode()) + 1) * (FLAGS_MAX + 1)
+    total = 0
+    for key, value in attributes:
+        total += int(value) if key == FLAGS_ATTRIBUTE else (crc32(f"{key}\0{value}".encode()) + 1) * (FLAGS_MAX + 1)
     return total
 
 

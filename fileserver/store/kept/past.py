@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 from heapq import merge
-from itertools import groupby, islice, takewhile
+from itertools import groupby, islice
 from operator import methodcaller
 from typing import Final
 
@@ -76,9 +76,12 @@ class Past:
     def _row_at(self, name: Name, at: int) -> Row | None:
         """Return the last row that has begun at a version. The rest of that transaction has higher ids."""
         index = self._state.kept.index
-        if later := [*takewhile(lambda row: row.since <= at, index.rows_of(name, at + 1))]:
-            return later[-1]
-        return next((row for row in index.rows_of(name, last=at, reverse=True) if row.since <= at), None)
+        row = index.last_of(name, at)
+        if row is not None and at < row.until:
+            return row
+        while (later := index.next_of(name, at + 1 if row is None else row.id + 1)) and later.since <= at:
+            row = later
+        return row
 
     def page(
         self, prefixes: tuple[Name, ...], start: bytes, at: int, count: int, parent: Name | None

@@ -13,18 +13,18 @@ Theory of operation
 from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
-from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
-from functools import cache, partial
+from functools import cache
 from itertools import compress, groupby
-from struct import Struct
+from operator import itemgetter
+from struct import Struct, unpack
 from typing import Any, Final, NamedTuple, TypeAlias
 
 from fileserver.model.contents import Content
 from fileserver.model.files import VERSION_MAX, Attributes, File, Name, renamed_us_of
 from fileserver.model.keeping.kept import Instant
 from fileserver.model.names import AFTER_ALL_PATHS, path_of, path_ranges, stem_of
-from fileserver.store.kept.row import ANY_ROW, CURRENT, KEPT, NULL, NUMBERS, Row
+from fileserver.store.kept.row import ANY_ROW, CURRENT, KEPT, NULL, NUMBERS, Row, as_row
 
 BUCKET_ROWS_MAX: Final = 96
 BUCKET_ROWS_MIN: Final = 24
@@ -34,7 +34,6 @@ _PACKED: Final = Struct(f"={len(_NUMBER_FIELDS)}q")
 _COLUMNS: Final = {field: slice(at, None, len(_NUMBER_FIELDS)) for at, field in enumerate(_NUMBER_FIELDS)}
 _PERCENT: Final = ord("%")
 _NO_ROWS: Final[list[tuple[Any, ...]]] = [()] * len(Row._fields)
-_as_row: Final = partial(tuple.__new__, Row)
 
 _Key: TypeAlias = tuple[bytes, Name, int]
 """Path, name and id."""
@@ -65,13 +64,16 @@ class Span(NamedTuple):
     charged_bytes: int = 0
     newest: int = 0
     """At least the highest ``since`` and ``until``."""
+    is_plain: bool = True
+    """If so, no name has an escape. Then the names are their own paths, and searching them is faster."""
 
     @classmethod
     def of(cls, names: tuple[Name, ...], flags: bytes, numbers: bytes, *others: Any) -> Span:
         """Return a span with these columns."""
         view = memoryview(numbers).cast("q")
         totals = sum(view[_COLUMNS["charged_bytes"]]), max((0, *view[_COLUMNS["since"]], *view[_COLUMNS["until"]]))
-        return tuple.__new__(cls, (names, flags, numbers, *others, flags.translate(_selector(KEPT)).count(1), *totals))
+        kept, is_plain = flags.translate(_selector(KEPT)).count(1), _PERCENT not in b"".join(names)
+        return tuple.__new__(cls, (names, flags, numbers, *others, kept, *totals, is_plain))
 
     def column(self, field: str) -> memoryview:
         """Return one of the numbers of each row."""
@@ -80,7 +82,7 @@ class Span(NamedTuple):
     def row(self, at: int) -> Row:
         """Return a row."""
         numbers = _PACKED.unpack_from(self.numbers, at * _PACKED.size)
-        return _as_row(
+        return as_row(
             (self.names[at], self.flags[at], *numbers, self.contents[at], self.attributes[at], self.clients[at])
         )
 
@@ -110,7 +112,7 @@ class Span(NamedTuple):
 
     def spliced(self, start: int, end: int, rows: Sequence[Row]) -> Span:
         """Return the span with other rows in the place of some. Every change under a rule comes here."""
-        names, flags, numbers, contents, attributes, clients, kept, charged_bytes, newest = self
+        names, flags, numbers, contents, attributes, clients, kept, charged_bytes, newest, is_plain = self
         for old in map(self.row, range(start, end)):
             kept -= old.flags & KEPT != 0
             charged_bytes -= old.charged_bytes
@@ -118,6 +120,7 @@ class Span(NamedTuple):
             kept += row.flags & KEPT != 0
             charged_bytes += row.charged_bytes
             newest = max(newest, row.since, row.until)
+            is_plain = is_plain and _PERCENT not in row.name
         new = [*zip(*rows, strict=True)] or _NO_ROWS
         packed = b"".join([_PACKED.pack(*row.numbers) for row in rows])
         columns = (
@@ -128,18 +131,17 @@ class Span(NamedTuple):
             attributes[:start] + new[-2] + attributes[end:],
             clients[:start] + new[-1] + clients[end:],
         )
-        return tuple.__new__(Span, (*columns, kept, charged_bytes, newest))
+        return tuple.__new__(Span, (*columns, kept, charged_bytes, newest, is_plain))
 
     def merged(self, rows: Iterable[Row]) -> Span:
-        """Return the span with more rows, which replace those with their names and ids."""
-        size = _PACKED.size
-        packed = (self.numbers[start : start + size] for start in range(0, len(self.numbers), size))
-        own = zip(self.names, self.flags, packed, self.contents, self.attributes, self.clients, strict=True)
-        by_key = dict(zip(zip(map(path_of, self.names), self.names, self.column("id"), strict=True), own, strict=True))
-        for row in rows:
-            by_key[path_of(row.name), row.name, row.id] = (*row[:2], _PACKED.pack(*row.numbers), *row[-3:])
-        names, flags, numbers, *others = zip(*map(by_key.__getitem__, sorted(by_key)), strict=True)
-        return Span.of(names, bytes(flags), b"".join(numbers), *others)
+        """Return the span with two or more other rows, which replace those with their names and ids."""
+        new_names, flags, *numbers, contents, attributes, clients = zip(*rows, strict=True)
+        names, ids = self.names + new_names, (*self.column("id"), *numbers[0])
+        places = dict(zip(zip(map(path_of, names), names, ids, strict=True), range(len(names)), strict=True))
+        pick = itemgetter(*map(places.__getitem__, sorted(places)))
+        packed = (*unpack(f"{_PACKED.size}s" * len(self.names), self.numbers), *map(_PACKED.pack, *numbers))
+        others = self.contents + contents, self.attributes + attributes, self.clients + clients
+        return Span.of(pick(names), bytes(pick(self.flags + bytes(flags))), b"".join(pick(packed)), *map(pick, others))
 
 
 class RowIndex:
@@ -170,11 +172,13 @@ class RowIndex:
         return old
 
     def put_all(self, rows: Iterable[Row]) -> None:
-        """Add or replace rows in any order. Neighbours take a fraction of the time that `put` would."""
-        by_bucket = defaultdict[int, list[Row]](list)
-        for row in rows:
-            by_bucket[bisect_right(self._bounds, (path_of(row.name), row.name, row.id))].append(row)
-        for number, own in sorted(by_bucket.items(), reverse=True):  # Splitting a bucket moves the later ones.
+        """Add or replace different rows in any order. Neighbours take a fraction of the time that `put` would."""
+        keyed = sorted([(path_of(row.name), row.name, row.id, row) for row in rows])
+        while keyed:
+            number = bisect_right(self._bounds, keyed[-1])
+            start = bisect_left(keyed, self._bounds[number - 1]) if number else 0
+            own = [each[-1] for each in keyed[start:]]
+            del keyed[start:]
             if len(own) >= _MERGED_ROWS_MIN:
                 self._replace(number, self._buckets[number].merged(own))
                 continue
@@ -222,11 +226,19 @@ class RowIndex:
 
     def next_of(self, name: Name, first: int = 0, mask: int = ANY_ROW) -> Row | None:
         """Return the first of `rows_of`, if any."""
-        return next(self.rows_of(name, first, mask=mask), None)
+        low, start = self._locate((path_of(name), name, first))
+        for number in range(low, len(self._buckets)):
+            bucket = self._buckets[number]
+            if (place := bucket.flags.translate(_selector(mask)).find(1, start)) >= 0:
+                return bucket.row(place) if bucket.names[place] == name else None
+            if start < len(bucket.names) and bucket.names[-1] != name:
+                break
+            start = 0
+        return None
 
     def last_of(self, name: Name, last: int = VERSION_MAX) -> Row | None:
         """Return the last of `rows_of`, if any."""
-        number, place = self._locate((*_order(name), last + 1))
+        number, place = self._locate((path_of(name), name, last + 1))
         if number and not place:
             number -= 1
             place = len(self._buckets[number].names)
@@ -248,9 +260,12 @@ class RowIndex:
 
     def count_kept(self, name: Name, first: int = 0) -> int:
         """Count a name's kept versions from an id on."""
-        order = _order(name)
-        (low, start), (high, end) = self._locate((*order, first)), self._locate((*order, VERSION_MAX))
-        before, within = self._buckets[low].flags[:start], self._buckets[high].flags[:end]
+        path = path_of(name)
+        low, start = self._locate((path, name, first))
+        if (bucket := self._buckets[low]).is_plain and path == name and bucket.names[-1:] > (name,):
+            return bucket.flags[start : bisect_right(bucket.names, name, start)].translate(_selector(KEPT)).count(1)
+        high, end = self._locate((path, name, VERSION_MAX))
+        before, within = bucket.flags[:start], self._buckets[high].flags[:end]
         whole = sum([bucket.kept for bucket in self._buckets[low:high]])
         return whole + within.translate(_selector(KEPT)).count(1) - before.translate(_selector(KEPT)).count(1)
 
@@ -306,10 +321,11 @@ class RowIndex:
         number = bisect_right(self._bounds, key)
         bucket, (path, name, row_id) = self._buckets[number], key
         names = bucket.names
-        # Without escapes, names are their own paths.
-        is_plain = name == path and _PERCENT not in b"".join(names)
+        is_plain = bucket.is_plain and name == path
+        if is_plain and row_id >= VERSION_MAX:
+            return number, bisect_right(names, name)
         place = bisect_left(names, name) if is_plain else bisect_left(names, (path, name), key=_order)
-        if place < len(names) and names[place] == name:
+        if row_id and place < len(names) and names[place] == name:
             end = bisect_right(names, name, place) if is_plain else place + names.count(name)
-            place = end if row_id >= VERSION_MAX else bisect_left(bucket.column("id"), row_id, place, end)
+            place = bisect_left(bucket.column("id"), row_id, place, end)
         return number, place

@@ -108,10 +108,11 @@ class RuleTable:
     def in_force(self, name: Name) -> KeepRule | None:
         """Return the rule for the next change of a file. It has ended only if all of the file's rules have."""
         shortest = None
-        for rule in self.covering(name):
-            if rule.state is not RuleState.ENDED:
-                return rule
-            shortest = rule
+        for length in self._lengths if self._is_covered(name) else ():  # Using `covering` takes twice as long.
+            if rule := self.by_prefix.get(name[:length]):
+                if rule.state is not RuleState.ENDED:
+                    return rule
+                shortest = rule
         return shortest
 
     def limiting(self, name: Name, until: int) -> KeepRule | None:

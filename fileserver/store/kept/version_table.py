@@ -18,7 +18,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from itertools import islice
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 import attrs
 
@@ -27,9 +27,12 @@ from fileserver.model.files import File, Name
 from fileserver.model.keeping.kept import BEGINNING, PURGED_AT_ONCE, Gap, Instant, KeepRule, RuleState
 from fileserver.model.quotas import Growth
 from fileserver.store.files.quota_table import QuotaTable
-from fileserver.store.kept.row import CURRENT, HAS_CONTENT, KEPT, MARKER, NULL, Row
+from fileserver.store.kept.row import CURRENT, HAS_CONTENT, KEPT, MARKER, NULL, Row, as_row
 from fileserver.store.kept.row_index import RowIndex
 from fileserver.store.kept.rule_table import RuleTable
+
+_KEEPING: Final = RuleState.KEEPING
+"""Looking up a member of an enum takes as long as two calls."""
 
 
 class Change(NamedTuple):
@@ -100,7 +103,9 @@ class VersionTable:
         seen = set()
         for change in changes:
             name, old, rule = change.name, change.old, self.rules.in_force(change.name)
-            if rule is None or old is None or not self._keeps(rule, self.index.row_of(name, old)):
+            if rule is None or old is None:
+                continue
+            if rule.state is not _KEEPING and not self._keeps(rule, self.index.row_of(name, old)):
                 continue
             growth.append((name, 0 if change.is_append else old.size + change.old_unused_bytes, 1))
             # A file that has all the versions that its rule allows can be replaced even if the quota is used up.
@@ -120,7 +125,7 @@ class VersionTable:
         for change in changes:
             if (rule := self.rules.in_force(change.name)) is not None:
                 # The order of gaps is replicated state, so it mustn't depend on how a server groups expiries.
-                if change.name in waiting or (has_limits and rule.state is not RuleState.KEEPING):
+                if change.name in waiting or (has_limits and rule.state is not _KEEPING):
                     self._add(rows, waiting)
                     waiting, rows, has_limits = {}, [], False
                 waiting[change.name] = rule
@@ -148,7 +153,8 @@ class VersionTable:
             self.rules.add_gap(name, Gap(stored.began, Instant(since, date_us)))
             stored = self.index.last_of(name)
         last = stored if old is None else self.index.row_after(stored, name, old)
-        if rule.state is not RuleState.KEEPING:
+        is_keeping = rule.state is _KEEPING
+        if not is_keeping:
             last = self._drop_unkept(rule, change, last)
         rows = []
         if last is not None:
@@ -156,12 +162,12 @@ class VersionTable:
             if last.flags & CURRENT:
                 rows.append(self._completed(last, change))
             elif not last.until:
-                rows.append(last._replace(until=since, until_us=date_us, until_clock_us=clock_us))
+                rows.append(last.ended(since, date_us, clock_us))
             if rows and last is stored:
                 self._count(last, -1)
-        if rule.state is not RuleState.ENDED:
-            flags = (MARKER if new is None else CURRENT) | NULL * (rule.state is RuleState.SUSPENDED)
-            row = Row(name, flags, version, version, since, date_us, client=client)
+        if is_keeping or rule.state is RuleState.SUSPENDED:
+            flags = (MARKER if new is None else CURRENT) | (0 if is_keeping else NULL)
+            row = as_row((name, flags, version, version, since, date_us, 0, 0, 0, 0, 0, 0, b"", (), client))
             if is_append and new is not None and rows and rows[0].flags & KEPT:
                 row = row._replace(flags=flags | HAS_CONTENT, size=new.size, content=new.content)
             rows.append(row)
@@ -171,7 +177,7 @@ class VersionTable:
 
     @staticmethod
     def _keeps(rule: KeepRule, row: Row) -> bool:
-        return rule.state is RuleState.KEEPING or (rule.state is RuleState.SUSPENDED and not row.flags & NULL)
+        return rule.state is _KEEPING or (rule.state is RuleState.SUSPENDED and not row.flags & NULL)
 
     def _drop_unkept(self, rule: KeepRule, change: Change, last: Row | None) -> Row | None:
         """Remove what a change destroys under a rule that has ended or is suspended. Return ``last`` if it stays."""
@@ -198,9 +204,8 @@ class VersionTable:
         if not change.is_append:
             flags, charged_bytes, content = flags | HAS_CONTENT, old.size + change.old_unused_bytes, old.content
         numbers = change.since, change.date_us, change.clock_us, old.size, old.modified_us, charged_bytes
-        return Row(
-            row.name, flags, row.id, row.version, row.since, row.since_us, *numbers, content, old.attributes, row.client
-        )
+        began = row.id, row.version, row.since, row.since_us
+        return as_row((row.name, flags, *began, *numbers, content, old.attributes, row.client))
 
     def _oldest_beyond(self, rule: KeepRule, name: Name, count: int) -> Row | None:
         """Return a file's oldest kept version if it has more than ``count``, and the rule limits their number."""
