@@ -429,7 +429,7 @@ class History:
             self.runs.release(self.replaced_runs.pop(version)[0], version)
 
     def purge(self, version: int, until: int) -> None:
-        """Hide a version that the change ``until`` has replaced. Watches that are behind still need its content."""
+        """Hide a version that the change ``until`` has replaced. Open watches may still need its content."""
         if self.limit_bytes and until >= self.first_with_content:
             self.purged[version] = self.next_version
 

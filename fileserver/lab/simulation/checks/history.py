@@ -315,7 +315,8 @@ class HistoryChecker:
         """Check that what follows a version was forgotten, so that a watch can't continue."""
         latest = self._kept[-1].version + 1 if self.limits_vary else self._kept[-1].first_with_content
         is_lacking = after < oldest - 1 <= self._kept[-1].version and self._may_lack(oldest - 1, self._kept[-1])
-        if not (after + 1 < oldest <= latest or is_lacking):
+        is_purged = after < oldest - 1 and oldest - 1 in self._model.kept_at(self._kept[-1].index).purged
+        if not (after + 1 < oldest <= latest or is_lacking or is_purged):
             raise Violation(f"a watch after {after} can't continue before {oldest}, though {self._kept[-1]}")
 
 

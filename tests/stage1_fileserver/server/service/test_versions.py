@@ -8,7 +8,7 @@ from io import BytesIO
 import pytest
 
 from fileserver.model.answers import FoundInstant, RulePage, VersionPage
-from fileserver.model.commands import Delete, Proposal, SetUser, Write
+from fileserver.model.commands import Delete, Proposal, Purge, SetUser, Write
 from fileserver.model.keeping.kept import Instant, KeepRule, RuleState, VersionKind
 from fileserver.model.queries import FindVersion, ListAllVersions, ListFiles, ListVersions
 from fileserver.model.users import BY_SERVER, Author
@@ -83,6 +83,23 @@ def test_the_versions_of_a_folder_continue_after_one_that_was_removed(client):
     assert listed(client, ListAllVersions(9, True, False, b"s/", b"s/a", 3)) == [(b"s/a", 2), (b"s/d/", 0)]
     assert listed(client, ListAllVersions(9, only_deleted=True)) == [(b"s/a", 2)]
     assert client.asks(b"read s/a 3\n") == client.asks(b"entry 3\n") == b"ERR_GONE 4\r\n"
+
+
+def test_a_new_watch_doesnt_replay_purged_content(client):
+    assert client.asks(b"purge 3 0 s/a\npurge 5 0 s/a\n") == b"OK 1\r\n" * 2
+    assert Client(client.server).asks(b"watch 2\n") == b"ERR_GONE 4\r\n"
+    assert Client(client.server).asks(b"watch 1\n").endswith(b"\r\ntwo\r\nERR_GONE 4\r\n")
+    assert b"EVENT 4 write" in Client(client.server).asks(b"watch 0 s/d/\n")
+    assert b"EVENT 5 delete" in Client(client.server).asks(b"watch 3\n")
+    assert b"CHANGE 3 write" in Client(client.server).asks(b"follow 0\n")
+
+
+def test_a_purge_doesnt_interrupt_an_open_watch(client):
+    assert client.asks(b"watch\n") == b"WATCH 5\r\n"
+    apply(client, Write(b"s/a", b"secret"), Write(b"s/a", b"public"), Purge(b"s/a", 6), seconds=30)
+    assert 6 in client.backend.store.history.purged
+    client.service.watches.index_events()
+    assert client.takes_all().splitlines()[1::2] == [b"secret", b"public"]
 
 
 def test_one_version_is_found_by_its_id(client):
