@@ -7,6 +7,7 @@ with a million files under rules, a version can outlast its limit by an hour.
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
+from functools import partial
 from itertools import islice
 from typing import Final
 
@@ -14,12 +15,12 @@ import attrs
 
 from fileserver.model.commands import Proposal
 from fileserver.model.users import BY_SERVER, Author
+from fileserver.server.resources.own_batches import execute_batch
 from fileserver.store.formats.batches import encode_batch
 from fileserver.store.kept.due import Due
 from fileserver.store.store import Store
 from raftnode.node.node import Node
 from raftnode.runtime import Runtime
-from raftnode.sessions.submissions import Submission
 
 LOOK_US: Final = 500_000
 STEPS_AT_ONCE: Final = 100
@@ -64,10 +65,5 @@ def pruner_for(
     store: Store, node: Node, runtime: Runtime, clock_us: Callable[[], int], date_us: Callable[[], int]
 ) -> Pruner:
     """Return the pruner of a server in a cluster."""
-
-    async def execute(batch: bytes) -> None:
-        is_applied = runtime.signal()
-        node.submit(Submission(batch, lambda _results: is_applied.set()))
-        await is_applied.wait()
-
+    execute = partial(execute_batch, node, runtime)
     return Pruner(store, execute, runtime.sleep, lambda: node.raft.is_leader, clock_us, date_us)

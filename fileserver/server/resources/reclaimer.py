@@ -15,12 +15,12 @@ import attrs
 
 from fileserver.model.commands import DECLARATIONS, Command, ForgetContent, ForgetDeleted, Proposal
 from fileserver.model.events import EventKind
+from fileserver.server.resources.own_batches import execute_batch
 from fileserver.store.files.history import GRACE_US
 from fileserver.store.formats.batches import encode_batch
 from fileserver.store.store import Store
 from raftnode.node.node import Node
 from raftnode.runtime import Runtime, Say, Signal
-from raftnode.sessions.submissions import Submission
 
 LOOK_US: Final = 250_000
 FORGOTTEN_AT_ONCE: Final = 10_000
@@ -128,10 +128,8 @@ class Reclaimer:
         return await self._execute(ForgetContent(last_version))
 
     async def _execute(self, command: Command) -> int:
-        is_applied = self._runtime.signal()
         batch = encode_batch([Proposal((command,))], self._store.cluster_version)
-        self._node.submit(Submission(batch, lambda _results: is_applied.set()))
-        await is_applied.wait()
+        await execute_batch(self._node, self._runtime, batch)
         return self._node.replica.applied_index
 
     def _has_snapshot(self, index: int) -> bool:
