@@ -101,6 +101,21 @@ def test_rules_are_replaced_listed_and_ended(fs, ok, client):
     assert "life/ lifecycle rule 'old' removes files after 9 days" in ok("keep")
 
 
+def test_tighter_limits_are_announced(fs, client):
+    def warning(line):
+        done = fs("keep", *line.split())
+        assert (done.returncode, done.stdout) == (0, b"")
+        return done.stderr.decode()
+
+    client.keep("tight/")
+    assert not warning("tight/ --days 30")  # Nothing is kept yet.
+    for content in "ab":
+        client.write("tight/sub/f", content)
+    assert not warning("tight/ --days 40")
+    assert "tight/ were kept for 40 days; those beyond the new limits are now removed" in warning("tight/ --days 4")
+    assert "tight/sub/ were kept for 4 days" in warning("tight/sub/ --versions 5")
+
+
 def test_wrong_usage_changes_nothing(fs, client):
     for line in (
         *(f"keep bad/ --days {days}" for days in ("0", "-1", "nan", "inf", "1e30")),

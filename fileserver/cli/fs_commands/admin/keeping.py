@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import os
 import sys
 from collections.abc import Iterator
@@ -19,8 +20,11 @@ from fileserver.cli.fs_commands.files.listing import print_line
 from fileserver.cli.fs_commands.json_output import JSON, print_json
 from fileserver.cli.fs_commands.spelling import find_name, is_file, is_folder, shown, with_slash
 from fileserver.client import BadRequestError, Client, DeniedError, NoSuchFileError, Rule
+from fileserver.client.arguments import keep_command
 from fileserver.client.results import ruled
 from fileserver.client.session import retention_in, run, versions_in
+from fileserver.model.commands import SetRule
+from fileserver.model.keeping.kept import KeepRule, RuleState
 from fileserver.model.keeping.lifecycle import LifecycleRule
 from fileserver.model.names import is_too_long
 from fileserver.model.queries import ListAllVersions, ListRules
@@ -40,8 +44,8 @@ def keep(
     """Keep the earlier versions of files, or list the rules for that.
 
     The rule covers all files whose names begin with PREFIX, unless a longer prefix has a rule. It replaces an earlier
-    rule for PREFIX as a whole: a limit that you leave out is removed, and without limits versions stay for ever. Only
-    an admin of PREFIX can change its rule.
+    rule for PREFIX as a whole: a limit that you leave out is removed, and without limits versions stay for ever.
+    Tighter limits also remove what is already kept, at once and for good. Only an admin of PREFIX can change its rule.
     """
     has_limits = days is not None or versions is not None
     if prefix is None and (has_limits or is_off):
@@ -55,11 +59,39 @@ def keep(
         elif is_off:
             client.stop_keeping(os.fsencode(prefix))
         else:
-            try:
-                client.keep(os.fsencode(prefix), days=days, versions=versions)
-            except ValueError as error:
-                raise click.UsageError(f"--{error}, or end the rule with --off") from None
+            _set_rule(client, os.fsencode(prefix), days, versions)
             warn_unless_folder("the rule for", prefix)
+
+
+def _set_rule(client: Client, prefix: bytes, days: float | None, versions: int | None) -> None:
+    """Make or replace a rule, and warn if that can remove what is already kept."""
+    try:
+        command = keep_command(prefix, days, versions)
+    except ValueError as error:
+        raise click.UsageError(f"--{error}, or end the rule with --off") from None
+    looser = [rule for rule in _rules_in_force(client, command.name) if _is_tighter(command, rule)]
+    client.keep(prefix, days=days, versions=versions)
+    if looser:
+        warn(
+            f"versions in {shown_prefix(command.name)} were kept {_limits(ruled(looser[0]))}; "
+            "those beyond the new limits are now removed for good"
+        )
+
+
+def _rules_in_force(client: Client, prefix: bytes) -> Iterator[KeepRule]:
+    """Yield the rules whose limits a new rule for a prefix replaces, unless that prefix is known to hold nothing."""
+    with suppress(DeniedError):  # Setting the rule will be denied too, with a better message.
+        rules = retention_in(run(client.session.call(ListRules(prefix)))).rules
+        for rule in sorted((rule for rule in rules if prefix.startswith(rule.prefix)), reverse=True):
+            if rule.prefix == prefix and not rule.kept_versions:
+                return
+            yield rule
+            if rule.state is not RuleState.ENDED:
+                return
+
+
+def _is_tighter(new: SetRule, old: KeepRule) -> bool:
+    return 0 < new.age_us < (old.age_us or math.inf) or 0 < new.versions < (old.versions or math.inf)
 
 
 def _list_rules(client: Client, as_json: bool) -> None:
