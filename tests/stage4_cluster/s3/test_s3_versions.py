@@ -56,6 +56,13 @@ def line(cluster, request):
         assert replies.readline().startswith(b"OK")
 
 
+def wait_until(condition):
+    deadline = time.monotonic() + 30
+    while not condition():
+        assert time.monotonic() < deadline
+        time.sleep(0.05)
+
+
 @pytest.fixture(scope="module")
 def cluster():
     with testing.cluster() as running:
@@ -269,10 +276,71 @@ def test_responses_announce_what_lifecycle_rules_will_do(plain):
 def test_a_rule_with_a_past_date_expires_objects_and_the_bucket_stays(plain):
     plain.add("k")
     plain.set_rules({"Status": "Enabled", "Filter": {}, "Expiration": {"Date": datetime(2020, 1, 1, tzinfo=UTC)}})
-    deadline = time.monotonic() + 30
-    while plain.keys():
-        assert time.monotonic() < deadline
-        time.sleep(0.05)
+    wait_until(lambda: not plain.keys())
+
+
+def test_lifecycle_rules_remove_versions_markers_and_uploads(tmp_path, monkeypatch):
+    # The servers get this process's import path, so their days last a tenth of a second.
+    (tmp_path / "sitecustomize.py").write_text("from fileserver.model.keeping import kept\nkept.DAY_US = 100_000\n")
+    monkeypatch.syspath_prepend(tmp_path)
+
+    def rules(prefix, days):
+        common = {"Status": "Enabled", "Filter": {"Prefix": prefix}}
+        yield common | {"NoncurrentVersionExpiration": {"NoncurrentDays": days}}
+        yield common | {"Expiration": {"ExpiredObjectDeleteMarker": True}}
+        yield common | {"AbortIncompleteMultipartUpload": {"DaysAfterInitiation": days}}
+
+    def uploads():
+        return [each["Key"] for each in bucket.list_multipart_uploads()["Uploads"]]
+
+    with testing.cluster() as running, closing(s3_client(running)) as s3:
+        bucket = Versioned(s3, "short-days")
+        bucket.create_bucket()
+        bucket.set_status("Enabled")
+        keys = ("due/k", "due/gone", "later/k", "later/gone", "newest")
+        ids = {key: [bucket.add(key) for _ in range(3)] for key in keys}
+        for folder in ("due", "later"):
+            bucket.delete_object(Key=f"{folder}/gone")
+            bucket.create_multipart_upload(Key=f"{folder}/upload")
+        staying = {each for each in bucket.versions() if each[0].startswith("later/") or each[1] in ids["newest"][1:]}
+        staying.add(("due/k", ids["due/k"][-1], True))
+        spared = {"NoncurrentVersionExpiration": {"NoncurrentDays": 1, "NewerNoncurrentVersions": 1}}
+        spared |= {"Status": "Enabled", "Filter": {"Prefix": "newest"}}
+        bucket.set_rules(*rules("due/", 1), *rules("later/", 10**6), spared)
+        wait_until(lambda: bucket.versions() <= staying and "due/upload" not in uploads())
+        assert (bucket.versions(), uploads()) == (staying, ["later/upload"])
+
+
+def test_a_full_quota_refuses_only_the_delete_markers_of_missing_keys(cluster, plain):
+    plain.set_status("Enabled")
+    plain.add("there")
+    line(cluster, f"set-quota 0 1 {plain.name}/")
+    assert error_of(plain.delete_object, Key="missing") == "QuotaExceeded"
+    result = plain.delete_objects(Delete={"Objects": [{"Key": "missing"}, {"Key": "there"}]})
+    assert [(each["Key"], each["DeleteMarker"]) for each in result["Deleted"]] == [("there", True)]
+    assert [(each["Key"], each["Code"]) for each in result["Errors"]] == [("missing", "QuotaExceeded")]
+    assert "bin/fs purge" in result["Errors"][0]["Message"]
+
+
+def test_a_bucket_exists_while_only_its_versions_are_left(cluster, s3, bucket):
+    def listed(**more):
+        return [each["Name"] for each in s3.list_buckets(**more)["Buckets"]]
+
+    bucket.add("k", b"one")
+    before = listed()
+    line(cluster, f"delete-all {bucket.name}/")
+    pages = s3.get_paginator("list_buckets").paginate(PaginationConfig={"PageSize": 1})
+    assert listed() == [each["Name"] for page in pages for each in page["Buckets"]] == before
+    assert not listed(Prefix="other")
+    bucket.head_bucket()
+    assert not bucket.keys()
+    assert error_of(bucket.delete_bucket) == "BucketNotEmpty"
+    assert bucket.get("k", VersionId=bucket.add("k", bytes(2 << 20))) == bytes(2 << 20)
+    line(cluster, f"delete-all {bucket.name}/")
+    bucket.remove(bucket.versions())
+    bucket.delete_bucket()
+    assert bucket.name not in listed()
+    assert error_of(bucket.add, "k") == "NoSuchBucket"
 
 
 def test_only_an_admin_changes_settings_or_removes_versions(cluster, bucket):

@@ -1,4 +1,7 @@
-"""Buckets: the folders at the top level. One exists if it has files, of which its marker ``bucket/`` can be one."""
+"""Buckets: the folders at the top level.
+
+One exists if it has files, of which its marker ``bucket/`` can be one, or if its own rule still keeps versions.
+"""
 
 from __future__ import annotations
 
@@ -23,7 +26,6 @@ from fileserver.gateway.s3.api.call import OWNER, S3Call, number, xml_response
 from fileserver.gateway.s3.api.conditions import attempts
 from fileserver.gateway.s3.api.listings import key_in_token, list_page, token_for
 from fileserver.gateway.s3.api.metadata import xml_date
-from fileserver.gateway.s3.api.versions import has_versions
 from fileserver.gateway.s3.bucket_rules import BucketRules
 from fileserver.gateway.s3.errors import S3Error
 from fileserver.model.answers import UploadList
@@ -32,7 +34,7 @@ from fileserver.model.files import File, Name
 from fileserver.model.keeping.kept import PURGED_AT_ONCE, RuleState, VersionKind
 from fileserver.model.keeping.lifecycle import encode_lifecycle
 from fileserver.model.multipart import LISTED_MAX
-from fileserver.model.names import name_of
+from fileserver.model.names import name_of, path_of
 from fileserver.model.queries import ListFiles, ListUploads, ListVersions
 
 REGION: Final = "us-east-1"
@@ -49,11 +51,14 @@ async def list_buckets(call: S3Call) -> Response:
     prefix, after = query.get("prefix", ""), key_in_token(query.get("continuation-token", ""))
     count = number("max-buckets", query.get("max-buckets", str(_BUCKETS_MAX)), 1, _BUCKETS_MAX)
     folders: list[str] = []
-    is_truncated = "/" not in prefix and query.get("bucket-region", REGION) == REGION
+    can_match = is_truncated = "/" not in prefix and query.get("bucket-region", REGION) == REGION
+    last = after
     while is_truncated and len(folders) <= count:  # Files at the top level can fill whole pages.
-        page = await list_page(call, "", prefix, "/", after, _BUCKETS_MAX)
-        folders += [each for each in page.prefixes if each != "/" and xml.can_contain(each)]
-        after, is_truncated = page.last, page.is_truncated
+        page = await list_page(call, "", prefix, "/", last, _BUCKETS_MAX)
+        folders += filter(_can_be_listed, page.prefixes)
+        last, is_truncated = page.last, page.is_truncated
+    if can_match:
+        folders = sorted(folders + await _emptied_buckets(call, prefix, after, {*folders}))
     dates = await asyncio.gather(*(_creation_date_us(call, name_of(each.encode())) for each in folders[:count]))
     buckets = (
         xml.element("Bucket", xml.field("Name", folder.removesuffix("/")), xml.field("CreationDate", xml_date(date_us)))
@@ -66,6 +71,22 @@ async def list_buckets(call: S3Call) -> Response:
         xml.field("ContinuationToken", token_for(folders[count - 1]) if len(folders) > count else None),
         xml.field("Prefix", query.get("prefix")),
     )
+
+
+def _can_be_listed(folder: str) -> bool:
+    return folder != "/" and xml.can_contain(folder)
+
+
+async def _emptied_buckets(call: S3Call, prefix: str, after: str, listed: set[str]) -> list[str]:
+    """Return the further buckets that a listing needs, because only versions are left of them."""
+    found = []
+    for marker in await call.buckets_with_rules():
+        with suppress(DeniedError, UnicodeDecodeError):
+            folder = path_of(marker).decode()
+            is_wanted = folder.startswith(prefix) and folder > after and folder not in listed
+            if is_wanted and _can_be_listed(folder) and await call.has_versions(marker):
+                found.append(folder)
+    return found
 
 
 async def _creation_date_us(call: S3Call, marker: Name) -> int:
@@ -142,7 +163,7 @@ async def _delete_marker(call: S3Call, marker: File | None) -> None:
 async def _delete_with_rules(call: S3Call, marker: File | None, rules: BucketRules) -> None:
     """Delete a bucket that has no versions, and its own rules, which a new bucket of this name must not inherit."""
     name, session = call.target.marker, call.sender.session
-    if await has_versions(call, name):
+    if await call.has_versions(name):
         raise _not_empty(call, ". Delete all versions and delete markers first.")
     if marker is None:
         raise call.target.no_such_bucket()

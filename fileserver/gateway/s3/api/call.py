@@ -11,7 +11,7 @@ from xml.etree.ElementTree import Element
 import attrs
 
 from fileserver.client.errors import ClientError, DeniedError, NoSuchFileError
-from fileserver.client.session import Reply, files_in
+from fileserver.client.session import Reply, files_in, versions_in
 from fileserver.config import ClusterConfig
 from fileserver.gateway.http.messages import Request, Response
 from fileserver.gateway.s3 import checksums, xml
@@ -22,7 +22,7 @@ from fileserver.gateway.s3.payload import Payload
 from fileserver.model.commands import Cas, CheckPrefix, Command, Proposal
 from fileserver.model.files import PATH_BYTES_MAX, File, Name
 from fileserver.model.names import name_of
-from fileserver.model.queries import ListFiles, MayWrite, Stat
+from fileserver.model.queries import ListAllVersions, ListFiles, MayWrite, Stat
 
 OWNER_ID: Final = "quintet"
 """Files have no owners, so everything belongs to the cluster."""
@@ -143,16 +143,32 @@ class S3Call:
         try:
             await self.sender.session.call(Stat(location.marker))
         except NoSuchFileError:
-            raise location.no_such_bucket() from None
+            if not await self.outlasts_its_files(location):
+                raise location.no_such_bucket() from None
         except DeniedError:
             return  # The user may read only a part of the bucket, and that is empty.
 
+    async def has_versions(self, marker: Name) -> bool:
+        """Return whether a bucket has any object, kept version or delete marker, apart from those of its own marker."""
+        query = ListAllVersions(1, prefix=marker, start=marker, before=1)
+        return bool(versions_in(await self.sender.session.call(query)))
+
+    async def outlasts_its_files(self, location: Location) -> bool:
+        """Return whether a bucket has its own rule and versions, so that it exists even after ``rm -r``."""
+        return location.marker in (await self.rules(location)).by_prefix and await self.has_versions(location.marker)
+
+    async def buckets_with_rules(self) -> list[Name]:
+        """Return the markers of the buckets that have their own rule. See `rules` for when to call this."""
+        prefixes = (await self._rule_cache.get(self.sender, b"")).by_prefix
+        return [prefix for prefix in prefixes if prefix.endswith(b"/") and prefix.count(b"/") == 1]
+
     async def keep_bucket(self) -> None:
-        """Give the target's bucket a marker if it has files, so that it outlasts them. This is only an attempt."""
+        """Give the target's bucket a marker if it exists, so that it outlasts its contents. This is only an attempt."""
         marker = self.target.marker
         with suppress(ClientError):
             if await self.lookup(marker) is None:
-                await self.commit(CheckPrefix(marker, has_files=True), Cas(marker, b"", 0))
+                checks = () if await self.outlasts_its_files(self.target) else (CheckPrefix(marker, has_files=True),)
+                await self.commit(*checks, Cas(marker, b"", 0))
 
     def content(self) -> Payload:
         """Return the content of an object or a part, for a ``with`` block."""

@@ -5,6 +5,7 @@ from __future__ import annotations
 import time
 from calendar import timegm
 from collections.abc import Awaitable, Callable, Iterator, Mapping
+from contextlib import suppress
 from datetime import datetime
 from typing import Final, NamedTuple, TypeAlias, TypeVar
 
@@ -16,7 +17,7 @@ from fileserver.gateway.s3.api import versions
 from fileserver.gateway.s3.api.call import Location, S3Call, decoded, invalid_argument
 from fileserver.gateway.s3.api.metadata import etag_of
 from fileserver.gateway.s3.errors import S3Error
-from fileserver.model.commands import Check, CheckPrefix
+from fileserver.model.commands import Cas, Check, CheckPrefix
 from fileserver.model.files import DATE_US_MAX, File, Name
 from fileserver.model.keeping.kept import Version, VersionKind
 
@@ -116,11 +117,20 @@ async def write_conditionally(call: S3Call, write: Callable[[Checks], Awaitable[
             return await write(checks)
         except NoSuchFileError as error:
             if error.name.encode() == target.marker:
-                raise target.no_such_bucket() from None
+                await _recreate_marker(call)
         except VersionError as error:
             if conditions == _ONLY_IF_NEW and error.name.encode() == target.name:
                 raise failed("If-None-Match") from None
     raise AssertionError("the last attempt raises an error")
+
+
+async def _recreate_marker(call: S3Call) -> None:
+    """Give a marker to a bucket of which only versions are left. Raises NoSuchBucket for other missing buckets."""
+    target = call.target
+    if not await call.outlasts_its_files(target):
+        raise target.no_such_bucket()
+    with suppress(VersionError):  # Another request was faster.
+        await call.commit(Cas(target.marker, b"", 0))
 
 
 async def _required_version(call: S3Call, conditions: Conditions) -> int:

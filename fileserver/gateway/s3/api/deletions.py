@@ -40,6 +40,7 @@ from fileserver.model.commands import (
     DeleteVersion,
     MarkDeleted,
 )
+from fileserver.model.errors import Reason
 from fileserver.model.files import MICROSECONDS, VERSION_MAX, File
 from fileserver.model.keeping.kept import NULL_ID, RuleState
 
@@ -200,7 +201,7 @@ async def _remove_version(call: S3Call, deletion: _Deletion) -> None:
 
 
 async def delete_objects(call: S3Call) -> Response:
-    """Answer DeleteObjects. All objects are deleted at one instant, unless the user may change only some of them.
+    """Answer DeleteObjects. All objects are deleted at one instant, unless only some of them may be.
 
     Versions are removed one by one, before that.
     """
@@ -218,9 +219,7 @@ async def delete_objects(call: S3Call) -> Response:
         removals.sort(key=lambda each: each.version_id or 0)  # Oldest first, or each would become current in turn.
         await asyncio.gather(*(_record_failure(each, _remove_version(call, each)) for each in removals))
     try:
-        await _delete_together(call, valid)
-    except DeniedError:
-        await asyncio.gather(*(_record_failure(each, _delete_together(call, [each])) for each in valid))
+        await _delete_allowed(call, valid)
     except (S3Error, ClientError) as error:
         if not removals:
             raise
@@ -244,6 +243,16 @@ def _parse(bucket: Location, element: Element) -> _Deletion:
         return _Deletion.of(target, conditions, size, date, element.findtext("VersionId") or None)
     except S3Error as error:
         return _Deletion(bucket, error=error)
+
+
+async def _delete_allowed(call: S3Call, deletions: Sequence[_Deletion]) -> None:
+    """Delete the objects together, or one by one if permissions or a quota may refuse only some of them."""
+    try:
+        await _delete_together(call, deletions)
+    except BadRequestError as error:
+        if not isinstance(error, DeniedError) and error.reason is not Reason.OVER_QUOTA_KEPT:
+            raise
+        await asyncio.gather(*(_record_failure(each, _delete_together(call, [each])) for each in deletions))
 
 
 async def _delete_together(call: S3Call, deletions: Sequence[_Deletion]) -> None:

@@ -8,7 +8,7 @@ from typing import Final
 from urllib.parse import quote
 
 from fileserver.client.errors import ClientError, NoSuchFileError
-from fileserver.client.session import Reply, expect, versions_in
+from fileserver.client.session import Reply, expect
 from fileserver.gateway.s3.api.call import Location, S3Call, invalid_argument
 from fileserver.gateway.s3.api.metadata import header_value
 from fileserver.gateway.s3.errors import S3Error
@@ -17,7 +17,7 @@ from fileserver.model.answers import FoundVersion
 from fileserver.model.files import MICROSECONDS, VERSION_MAX, File, Name
 from fileserver.model.keeping.kept import LATEST_ID, NULL_ID, RuleState, Version
 from fileserver.model.keeping.lifecycle import first_abort, first_expiry
-from fileserver.model.queries import FindVersion, ListAllVersions
+from fileserver.model.queries import FindVersion
 
 ID_HEADER: Final = "x-amz-version-id"
 MARKER_HEADER: Final = "x-amz-delete-marker"
@@ -71,17 +71,12 @@ async def find_by_id(call: S3Call, name: Name, wanted: int) -> Version | None:
     return version if version is not None and wanted in (NULL_ID, version.id) else None
 
 
-async def has_versions(call: S3Call, marker: Name) -> bool:
-    """Return whether a bucket has any object, kept version or delete marker, apart from those of its own marker."""
-    return bool(versions_in(await call.sender.session.call(ListAllVersions(1, prefix=marker, start=marker, before=1))))
-
-
 async def require_bucket_or_versions(call: S3Call, location: Location) -> None:
-    """Raise NoSuchBucket unless there is something to bring back. Another protocol may have deleted all files."""
+    """Raise NoSuchBucket unless there is something to bring back. A rule for all files may have kept it."""
     try:
         await call.require_bucket(location)
     except S3Error:
-        if not (await call.rules(location) and await has_versions(call, location.marker)):
+        if not (await call.rules(location) and await call.has_versions(location.marker)):
             raise
 
 
