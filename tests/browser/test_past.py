@@ -100,6 +100,13 @@ def test_adds_a_rule_and_restores_deleted_files(server: testing.Cluster, page: P
     button(page, "Restore").click()
     expect(page.get_by_role("heading", name="No deleted files")).to_be_visible()
     assert [http(server, "GET", f"/files/bin/{name}") for name in ("a", "b", "sub/c")] == [b"12345"] * 3
+    for answer, days in (("Cancel", 30), ("Save and remove", 3)):
+        button(page, "Change the rule").click()
+        page.get_by_label("Days after").fill("3")
+        page.keyboard.press("Enter")
+        expect(page.get_by_role("dialog")).to_contain_text("were kept for 30 days, and will be kept for 3 days")
+        button(page, answer).click()
+        expect(page.get_by_text(f"Versions in bin/ are kept for {days} days")).to_be_visible()
     button(page, "Change the rule").click()
     button(page, "End the rule").click()
     expect(page.get_by_text("This folder's rule has ended. It still has 3 kept versions")).to_be_visible()
@@ -116,6 +123,7 @@ def test_reverts_a_folder_to_an_earlier_state_and_undoes_that(server: testing.Cl
     page.get_by_role("link", name="At an earlier time").click()
     expect(names(page, "Earlier files")).to_have_text(["ransom"])
     page.get_by_label("Time", exact=True).fill("2020-05-04T09:00")
+    expect(button(page, "Revert the folder to this")).to_have_count(0)
     button(page, "Show").click()
     expect(page.get_by_text("This folder is completely known from")).to_be_visible()
     assert page.url.endswith("?2020-05-04T03:30:00.999Z")

@@ -96,7 +96,7 @@ export async function restore({ files, kept }, deleted) {
   });
   complain("Not restored, because there are new files with these names", left);
   complain("Not restored, because the history no longer has their content", lost);
-  notify(`Restored ${plural(countFiles(done) - countFiles(lost), "file")}`);
+  if (done.length > lost.length) notify(`Restored ${plural(countFiles(done) - countFiles(lost), "file")}`);
 }
 
 function commonFolder(files) {

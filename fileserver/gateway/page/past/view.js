@@ -26,7 +26,8 @@ export class PastView {
   #time = element("input", { id: "time", type: "datetime-local", step: "1", required: true });
   #timeForm = element(
     "form",
-    { onsubmit: (event) => this.#timeChosen(event) },
+    // Until the new time is shown, the button would revert to another time than that in the field.
+    { oninput: () => fill(this.#action), onsubmit: (event) => this.#timeChosen(event) },
     element("label", { for: "time" }, "Time"),
     this.#time,
     element("button", {}, "Show"),
@@ -74,6 +75,7 @@ export class PastView {
       Object.entries(columns).map(([kind, text]) => element("div", { class: kind }, text)),
     );
     this.#timeForm.hidden = !tab;
+    this.#rule.hidden = true; // It may be that of another folder.
     this.#list.reset();
     this.#load();
   }
@@ -107,6 +109,7 @@ export class PastView {
   #showRules(rules) {
     const onclick = () => this.#act(() => changeRule(this.#page, this.#folder, rules));
     const text = rules.rule?.prefix === this.#folder ? "Change the rule" : "Add a rule";
+    this.#rule.hidden = false;
     fill(this.#rule, element("span", {}, describeRules(rules)), rules.isAdmin && element("button", { onclick }, text));
   }
 
@@ -205,7 +208,9 @@ export class PastView {
   #timeChosen(event) {
     event.preventDefault();
     // Dates are shown to the second, so a change with the chosen date has to be included.
-    location.hash = pastAddress(this.#folder, new Date(Date.parse(this.#time.value) + 999).toISOString());
+    const at = new Date(Date.parse(this.#time.value) + 999).toISOString();
+    if (at === this.#at) this.#load();
+    else location.hash = pastAddress(this.#folder, at);
   }
 
   #row(entry) {
