@@ -11,7 +11,7 @@ Theory of operation
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from heapq import merge
 from itertools import islice
 from typing import Final, TypeAlias
@@ -342,10 +342,11 @@ class Changes:
         """Make the changes of files visible, unless they exceed a quota together."""
         state = self._state
         history = state.history
+        changes = [*self._changes()] if state.kept.rules.by_prefix else ()
         if state.table.quotas.by_prefix:
-            self._check_quotas()
-        if state.kept.rules.by_prefix:
-            state.kept.record(self._changes())
+            self._check_quotas(changes)
+        if changes:
+            state.kept.record(changes)
         if self._upload_change is not None:
             state.change_upload(self._upload_change)
         if self._version > state.version + 1 and history.transactions is not None:
@@ -356,7 +357,7 @@ class Changes:
             for effect in self._effects:
                 self._record(effect)
 
-    def _check_quotas(self) -> None:
+    def _check_quotas(self, changes: Sequence[Change]) -> None:
         state = self._state
         quotas, effects = state.table.quotas, self._effects
         growth = [
@@ -366,8 +367,8 @@ class Changes:
         if quotas.counts_unused and (self._unused or state.table.unused):
             unused = self._unused_in
             growth += [(name, unused(name, new) - unused(name, old), 0) for _, name, old, new in effects]
-        if state.kept.rules.by_prefix:
-            growth += state.kept.growth(self._changes())
+        if changes:
+            growth += state.kept.growth(changes)
         if self._upload_change is not None:
             growth += growth_of(self._upload_change)
             growth += [(name, size, 0) for name, size in unused_growth_of(self._upload_change, quotas)]

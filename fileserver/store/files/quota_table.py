@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections import Counter, defaultdict
+from collections import Counter
 from collections.abc import Iterable
 
 import attrs
@@ -51,9 +51,10 @@ class QuotaTable:
 
     def exceeded_by(self, growth: Iterable[Growth]) -> list[Name]:
         """Return the prefixes of the quotas into which changes don't fit together."""
-        added = defaultdict[Name, tuple[int, int]](lambda: (0, 0))
+        added: dict[Name, tuple[int, int]] = {}
         for name, size, files in growth:
-            for quota in self.applying_to(name):
-                added_bytes, added_files = added[quota.prefix]
-                added[quota.prefix] = added_bytes + size, added_files + files
+            for length in self._lengths:
+                if length <= len(name) and (prefix := name[:length]) in self.by_prefix:
+                    added_bytes, added_files = added.get(prefix, (0, 0))
+                    added[prefix] = added_bytes + size, added_files + files
         return [prefix for prefix, amounts in added.items() if self.by_prefix[prefix].is_exceeded_by(*amounts)]
