@@ -62,9 +62,9 @@ class State:
         """Replace the limits for the files, kept versions and uploads with a prefix; without any, remove the quota."""
         self.table.set_quota(prefix, bytes_max, files_max)
         if quota := self.table.quotas.by_prefix.get(prefix):
-            versions, charged_bytes = self.kept.usage(prefix)
+            files, charged_bytes = self.kept.charges(prefix)
             quota.used_bytes += charged_bytes
-            quota.used_files += versions
+            quota.used_files += files
             for upload in self.multipart.scan((prefix,)):
                 quota.used_bytes += upload.size
                 quota.used_files += upload.files

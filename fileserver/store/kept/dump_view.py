@@ -13,12 +13,12 @@ from fileserver.model.contents import pieces_of, size_of, unused_bytes
 from fileserver.model.files import VERSION_MAX, File, Name, with_renamed_us
 from fileserver.model.keeping.kept import BEGINNING, Gap
 from fileserver.model.users import USER_BYTES_MAX
-from fileserver.store.kept.row import CURRENT, HAS_CONTENT, KEPT, MARKER, NULL, Row
+from fileserver.store.kept.row import BARE, CURRENT, HAS_CONTENT, KEPT, MARKER, NULL, Row
 from fileserver.store.kept.row_index import RowIndex
 
 SEPARATOR: Final = b"\t"
 _NUMBERS: Final = 8
-_KINDS: Final = (CURRENT, CURRENT | HAS_CONTENT, KEPT, KEPT | HAS_CONTENT, MARKER)
+_KINDS: Final = (CURRENT, CURRENT | HAS_CONTENT, KEPT, KEPT | HAS_CONTENT, MARKER, MARKER | BARE)
 
 
 def row_from(name: Name, details: bytes, file: File, clock_us: int) -> Row:

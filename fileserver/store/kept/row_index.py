@@ -79,6 +79,10 @@ class Span(NamedTuple):
         """Return one of the numbers of each row."""
         return memoryview(self.numbers).cast("q")[_COLUMNS[field]]
 
+    def count_with(self, mask: int) -> int:
+        """Count the rows that have any of these flags."""
+        return self.flags.translate(_selector(mask)).count(1)
+
     def row(self, at: int) -> Row:
         """Return a row."""
         numbers = _PACKED.unpack_from(self.numbers, at * _PACKED.size)

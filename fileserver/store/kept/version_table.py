@@ -27,7 +27,7 @@ from fileserver.model.files import File, Name
 from fileserver.model.keeping.kept import BEGINNING, PURGED_AT_ONCE, Gap, Instant, KeepRule, RuleState
 from fileserver.model.quotas import Growth
 from fileserver.store.files.quota_table import QuotaTable
-from fileserver.store.kept.row import CURRENT, HAS_CONTENT, KEPT, MARKER, NULL, Row, as_row
+from fileserver.store.kept.row import BARE, CURRENT, HAS_CONTENT, KEPT, MARKER, NULL, Row, as_row
 from fileserver.store.kept.row_index import RowIndex
 from fileserver.store.kept.rule_table import RuleTable
 
@@ -95,6 +95,11 @@ class VersionTable:
         spans = [*self.index.spans(prefix)]
         return sum([span.kept for span in spans]), sum([span.charged_bytes for span in spans])
 
+    def charges(self, prefix: Name) -> tuple[int, int]:
+        """Return the files and the bytes that the rows with a prefix count for quotas."""
+        spans = [*self.index.spans(prefix)]
+        return sum([span.count_with(KEPT | BARE) for span in spans]), sum([span.charged_bytes for span in spans])
+
     # Changes of files
 
     def growth(self, changes: Iterable[Change]) -> list[Growth]:
@@ -103,13 +108,15 @@ class VersionTable:
         seen = set()
         for change in changes:
             name, old, rule = change.name, change.old, self.rules.in_force(change.name)
+            if old is None and change.new is None:
+                growth.append((name, 0, 1))
             if rule is None or old is None:
                 continue
             if rule.state is not _KEEPING and not self._keeps(rule, self.index.row_of(name, old)):
                 continue
             growth.append((name, 0 if change.is_append else old.size + change.old_unused_bytes, 1))
             # A file that has all the versions that its rule allows can be replaced even if the quota is used up.
-            if name not in seen and (oldest := self._oldest_beyond(rule, name, rule.versions - 1)):
+            if rule.versions and name not in seen and (oldest := self._oldest_beyond(rule, name, rule.versions - 1)):
                 growth.append((name, -oldest.charged_bytes, -1))
             seen.add(name)
         return growth
@@ -166,7 +173,7 @@ class VersionTable:
             if rows and last is stored:
                 self._count(last, -1)
         if is_keeping or rule.state is RuleState.SUSPENDED:
-            flags = (MARKER if new is None else CURRENT) | (0 if is_keeping else NULL)
+            flags = (CURRENT if new else MARKER if old else MARKER | BARE) | (0 if is_keeping else NULL)
             row = as_row((name, flags, version, version, since, date_us, 0, 0, 0, 0, 0, 0, b"", (), client))
             if is_append and new is not None and rows and rows[0].flags & KEPT:
                 row = row._replace(flags=flags | HAS_CONTENT, size=new.size, content=new.content)
@@ -208,8 +215,8 @@ class VersionTable:
         return as_row((row.name, flags, *began, *numbers, content, old.attributes, row.client))
 
     def _oldest_beyond(self, rule: KeepRule, name: Name, count: int) -> Row | None:
-        """Return a file's oldest kept version if it has more than ``count``, and the rule limits their number."""
-        if not rule.versions or rule.state is RuleState.ENDED or self.index.count_kept(name) <= count:
+        """Return a file's oldest kept version if it has more than ``count``, and this rule limits that version."""
+        if self.versions <= count or self.index.count_kept(name) <= count or rule.state is RuleState.ENDED:
             return None
         oldest = self.index.next_of(name, mask=KEPT)
         assert oldest is not None, "it was just counted"
@@ -254,6 +261,8 @@ class VersionTable:
             self.charged_bytes += sign * row.charged_bytes
             self.resident_bytes += sign * _memory_of(row.content)
             self._quotas.add(row.name, sign * row.charged_bytes, sign)
+        elif row.flags & BARE:
+            self._quotas.add(row.name, 0, sign)
 
     # Rules
 

@@ -332,6 +332,13 @@ def test_kept_versions_count_and_deleting_still_works(store):
     assert run(store, propose(Purge(b"s/a")), write(b"s/a", b"1")) == [3, 4]
 
 
+def test_a_marker_that_removes_no_file_counts_as_one(store):
+    mark = propose(MarkDeleted(b"s/never"))
+    assert run(store, mark, quota(b"s/", 0, 3), mark, mark, delete(b"s/a")) == [2, 0, 3, OVER_QUOTA_KEPT, 0]
+    assert [each.used_files for each in (*store.quotas, *restored(store.snapshot()).quotas)] == [3, 3]
+    assert run(store, propose(Purge(b"s/never", 2)), mark, mark) == [1, 5, OVER_QUOTA_KEPT]
+
+
 def test_a_file_with_all_its_versions_can_be_replaced_under_a_full_quota(store):
     run(store, keep(versions=2), write(b"s/a", b"two"), write(b"s/a", b"333"), quota(b"s/", 9, 3))
     assert run(store, write(b"s/a", b"444"), write(b"s/a", b"5555")) == [4, OVER_QUOTA_KEPT]

@@ -245,12 +245,17 @@ def _parse(bucket: Location, element: Element) -> _Deletion:
         return _Deletion(bucket, error=error)
 
 
+def _is_forbidden(error: BadRequestError) -> bool:
+    """Return whether the user lacks a permission, or a quota has no room for the delete marker of a missing key."""
+    return isinstance(error, DeniedError) or error.reason is Reason.OVER_QUOTA_KEPT
+
+
 async def _delete_allowed(call: S3Call, deletions: Sequence[_Deletion]) -> None:
     """Delete the objects together, or one by one if permissions or a quota may refuse only some of them."""
     try:
         await _delete_together(call, deletions)
     except BadRequestError as error:
-        if not isinstance(error, DeniedError) and error.reason is not Reason.OVER_QUOTA_KEPT:
+        if not _is_forbidden(error):
             raise
         await asyncio.gather(*(_record_failure(each, _delete_together(call, [each])) for each in deletions))
 
@@ -287,10 +292,9 @@ async def _commit(call: S3Call, commands: Sequence[_Step]) -> int:
             except NoSuchFileError as error:
                 if error.name.encode() != marker:
                     raise
-            except DeniedError:
-                raise
-            except BadRequestError:
-                pass  # Cluster version 1 can't check prefixes.
+            except BadRequestError as error:
+                if _is_forbidden(error):  # Otherwise this is cluster version 1, which can't check prefixes.
+                    raise
             with suppress(*_NO_MARKER):
                 return expect(int, await call.commit(*commands, CheckPrefix(marker, has_files=False), create)) - 1
     return expect(int, await call.commit(*commands))

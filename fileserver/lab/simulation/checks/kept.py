@@ -41,6 +41,8 @@ class Entry(NamedTuple):
     until: int = 0
     """The first version of the transaction that has replaced it."""
     until_clock_us: int = 0
+    is_bare: bool = False
+    """Whether it is a marker that has removed no file, and so counts as one for quotas."""
     file: FileState | None = None
     """Only for a kept version."""
     is_free: bool = False
@@ -61,6 +63,11 @@ class Effect(NamedTuple):
     version: int
     client: bytes
     is_append: bool
+
+    @property
+    def is_bare(self) -> bool:
+        """Whether it deletes a file that doesn't exist."""
+        return not self.old.version and not self.new.version
 
 
 @attrs.define
@@ -105,6 +112,11 @@ class KeptModel:
         """Return the bytes and the number of the kept versions with a prefix."""
         sizes = [entry.charged_bytes for _, entry in self.under(prefix) if entry.file]
         return sum(sizes), len(sizes)
+
+    def charges(self, prefix: bytes) -> tuple[int, int]:
+        """Return the bytes and the files that the entries with a prefix count for quotas."""
+        size, versions = self.usage(prefix)
+        return size, versions + sum(entry.is_bare for _, entry in self.under(prefix))
 
     def state_for(self, name: bytes) -> RuleState:
         """Return what happens to the next change of a file."""
@@ -174,11 +186,12 @@ class KeptModel:
         return kept[0] if self._limiting(name, kept[0].until) == prefix else None
 
     def growth(self, effects: Sequence[Effect]) -> tuple[int, int]:
-        """Return the bytes and versions that a proposal needs room for. Each file gets credit for one that leaves."""
+        """Return the bytes and files that a proposal needs room for. Each file gets credit for one that leaves."""
         keeping = [effect for effect in effects if self._keeps(effect)]
         leaving = [entry for name in {effect.name for effect in keeping} if (entry := self._surplus(name, 1))]
         added_bytes = sum(len(effect.old.content) for effect in keeping if not effect.is_append)
-        return added_bytes - sum(entry.charged_bytes for entry in leaving), len(keeping) - len(leaving)
+        added_files = len(keeping) + sum(effect.is_bare for effect in effects)
+        return added_bytes - sum(entry.charged_bytes for entry in leaving), added_files - len(leaving)
 
     # Changes
 
@@ -203,7 +216,8 @@ class KeptModel:
             entries[-1] = entries[-1]._replace(until=since, until_clock_us=clock_us)
         if state is not RuleState.ENDED:
             kind = VersionKind.CURRENT if new.version else VersionKind.MARKER
-            entries.append(Entry(kind, version, version, since, state is RuleState.SUSPENDED, client))
+            is_null = state is RuleState.SUSPENDED
+            entries.append(Entry(kind, version, version, since, is_null, client, is_bare=effect.is_bare))
         self.entries[name] = tuple(entries)
         if oldest := self._surplus(name, 0):
             self.remove(name, oldest)

@@ -10,7 +10,7 @@ from fileserver.lab.simulation.checks.kept import Entry, KeptModel, Rule
 from fileserver.lab.simulation.checks.requests import Violation
 from fileserver.model.files import with_flags, with_renamed_us
 from fileserver.model.keeping.kept import VersionKind
-from fileserver.store.kept.row import KEPT, MARKER, NULL, Row
+from fileserver.store.kept.row import BARE, KEPT, MARKER, NULL, Row
 from fileserver.store.store import Store
 
 
@@ -50,7 +50,8 @@ def check_rows(server_id: int, store: Store, model: KeptModel, blob_bytes: BlobB
 
 def _found(row: Row, store: Store, blob_bytes: BlobBytes) -> tuple[object, ...]:
     kind = VersionKind.KEPT if row.flags & KEPT else VersionKind.MARKER if row.flags & MARKER else VersionKind.CURRENT
-    numbers = row.id, row.version, row.since, bool(row.flags & NULL), row.client, row.until, row.until_clock_us
+    is_null, is_bare = bool(row.flags & NULL), bool(row.flags & BARE)
+    numbers = row.id, row.version, row.since, is_null, row.client, row.until, row.until_clock_us, is_bare
     if kind is not VersionKind.KEPT:
         return row.name, kind, *numbers
     file = store.kept.file_of(row)

@@ -332,7 +332,7 @@ class FilesModel:
         """Return whether the present proposal adds to what exceeds a quota. ``earlier`` is what `_used` said before."""
         growth = self.kept.growth([it for it in self._effects if it.name.startswith(prefix)])
         columns = [
-            *zip(earlier, self._used(prefix), growth, self.kept.usage(prefix), self._quotas[prefix], strict=True)
+            *zip(earlier, self._used(prefix), growth, self.kept.charges(prefix), self._quotas[prefix], strict=True)
         ]
         only_reverts = bool(self._exempt) and all(it in self._exempt for it in self._effects if it.new.version)
         if only_reverts and (is_admin or not any(old + kept > most > 0 for old, _, _, kept, most in columns)):
