@@ -157,8 +157,8 @@ def _revert_folder(context: click.Context, client: Client, folder: bytes, versio
         if error.reason not in (Reason.TOO_MANY_CHANGED, Reason.TOO_MUCH_WORK):
             raise
         differences = [each for each in _differences(client, folder, version) if not _has_changed_back(client, each)]
-        # This comes first, because an interruption leaves only a part done.
-        warn(f"{len(differences):,} files have changed: they are reverted in parts, not all at once; {undo}")
+        if differences:  # This comes first, because an interruption leaves only a part done.
+            warn(f"{len(differences):,} files have changed: they are reverted in parts, not all at once; {undo}")
         count = _revert_in_parts(client, differences)
     with suppress(ClientError):
         if expiring := [each.name for each in client.list(folder) if each.expires_in_seconds]:
