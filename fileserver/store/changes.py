@@ -283,11 +283,6 @@ class Changes:
     # The overlay
 
     @property
-    def date_us(self) -> int:
-        """The date of the batch."""
-        return self._state.date_us
-
-    @property
     def clock_us(self) -> int:
         """The time of the batch."""
         return self._state.clock_us

@@ -35,17 +35,6 @@ from fileserver.store.writes import Writes
 
 def execute_batch(state: State, session: int, batch: Sequence[Proposal | Writes]) -> Sequence[Result]:
     """Execute a batch, and return a result for each proposal."""
-    # A change of a whole folder makes 100,000 objects that end with it. They would set off a search of the whole heap.
-    collects = gc.isenabled()
-    gc.disable()
-    try:
-        return _execute_batch(state, session, batch)
-    finally:
-        if collects:
-            gc.enable()
-
-
-def _execute_batch(state: State, session: int, batch: Sequence[Proposal | Writes]) -> Sequence[Result]:
     results: list[Result] = []
     state.batch_steps = 0
     for item in batch:
@@ -74,6 +63,9 @@ def execute(state: State, session: int, proposal: Proposal) -> Result:
     recorded_name = author.name if author.credential or not state.users.by_name else b""
     changes = Changes(state, session, rights, recorded_name, is_staging_lost=filled is None)
     result: Result
+    # A change of a whole folder makes many objects that end with it. They would set off a search of the whole heap.
+    collects = gc.isenabled()
+    gc.disable()
     try:
         if proposal.is_transaction:
             result = _run_transaction(state, filled or proposal.commands, changes)
@@ -82,6 +74,9 @@ def execute(state: State, session: int, proposal: Proposal) -> Result:
             changes.commit()
     except Refused as refused:
         result = refused.error
+    finally:
+        if collects:
+            gc.enable()
     if once is not None and _is_final(result, rights):
         state.clients.record(
             client, once.number, result.version if isinstance(result, File) else result, state.clock_us

@@ -321,6 +321,16 @@ def test_a_writer_can_destroy_nothing(store):
     assert run(store, *(by(bob, each) for each in changes)) == [0] * 5
 
 
+@pytest.mark.parametrize("switch", [gc.disable, gc.enable])
+def test_a_change_leaves_the_garbage_collector_as_it_was(store, switch):
+    switch()
+    try:
+        assert run(store, delete(b"s/a"), delete(b"s/a")) == [0, NOT_FOUND]
+        assert gc.isenabled() == (switch is gc.enable)
+    finally:
+        gc.enable()
+
+
 # Quotas
 
 
