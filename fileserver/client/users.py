@@ -15,10 +15,11 @@ from fileserver.client.arguments import encode_client, encode_prefix, whole_numb
 from fileserver.client.core.driver import run
 from fileserver.client.core.messages import expect
 from fileserver.client.core.session import Session
-from fileserver.client.errors import BadRequestError
+from fileserver.client.errors import BadRequestError, UnsupportedError
+from fileserver.client.session import retention_in
 from fileserver.model import answers, users
 from fileserver.model.commands import Proposal, RemoveUser, SetKey, SetQuota, SetUser
-from fileserver.model.queries import ListQuotas, ListUsers
+from fileserver.model.queries import ListQuotas, ListRules, ListUsers
 from fileserver.model.users import LEVELS, REQUESTS, TOKEN, hash_token
 
 Prefixes = Iterable[bytes | str]
@@ -63,6 +64,14 @@ class AsyncUsers:
     async def list(self) -> Sequence[User]:
         """Return the users whose permissions the caller could change, and the caller itself."""
         return [_user(each) for each in expect(answers.Users, await self._session.call(ListUsers())).users]
+
+    async def public(self) -> Sequence[tuple[str, bytes]]:
+        """Return what bucket policies allow everybody: ``get`` or ``list``, each with a prefix."""
+        try:
+            buckets = retention_in(await self._session.call(ListRules())).buckets
+        except UnsupportedError:
+            return []  # Older servers have no policies.
+        return [(level.decode(), prefix) for each in buckets.values() for level, prefix in each.public]
 
     async def add(
         self,
@@ -148,6 +157,10 @@ class Users:
     def list(self) -> Sequence[User]:
         """Return the users whose permissions the caller could change, and the caller itself."""
         return run(self._core.list())
+
+    def public(self) -> Sequence[tuple[str, bytes]]:
+        """Return what bucket policies allow everybody: ``get`` or ``list``, each with a prefix."""
+        return run(self._core.public())
 
     def add(
         self,

@@ -12,6 +12,7 @@ from typing import Final, TypeAlias
 import attrs
 
 from fileserver.model.blobs import Location
+from fileserver.model.buckets import BucketSettings
 from fileserver.model.contents import Content
 from fileserver.model.events import Event
 from fileserver.model.files import DATE_US_MAX, File, Name
@@ -175,6 +176,7 @@ Answer: TypeAlias = (
     | Users
     | Locations
     | Key
+    | BucketSettings
     | Quotas
     | Status
     | Watching

@@ -257,6 +257,31 @@ class DeleteVersion:
     id: int
 
 
+# What S3 adds to folders and files
+
+
+@command(51, "set-bucket", since=3, needs_memory=False, needs_disk=False)
+class SetBucket:
+    """Replace the settings of a bucket, whose name ends in a slash here. Only an admin of the bucket may."""
+
+    name: Name
+    if_checksum: int
+    """That of the present settings, or `ANY_VERSION`. Another one causes `WrongVersion`."""
+    content: Content
+    """:attr:`fileserver.model.buckets.BucketSettings.encoded`."""
+
+
+@command(52, "tag", since=3)
+class SetTags:
+    """Replace the tags of a current or kept version, which keeps its number and its date. The result is that number."""
+
+    name: Name
+    version: int
+    """`ANY_VERSION` for the current one."""
+    content: Content
+    """The value of `TAGS_ATTRIBUTE`."""
+
+
 # Multipart uploads (:mod:`fileserver.model.multipart`)
 
 
@@ -584,6 +609,8 @@ Command: TypeAlias = (
     TransactionCommand
     | SetRule
     | SetLifecycle
+    | SetBucket
+    | SetTags
     | RevertAll
     | Purge
     | DeleteVersion

@@ -40,6 +40,10 @@ FLAGS_MAX: Final = (1 << 34) - 1
 """All flags: the 32 bits that clients set, and two marks of the meta commands."""
 CHECKSUM_PREFIX: Final = "checksum-"
 """Attributes whose keys begin like this describe the content, and are removed when part of it changes."""
+ETAG_ATTRIBUTE: Final = f"{CHECKSUM_PREFIX}etag"
+"""S3's ETag, without its quotation marks."""
+TAGS_ATTRIBUTE: Final = "x-amz-tagging"
+"""S3's tags, written like the query of a URL."""
 MTIME_ATTRIBUTE: Final = "mtime"
 """When the local file that was uploaded had been modified, in seconds since 1970. It is removed like a checksum."""
 RENAMED_ATTRIBUTE: Final = ""
@@ -87,6 +91,12 @@ def with_flags(flags: int, attributes: Attributes = ()) -> Attributes:
     """Return the attributes with memcached's flags replaced."""
     others = [pair for pair in attributes if pair[0] != FLAGS_ATTRIBUTE]
     return tuple(sorted([*others, (FLAGS_ATTRIBUTE, str(flags))]) if flags else others)
+
+
+def with_tags(tags: str, attributes: Attributes) -> Attributes:
+    """Return the attributes with the tags replaced; empty ones remove the attribute."""
+    others = [pair for pair in attributes if pair[0] != TAGS_ATTRIBUTE]
+    return tuple(sorted([*others, (TAGS_ATTRIBUTE, tags)]) if tags else others)
 
 
 def after_edit(attributes: Attributes) -> Attributes:

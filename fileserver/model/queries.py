@@ -127,6 +127,15 @@ class GetKey:
 
 
 @value
+class GetBucket:
+    """Ask for the `BucketSettings` of a bucket, whose name ends in a slash here. Only an admin of the bucket may."""
+
+    name: Name
+    is_for_gateway: bool = False
+    """Whether the server's own gateway asks, which applies CORS rules to the requests of any client."""
+
+
+@value
 class MayWrite:
     """Ask whether the client may change a file. The answer is `Done`, or that it is denied."""
 
@@ -263,6 +272,7 @@ SimpleQuery: TypeAlias = (
     | ListUsers
     | Locate
     | GetKey
+    | GetBucket
     | MayWrite
     | ListQuotas
     | GetStatus

@@ -4,6 +4,9 @@ A permission has a level and a prefix, and holds for all names that begin with t
 files and their history, `WRITE` also for changing them, and `ADMIN` also for giving such permissions to others. What
 `ANYONE` may do is allowed to all clients, signed in or not.
 
+A bucket's settings can give all clients two weaker permissions (:mod:`fileserver.model.buckets`): `GET` for reading the
+current version of a file by its name, and `LIST` for listing. Neither includes watches, the log or earlier versions.
+
 Tokens are random and long, so a single round of a fast hash is enough to protect them. S3's signatures can only be
 checked with the secret itself, so keys are stored as they are, and are no part of the settings that backups have.
 """
@@ -25,6 +28,9 @@ WRITE: Final = b"write"
 ADMIN: Final = b"admin"
 LEVELS: Final = (READ, WRITE, ADMIN)
 """Each includes those before it."""
+GET: Final = b"get"
+LIST: Final = b"list"
+PUBLIC_LEVELS: Final = (GET, LIST)
 TOKEN: Final = b"token"
 REQUESTS: Final = b"requests"
 ANYONE: Final = b"anyone"

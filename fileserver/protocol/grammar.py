@@ -9,6 +9,7 @@ from typing import Any, Final
 import attrs
 
 from fileserver.model import admin, commands, queries
+from fileserver.model.buckets import BUCKET_SETTINGS_BYTES_MAX
 from fileserver.model.commands import DECLARATIONS, Proposal, RequestId
 from fileserver.model.contents import PIECE_BYTES, Content, bytes_of
 from fileserver.model.errors import Reason
@@ -285,6 +286,14 @@ RULES: Final = {rule.word: rule for rule in (
     Rule("delete-version <name> <id>", commands.DeleteVersion, name=NAME, id=VERSION, once=True),
     Rule("purge <version> <is-prefix> [<name>]", commands.Purge,
          version=VERSION_OR_ANY, is_prefix=BOOLEAN, name=NAME, defaults={"name": b""}, once=True),
+
+    Rule("bucket <bucket>", queries.GetBucket, name=NAME, fixed={"is_for_gateway": False}),
+    Rule("get-bucket <bucket>", queries.GetBucket, name=NAME, fixed={"is_for_gateway": True}),
+    Rule("set-bucket <bucket> <checksum> <numbytes>", commands.SetBucket,
+         name=NAME, if_checksum=VERSION_OR_ANY, content=NUMBYTES, content_bytes_max=BUCKET_SETTINGS_BYTES_MAX,
+         once=True),
+    Rule("tag <name> <version> <numbytes>", commands.SetTags,
+         name=NAME, version=VERSION_OR_ANY, content=NUMBYTES, content_bytes_max=PIECE_BYTES, once=True),
 
     Rule("salvage-all", queries.Dump,
          fixed={"prefix": b"", "with_settings": True, "with_details": True, "skips_lost": True, "with_kept": True}),

@@ -38,6 +38,7 @@ from fileserver.model.answers import (
     VersionPage,
     Watching,
 )
+from fileserver.model.buckets import BucketSettings
 from fileserver.model.commands import Aborted, DeleteAll, Proposal, Purge, RenameAll, Result, RevertAll
 from fileserver.model.contents import Content, Piece, pieces_of, size_of
 from fileserver.model.errors import (
@@ -179,6 +180,8 @@ def _encode_other_answer(answer: Answer) -> bytes | Sequence[Piece]:  # noqa: C9
             return _sized(b"BLOBS", [b"%d %d %d %d %d %d\n" % (it.offset, *it.blob_id, *it[2:]) for it in extents])
         case Key(credential, secret):
             return b"KEY %d %b\r\n" % (credential, secret)
+        case BucketSettings():
+            return _sized(b"BUCKET", [answer.encoded])
         case Quotas(quotas):
             rows = [(each.bytes_max, each.files_max, each.used_bytes, each.used_files, each.prefix) for each in quotas]
             return _sized(b"QUOTAS", [b"%d %d %d %d %b\n" % row for row in rows])

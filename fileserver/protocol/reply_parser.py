@@ -58,6 +58,7 @@ from fileserver.model.answers import (
     Watching,
 )
 from fileserver.model.blobs import BlobId, Location
+from fileserver.model.buckets import BucketSettings
 from fileserver.model.contents import PIECE_BYTES
 from fileserver.model.errors import Error
 from fileserver.model.events import Event
@@ -427,6 +428,7 @@ _FORMS: Final = {
     b"USERS": _form(b"USERS <size>", _users),
     b"BLOBS": _form(b"BLOBS <size>", _locations),
     b"KEY": _form(b"KEY <n> <word>", lambda credential, secret: Key(int(credential), secret)),
+    b"BUCKET": _form(b"BUCKET <size>", lambda _size, encoded: BucketSettings.parse(encoded)),
     b"QUOTAS": _form(b"QUOTAS <size>", _quotas),
     b"UPLOADS": _form(b"UPLOADS <size>", _uploads),
     b"PARTS": _form(b"PARTS <size>", _parts),

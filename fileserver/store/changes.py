@@ -34,7 +34,7 @@ from fileserver.model.events import EventKind
 from fileserver.model.files import Attributes, Exptime, File, Name, after_edit, deadline_after, with_renamed_us
 from fileserver.model.keeping.kept import RuleState
 from fileserver.model.multipart import ABANDONED_SECONDS, MultipartUpload, UploadedPart, pieces_max
-from fileserver.model.users import Rights
+from fileserver.model.users import GET, Rights
 from fileserver.model.versions import BOUNDED_WORK_SINCE, RENAME_DATES_SINCE
 from fileserver.store.checkpoint import CheckpointState
 from fileserver.store.files.file_table import FEW_ATTRIBUTES
@@ -100,6 +100,11 @@ class Changes:
 
     def read(self, name: Name) -> File | None:
         """Return a file that the author may read; None if it doesn't exist."""
+        buckets = self._state.buckets
+        # Writers may copy public files. The checks of strangers would only fill the table of clients.
+        if not name.startswith(self.rights.read) and self.rights.write and buckets.is_public(GET, name):
+            self.check_available()
+            return (file := self._lookup(name)) and buckets.public_view(name, file)
         self._authorize(name, self.rights.read)
         return self._lookup(name)
 
@@ -215,7 +220,20 @@ class Changes:
     def read_version(self, name: Name, version: int) -> File | None:
         """Return a current or kept version of a file that the author may read."""
         file = self.read(name)
-        return file if file is not None and file.version == version else Past(self._state).version(name, version)
+        if file is not None and file.version == version:
+            return file
+        # Of a public file, only the current version is public.
+        return Past(self._state).version(name, version) if name.startswith(self.rights.read) else None
+
+    def update_version(self, name: Name, version: int, attributes: Attributes) -> None:
+        """Change the attributes of a current or kept version, which must exist. This has no place in a transaction."""
+        file, kept = self.open(name), self._state.kept
+        if file is not None and file.version == version:
+            self.update(name, file.deadline_us, attributes)
+        else:
+            row = kept.find(name, version)
+            assert row is not None, "the handler has checked this"
+            kept.put(row._replace(attributes=attributes))
 
     def differences(self, prefix: Name, at: int) -> list[tuple[Name, File | None]]:
         """Return the files with a prefix that were different at a version, as they were then."""

@@ -43,8 +43,10 @@ from fileserver.model.commands import (
     RenameAll,
     ReportDigest,
     SealStaging,
+    SetBucket,
     SetKey,
     SetQuota,
+    SetTags,
     SetUser,
     StageBlob,
     StagePiece,
@@ -62,6 +64,7 @@ from fileserver.model.errors import (
     WrongVersion,
 )
 from fileserver.model.files import (
+    ATTRIBUTES_BYTES_MAX,
     FLAGS_MAX,
     PATH_BYTES_MAX,
     Attributes,
@@ -71,6 +74,8 @@ from fileserver.model.files import (
     deadline_after,
     flags_of,
     with_flags,
+    with_renamed_us,
+    with_tags,
 )
 from fileserver.model.multipart import PART_ATTRIBUTES_BYTES_MAX, PARTS_MAX, MultipartUpload
 from fileserver.model.names import is_too_long
@@ -163,6 +168,11 @@ def handle(command: Command, changes: Changes) -> int | File:  # noqa: C901, PLR
             changes.note_new_permissions()
         case SetKey():
             changes.users.set_key(changes.rights, command.name, _parameters(command.content))
+        case SetBucket():
+            buckets = changes.administer_prefix(command.name).buckets
+            buckets.replace(command.name, _parameters(command.content), command.if_checksum)
+        case SetTags():
+            return _set_tags(command, changes)
         case SetQuota():
             changes.administer().set_quota(command.name, max(command.bytes_max, 0), max(command.files_max, 0))
         case BeginImport():
@@ -265,6 +275,21 @@ def _rename_all(command: RenameAll, changes: Changes) -> int:
             if name not in targets:
                 changes.delete(name)
     return len(files)
+
+
+def _set_tags(command: SetTags, changes: Changes) -> int:
+    file = changes.open(command.name)
+    if command.version != ANY_VERSION:
+        file = changes.read_version(command.name, command.version)
+    file = _require_version(file, ANY_VERSION)
+    try:
+        attributes = with_tags(_parameters(command.content).decode(), file.attributes)
+    except UnicodeError as error:
+        raise Refused(Invalid(Reason.BAD_TAGS, (ATTRIBUTES_BYTES_MAX,))) from error
+    if attributes_bytes(with_renamed_us(0, attributes)) > ATTRIBUTES_BYTES_MAX:
+        raise Refused(Invalid(Reason.BAD_TAGS, (ATTRIBUTES_BYTES_MAX,)))
+    changes.update_version(command.name, file.version, attributes)
+    return file.version
 
 
 # Multipart uploads
@@ -419,7 +444,7 @@ def _end_import(command: EndImport, state: State) -> None:
         state.users.replace_all(settings.users)
     for quota in settings.quotas:
         state.set_quota(quota.prefix, quota.bytes_max, quota.files_max)
-    state.kept.rules.load(settings.retention)
+    state.load_rules(settings.retention)
     state.dated_clock_us = state.clock_us
     state.unfinished_import = None
     state.on_rules_changed()
@@ -433,7 +458,7 @@ def _checkpoint(command: Checkpoint, state: State) -> None:
     covers_details = state.cluster_version >= REAL_FILES_SINCE
     if covers_details:
         summary += f" {state.first_date_us} {state.date_us} {state.multipart.digest:x}"
-    text = summary.encode() + b"".join(state.kept.rules.retention().lines())
+    text = summary.encode() + b"".join(state.retention().lines())
     views = table.view((b"",), b""), DumpView(state.kept.index, state.clock_us)
     state.checkpoint = CheckpointState(command.name, text, *views, covers_details)
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from itertools import islice
 from typing import Final, TypeAlias, assert_never
 
+from fileserver.model.buckets import is_bucket
 from fileserver.model.commands import (
     ANY_VERSION,
     BY_PREFIX_FILES_MAX,
@@ -132,7 +133,7 @@ def _set_rule(command: SetRule, state: State) -> None:
 
 def _set_lifecycle(command: SetLifecycle, state: State) -> None:
     bucket, lifecycles = command.name, state.kept.rules.lifecycles
-    if bucket.find(b"/") != len(bucket) - 1 or not bucket or _has_white_space(bucket):
+    if not is_bucket(bucket):
         raise Refused(Invalid(Reason.BAD_LIFECYCLE))
     try:
         rules = parse_lifecycle(command.content if isinstance(command.content, bytes) else b"too long")

@@ -9,7 +9,9 @@ import attrs
 
 from fileserver.model.errors import OVER_QUOTA, OVER_QUOTA_KEPT, Error
 from fileserver.model.files import Name
+from fileserver.model.keeping.retention import Retention
 from fileserver.store.blob_table import Sealer
+from fileserver.store.bucket_table import BucketTable
 from fileserver.store.checkpoint import CheckpointState
 from fileserver.store.clients import ClientTable
 from fileserver.store.files.file_table import FileTable
@@ -47,6 +49,7 @@ class State:
     multipart: MultipartTable = attrs.field(factory=MultipartTable, init=False, repr=False)
     clients: ClientTable = attrs.field(factory=ClientTable, init=False, repr=False)
     users: UserTable = attrs.field(factory=UserTable, init=False, repr=False)
+    buckets: BucketTable = attrs.field(factory=BucketTable, init=False, repr=False)
     unfinished_import: Import | None = attrs.field(default=None, init=False)
     """Set while the store loads a backup. It makes no other changes then."""
     cluster_version: int = attrs.field(default=1, init=False)
@@ -57,6 +60,16 @@ class State:
     """The work that the current batch has caused so far, as `Changes` counts it."""
     saved_history_bytes: int | None = attrs.field(default=None, init=False)
     """The limit of the history when the snapshot that this was restored from was made; None if that isn't known."""
+
+    def retention(self) -> Retention:
+        """Return all rules and the settings of all buckets, in an order that is the same on all servers."""
+        return attrs.evolve(self.kept.rules.retention(), buckets=dict(sorted(self.buckets.by_prefix.items())))
+
+    def load_rules(self, retention: Retention) -> None:
+        """Add the rules and settings of a snapshot or a backup."""
+        self.kept.rules.load(retention)
+        for bucket, settings in retention.buckets.items():
+            self.buckets.put(bucket, settings)
 
     def set_quota(self, prefix: Name, bytes_max: int, files_max: int) -> None:
         """Replace the limits for the files, kept versions and uploads with a prefix; without any, remove the quota."""

@@ -269,6 +269,8 @@ class Store(State):
             text += f" {self.unfinished_import}"
         if self.users:
             text += f" {self.users.last_credential} {self.users.digest}"
+        if self.buckets.by_prefix:
+            text += f" {self.buckets.digest:x}"
         if self.quotas:
             text += f" {sorted(self.table.limits())}"
         return blake2b(text.encode(), digest_size=16).hexdigest()

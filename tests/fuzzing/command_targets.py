@@ -39,8 +39,10 @@ from fileserver.model.commands import (
     Revert,
     RevertAll,
     SealStaging,
+    SetBucket,
     SetLifecycle,
     SetRule,
+    SetTags,
     SetUser,
     StageBlob,
     Write,
@@ -126,6 +128,11 @@ BATCHES: Final[tuple[tuple[Proposal, ...], ...]] = (
     (_KEEP, delete(b"a"), *map(propose, (DeleteVersion(b"a", 5), SetRule(b"a", 2, 1, 1), Purge(b"", 1, True)))),
     (_KEEP, write(b"a"), *map(propose, (SetRule(b"", 0, 1), RemoveDue(b"a", 1), RemoveDue(b"", 0)))),
     (write(b"d/a"), *map(propose, (SetLifecycle(b"d/", b'{"id":"x","date_us":1}'), RemoveDue(b"d/a", 4)))),
+    (
+        propose(SetBucket(b"d/", 0, b'{"documents":{"cors":"x"},"public":[["get","d/a"]]}')),
+        propose(SetBucket(b"d/", -1, b"")),
+    ),
+    (_KEEP, write(b"a"), *map(propose, (SetTags(b"a", -1, b"k=v"), SetTags(b"a", 1, b"k=w")))),
     (begin_import(b"backup", 9), propose(ImportVersion(b"old", b"x", 1, b"18,1,1,1,2,2,0,1,anna"))),
     (begin_import(b"backup", 9), import_file(b"old", 3, b"x", flags=1), end_import(b"backup", b"quota 1 2 a\n")),
 )

@@ -1,9 +1,10 @@
-"""The rules for keeping and expiring as text, which is the same in snapshots, in backups and in the reply to ``rules``.
+"""Rules and the settings of buckets as text, which is the same in snapshots, in backups and in the reply to ``rules``.
 
-There are four kinds of line::
+There are five kinds of line::
 
     keep <state> <age> <versions> <known since: version> <date> <ended> <kept versions> <kept bytes> <prefix>
     lifecycle <bucket>/ <rule as JSON>
+    bucket <bucket>/ <settings as JSON>
     gap <start: version> <date> <end: version> <date> <name>
     gaps <start: version> <date> <end: version> <date> <prefix of a rule>
 """
@@ -15,11 +16,12 @@ from typing import Final
 
 import attrs
 
+from fileserver.model.buckets import BucketSettings
 from fileserver.model.files import NAME_BYTES_MAX, VERSION_MAX, Name
 from fileserver.model.keeping.kept import Gap, Instant, KeepRule, RuleState
 from fileserver.model.keeping.lifecycle import LifecycleRule, encode_lifecycle, parse_lifecycle
 
-RETENTION_WORDS: Final = (b"keep", b"lifecycle", b"gap", b"gaps")
+RETENTION_WORDS: Final = (b"keep", b"lifecycle", b"bucket", b"gap", b"gaps")
 
 
 @attrs.frozen
@@ -33,9 +35,10 @@ class Retention:
     """The gaps of single files, beginning with the file whose last gap was added first."""
     rule_gaps: Sequence[tuple[Name, Gap]] = ()
     """The gaps that count for all files of a rule."""
+    buckets: Mapping[Name, BucketSettings] = attrs.field(factory=dict)
 
     def __bool__(self) -> bool:
-        return bool(self.rules or self.lifecycles)
+        return bool(self.rules or self.lifecycles or self.buckets)
 
     def lines(self) -> Iterator[bytes]:
         """Yield the lines, with their line ends."""
@@ -44,6 +47,7 @@ class Retention:
             yield b"keep %d %d %d %d %d %d %d %d %b\n" % (*numbers, prefix)
         for bucket, rules in self.lifecycles.items():
             yield from (b"lifecycle %b %b" % (bucket, encode_lifecycle((rule,))) for rule in rules)
+        yield from (b"bucket %b %b\n" % (bucket, settings.encoded) for bucket, settings in self.buckets.items())
         for word, gaps in ((b"gaps", self.rule_gaps), (b"gap", self.gaps)):
             yield from (b"%b %d %d %d %d %b\n" % (word, *start, *end, name) for name, (start, end) in gaps)
 
@@ -53,6 +57,7 @@ class Retention:
         rules = []
         gaps: dict[bytes, list[tuple[Name, Gap]]] = {b"gap": [], b"gaps": []}
         lifecycles: dict[Name, list[LifecycleRule]] = {}
+        buckets = {}
         for line in filter(None, text.split(b"\n")):
             word, _, rest = line.partition(b" ")
             if word == b"keep":
@@ -61,12 +66,17 @@ class Retention:
             elif word == b"lifecycle":
                 bucket, rule = rest.split(b" ", 1)
                 lifecycles.setdefault(_fields(bucket, 0)[1], []).extend(parse_lifecycle(rule))
+            elif word == b"bucket":
+                bucket, encoded = rest.split(b" ", 1)
+                buckets[bucket] = BucketSettings.parse(encoded)
+                if not buckets[bucket].belong_to(bucket):
+                    raise ValueError("settings aren't those of their bucket")
             elif word in gaps:
                 numbers, name = _fields(rest, 4)
                 gaps[word].append((name, Gap(Instant(*numbers[:2]), Instant(*numbers[2:]))))
             else:
                 raise ValueError("a line isn't about a rule")
-        return cls(rules, lifecycles, gaps[b"gap"], gaps[b"gaps"])
+        return cls(rules, lifecycles, gaps[b"gap"], gaps[b"gaps"], buckets)
 
 
 def _fields(text: bytes, count: int) -> tuple[list[int], Name]:

@@ -16,6 +16,7 @@ from fileserver.model.queries import (
     Dump,
     FindInstant,
     FindVersion,
+    GetBucket,
     GetKey,
     GetProgress,
     GetStatus,
@@ -184,7 +185,9 @@ class LineConversation(Conversation[Request]):
                 if self.author is None or not self.author.credential:
                     self.author = Author(request.name)
                 self._reply_at_once(OK)
-            case ActAs() | ReportSignature() | GetKey() | Locate() if not self.is_relayed:
+            case ActAs() | ReportSignature() | GetKey() | Locate() | GetBucket(is_for_gateway=True) if (
+                not self.is_relayed
+            ):
                 self._reply_at_once(encode_error(self._service.access.deny(self, "key", request.name)))
             case ActAs():
                 self._service.access.act_as(self, Author(request.name, request.credential))

@@ -25,6 +25,7 @@ from fileserver.model.commands import (
     Rename,
     RenameAll,
     Result,
+    SetBucket,
     SetKey,
     SetLifecycle,
     SetRule,
@@ -184,8 +185,9 @@ class AccessControl:
                     limits = b"%d %d" % (command.age_us, command.versions)
                     state = RuleState(command.state).name.lower().encode()
                     self._record("rule set", recipient, author, name=command.name, state=state, limits=limits)
-                elif isinstance(command, SetLifecycle):
-                    self._record("lifecycle set", recipient, author, name=command.name)
+                elif isinstance(command, SetLifecycle | SetBucket):
+                    event = "lifecycle set" if isinstance(command, SetLifecycle) else "bucket set"
+                    self._record(event, recipient, author, name=command.name)
                 elif isinstance(command, Purge | DeleteVersion):
                     self._record("versions removed", recipient, author, name=command.name)
                 elif isinstance(command, EndImport) and (command.content or proposal.staged):

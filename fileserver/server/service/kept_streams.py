@@ -10,6 +10,7 @@ from typing import Final, TypeAlias
 import attrs
 
 from fileserver.model.answers import FilePage, FoundInstant, RulePage, StreamItem, VersionPage
+from fileserver.model.buckets import BucketSettings
 from fileserver.model.errors import NOT_FOUND, Error, Gone, Invalid, Reason
 from fileserver.model.files import VERSION_MAX, Name
 from fileserver.model.keeping.kept import BEGINNING, Instant, KeepRule, Version, VersionKind
@@ -115,10 +116,10 @@ class KeptStreams:
         table, prefixes = self._store.kept.rules, self._prefixes
         found = chain.from_iterable(chain(table.covering(each), table.within(each)) for each in prefixes)
         rules = iter(sorted({rule.prefix: rule for rule in found}.values()))
-        lifecycles = sorted(
-            (bucket, own)
-            for bucket, own in table.lifecycles.items()
-            if bucket.startswith(prefixes) or any(each.startswith(bucket) for each in prefixes)
+        lifecycles = sorted(each for each in table.lifecycles.items() if self._may_see(each[0]))
+        settings = self._store.buckets.by_prefix
+        public = sorted(
+            (bucket, own.public) for bucket, own in settings.items() if own.public and self._may_see(bucket)
         )
         while some := [*islice(rules, _STEPS)]:
             self._charge(2 * len(some))
@@ -126,7 +127,13 @@ class KeptStreams:
         for bucket, own in lifecycles:
             self._charge(len(own))
             yield RulePage(Retention((), {bucket: own}))
+        for bucket, permissions in public:  # The other settings are for admins.
+            self._charge(len(permissions))
+            yield RulePage(Retention(buckets={bucket: BucketSettings(public=permissions)}))
         return None
+
+    def _may_see(self, bucket: Name) -> bool:
+        return bucket.startswith(self._prefixes) or any(each.startswith(bucket) for each in self._prefixes)
 
     def _with_usage(self, rule: KeepRule) -> KeepRule:
         versions, size = self._store.kept.usage(rule.prefix) if rule.prefix.startswith(self._prefixes) else (0, 0)

@@ -27,6 +27,7 @@ from fileserver.model.answers import (
     Users,
 )
 from fileserver.model.blobs import Extent, Location
+from fileserver.model.buckets import BucketSettings, is_bucket
 from fileserver.model.contents import pieces_of, slice_of
 from fileserver.model.errors import IMPORTING, NO_UPLOAD, NOT_FOUND, Error, Gone, Invalid, Reason
 from fileserver.model.events import Event
@@ -35,6 +36,7 @@ from fileserver.model.keeping.kept import At
 from fileserver.model.multipart import LISTED_MAX
 from fileserver.model.queries import (
     FindVersion,
+    GetBucket,
     GetKey,
     GetStatus,
     Info,
@@ -52,6 +54,7 @@ from fileserver.model.queries import (
     SimpleQuery,
     Stat,
 )
+from fileserver.model.users import GET
 from fileserver.server.service.access import AccessControl
 from fileserver.server.service.backend import Backend
 from fileserver.server.service.caller import Caller, guarded
@@ -117,6 +120,8 @@ class Reader:
                 return self._list_users(caller)
             case GetKey():
                 return self._get_key(query.name)
+            case GetBucket():
+                return self._get_bucket(caller, query)
             case MayWrite():
                 return self._may_write(caller, query)
             case ListQuotas():
@@ -157,9 +162,11 @@ class Reader:
         store = self._store
         if store.unfinished_import is not None:
             return IMPORTING  # Files that haven't been loaded yet would appear to be missing.
-        if store.users.by_name and not name.startswith(store.users.rights(caller.author).read):
-            return self._access.deny(caller, title, name)
         file = store.lookup(name)
+        if store.users.by_name and not name.startswith(store.users.rights(caller.author).read):
+            if not store.buckets.is_public(GET, name) or version not in (None, file and file.version):
+                return self._access.deny(caller, title, name)
+            file = file and store.buckets.public_view(name, file)
         if version is not None and (file is None or file.version != version):
             return self._read_past(name, version)
         if file is None:
@@ -183,6 +190,8 @@ class Reader:
         return file if file.modified_us or self._past.version(name, file.version) is None else self._store.dated(file)
 
     def _find_version(self, caller: Caller, query: FindVersion) -> FoundVersion | Error | None:
+        if not query.name.startswith(self._access.rights(caller).read):  # The versions of public files are private.
+            return self._access.deny(caller, "version", query.name)
         found = self._read(caller, query.name, None, "version")
         if found is None or (found != NOT_FOUND and not isinstance(found, Contents)):
             return found
@@ -205,7 +214,7 @@ class Reader:
         if store.users.by_name:
             readable = self._access.rights(caller).read
             for name in names:
-                if not name.startswith(readable):
+                if not (name.startswith(readable) or store.buckets.is_public(GET, name)):
                     return self._access.deny(caller, "read", name)
         files, clock_us = [*map(store.lookup, names)], self._backend.clock_us()
         due = [file.deadline_us for file in files if file is not None and 0 < file.deadline_us <= clock_us]
@@ -296,6 +305,15 @@ class Reader:
             return DONE
         user = users.get(name)
         return Key(user.key_credential, user.key) if user is not None and user.key else NOT_FOUND
+
+    def _get_bucket(self, caller: Caller, query: GetBucket) -> BucketSettings | Error:
+        """Return settings. The front end has made sure that a caller who claims to be the gateway is."""
+        if self._store.unfinished_import is not None:
+            return IMPORTING
+        is_allowed = query.is_for_gateway or query.name.startswith(self._access.rights(caller).admin)
+        if not is_allowed or not is_bucket(query.name):
+            return self._access.deny(caller, "bucket", query.name)
+        return self._store.buckets.settings_of(query.name)
 
     def _may_write(self, caller: Caller, query: MayWrite) -> Done | Error:
         name, writable = query.name, self._access.rights(caller).write

@@ -26,6 +26,7 @@ from fileserver.model.commands import (
     RenameAll,
     Result,
     RevertAll,
+    SetBucket,
     SetLifecycle,
     SetRule,
     Write,
@@ -56,7 +57,7 @@ from fileserver.server.service.watches import Watches
 
 _MEMORY_REASONS: Final = (Reason.MEMORY_FULL, Reason.MEMORY_FULL_ELSEWHERE)
 _BY_PREFIX: Final = (RenameAll, DeleteAll)
-_SLOW: Final = (*_BY_PREFIX, CopyPart, CompleteUpload, RevertAll, Purge, SetRule, SetLifecycle)
+_SLOW: Final = (*_BY_PREFIX, CopyPart, CompleteUpload, RevertAll, Purge, SetRule, SetLifecycle, SetBucket)
 """How many files or pieces these commands touch is only known when they are applied."""
 _BUILD_ON_FILE: Final = (Append, Extend, Prepend, CopyPart, Copy, Rename)
 _PIECES_PER_COST: Final = 5

@@ -33,6 +33,7 @@ from fileserver.model.queries import (
     StreamQuery,
 )
 from fileserver.model.settings import ClusterSettings
+from fileserver.model.users import LIST
 from fileserver.server.service.access import AccessControl
 from fileserver.server.service.backend import Backend
 from fileserver.server.service.caller import Caller
@@ -87,6 +88,8 @@ class Streams:
         rights = self._access.rights(caller)
         subject = query.name if isinstance(query, ListVersions | FindInstant) else query.prefix
         prefixes = rights.readable(subject)
+        if isinstance(query, ListFiles) and query.at is None and self._store.buckets.is_public(LIST, subject):
+            prefixes = (subject,)
         is_file = isinstance(query, ListVersions) or (isinstance(query, FindInstant) and not query.is_prefix)
         needs_all = isinstance(query, Dump) and query.with_settings
         if self._store.unfinished_import is not None:
@@ -153,11 +156,15 @@ class Streams:
         start = b"" if query.start == query.prefix else query.start
         cost = ITEM_COST * (_DETAILS_COST if query.with_details else 1)
         items = PAGE_ITEMS // _DETAILS_COST if query.with_details else PAGE_ITEMS
+        readable, public_view = self._access.rights(caller).read, self._store.buckets.public_view
+        is_public = not all(each.startswith(readable) for each in prefixes)
         with closing(self._store.table.view_by_path(prefixes, start)) as view:
             read = partial(view.next_entries, prefix=query.prefix) if query.with_folders else view.next_slice
             while left and (files := read(min(items, left))):
                 left -= len(files)
                 caller.account.cost += cost * len(files)
+                if is_public:
+                    files = [(name, it if name.startswith(readable) else public_view(name, it)) for name, it in files]
                 yield from self._pages(caller, query, FilePage(files, clock_us))
         return None
 
@@ -196,7 +203,7 @@ class Streams:
         store, clock_us = self._store, self._backend.clock_us()
         settings = ClusterSettings.of(store.users.by_name if query.with_settings else {}, store.quotas)
         if query.with_kept:
-            settings = attrs.evolve(settings, retention=store.kept.rules.retention(), rows=store.kept.rows)
+            settings = attrs.evolve(settings, retention=store.retention(), rows=store.kept.rows)
         view, kept = store.view(prefixes), DumpView(store.kept.index if query.with_kept else RowIndex(), clock_us)
         self._dumps.append(view)
         try:

@@ -51,7 +51,7 @@ class KeptSnapshot:
 
     def __init__(self, state: State) -> None:
         self._head: Final = state.kept.rows, b"%x" % state.kept.digest, state.dated_clock_us
-        self._retention: Final = state.kept.rules.retention()
+        self._retention: Final = state.retention()
         self._index = state.kept.index.copy()
 
     def close(self) -> None:
@@ -114,7 +114,7 @@ class KeptReader:
         if type(lines) is not bytes:
             raise BadSnapshot("the rules aren't a byte string")
         self._totals, self._state.dated_clock_us = (rows, digest), dated_clock_us
-        self._state.kept.rules.load(Retention.parse(lines))
+        self._state.load_rules(Retention.parse(lines))
 
     def read_rows(self, fields: list[Any]) -> None:
         """Read the fields of ``ROWS``."""

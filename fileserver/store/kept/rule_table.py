@@ -17,6 +17,7 @@ from typing import Final
 import attrs
 from sortedcontainers import SortedList
 
+from fileserver.model.buckets import bucket_of
 from fileserver.model.files import Name
 from fileserver.model.keeping.kept import BEGINNING, Gap, Instant, KeepRule, RuleState
 from fileserver.model.keeping.lifecycle import LifecycleRule
@@ -65,11 +66,11 @@ class RuleTable:
     def retention(self) -> Retention:
         """Return everything, in an order that is the same on all servers."""
         rules = [*map(self.by_prefix.__getitem__, self._prefixes)]
-        gaps = (
+        gaps, rule_gaps = (
             [(name, gap) for name, own in each for gap in own]
             for each in (self._gaps.items(), sorted(self._rule_gaps.items()))
         )
-        return Retention(rules, dict(sorted(self.lifecycles.items())), *gaps)
+        return Retention(rules, dict(sorted(self.lifecycles.items())), gaps, rule_gaps)
 
     def load(self, retention: Retention) -> None:
         """Add what a snapshot or a backup has."""
@@ -124,7 +125,7 @@ class RuleTable:
 
     def lifecycle_of(self, name: Name) -> Sequence[LifecycleRule]:
         """Return the lifecycle rules of a file's bucket."""
-        return self.lifecycles.get(name[: name.find(b"/") + 1], ())
+        return self.lifecycles.get(bucket_of(name), ())
 
     # Changing rules
 

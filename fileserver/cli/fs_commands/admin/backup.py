@@ -240,7 +240,12 @@ def _counted(settings: ClusterSettings) -> str:
     """Count the users, quotas and rules, if any, in words that can follow other counts."""
     retention = settings.retention
     rules = len(retention.rules) + sum(map(len, retention.lifecycles.values()))
-    counts = {"user": len(settings.users), "quota": len(settings.quotas), "rule": rules}
+    counts = {
+        "user": len(settings.users),
+        "quota": len(settings.quotas),
+        "rule": rules,
+        "bucket configuration": len(retention.buckets),
+    }
     return "".join(f", {_count(count, what)}" for what, count in counts.items() if count)
 
 

@@ -5,8 +5,9 @@ from __future__ import annotations
 import os
 import sys
 from collections.abc import Callable
+from contextlib import suppress
 from functools import wraps
-from typing import Any
+from typing import Any, Final
 
 import attrs
 import click
@@ -18,9 +19,13 @@ from fileserver.cli.fs_commands.json_output import JSON, print_json
 from fileserver.cli.fs_commands.spelling import shown
 from fileserver.cli.terminal import is_terminal, visible
 from fileserver.cli.units import Count, Size
-from fileserver.client import BadRequestError, Client
+from fileserver.client import BadRequestError, Client, DeniedError
 from fileserver.client.arguments import encode_prefix
+from fileserver.client.users import User
 from fileserver.host.programs import as_typed
+from fileserver.model.users import ANYONE
+
+_ANYONE: Final = User(ANYONE.decode(), (), (), (), has_token=False, requests_per_second=0)
 
 
 def _prefixes(level: str, meaning: str) -> Callable[[Callable[..., None]], Callable[..., None]]:
@@ -78,24 +83,39 @@ def users(context: click.Context, as_json: bool) -> None:
 
     PREFIX can be empty, which means all files: '' in a shell. conf/ doesn't include the file conf, nor conf2/x.
 
+    The permissions "anyone get" and "anyone list" come from the policy of a bucket. Change these with an S3 client.
+
     You need to be an admin of the files in question. Without --user this signs in as the operator, which works on a
     server's own machine for those who can read its files.
     """
     administrator(context)
     if context.invoked_subcommand is None:
         with connected(context) as client:
-            found = client.users.list()
-        if is_terminal(sys.stdout) and not found:
-            click.echo("there are no users: everybody may do everything", err=True)
-        for user in found:
-            if as_json:
-                print_json(**attrs.asdict(user))
-                continue
-            for level, prefixes in (("read", user.read), ("write", user.write), ("admin", user.admin)):
-                for prefix in prefixes:
-                    print(user.name, level, shown_prefix(prefix))
-            if user.requests_per_second:
-                print(user.name, "requests", user.requests_per_second)
+            _list_users(client, as_json)
+
+
+def _list_users(client: Client, as_json: bool) -> None:
+    found, public = client.users.list(), list[tuple[str, bytes]]()
+    with suppress(DeniedError):  # A user without any permission can still list itself.
+        public += client.users.public()
+    if is_terminal(sys.stdout) and not found:
+        click.echo("there are no users: everybody may do everything", err=True)
+    if as_json:
+        rows = {user.name: attrs.asdict(user) for user in found}
+        for level, prefix in public:
+            anyone = rows.setdefault(_ANYONE.name, attrs.asdict(_ANYONE))
+            anyone[level] = (*anyone.get(level, ()), prefix)
+        for row in rows.values():
+            print_json(**row)
+        return
+    for user in found:
+        for level, prefixes in (("read", user.read), ("write", user.write), ("admin", user.admin)):
+            for prefix in prefixes:
+                print(user.name, level, shown_prefix(prefix))
+        if user.requests_per_second:
+            print(user.name, "requests", user.requests_per_second)
+    for level, prefix in public:
+        print(_ANYONE.name, level, shown_prefix(prefix))
 
 
 @users.command()

@@ -19,10 +19,11 @@ from fileserver.gateway.s3.authentication import Sender
 from fileserver.gateway.s3.bucket_rules import BucketRules, RuleCache
 from fileserver.gateway.s3.errors import S3Error
 from fileserver.gateway.s3.payload import Payload
+from fileserver.model.buckets import BucketSettings
 from fileserver.model.commands import Cas, CheckPrefix, Command, Proposal
 from fileserver.model.files import PATH_BYTES_MAX, File, Name
 from fileserver.model.names import name_of
-from fileserver.model.queries import ListAllVersions, ListFiles, MayWrite, Stat
+from fileserver.model.queries import GetBucket, ListAllVersions, ListFiles, MayWrite, Stat
 
 OWNER_ID: Final = "quintet"
 """Files have no owners, so everything belongs to the cluster."""
@@ -114,6 +115,10 @@ class S3Call:
     def rules(self, location: Location) -> Awaitable[BucketRules]:
         """Return the rules of a bucket. They are up to date only if this request has had a reply from the server."""
         return self._rule_cache.get(self.sender, location.marker)
+
+    def settings(self) -> Awaitable[BucketSettings]:
+        """Return the present settings of the target's bucket, whoever asks. Show them only to admins."""
+        return self.sender.session.ask(GetBucket(self.target.marker, is_for_gateway=True), BucketSettings)
 
     def commit(self, *commands: Command) -> Awaitable[Reply]:
         """Execute commands as a transaction."""

@@ -20,6 +20,7 @@ from fileserver.model.checksums import ALGORITHMS
 from fileserver.model.files import (
     ATTRIBUTES_BYTES_MAX,
     CHECKSUM_PREFIX,
+    ETAG_ATTRIBUTE,
     FLAGS_ATTRIBUTE,
     MICROSECONDS,
     Attributes,
@@ -29,8 +30,6 @@ from fileserver.model.files import (
 from fileserver.model.metadata import MODE_ATTRIBUTE
 from fileserver.model.multipart import PARTS_MAX
 
-ETAG_ATTRIBUTE: Final = f"{CHECKSUM_PREFIX}etag"
-"""The ETag without its quotation marks."""
 PARTS_ATTRIBUTE: Final = f"{CHECKSUM_PREFIX}parts"
 """The sizes of a multipart object's parts, as `format_parts` writes them."""
 PART_CHECKSUMS_PREFIX: Final = f"{PARTS_ATTRIBUTE}-"

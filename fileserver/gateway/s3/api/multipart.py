@@ -31,7 +31,7 @@ from fileserver.model.answers import PartList
 from fileserver.model.checksums import ALGORITHMS
 from fileserver.model.commands import AbortUpload, BeginUpload, CompleteUpload, CopyPart, Proposal, PutPart
 from fileserver.model.errors import Reason
-from fileserver.model.files import CHECKSUM_PREFIX, Attributes, File
+from fileserver.model.files import CHECKSUM_PREFIX, ETAG_ATTRIBUTE, Attributes, File
 from fileserver.model.multipart import LISTED_MAX, PARTS_MAX, MultipartUpload, UploadedPart
 from fileserver.model.queries import ListParts, ReadRange
 from fileserver.protocol.fields import is_upload_id
@@ -223,7 +223,7 @@ async def copy_part(call: S3Call) -> Response:
             response = xml_response(
                 "CopyPartResult",
                 xml.field("LastModified", metadata.xml_date(time.time_ns() // 1000)),
-                xml.field("ETag", f'"{dict(attributes)[metadata.ETAG_ATTRIBUTE]}"'),
+                xml.field("ETag", f'"{dict(attributes)[ETAG_ATTRIBUTE]}"'),
                 checksum_fields(attributes),
             )
             response.headers |= source_headers
@@ -256,7 +256,7 @@ async def complete_upload(call: S3Call) -> Response:
     except S3Error as error:
         # A client that repeats its request must not be told that it has lost against itself.
         file = await call.lookup(target.name) if error.code in ("NoSuchUpload", "PreconditionFailed") else None
-        made = {(_UPLOAD_ATTRIBUTE, call.query["uploadId"]), (metadata.ETAG_ATTRIBUTE, _combined_etag(choices))}
+        made = {(_UPLOAD_ATTRIBUTE, call.query["uploadId"]), (ETAG_ATTRIBUTE, _combined_etag(choices))}
         if file is None or not made.issubset(file.attributes):
             raise
         attributes, result = file.attributes, file.version
@@ -331,7 +331,7 @@ def _object_attributes(call: S3Call, upload: MultipartUpload, choices: Sequence[
     parts = [_chosen_part(upload, choice) for choice in choices]
     _check_sizes(call, choices, parts)
     values = {key: text for key, text in upload.attributes if key not in (_ALGORITHM_ATTRIBUTE, _TYPE_ATTRIBUTE)}
-    values |= {metadata.ETAG_ATTRIBUTE: _combined_etag(choices), _UPLOAD_ATTRIBUTE: upload.id.decode()}
+    values |= {ETAG_ATTRIBUTE: _combined_etag(choices), _UPLOAD_ATTRIBUTE: upload.id.decode()}
     values |= _object_checksum(call.request.headers, scheme_of(upload), choices, parts)
     sizes = {metadata.PARTS_ATTRIBUTE: metadata.format_parts(part.size for part in parts)}
     stored = [metadata.checksums_of(part.attributes) for part in parts]

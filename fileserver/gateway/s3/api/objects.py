@@ -20,7 +20,7 @@ from fileserver.gateway.s3.errors import S3Error
 from fileserver.gateway.s3.integrity import BodyVerifier, check_size
 from fileserver.host.responses import http_date
 from fileserver.model.commands import Check, Copy, CopyVersion, Write
-from fileserver.model.files import MICROSECONDS, Attributes, File, with_flags
+from fileserver.model.files import ETAG_ATTRIBUTE, MICROSECONDS, Attributes, File, with_flags
 from fileserver.model.queries import MayWrite, ReadRange
 
 _DIRECTIVE: Final = "x-amz-metadata-directive"
@@ -72,7 +72,7 @@ async def copy_object(call: S3Call) -> Response:
         if replacement is not None:
             values = metadata.lasting_attributes(file.attributes) | replacement
         stored = metadata.checksums_of(file.attributes)
-        has_parts = "-" in values.get(metadata.ETAG_ATTRIBUTE, "")  # As at Amazon, the copy is in one piece even then.
+        has_parts = "-" in values.get(ETAG_ATTRIBUTE, "")  # As at Amazon, the copy is in one piece even then.
         if algorithm not in (None, *stored) or (has_parts and (algorithm or file.size <= _HASHED_BYTES_MAX)):
             query = ReadRange(source.name, 0, file.size, file.version)
             digests = await digests_of(call, query, algorithm or min(stored, default=None))

@@ -134,6 +134,9 @@ WITH_UPLOAD = {
 WITH_RULES = {
     b"keep": b"keep 1 0 0 conf/b/",
     b"lifecycle": b"lifecycle conf/ 0\r\n\r\n",
+    b"bucket": b"bucket conf/",
+    b"set-bucket": b"set-bucket conf/ * 0\r\n\r\n",
+    b"tag": b"tag conf/a * 0\r\n\r\n",
     b"purge": b"purge * 0 conf/b/c",
     b"delete-version": b"delete-version conf/b/c 3",
     b"revert": b"revert conf/a 2",
@@ -145,6 +148,7 @@ WITH_RULES = {
 
 FOR_THE_GATEWAY = {
     b"get-key": b"get-key root",
+    b"get-bucket": b"get-bucket conf/",
     b"locate": b"locate other 0 1 1",
     b"act-as": b"act-as root 1",
     b"continue-as": b"continue-as root 1",

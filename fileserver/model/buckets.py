@@ -1,0 +1,89 @@
+"""The settings of a bucket, which is a folder at the top level.
+
+Only the gateway understands S3's documents, such as CORS rules or a policy. The store keeps them as text, and enforces
+the public permissions that the gateway has derived from the policy.
+"""
+
+from __future__ import annotations
+
+import json
+import zlib
+from collections.abc import Mapping
+from typing import Final
+
+import attrs
+
+from fileserver.model.contents import PIECE_BYTES
+from fileserver.model.files import NAME_BYTES_MAX, Name
+from fileserver.model.users import PUBLIC_LEVELS, Permission
+
+BUCKET_SETTINGS_BYTES_MAX: Final = PIECE_BYTES
+ALL_BUCKET_SETTINGS_BYTES_MAX: Final = 8 << 20
+
+
+def is_bucket(prefix: Name) -> bool:
+    """Return whether a prefix is that of a bucket: one part of a name, and a slash."""
+    return prefix.find(b"/") == len(prefix) - 1 >= 0 and _is_name(prefix)
+
+
+def bucket_of(name: Name) -> Name:
+    """Return the prefix of a file's bucket; empty for a file at the top level."""
+    return name[: name.find(b"/") + 1]
+
+
+def _is_name(prefix: Name) -> bool:
+    return prefix.split() == [prefix] and len(prefix) <= NAME_BYTES_MAX
+
+
+@attrs.frozen
+class BucketSettings:
+    """All settings of one bucket. They are replaced together, since one may forbid what another says."""
+
+    documents: Mapping[str, str] = attrs.field(factory=dict)
+    """By the name of S3's subresource, such as ``cors``."""
+    public: tuple[Permission, ...] = ()
+    """What everybody may do. The levels are `PUBLIC_LEVELS`, and the prefixes begin with that of the bucket."""
+    encoded: bytes = attrs.field(init=False, eq=False, repr=False)
+    """One line of JSON without its end; empty if nothing is set."""
+
+    @encoded.default
+    def _encode(self) -> bytes:
+        public = [(level.decode(), prefix.decode()) for level, prefix in self.public]
+        values = {key: each for key, each in (("documents", {**self.documents}), ("public", public)) if each}
+        return json.dumps(values, separators=(",", ":"), sort_keys=True).encode() if values else b""
+
+    def __bool__(self) -> bool:
+        return bool(self.encoded)
+
+    @property
+    def checksum(self) -> int:
+        """What a change has to name, so that it doesn't undo a concurrent one; 0 if nothing is set."""
+        return zlib.crc32(self.encoded)
+
+    def allows(self, level: bytes, name: Name) -> bool:
+        """Return whether everybody has a permission for a file, or for all files with a prefix."""
+        return any(name.startswith(prefix) for own_level, prefix in self.public if own_level == level)
+
+    def belong_to(self, bucket: Name) -> bool:
+        """Return whether a prefix is that of a bucket, and the settings open nothing outside it."""
+        return is_bucket(bucket) and all(prefix.startswith(bucket) for _, prefix in self.public)
+
+    @classmethod
+    def parse(cls, encoded: bytes) -> BucketSettings:
+        """Read `encoded`. Raises ValueError."""
+        try:
+            values = json.loads(encoded.decode() or "{}")
+            documents = values.pop("documents", {})
+            public = tuple((level.encode(), prefix.encode()) for level, prefix in values.pop("public", ()))
+            is_valid = not values and all(isinstance(text, str) for text in documents.values())
+        except (AttributeError, TypeError, RecursionError) as error:
+            raise ValueError("the settings of a bucket have a wrong type") from error
+        if not is_valid or not all(level in PUBLIC_LEVELS and _is_name(prefix) for level, prefix in public):
+            raise ValueError("the settings of a bucket have an unknown key or a wrong value")
+        settings = cls(documents, public)
+        if len(settings.encoded) > BUCKET_SETTINGS_BYTES_MAX:
+            raise ValueError("the settings of a bucket are too large")
+        return settings
+
+
+NO_SETTINGS: Final = BucketSettings()

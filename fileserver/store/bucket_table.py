@@ -1,0 +1,67 @@
+"""The settings of buckets, and what these let everybody see.
+
+Settings belong to a prefix, as rules and quotas do. So they outlast the files, and a site stays public while a
+deployment deletes and uploads it.
+"""
+
+from __future__ import annotations
+
+import attrs
+
+from fileserver.model.buckets import ALL_BUCKET_SETTINGS_BYTES_MAX, NO_SETTINGS, BucketSettings, bucket_of
+from fileserver.model.commands import ANY_VERSION
+from fileserver.model.errors import Invalid, Reason, WrongVersion
+from fileserver.model.files import ETAG_ATTRIBUTE, File, Name, with_tags
+from fileserver.model.users import GET
+from fileserver.store.refused import Refused
+
+
+@attrs.define(eq=False, repr=False)
+class BucketTable:
+    """The attributes are for reading only."""
+
+    by_prefix: dict[Name, BucketSettings] = attrs.field(factory=dict, init=False)
+    digest: int = attrs.field(default=0, init=False)
+    _size_bytes: int = attrs.field(default=0, init=False)
+
+    def settings_of(self, name: Name) -> BucketSettings:
+        """Return the settings of a bucket, or of a file's bucket."""
+        return self.by_prefix.get(bucket_of(name), NO_SETTINGS)
+
+    def is_public(self, level: bytes, name: Name) -> bool:
+        """Return whether everybody has a permission for a file, or for all files with a prefix."""
+        return self.settings_of(name).allows(level, name)
+
+    def public_view(self, name: Name, file: File) -> File:
+        """Return a file with only the attributes that S3 shows to everybody: no tags, and in listings only the ETag."""
+        if self.is_public(GET, name):
+            return file._replace(attributes=with_tags("", file.attributes))
+        return file._replace(attributes=tuple(pair for pair in file.attributes if pair[0] == ETAG_ATTRIBUTE))
+
+    def replace(self, bucket: Name, encoded: bytes, if_checksum: int) -> None:
+        """Replace the settings of a bucket. Raises Refused."""
+        try:
+            new, old = BucketSettings.parse(encoded), self.settings_of(bucket)
+        except ValueError as error:
+            raise Refused(Invalid(Reason.BAD_BUCKET_SETTINGS)) from error
+        if not new.belong_to(bucket):
+            raise Refused(Invalid(Reason.BAD_BUCKET_SETTINGS))
+        if if_checksum not in (ANY_VERSION, old.checksum):
+            raise Refused(WrongVersion(old.checksum))
+        growth = _size_of(bucket, new) - _size_of(bucket, old)
+        if growth > 0 and self._size_bytes + growth > ALL_BUCKET_SETTINGS_BYTES_MAX:
+            raise Refused(Invalid(Reason.TOO_MANY_BUCKET_SETTINGS, (ALL_BUCKET_SETTINGS_BYTES_MAX,)))
+        self.put(bucket, new)
+
+    def put(self, bucket: Name, new: BucketSettings) -> None:
+        """Replace the settings of a bucket by valid ones."""
+        old = self.by_prefix.pop(bucket, NO_SETTINGS)
+        self._size_bytes += _size_of(bucket, new) - _size_of(bucket, old)
+        self.digest += new.checksum - old.checksum
+        if new:
+            self.by_prefix[bucket] = new
+
+
+def _size_of(bucket: Name, settings: BucketSettings) -> int:
+    """Return the length of the line that a snapshot or a backup has for a bucket."""
+    return len(b"bucket  \n") + len(bucket) + len(settings.encoded) if settings else 0
