@@ -92,9 +92,7 @@ def check(file: BinaryIO) -> Backup:
         gaps = [*map(gap_without, dump.lost_versions)]
     except ValueError as error:
         raise BadBackup("its kept versions are malformed") from error
-    settings = attrs.evolve(
-        settings, retention=attrs.evolve(settings.retention, gaps=[*settings.retention.gaps, *gaps])
-    )
+    settings = attrs.evolve(settings, rule_set=attrs.evolve(settings.rule_set, gaps=[*settings.rule_set.gaps, *gaps]))
     files, checksum = dump.head.files - settings.rows - len(dump.lost), archive.checksum.hex()
     lost = tuple(dump.lost), tuple(name for name, _ in gaps)
     return Backup(dump.head.version, files, settings, checksum, archive.has_details, *lost)
@@ -115,7 +113,7 @@ def restore(client: Client, file: BinaryIO, progress: Progress) -> Backup:
     backup = check(file)
     file.seek(start)
     cluster_version = cache(partial(cluster_version_of, client))
-    if backup.settings.retention and cluster_version() < KEPT_VERSIONS_SINCE:
+    if backup.settings.rule_set and cluster_version() < KEPT_VERSIONS_SINCE:
         raise ClusterTooOld(has_rules=True)
     if backup.has_details and cluster_version() < REAL_FILES_SINCE:
         # A new cluster keeps version 1 while a server is missing. After a disaster, dates aren't worth waiting for.
@@ -132,7 +130,7 @@ def restore(client: Client, file: BinaryIO, progress: Progress) -> Backup:
         with naming("restore"):
             run(client.session.call_idempotent([BeginImport(name, base)]))
             # Files may expire during the restore. The limits come at the end, with the other settings.
-            if rules := [SetRule(it.prefix, int(it.state)) for it in backup.settings.retention.rules if it.state]:
+            if rules := [SetRule(it.prefix, int(it.state)) for it in backup.settings.rule_set.rules if it.state]:
                 run(client.session.call_idempotent(rules))
         progress.start(backup.files + backup.settings.rows)
         _send_files(Sender(client, progress), file, with_dates=not backup.has_lost_dates)

@@ -45,7 +45,7 @@ def _write(dump: Dump, output: BinaryIO, progress: Progress) -> None:
     first = [*islice(pages, 1)]
     has_details = any(file.modified_us for page in first for _, file in page.files)
     archive = ArchiveWriter(
-        output, has_details=has_details, has_rules=bool(ClusterSettings.parse(dump.head.settings).retention)
+        output, has_details=has_details, has_rules=bool(ClusterSettings.parse(dump.head.settings).rule_set)
     )
     write = archive.write
     for piece in encode_dump_head(dump.head):

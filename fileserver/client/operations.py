@@ -27,7 +27,7 @@ from fileserver.client.arguments import (
     write_command,
 )
 from fileserver.client.core.call import Call
-from fileserver.client.core.messages import expect, files_in, retention_in, versions_in
+from fileserver.client.core.messages import expect, files_in, rule_set_in, versions_in
 from fileserver.client.core.session import Session
 from fileserver.client.errors import NoSuchFileError, UnsupportedError, VersionError
 from fileserver.client.local_file import Readable, Writable
@@ -274,7 +274,7 @@ class Operations:
 
     async def rules(self, prefix: bytes | str = b"") -> tuple[Rule, ...]:
         """Return the rules that apply to any name with a prefix, including ended ones that still have versions."""
-        return tuple(map(ruled, retention_in(await self.session.call(ListRules(encode_prefix(prefix)))).rules))
+        return tuple(map(ruled, rule_set_in(await self.session.call(ListRules(encode_prefix(prefix)))).rules))
 
     async def versions(self, name: bytes | str, *, limit: int | None = None) -> tuple[FileVersion, ...]:
         """Return the versions of a file that can be read, and its deletions, newest first. Raises NoSuchFileError."""

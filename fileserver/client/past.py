@@ -9,7 +9,7 @@ from datetime import UTC, datetime, timedelta
 from typing import Final, NamedTuple
 
 from fileserver.client.arguments import When, check_when
-from fileserver.client.core.messages import expect, files_in, retention_in
+from fileserver.client.core.messages import expect, files_in, rule_set_in
 from fileserver.client.core.session import Session
 from fileserver.client.errors import DeniedError, GoneError, NoSuchFileError, UnknownPastError
 from fileserver.client.results import Instant
@@ -85,7 +85,7 @@ async def explaining_gaps(session: Session, name: Name, *, is_prefix: bool) -> A
 
 async def has_rule(session: Session, name: Name) -> bool:
     """Return whether a rule covers a name or prefix, even one that has ended."""
-    return any(name.startswith(rule.prefix) for rule in retention_in(await session.call(ListRules(name))).rules)
+    return any(name.startswith(rule.prefix) for rule in rule_set_in(await session.call(ListRules(name))).rules)
 
 
 async def locate(session: Session, name: Name, at: When, *, prefers_folder: bool) -> Located:

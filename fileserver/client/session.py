@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING
 from fileserver.client.core.downloads import Download
 from fileserver.client.core.driver import Channel, Driver, Event, Task, run
 from fileserver.client.core.failures import NoConnectionError
-from fileserver.client.core.messages import Reply, expect, files_in, retention_in, versions_in
+from fileserver.client.core.messages import Reply, expect, files_in, rule_set_in, versions_in
 from fileserver.client.core.pipelining import PipeliningSession
 from fileserver.client.core.servers import Auth
 from fileserver.client.core.session import Retry, Session
@@ -46,7 +46,7 @@ __all__ = [
     "async_driver",
     "expect",
     "files_in",
-    "retention_in",
+    "rule_set_in",
     "run",
     "versions_in",
 ]

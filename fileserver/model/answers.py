@@ -17,9 +17,9 @@ from fileserver.model.contents import Content
 from fileserver.model.events import Event
 from fileserver.model.files import DATE_US_MAX, File, Name
 from fileserver.model.keeping.kept import Instant, Version
-from fileserver.model.keeping.retention import Retention
 from fileserver.model.multipart import MultipartUpload
 from fileserver.model.quotas import Quota
+from fileserver.model.rule_set import RuleSet
 from fileserver.model.users import User
 from fileserver.model.values import value
 
@@ -231,7 +231,7 @@ class VersionPage:
 class RulePage:
     """The next rules of a list. The lifecycle rules of a bucket can continue on the next page."""
 
-    retention: Retention
+    rule_set: RuleSet
 
 
 @value

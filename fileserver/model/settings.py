@@ -1,7 +1,7 @@
 """Users, quotas and rules as text, as backups have them.
 
 Each line is ``user <name> <setting>``, where the setting is one that :class:`~fileserver.model.users.Settings` reads,
-``quota <bytes> <files> <prefix>``, or one of :mod:`fileserver.model.keeping.retention`. A line ``rows <count>`` says
+``quota <bytes> <files> <prefix>``, or one of :mod:`fileserver.model.rule_set`. A line ``rows <count>`` says
 how many of the backup's files stand for kept versions and markers.
 """
 
@@ -13,8 +13,8 @@ from typing import Final
 import attrs
 
 from fileserver.model.files import MAX_EXPTIME_SECONDS, QUOTA_PREFIX_BYTES_MAX, Name
-from fileserver.model.keeping.retention import RETENTION_WORDS, Retention
 from fileserver.model.quotas import Quota
+from fileserver.model.rule_set import RULE_SET_WORDS, RuleSet
 from fileserver.model.users import REQUESTS, SETTINGS_BYTES_MAX, USER_BYTES_MAX, User
 
 _NO_SETTING: Final = REQUESTS + b" 0"
@@ -27,7 +27,7 @@ class ClusterSettings:
 
     users: Mapping[Name, bytes]
     quotas: Collection[Quota]
-    retention: Retention = attrs.field(factory=Retention)
+    rule_set: RuleSet = attrs.field(factory=RuleSet)
     rows: int = 0
 
     @classmethod
@@ -47,14 +47,14 @@ class ClusterSettings:
             elif word == b"quota" and value:
                 files, prefix = value[0].split(b" ")
                 quotas.append(Quota(prefix, int(name), int(files)))
-            elif word in RETENTION_WORDS:
+            elif word in RULE_SET_WORDS:
                 rules.append(line)
             elif word == b"rows":
                 rows = int(name)
             else:
                 raise ValueError("a line is about neither a user nor a quota")
         joined = {name: b"".join(lines) for name, lines in users.items()}
-        return cls(joined, quotas, Retention.parse(b"\n".join(rules)), rows)
+        return cls(joined, quotas, RuleSet.parse(b"\n".join(rules)), rows)
 
     def encode(self) -> bytes:
         """Return a line for each setting."""
@@ -64,7 +64,7 @@ class ClusterSettings:
             for line in text.splitlines() or [b""]
         ]
         lines += [b"quota %d %d %b\n" % (each.bytes_max, each.files_max, each.prefix) for each in self.quotas]
-        lines += [*self.retention.lines(), b"rows %d\n" % self.rows if self.rows else b""]
+        lines += [*self.rule_set.lines(), b"rows %d\n" % self.rows if self.rows else b""]
         return b"".join(lines)
 
 

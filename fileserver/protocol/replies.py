@@ -263,7 +263,7 @@ def _lines_of(page: FilePage | EventPage | VersionPage | RulePage, *, with_detai
         case VersionPage(versions, clock_us):
             return b"".join([encode_version(version, clock_us) + b"\n" for version in versions])
         case _:
-            return b"".join(page.retention.lines())
+            return b"".join(page.rule_set.lines())
 
 
 def encode_dump_head(head: DumpHead) -> Sequence[bytes]:

@@ -64,9 +64,9 @@ from fileserver.model.errors import Error
 from fileserver.model.events import Event
 from fileserver.model.files import MICROSECONDS, File, Name, with_flags
 from fileserver.model.keeping.kept import Instant
-from fileserver.model.keeping.retention import Retention
 from fileserver.model.multipart import MultipartUpload, UploadedPart
 from fileserver.model.quotas import Quota
+from fileserver.model.rule_set import RuleSet
 from fileserver.model.users import LEVELS, REQUESTS, TOKEN, User
 from fileserver.model.values import value
 from fileserver.protocol.details import parse_attributes, parse_entry, parse_renamed_us, parse_version
@@ -439,7 +439,7 @@ _LISTINGS: Final[dict[bytes, Callable[[bytes], StreamItem]]] = {
     b"DIR": lambda lines: FilePage([*map(parse_entry, lines.split(b"\n"))], 0),
     b"LOG": _event_page,
     b"VERSIONS": lambda lines: VersionPage([*map(parse_version, lines.split(b"\n"))], 0),
-    b"RULES": lambda lines: RulePage(Retention.parse(lines)),
+    b"RULES": lambda lines: RulePage(RuleSet.parse(lines)),
 }
 _SIZED: Final = _form(rb"\w+ <size>")
 _DUMP: Final = _form(b"DUMP <n> <n>")

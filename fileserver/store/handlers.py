@@ -444,7 +444,7 @@ def _end_import(command: EndImport, state: State) -> None:
         state.users.replace_all(settings.users)
     for quota in settings.quotas:
         state.set_quota(quota.prefix, quota.bytes_max, quota.files_max)
-    state.load_rules(settings.retention)
+    state.load_rules(settings.rule_set)
     state.dated_clock_us = state.clock_us
     state.unfinished_import = None
     state.on_rules_changed()
@@ -458,7 +458,7 @@ def _checkpoint(command: Checkpoint, state: State) -> None:
     covers_details = state.cluster_version >= REAL_FILES_SINCE
     if covers_details:
         summary += f" {state.first_date_us} {state.date_us} {state.multipart.digest:x}"
-    text = summary.encode() + b"".join(state.retention().lines())
+    text = summary.encode() + b"".join(state.rule_set().lines())
     views = table.view((b"",), b""), DumpView(state.kept.index, state.clock_us)
     state.checkpoint = CheckpointState(command.name, text, *views, covers_details)
 

@@ -9,7 +9,7 @@ import attrs
 
 from fileserver.model.errors import OVER_QUOTA, OVER_QUOTA_KEPT, Error
 from fileserver.model.files import Name
-from fileserver.model.keeping.retention import Retention
+from fileserver.model.rule_set import RuleSet
 from fileserver.store.blob_table import Sealer
 from fileserver.store.bucket_table import BucketTable
 from fileserver.store.checkpoint import CheckpointState
@@ -61,14 +61,14 @@ class State:
     saved_history_bytes: int | None = attrs.field(default=None, init=False)
     """The limit of the history when the snapshot that this was restored from was made; None if that isn't known."""
 
-    def retention(self) -> Retention:
+    def rule_set(self) -> RuleSet:
         """Return all rules and the settings of all buckets, in an order that is the same on all servers."""
-        return attrs.evolve(self.kept.rules.retention(), buckets=dict(sorted(self.buckets.by_prefix.items())))
+        return attrs.evolve(self.kept.rules.rule_set(), buckets=dict(sorted(self.buckets.by_prefix.items())))
 
-    def load_rules(self, retention: Retention) -> None:
+    def load_rules(self, rule_set: RuleSet) -> None:
         """Add the rules and settings of a snapshot or a backup."""
-        self.kept.rules.load(retention)
-        for bucket, settings in retention.buckets.items():
+        self.kept.rules.load(rule_set)
+        for bucket, settings in rule_set.buckets.items():
             self.buckets.put(bucket, settings)
 
     def set_quota(self, prefix: Name, bytes_max: int, files_max: int) -> None:

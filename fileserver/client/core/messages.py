@@ -23,8 +23,8 @@ from fileserver.model.contents import size_of
 from fileserver.model.errors import Reason
 from fileserver.model.files import File, Name
 from fileserver.model.keeping.kept import Version
-from fileserver.model.keeping.retention import Retention
 from fileserver.model.queries import Dump, ListFiles
+from fileserver.model.rule_set import RuleSet
 from fileserver.protocol.encoder import encode_request
 from fileserver.protocol.error_parser import AbortedAt
 from fileserver.protocol.reply_parser import Item
@@ -102,10 +102,10 @@ def versions_in(listing: Reply) -> list[Version]:
     return [each for page in expect(list, listing) for each in expect(VersionPage, page).versions]
 
 
-def retention_in(listing: Reply) -> Retention:
+def rule_set_in(listing: Reply) -> RuleSet:
     """Return the rules on all pages of a reply. Raises ProtocolError."""
-    pages = (expect(RulePage, page).retention for page in expect(list, listing))
-    return Retention.parse(b"".join(line for page in pages for line in page.lines()))
+    pages = (expect(RulePage, page).rule_set for page in expect(list, listing))
+    return RuleSet.parse(b"".join(line for page in pages for line in page.lines()))
 
 
 def successful(item: _Received, server: Address) -> _Received:

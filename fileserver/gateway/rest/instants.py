@@ -12,7 +12,7 @@ from typing import Any, Final
 import attrs
 
 from fileserver.client.errors import GoneError
-from fileserver.client.session import expect, retention_in
+from fileserver.client.session import expect, rule_set_in
 from fileserver.gateway.rest.arguments import number
 from fileserver.gateway.sessions import RequestSession
 from fileserver.host.problems import Problem
@@ -82,7 +82,7 @@ class Past:
             since = Instant(error.version, 0)
             with suppress(GoneError):  # Without a rule only the present is known, and that may have passed.
                 since = await self._find(error.version, is_date=False)
-            rules = retention_in(await self._session.call(ListRules(self._name))).rules
+            rules = rule_set_in(await self._session.call(ListRules(self._name))).rules
             has_rule = any(self._name.startswith(rule.prefix) and rule.state != RuleState.ENDED for rule in rules)
             raise _Unknown(since, has_rule=has_rule) from None
 

@@ -11,12 +11,12 @@ from collections.abc import Callable
 from typing import Final
 
 from fileserver.client.errors import DeniedError
-from fileserver.client.session import retention_in
+from fileserver.client.session import rule_set_in
 from fileserver.gateway.s3.authentication import Sender
 from fileserver.model.files import Name
 from fileserver.model.keeping.kept import KeepRule, RuleState
-from fileserver.model.keeping.retention import Retention
 from fileserver.model.queries import ListRules
+from fileserver.model.rule_set import RuleSet
 
 _CACHED_MAX: Final = 50_000
 """For entries and their rules together."""
@@ -25,9 +25,9 @@ _CACHED_MAX: Final = 50_000
 class BucketRules:
     """The rules that apply to the part of a bucket that a user may read."""
 
-    def __init__(self, retention: Retention) -> None:
-        self.by_prefix: Final = {rule.prefix: rule for rule in retention.rules}
-        self.lifecycle: Final = [rule for rules in retention.lifecycles.values() for rule in rules]
+    def __init__(self, rule_set: RuleSet) -> None:
+        self.by_prefix: Final = {rule.prefix: rule for rule in rule_set.rules}
+        self.lifecycle: Final = [rule for rules in rule_set.lifecycles.values() for rule in rules]
         self._lengths: Final = sorted({*map(len, self.by_prefix)}, reverse=True)
 
     def __len__(self) -> int:
@@ -52,7 +52,7 @@ class BucketRules:
         return bool(self.lifecycle) or self.rule_for(name) is not None
 
 
-NO_RULES: Final = BucketRules(Retention())
+NO_RULES: Final = BucketRules(RuleSet())
 
 
 class RuleCache:
@@ -72,7 +72,7 @@ class RuleCache:
             self._cached_generation, self._size = generation, 0
         if (rules := self._entries.get((sender.user, marker))) is None:
             try:
-                rules = BucketRules(retention_in(await sender.session.call(ListRules(marker))))
+                rules = BucketRules(rule_set_in(await sender.session.call(ListRules(marker))))
             except DeniedError:
                 return NO_RULES  # The request itself will be denied.
             if generation == self._cached_generation:  # Otherwise the reply may be older than the other entries.

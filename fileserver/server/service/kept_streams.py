@@ -14,9 +14,9 @@ from fileserver.model.buckets import BucketSettings
 from fileserver.model.errors import NOT_FOUND, Error, Gone, Invalid, Reason
 from fileserver.model.files import VERSION_MAX, Name
 from fileserver.model.keeping.kept import BEGINNING, Instant, KeepRule, Version, VersionKind
-from fileserver.model.keeping.retention import Retention
 from fileserver.model.names import path_of
 from fileserver.model.queries import FindInstant, ListAllVersions, ListFiles, ListVersions
+from fileserver.model.rule_set import RuleSet
 from fileserver.server.service.metadata import metadata_bytes
 from fileserver.server.service.scheduler import ITEM_COST, Account
 from fileserver.store.kept.listings import all_versions, readable_versions
@@ -123,13 +123,13 @@ class KeptStreams:
         )
         while some := [*islice(rules, _STEPS)]:
             self._charge(2 * len(some))
-            yield RulePage(Retention([self._with_usage(rule) for rule in some]))
+            yield RulePage(RuleSet([self._with_usage(rule) for rule in some]))
         for bucket, own in lifecycles:
             self._charge(len(own))
-            yield RulePage(Retention((), {bucket: own}))
+            yield RulePage(RuleSet((), {bucket: own}))
         for bucket, permissions in public:  # The other settings are for admins.
             self._charge(len(permissions))
-            yield RulePage(Retention(buckets={bucket: BucketSettings(public=permissions)}))
+            yield RulePage(RuleSet(buckets={bucket: BucketSettings(public=permissions)}))
         return None
 
     def _may_see(self, bucket: Name) -> bool:

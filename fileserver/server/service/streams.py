@@ -203,7 +203,7 @@ class Streams:
         store, clock_us = self._store, self._backend.clock_us()
         settings = ClusterSettings.of(store.users.by_name if query.with_settings else {}, store.quotas)
         if query.with_kept:
-            settings = attrs.evolve(settings, retention=store.retention(), rows=store.kept.rows)
+            settings = attrs.evolve(settings, rule_set=store.rule_set(), rows=store.kept.rows)
         view, kept = store.view(prefixes), DumpView(store.kept.index if query.with_kept else RowIndex(), clock_us)
         self._dumps.append(view)
         try:

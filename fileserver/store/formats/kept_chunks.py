@@ -2,7 +2,7 @@
 
 ==========  ==========================================================================================================
 ``RULES``   the number of rows, their digest, the clock at the last date, and lines of
-            :mod:`fileserver.model.keeping.retention`
+            :mod:`fileserver.model.rule_set`
 ``ROWS``    for each row in order an array of its fields, without the attributes, followed by ``[key, value]`` pairs.
             Content is as in ``FILES``: a number can stand for earlier content, `IN_PLAIN` or, in the first row,
             `IN_PIECES`
@@ -19,8 +19,8 @@ import cbor2
 
 from fileserver.model.contents import PIECE_BYTES, content_of, group_up_to, pieces_of
 from fileserver.model.files import attributes_bytes
-from fileserver.model.keeping.retention import Retention
 from fileserver.model.names import path_of
+from fileserver.model.rule_set import RuleSet
 from fileserver.store.files.file_table import FEW_ATTRIBUTES, shared_attribute
 from fileserver.store.formats.fields import are_attributes
 from fileserver.store.formats.shared_content import PieceReader, PieceWriter, encode_plain
@@ -51,7 +51,7 @@ class KeptSnapshot:
 
     def __init__(self, state: State) -> None:
         self._head: Final = state.kept.rows, b"%x" % state.kept.digest, state.dated_clock_us
-        self._retention: Final = state.retention()
+        self._rule_set: Final = state.rule_set()
         self._index = state.kept.index.copy()
 
     def close(self) -> None:
@@ -61,8 +61,8 @@ class KeptSnapshot:
     def chunks(self, writer: PieceWriter) -> Iterator[bytes]:
         """Encode them."""
         # While a backup is restored, there are rows without rules.
-        if self._retention or self._head[0]:
-            for lines in group_up_to(_CHUNK_BYTES, self._retention.lines()) if self._retention else [[]]:
+        if self._rule_set or self._head[0]:
+            for lines in group_up_to(_CHUNK_BYTES, self._rule_set.lines()) if self._rule_set else [[]]:
                 yield cbor2.dumps((RULES, *self._head, b"".join(lines)))
         rows: list[Row] = []
         size = 0
@@ -114,7 +114,7 @@ class KeptReader:
         if type(lines) is not bytes:
             raise BadSnapshot("the rules aren't a byte string")
         self._totals, self._state.dated_clock_us = (rows, digest), dated_clock_us
-        self._state.load_rules(Retention.parse(lines))
+        self._state.load_rules(RuleSet.parse(lines))
 
     def read_rows(self, fields: list[Any]) -> None:
         """Read the fields of ``ROWS``."""

@@ -21,7 +21,7 @@ from fileserver.model.buckets import bucket_of
 from fileserver.model.files import Name
 from fileserver.model.keeping.kept import BEGINNING, Gap, Instant, KeepRule, RuleState
 from fileserver.model.keeping.lifecycle import LifecycleRule
-from fileserver.model.keeping.retention import Retention
+from fileserver.model.rule_set import RuleSet
 
 NAMES_WITH_GAPS_MAX: Final = 1000
 GAPS_MAX: Final = 8
@@ -63,24 +63,24 @@ class RuleTable:
     _lengths: list[int] = attrs.field(factory=list, init=False)
     """The lengths that any prefix has had, longest first."""
 
-    def retention(self) -> Retention:
+    def rule_set(self) -> RuleSet:
         """Return everything, in an order that is the same on all servers."""
         rules = [*map(self.by_prefix.__getitem__, self._prefixes)]
         gaps, rule_gaps = (
             [(name, gap) for name, own in each for gap in own]
             for each in (self._gaps.items(), sorted(self._rule_gaps.items()))
         )
-        return Retention(rules, dict(sorted(self.lifecycles.items())), gaps, rule_gaps)
+        return RuleSet(rules, dict(sorted(self.lifecycles.items())), gaps, rule_gaps)
 
-    def load(self, retention: Retention) -> None:
+    def load(self, rule_set: RuleSet) -> None:
         """Add what a snapshot or a backup has."""
-        for rule in retention.rules:
+        for rule in rule_set.rules:
             self.put(rule)
-        for bucket, rules in retention.lifecycles.items():
+        for bucket, rules in rule_set.lifecycles.items():
             self.lifecycles[bucket] = (*self.lifecycles.get(bucket, ()), *rules)
-        for prefix, gap in retention.rule_gaps:
+        for prefix, gap in rule_set.rule_gaps:
             self._add_to_rule(prefix, (gap,))
-        for name, gap in retention.gaps:
+        for name, gap in rule_set.gaps:
             self.add_gap(name, gap)
 
     # Finding rules

@@ -9,7 +9,7 @@ from unittest.mock import patch
 
 import attrs
 
-from fileserver.model.keeping.retention import Retention
+from fileserver.model.rule_set import RuleSet
 from fileserver.store.kept.due import Due
 from fileserver.store.kept.past import Past
 from fileserver.store.kept.row import Row
@@ -71,8 +71,8 @@ class GapsMissingInSnapshots(BuggyServer):
         """Load only the rules."""
         load = RuleTable.load
 
-        def without_gaps(table: RuleTable, retention: Retention) -> None:
-            load(table, attrs.evolve(retention, gaps=()))
+        def without_gaps(table: RuleTable, rule_set: RuleSet) -> None:
+            load(table, attrs.evolve(rule_set, gaps=()))
 
         return patch.object(RuleTable, "load", without_gaps)
 

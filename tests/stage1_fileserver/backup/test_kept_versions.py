@@ -7,7 +7,7 @@ from io import BytesIO
 from fileserver.backup.restoring import check, restore
 from fileserver.backup.saving import save
 from fileserver.client import Client
-from fileserver.client.session import retention_in, run, versions_in
+from fileserver.client.session import rule_set_in, run, versions_in
 from fileserver.model.commands import Proposal, SetRule
 from fileserver.model.keeping.kept import At
 from fileserver.model.queries import ListAllVersions, ListRules, Read
@@ -19,7 +19,7 @@ from tests.support.standalone import standalone_server
 def everything(client: Client) -> tuple:
     versions = versions_in(run(client.session.call(ListAllVersions(100))))
     contents = [client.read(it.name, version=it.file.version) for it in versions if not it.is_deletion]
-    return versions, contents, retention_in(run(client.session.call(ListRules())))
+    return versions, contents, rule_set_in(run(client.session.call(ListRules())))
 
 
 def test_a_restored_cluster_has_the_same_versions():
@@ -47,4 +47,4 @@ def test_a_lost_version_leaves_a_gap_in_the_past():
     settings = b"keep 1 0 0 0 0 0 0 0 s/\nrows 1\n"
     dump = b"SETTINGS %d\r\n%b\r\nDUMP 9 1\r\nLOST s/a\t18,1,1,5,7,8,0,3,\r\nEND\r\n" % (len(settings), settings)
     found = check(backup(dump, has_details=True))
-    assert (found.files, found.lost, found.settings.retention.gaps) == (0, (), [(b"s/a", ((0, 0), (7, 8)))])
+    assert (found.files, found.lost, found.settings.rule_set.gaps) == (0, (), [(b"s/a", ((0, 0), (7, 8)))])

@@ -32,4 +32,4 @@ def test_settings_that_no_snapshot_could_hold(text: bytes, why: str | None) -> N
 def test_rules_and_the_number_of_their_rows_survive_the_round_trip() -> None:
     text = b'keep 1 5 3 7 8 0 0 0 s/\nlifecycle s/ {"id":"a"}\ngaps 1 2 3 4 s/\ngap 5 6 7 8 s/a\nrows 9\n'
     settings = ClusterSettings.parse(text)
-    assert (settings.rows, settings.retention.rules[0].versions, settings.encode()) == (9, 3, text)
+    assert (settings.rows, settings.rule_set.rules[0].versions, settings.encode()) == (9, 3, text)

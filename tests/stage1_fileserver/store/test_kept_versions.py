@@ -151,7 +151,7 @@ def from_backup(store: Store, imports: list[Proposal] | None = None, *, with_fil
     for proposal in imports[:2] + imports:  # An interrupted restore begins again.
         run(new, proposal)
     new = restored(new.snapshot())
-    assert run(new, end_import(b"b", ClusterSettings({}, (), store.kept.rules.retention()).encode())) == [0]
+    assert run(new, end_import(b"b", ClusterSettings({}, (), store.kept.rules.rule_set()).encode())) == [0]
     return new
 
 
@@ -668,7 +668,7 @@ def test_the_past_is_exact_or_unknown(seed, monkeypatch):
             prune(store)
             loaded = restored(store.snapshot())
             assert (rows_of(loaded), [*loaded.quotas]) == (rows_of(store), [*store.quotas])
-            assert loaded.kept.rules.retention() == store.kept.rules.retention()
+            assert loaded.kept.rules.rule_set() == store.kept.rules.rule_set()
         for at in {version, max(store.version - chance.randint(0, 4), 0)}:
             for prefix in (b"s/", b"s/a%", b"s/d/"):
                 found = state_at(store, prefix, at)

@@ -238,13 +238,13 @@ def restore(context: click.Context, file: str, check: bool, as_json: bool) -> No
 
 def _counted(settings: ClusterSettings) -> str:
     """Count the users, quotas and rules, if any, in words that can follow other counts."""
-    retention = settings.retention
-    rules = len(retention.rules) + sum(map(len, retention.lifecycles.values()))
+    rule_set = settings.rule_set
+    rules = len(rule_set.rules) + sum(map(len, rule_set.lifecycles.values()))
     counts = {
         "user": len(settings.users),
         "quota": len(settings.quotas),
         "rule": rules,
-        "bucket configuration": len(retention.buckets),
+        "bucket configuration": len(rule_set.buckets),
     }
     return "".join(f", {_count(count, what)}" for what, count in counts.items() if count)
 

@@ -22,7 +22,7 @@ from fileserver.cli.fs_commands.spelling import find_name, is_file, is_folder, s
 from fileserver.client import BadRequestError, Client, DeniedError, NoSuchFileError, Rule
 from fileserver.client.arguments import keep_command
 from fileserver.client.results import ruled
-from fileserver.client.session import retention_in, run, versions_in
+from fileserver.client.session import rule_set_in, run, versions_in
 from fileserver.model.commands import SetRule
 from fileserver.model.keeping.kept import KeepRule, RuleState
 from fileserver.model.keeping.lifecycle import LifecycleRule
@@ -81,7 +81,7 @@ def _set_rule(client: Client, prefix: bytes, days: float | None, versions: int |
 def _rules_in_force(client: Client, prefix: bytes) -> Iterator[KeepRule]:
     """Yield the rules whose limits a new rule for a prefix replaces, unless that prefix is known to hold nothing."""
     with suppress(DeniedError):  # Setting the rule will be denied too, with a better message.
-        rules = retention_in(run(client.session.call(ListRules(prefix)))).rules
+        rules = rule_set_in(run(client.session.call(ListRules(prefix)))).rules
         for rule in sorted((rule for rule in rules if prefix.startswith(rule.prefix)), reverse=True):
             if rule.prefix == prefix and not rule.kept_versions:
                 return
@@ -95,8 +95,8 @@ def _is_tighter(new: SetRule, old: KeepRule) -> bool:
 
 
 def _list_rules(client: Client, as_json: bool) -> None:
-    retention = retention_in(run(client.session.call(ListRules())))
-    for rule in map(ruled, retention.rules):
+    rule_set = rule_set_in(run(client.session.call(ListRules())))
+    for rule in map(ruled, rule_set.rules):
         prefix, cost = shown_prefix(rule.prefix), f"{_counted(rule.kept_versions, 'version')}, {rule.kept_bytes} bytes"
         if rule.state == "ended":
             if rule.kept_versions:
@@ -105,7 +105,7 @@ def _list_rules(client: Client, as_json: bool) -> None:
             print_json(**attrs.asdict(rule))
         else:
             print_line(f"{prefix} {_limits(rule)}{', suspended' * (rule.state == 'suspended')}; holds {cost}")
-    for bucket, rules in retention.lifecycles.items():
+    for bucket, rules in rule_set.lifecycles.items():
         for each in (each for each in rules if each.is_enabled):
             prefix_bytes, actions = bucket + each.prefix.encode(), [*_actions(each)]
             if as_json:

@@ -9,7 +9,7 @@ from http import HTTPStatus
 from typing import Any, Final
 
 from fileserver.client.errors import DeniedError, NoSuchFileError
-from fileserver.client.session import retention_in
+from fileserver.client.session import rule_set_in
 from fileserver.gateway.http.messages import Request, Response
 from fileserver.gateway.rest.arguments import Prefix, author, checked_name, number, parameters, refuse_body
 from fileserver.gateway.rest.instants import describe
@@ -33,7 +33,7 @@ _is_decimal: Final = re.compile(rb"(\d+(\.\d+)?|\.\d+)([eE][-+]?\d+)?").fullmatc
 async def list_rules(request: Request, session: RequestSession) -> Response:
     """List the rules that apply to any file with a prefix."""
     prefix = Prefix.parse(parameters(request, "prefix"))
-    rules = retention_in(await session.call(ListRules(prefix.stem))).rules
+    rules = rule_set_in(await session.call(ListRules(prefix.stem))).rules
     own = [rule for rule in rules if prefix.selects(rule.prefix) or prefix.path.startswith(path_of(rule.prefix))]
     is_admin = await _is_admin(session, name_of(prefix.path))
     return json_response({"rules": [_item(rule, prefix) for rule in own], "is_admin": is_admin}, "no-cache")

@@ -27,13 +27,13 @@ def _unknown(gaps: Iterable[tuple[bytes, int, int]]) -> list[tuple[bytes, int, i
 
 def check_rules(server_id: int, store: Store, model: KeptModel) -> None:
     """Compare the rules, what they claim to know, and the number of rows."""
-    retention = store.kept.rules.retention()
+    rule_set = store.kept.rules.rule_set()
     rules = {
-        it.prefix: Rule(it.state, it.age_us, it.versions, it.known_since.version, it.ended) for it in retention.rules
+        it.prefix: Rule(it.state, it.age_us, it.versions, it.known_since.version, it.ended) for it in rule_set.rules
     }
     if rules != model.rules:
         raise Violation(f"server {server_id} has the rules {rules}, and they should be {model.rules}")
-    gaps = [(name, start.version, end.version) for name, (start, end) in retention.gaps]
+    gaps = [(name, start.version, end.version) for name, (start, end) in rule_set.gaps]
     if _unknown(gaps) != _unknown(model.gaps):
         raise Violation(f"server {server_id} has the gaps {gaps}, and they should be {sorted(model.gaps)}")
     if store.kept.rows != (rows := sum(map(len, model.entries.values()))):

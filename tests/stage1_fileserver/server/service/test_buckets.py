@@ -7,7 +7,7 @@ import json
 import pytest
 
 from fileserver.model.buckets import BUCKET_SETTINGS_BYTES_MAX, NO_SETTINGS, BucketSettings
-from fileserver.model.keeping.retention import Retention
+from fileserver.model.rule_set import RuleSet
 from fileserver.model.settings import ClusterSettings
 from fileserver.model.users import GET, LIST
 from fileserver.protocol.reply_parser import ReplyParser
@@ -110,7 +110,7 @@ def test_readers_see_what_is_public_and_admins_the_documents(root):
     anna = signed_in(root.server, b"anna")
     assert parsed(ask(root, b"bucket b/")) == [DOWNLOAD]
     assert ask(anna, b"bucket b/") == ask(root, b"bucket b/pub/") == set_bucket(anna, NO_SETTINGS) == DENIED
-    rules = Retention.parse(ask(anna, b"rules").split(b"\r\n")[1])
+    rules = RuleSet.parse(ask(anna, b"rules").split(b"\r\n")[1])
     assert rules.buckets == {b"b/": BucketSettings(public=DOWNLOAD.public)}
 
 
@@ -150,14 +150,14 @@ def test_all_settings_together_are_bounded_and_fit_into_snapshots(root):
 def test_settings_are_in_backups(root):
     set_bucket(root, DOWNLOAD)
     text = next(each.settings for each in parsed(ask(root, b"salvage-all")) if getattr(each, "settings", b""))
-    assert ClusterSettings.parse(text).retention.buckets == {b"b/": DOWNLOAD}
+    assert ClusterSettings.parse(text).rule_set.buckets == {b"b/": DOWNLOAD}
     new = Client(Server())
     ask(new, b"import backup 5")
     assert ask(new, b"bucket b/").startswith(b"ERR_BUSY")
     assert ask(new, with_content(b"import-end backup", text)) == OK
     assert ask(Client(new.server), b"read b/pub/a") == b"ERR_FILE_NOT_FOUND\r\n"
     with pytest.raises(ValueError, match="their bucket"):
-        Retention.parse(b"bucket c/ " + DOWNLOAD.encoded)
+        RuleSet.parse(b"bucket c/ " + DOWNLOAD.encoded)
 
 
 @pytest.mark.parametrize(("version", "number"), [(b"*", 2), (b"2", 2), (b"1", 1)])

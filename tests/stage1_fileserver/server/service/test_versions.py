@@ -147,9 +147,9 @@ def test_a_date_stands_for_the_last_change_up_to_it(client, seconds, version, ch
 
 def test_rules_are_listed_with_their_cost(client):
     client.asks(b'keep 1 5 0 t/\nlifecycle s/ 10\n{"id":"a"}\n')
-    (retention,) = [page.retention for page in items(client, b"rules s/") if isinstance(page, RulePage)]
-    assert retention.rules == [KeepRule(b"s/", RuleState.KEEPING, 0, 0, Instant(2, DATE_US), 0, 2, 8)]
-    assert [*retention.lifecycles] == [b"s/"]
+    (rule_set,) = [page.rule_set for page in items(client, b"rules s/") if isinstance(page, RulePage)]
+    assert rule_set.rules == [KeepRule(b"s/", RuleState.KEEPING, 0, 0, Instant(2, DATE_US), 0, 2, 8)]
+    assert [*rule_set.lifecycles] == [b"s/"]
 
 
 def test_the_past_needs_the_permission_to_read(client):
@@ -160,7 +160,7 @@ def test_the_past_needs_the_permission_to_read(client):
         assert client.asks(request + b"\n").startswith(b"ERR_DENIED")
     assert listed(client, b"all-versions 9") == []
     assert client.asks(b"past 4 9 0\nrules\n").startswith(b"DIR 0\r\n\r\nRULES")
-    assert items(client, b"rules")[0].retention.rules[0].kept_bytes == 0
+    assert items(client, b"rules")[0].rule_set.rules[0].kept_bytes == 0
 
 
 def test_a_malformed_version_is_an_error():

@@ -21,11 +21,11 @@ from fileserver.model.files import NAME_BYTES_MAX, VERSION_MAX, Name
 from fileserver.model.keeping.kept import Gap, Instant, KeepRule, RuleState
 from fileserver.model.keeping.lifecycle import LifecycleRule, encode_lifecycle, parse_lifecycle
 
-RETENTION_WORDS: Final = (b"keep", b"lifecycle", b"bucket", b"gap", b"gaps")
+RULE_SET_WORDS: Final = (b"keep", b"lifecycle", b"bucket", b"gap", b"gaps")
 
 
 @attrs.frozen
-class Retention:
+class RuleSet:
     """Some or all of a cluster's rules."""
 
     rules: Sequence[KeepRule] = ()
@@ -52,7 +52,7 @@ class Retention:
             yield from (b"%b %d %d %d %d %b\n" % (word, *start, *end, name) for name, (start, end) in gaps)
 
     @classmethod
-    def parse(cls, text: bytes) -> Retention:
+    def parse(cls, text: bytes) -> RuleSet:
         """Read what `lines` yielded. Raises ValueError."""
         rules = []
         gaps: dict[bytes, list[tuple[Name, Gap]]] = {b"gap": [], b"gaps": []}
