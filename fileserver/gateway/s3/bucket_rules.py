@@ -14,7 +14,7 @@ from fileserver.client.errors import DeniedError
 from fileserver.client.session import rule_set_in
 from fileserver.gateway.s3.authentication import Sender
 from fileserver.model.files import Name
-from fileserver.model.keeping.kept import KeepRule, RuleState
+from fileserver.model.keeping.kept import KeepRule, RuleState, rule_in_force
 from fileserver.model.queries import ListRules
 from fileserver.model.rule_set import RuleSet
 
@@ -34,13 +34,8 @@ class BucketRules:
         return len(self.by_prefix) + len(self.lifecycle)
 
     def rule_for(self, name: Name) -> KeepRule | None:
-        """Return the rule for the next change of a file. It has ended only if all of the file's rules have."""
-        found = None
-        for length in self._lengths:
-            found = self.by_prefix.get(name[:length], found)
-            if found is not None and found.state is not RuleState.ENDED:
-                break
-        return found
+        """Return the rule for the next change of a file."""
+        return rule_in_force(self.by_prefix, self._lengths, name)
 
     def state_of(self, name: Name) -> RuleState:
         """Return what happens to the versions of a file. Having no rule is like having one that has ended."""

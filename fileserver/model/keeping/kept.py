@@ -6,6 +6,7 @@ Under a rule, every version that is replaced, deleted, renamed away or expires i
 
 from __future__ import annotations
 
+from collections.abc import Iterable, Mapping
 from enum import IntEnum
 from typing import Final, NamedTuple
 
@@ -79,6 +80,20 @@ class KeepRule(NamedTuple):
     kept_versions: int = 0
     """With `kept_bytes`, what is kept under the prefix. Only answers to `ListRules` have these."""
     kept_bytes: int = 0
+
+
+def rule_in_force(by_prefix: Mapping[Name, KeepRule], lengths: Iterable[int], name: Name) -> KeepRule | None:
+    """Return the rule for the next change of a file. It has ended only if all of the file's rules have.
+
+    ``lengths`` are those of the prefixes, longest first.
+    """
+    shortest = None
+    for length in lengths:
+        if rule := by_prefix.get(name[:length]):
+            if rule.state is not RuleState.ENDED:
+                return rule
+            shortest = rule
+    return shortest
 
 
 class VersionKind(IntEnum):

@@ -19,7 +19,7 @@ from sortedcontainers import SortedList
 
 from fileserver.model.buckets import bucket_of
 from fileserver.model.files import Name
-from fileserver.model.keeping.kept import BEGINNING, Gap, Instant, KeepRule, RuleState
+from fileserver.model.keeping.kept import BEGINNING, Gap, Instant, KeepRule, RuleState, rule_in_force
 from fileserver.model.keeping.lifecycle import LifecycleRule
 from fileserver.model.rule_set import RuleSet
 
@@ -107,14 +107,8 @@ class RuleTable:
         return map(self.by_prefix.__getitem__, takewhile(lambda each: each.startswith(prefix), following))
 
     def in_force(self, name: Name) -> KeepRule | None:
-        """Return the rule for the next change of a file. It has ended only if all of the file's rules have."""
-        shortest = None
-        for length in self._lengths if self._is_covered(name) else ():  # Using `covering` takes twice as long.
-            if rule := self.by_prefix.get(name[:length]):
-                if rule.state is not RuleState.ENDED:
-                    return rule
-                shortest = rule
-        return shortest
+        """Return the rule for the next change of a file."""
+        return rule_in_force(self.by_prefix, self._lengths, name) if self._is_covered(name) else None
 
     def limiting(self, name: Name, until: int) -> KeepRule | None:
         """Return the rule whose limits apply to what the change ``until`` has replaced.
