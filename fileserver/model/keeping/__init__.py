@@ -1,1 +1,1 @@
-"""Kept versions: their rules, the lifecycle rules of S3, and both as text. Start with `kept`."""
+"""Kept versions: their rules, and the lifecycle rules of S3. Start with `kept`."""

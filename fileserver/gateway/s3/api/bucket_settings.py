@@ -1,0 +1,48 @@
+"""Reads and changes the documents that a bucket can have, such as its CORS rules. Both need an admin of the bucket."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from contextlib import suppress
+
+import attrs
+
+from fileserver.client.errors import VersionError
+from fileserver.gateway.s3.api.call import S3Call
+from fileserver.gateway.s3.api.conditions import attempts
+from fileserver.gateway.s3.errors import S3Error
+from fileserver.model.buckets import BUCKET_SETTINGS_BYTES_MAX, BucketSettings
+from fileserver.model.commands import SetBucket
+from fileserver.model.queries import GetBucket
+
+
+async def read_document(call: S3Call, name: str, missing_code: str) -> str:
+    """Return a document of the target's bucket. Readers too can learn that it isn't set. Raises S3Error."""
+    await call.require_bucket(call.target)
+    if name in (await call.settings()).documents:
+        settings = await call.sender.session.ask(GetBucket(call.target.marker), BucketSettings)
+        if name in settings.documents:
+            return settings.documents[name]
+    raise S3Error(missing_code, f"The bucket's {name} isn't set.", BucketName=call.target.bucket)
+
+
+def with_document(name: str, text: str | None, settings: BucketSettings) -> BucketSettings:
+    """Return the settings with one document replaced; None removes it."""
+    others = {key: each for key, each in settings.documents.items() if key != name}
+    return attrs.evolve(settings, documents=others if text is None else others | {name: text})
+
+
+async def change_settings(call: S3Call, changed: Callable[[BucketSettings], BucketSettings]) -> None:
+    """Replace the settings of the target's bucket by what a function makes of them. Raises S3Error."""
+    await call.require_bucket(call.target)
+    for _ in attempts():
+        old = await call.settings()
+        new = changed(old)
+        if len(new.encoded) > BUCKET_SETTINGS_BYTES_MAX:
+            why = f"All settings of a bucket can have {BUCKET_SETTINGS_BYTES_MAX} bytes together. Shorten the largest."
+            raise S3Error("InvalidRequest", why)
+        with suppress(VersionError):  # Tools such as OpenTofu change several documents at once.
+            await call.sender.session.change(SetBucket(call.target.marker, old.checksum, new.encoded))
+            if new:
+                await call.keep_bucket()
+            return
