@@ -18,6 +18,7 @@ _SIZE_AT: Final = {
     b"STATUS": 0,
     b"INFO": 0,
     b"DIR": 0,
+    b"BUCKET": 0,
     b"PARTS": 0,
     b"VERSIONS": 0,
 }

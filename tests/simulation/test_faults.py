@@ -17,7 +17,7 @@ from fileserver.store.imports import SKIPPED_VERSIONS
 SECOND_US = 1_000_000
 CALM = (
     "servers=5 clients=2 fault-pause-us=2000000 "
-    "loss=0.0 repeats=0.0 long-delays=0.0 in-order=yes delay-us-max=500 apply-us=0 turn-us=0 keepers=0"
+    "loss=0.0 repeats=0.0 long-delays=0.0 in-order=yes delay-us-max=500 apply-us=0 turn-us=0 keepers=0 publishers=0"
 )
 
 

@@ -29,7 +29,8 @@ MIXED = Trial(
     seed=12,
     duration_us=15 * SECOND_US,
     values=settings.parse(
-        "servers=5 faults=power-cut,partition,clock-jump,disk-error fault-pause-us=2000000 loss=0.1 keepers=0"
+        "servers=5 faults=power-cut,partition,clock-jump,disk-error fault-pause-us=2000000 loss=0.1 "
+        "keepers=0 publishers=0"
     ),
 )
 

@@ -15,6 +15,7 @@ from fileserver.lab.simulation.clients.careless_client import CarelessClient
 from fileserver.lab.simulation.clients.keeping_client import KeepingClient
 from fileserver.lab.simulation.clients.line_client import SimulatedClient
 from fileserver.lab.simulation.clients.memcached_client import MemcachedClient
+from fileserver.lab.simulation.clients.publishing_client import PublishingClient
 from fileserver.lab.simulation.clients.uploading_client import UploadingClient
 from fileserver.lab.simulation.clients.users import Operator, UserClient
 from fileserver.lab.simulation.clients.verifying_client import VerifyingClient
@@ -85,6 +86,7 @@ class Simulation:
             (VerifyingClient, "verifier", load.verifiers),
             (UploadingClient, "uploader", load.uploaders),
             (KeepingClient, "keeper", load.keepers),
+            (PublishingClient, "publisher", load.publishers),
         ):
             self.clients += [kind(self.environment, self.servers, f"{name}-{number}") for number in range(count)]
         self.programs: list[Program] = [

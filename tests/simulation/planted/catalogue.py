@@ -7,6 +7,7 @@ from typing import Final
 from tests.simulation.planted import (
     application,
     blobs,
+    buckets,
     client,
     consensus,
     disk,
@@ -36,6 +37,7 @@ BUGS: Final[dict[str, type[BuggyServer]]] = {
         history,
         past,
         kept,
+        buckets,
         permissions,
         consensus,
         membership,

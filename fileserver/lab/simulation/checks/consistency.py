@@ -51,7 +51,20 @@ from fileserver.lab.simulation.checks.requests import (
     in_one_piece,
     unescaped,
 )
-from fileserver.model.commands import Append, Cas, Command, Delete, RequestId, Result, StageBlob, Touch, Write, name_in
+from fileserver.model.commands import (
+    Append,
+    Cas,
+    Command,
+    Delete,
+    RequestId,
+    Result,
+    SetBucket,
+    SetTags,
+    StageBlob,
+    Touch,
+    Write,
+    name_in,
+)
 from fileserver.model.errors import DENIED, STAGING_LOST, TOO_LARGE, Error
 from fileserver.model.files import Attributes, File, with_flags, with_renamed_us
 from fileserver.model.queries import Info, ReadRange
@@ -104,7 +117,7 @@ class ConsistencyChecker:
         """The number of replies that tell an outcome."""
         self.changes_acknowledged = 0
         self.scripted_changes: dict[RequestId | None, Applied] = {}
-        """The commands for multipart uploads and kept versions, which all have an identity."""
+        """The commands for multipart uploads, kept versions, buckets and tags, which all have an identity."""
         self._results: dict[int, list[Outcome]] = {}
         self._state_hashes: dict[int, tuple[str, int]] = {}
         self._carried_out: dict[bytes, Applied] = {}
@@ -169,9 +182,12 @@ class ConsistencyChecker:
         if index == self.applied_index:
             self._check_uploads(server_id, store)
             check_quotas(server_id, store)
-        check_rules(server_id, store, kept := self.model.kept_at(index))
+        moment = self.model.moment_at(index)
+        check_rules(server_id, store, moment.kept)
+        if (buckets := {name: it.encoded for name, it in store.buckets.by_prefix.items()}) != moment.buckets:
+            raise Violation(f"server {server_id} has the settings {buckets}, and they should be {moment.buckets}")
         if index % ROWS_CHECKED_EVERY == 0:
-            check_rows(server_id, store, kept, self.blob_bytes)
+            check_rows(server_id, store, moment.kept, self.blob_bytes)
         # The server's own hash doesn't cover every byte of every file.
         view = store.view()
         files = tuple(
@@ -237,7 +253,7 @@ class ConsistencyChecker:
             raise Violation(f"a change was proposed without all pieces of its content: {applied}")
         if applied.is_repetition or name_in(commands[0]).startswith((LOCK, CACHED)):
             return
-        if isinstance(commands[-1], UploadCommand | KeptCommand):
+        if isinstance(commands[-1], UploadCommand | KeptCommand | SetBucket | SetTags):
             if self.scripted_changes.setdefault(proposal.once, applied) is not applied:
                 raise Violation(f"a change was made twice: {applied}")
             return

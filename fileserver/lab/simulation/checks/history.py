@@ -253,7 +253,7 @@ class HistoryChecker:
 
     def _is_change(self, query: Read | ReadEntry, reply: Reply, kept: Kept) -> bool:
         """Return whether the reply to an entry, or to the read of a version, was true at that index."""
-        version, lasting = query.version, self._model.kept_at(kept.index)
+        version, lasting = query.version, self._model.moment_at(kept.index).kept
         assert isinstance(version, int), "only the keeping client asks for instants"
         if isinstance(query, Read):
             current = self._model.state_at(query.name, kept.index)
@@ -315,7 +315,7 @@ class HistoryChecker:
         """Check that what follows a version was forgotten, so that a watch can't continue."""
         latest = self._kept[-1].version + 1 if self.limits_vary else self._kept[-1].first_with_content
         is_lacking = after < oldest - 1 <= self._kept[-1].version and self._may_lack(oldest - 1, self._kept[-1])
-        is_purged = after < oldest - 1 and oldest - 1 in self._model.kept_at(self._kept[-1].index).purged
+        is_purged = after < oldest - 1 and oldest - 1 in self._model.moment_at(self._kept[-1].index).kept.purged
         if not (after + 1 < oldest <= latest or is_lacking or is_purged):
             raise Violation(f"a watch after {after} can't continue before {oldest}, though {self._kept[-1]}")
 

@@ -9,6 +9,7 @@ decodes to what they have put into it, and the consistency checker compares that
 
 from __future__ import annotations
 
+import zlib
 from bisect import bisect_right
 from collections import defaultdict
 from collections.abc import Mapping
@@ -57,6 +58,7 @@ from fileserver.store.formats.batches import decode_batch
 Outcome: TypeAlias = int | Error | Aborted
 """A result, with a version in place of a file."""
 _Change: TypeAlias = c.Write | c.Cas | c.Delete | c.Append | c.Touch | c.Extend | c.Prepend | c.Increment | c.Fetch
+TAGS = "x-amz-tagging"
 PATH_TOO_LONG = Invalid(Reason.PATH_TOO_LONG, (1024,))
 
 
@@ -130,11 +132,13 @@ class Applied:
 
 @attrs.frozen(slots=True)
 class Moment:
-    """The last version and the kept versions, from one log index until the next moment."""
+    """The last version, the kept versions and what is public, from one log index until the next moment."""
 
     index: int
     version: int
     kept: KeptModel
+    buckets: Mapping[bytes, bytes] = attrs.Factory(dict)
+    has_users: bool = False
 
     def oldest(self, name: bytes, at: int, *, is_prefix: bool) -> int:
         """Return 0 if a file or a prefix has to be readable at a version, and else from which one on it has to be."""
@@ -182,6 +186,9 @@ class FilesModel:
         self.transactions: list[range] = []
         """The versions that were given out together. A single change or expiry is a transaction of its own."""
         self.kept = KeptModel()
+        self.buckets: Mapping[bytes, bytes] = {}
+        """The settings of each bucket that has any. The mapping is replaced, never changed."""
+        self._has_new_tags = False
         self._moments = [Moment(0, 0, KeptModel())]
         self._effects: list[Effect] = []
         """The changes of the present proposal that rules apply to."""
@@ -239,18 +246,21 @@ class FilesModel:
 
     def _note_moment(self, index: int) -> None:
         last = self._moments[-1]
-        if (last.version, last.kept) != (self.version, self.kept):
+        now = Moment(last.index, self.version, self.kept, self.buckets, bool(self.users.credentials))
+        if now != last or self._has_new_tags:
             if last.index == index:
                 self._moments.pop()  # States within an entry are invisible.
-            self._moments.append(Moment(index, self.version, self.kept.copy() if last.kept != self.kept else last.kept))
+            kept = self.kept.copy() if last.kept != self.kept else last.kept
+            self._moments.append(attrs.evolve(now, index=index, kept=kept))
+            self._has_new_tags = False
 
     def moments_since(self, index: int) -> list[Moment]:
         """Return the moment after an entry, and all later ones."""
         return self._moments[bisect_right(self._moments, index, key=lambda moment: moment.index) - 1 :]
 
-    def kept_at(self, index: int) -> KeptModel:
-        """Return the rules and kept versions after an entry."""
-        return self._moments[bisect_right(self._moments, index, key=lambda moment: moment.index) - 1].kept
+    def moment_at(self, index: int) -> Moment:
+        """Return the moment after an entry."""
+        return self._moments[bisect_right(self._moments, index, key=lambda moment: moment.index) - 1]
 
     def files_at(self, prefix: bytes, at: int) -> dict[bytes, FileState]:
         """Return the files with a prefix after the transaction that has a version, whether or not they were kept."""
@@ -293,7 +303,7 @@ class FilesModel:
     def _denial(self, credential: int, proposal: Proposal) -> Outcome | None:
         """Return the outcome if the client lacks a permission. All may read, and only the operator administers."""
         for position, command in enumerate(proposal.commands):
-            needs_admin = isinstance(command, c.SetRule | c.Purge | c.DeleteVersion)
+            needs_admin = isinstance(command, c.SetRule | c.Purge | c.DeleteVersion | c.SetBucket)
             may_write = all(self.users.may_write(self._client, credential, name) for name in _written_by(command))
             if not may_write or (needs_admin and not self.users.may_administer(credential)):
                 return Aborted(DENIED, position) if proposal.is_transaction else DENIED
@@ -424,6 +434,10 @@ class FilesModel:
                 return self.users.set(command.name, is_new=not command.exists, text=bytes_in(command))
             case c.RemoveUser():
                 return self.users.remove(command.name)
+            case c.SetBucket():
+                return self._set_bucket(command)
+            case c.SetTags():
+                return self._set_tags(index, command)
             case c.SetQuota():
                 self._quotas[command.name] = command.bytes_max, command.files_max
             case c.ForgetContent():
@@ -469,6 +483,37 @@ class FilesModel:
         appends = isinstance(command, (c.Append, c.Extend))
         new = FileState(0, 0, old.content + content if appends else content, deadline_us, 0, flags, kept, self._date_us)
         return self._record(index, EventKind.APPEND if appends else EventKind.WRITE, name, new, content)
+
+    def _set_bucket(self, command: c.SetBucket) -> int | Error:
+        checksum = zlib.crc32(self.buckets.get(command.name, b""))
+        if command.if_checksum not in (ANY_VERSION, checksum):
+            return WrongVersion(checksum)
+        self.buckets = {name: text for name, text in {**self.buckets, command.name: bytes_in(command)}.items() if text}
+        return 0
+
+    def _set_tags(self, index: int, command: c.SetTags) -> int | Error:
+        """Change the tags of a version. They belong to the version, so its past has the new ones too."""
+        name, current, tags = command.name, self.past[command.name][-1], bytes_in(command).decode()
+        file = self.kept.version_of(
+            name, current.version if command.version == ANY_VERSION else command.version, current
+        )
+        if file is None:
+            return NOT_FOUND
+        attributes = tuple(
+            sorted(pair for pair in (dict(file.attributes) | {TAGS: tags}).items() if pair != (TAGS, ""))
+        )
+        entry, self._has_new_tags = self.kept.find(name, file.version), True
+        if file is current:
+            self._become(index, name, attrs.evolve(file, attributes=attributes), file.version)
+        else:
+            tagged = attrs.evolve(file, attributes=attributes)
+            self.kept.entries[name] = tuple(
+                it._replace(file=tagged) if it is entry else it for it in self.kept.of(name)
+            )
+        for version in {file.version, entry.id if entry else file.version} & self.changes.keys():
+            change = self.changes[version]
+            self.changes[version] = change._replace(left=attrs.evolve(change.left, attributes=attributes))
+        return file.version
 
     def _copy_or_rename(self, index: int, command: c.Copy | c.Rename) -> int | Error:
         file = self.past[command.name][-1]
@@ -687,7 +732,9 @@ def _written_by(command: Command) -> tuple[bytes, ...]:
         return command.name, command.target
     if isinstance(command, c.Copy | c.CopyPart | c.CopyVersion):
         return (command.target,)
-    return (command.name,) if isinstance(command, _Change | c.DeleteAll | UploadCommand | KeptCommand) else ()
+    return (
+        (command.name,) if isinstance(command, _Change | c.DeleteAll | c.SetTags | UploadCommand | KeptCommand) else ()
+    )
 
 
 def _refusal(command: _Change | c.Check, old: FileState) -> Error | None:

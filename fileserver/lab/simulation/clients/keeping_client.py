@@ -6,9 +6,11 @@ import json
 from collections.abc import Callable
 from functools import partial
 
+import attrs
+
 from fileserver.lab.replies import Reply
 from fileserver.lab.simulation.checks.consistency import Listed
-from fileserver.lab.simulation.checks.model import FilesModel, Moment
+from fileserver.lab.simulation.checks.model import TAGS, FilesModel, Moment
 from fileserver.lab.simulation.checks.requests import Violation, unescaped
 from fileserver.lab.simulation.clients.line_client import described, gives_reason
 from fileserver.lab.simulation.clients.request_source import FOLDERS
@@ -128,10 +130,10 @@ class KeepingClient(ScriptedClient):
         environment.events[requests[-1].split()[0].decode()] += isinstance(applied.result, int)
         environment.consistency.saw_index(applied.index)
 
-    def _query(self, request: bytes, is_true: Callable[[Reply, Moment], bool]) -> Script[None]:
+    def _query(self, request: bytes, is_true: Callable[[Reply, Moment], bool], replies: int = 1) -> Script[None]:
         consistency, cluster = self._environment.consistency, self._environment.cluster
         known_index = consistency.known_index
-        reply = yield from self._ask(request + b"\r\n")
+        reply = yield from self._ask(request + b"\r\n", replies)
         if reply is None or cluster is not self._environment.cluster:
             return
         for moment in self._model.moments_since(known_index):
@@ -169,7 +171,12 @@ def _is_listing(model: FilesModel, prefix: bytes, at: int, with_folders: bool, r
             date_us = file.modified_us or model.first_date_us
             expected[name] = Listed(name, file.version, len(file.content), 0, file.attributes, date_us)
     shown = [described(line, with_exptime=False) for line in reply.content.splitlines()]
-    return shown == [expected[name] for name in sorted(expected, key=unescaped)]
+    return [*map(_untagged, shown)] == [_untagged(expected[name]) for name in sorted(expected, key=unescaped)]
+
+
+def _untagged(listed: Listed) -> Listed:
+    """Leave out the tags, of which the record of changes has only the newest. `check_rows` compares them."""
+    return attrs.evolve(listed, attributes=tuple(pair for pair in listed.attributes or () if pair[0] != TAGS))
 
 
 def _are_versions(model: FilesModel, name: bytes, reply: Reply, moment: Moment) -> bool:

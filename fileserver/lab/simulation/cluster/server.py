@@ -800,12 +800,16 @@ class SimulatedServer:
 
     # For clients
 
-    def connect(self, client: Callable[[bytes], None], *, memcached: bool = False) -> AnyConnection:
-        """Connect a client. It is called with replies, and with no bytes when the connection is lost."""
+    def connect(
+        self, client: Callable[[bytes], None], *, memcached: bool = False, is_relayed: bool = False
+    ) -> AnyConnection:
+        """Connect a client or the gateway. It is called with replies, and with no bytes when the connection is lost."""
         new = partial(_StrictMemcached, allow_flush=False) if memcached else _StrictLine
         connection: AnyConnection = new(
             self.service, lambda: self._updated.append(connection), "127.0.0.1", self.options.max_file_bytes
         )
+        if isinstance(connection, _StrictLine):
+            connection.is_relayed = is_relayed
         self._clients[connection] = client
         return connection
 

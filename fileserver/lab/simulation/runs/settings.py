@@ -35,6 +35,8 @@ LARGE_CONTENT: Final = 0.4
 """In this share of the runs, much of the content is large."""
 KEPT_VERSIONS: Final = 0.28
 """In this share of the runs that don't have thousands of files, rules keep versions."""
+BUCKETS: Final = 0.25
+"""In this share of those that also have folders, buckets have settings and files have tags."""
 
 
 class BadSetting(ValueError):
@@ -240,6 +242,7 @@ SETTINGS: Mapping[str, Setting] = {
         Setting("careless", _Part.LOAD, "careless", _Whole(0, 1_000)),
         Setting("uploaders", _Part.LOAD, "uploaders", _Whole(0, 1_000)),
         Setting("keepers", _Part.LOAD, "keepers", _Whole(0, 1_000)),
+        Setting("publishers", _Part.LOAD, "publishers", _Whole(0, 1_000)),
         Setting("verifiers", _Part.LOAD, "verifiers", _Whole(0, 1_000)),
     )
 }
@@ -263,6 +266,8 @@ def draw(seed: int) -> Scenario:
             options = attrs.evolve(options, faults=(*options.faults, kind))
     if Random(f"kept versions {seed}").random() < KEPT_VERSIONS and not load.initial_files:
         load = attrs.evolve(load, keepers=2)
+    if Random(f"buckets {seed}").random() < BUCKETS and load.folders and not load.initial_files:
+        load = attrs.evolve(load, publishers=2)
     rng = Random(f"blobs {seed}")
     options = options.with_tiny_blobs(rng)
     if rng.random() < LARGE_CONTENT and not load.initial_files:

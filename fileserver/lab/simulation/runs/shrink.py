@@ -37,6 +37,7 @@ CALM: Mapping[str, Value] = {
     "verifiers": 0,
     "uploaders": 0,
     "keepers": 0,
+    "publishers": 0,
     "old-servers": 0.0,
     "files": 1,
     "snapshot-log-bytes": 64 << 20,
