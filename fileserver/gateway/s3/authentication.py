@@ -18,7 +18,14 @@ from fileserver.client.errors import NoSuchFileError
 from fileserver.client.session import expect
 from fileserver.gateway.http.messages import Request
 from fileserver.gateway.s3.errors import S3Error
-from fileserver.gateway.s3.signatures import ChunkVerifier, check_expiry, headers_in_query, is_signed, signature_of
+from fileserver.gateway.s3.signatures import (
+    ChunkVerifier,
+    FormSignature,
+    check_expiry,
+    headers_in_query,
+    is_signed,
+    signature_of,
+)
 from fileserver.gateway.sessions import Identity, RequestSession, Sessions
 from fileserver.model.answers import Done, Key
 from fileserver.model.queries import GetKey
@@ -59,10 +66,7 @@ class Authenticator:
         """
         request.is_from_stranger = True
         if not is_signed(request):
-            if not request.has_arrived:
-                await self._look_up(ANYONE)  # How much the sender may send depends on whether there are users.
-            session = self._sessions.open(Identity(request.address, request.certified_user))
-            sender = Sender(session, request.certified_user.decode("utf-8", "replace"))
+            sender = await self._without_signature(request)
         elif fresh:
             sender = await self._verify_afresh(request)
         else:
@@ -75,13 +79,25 @@ class Authenticator:
             request.headers = headers_in_query(request) | request.headers
         return sender
 
-    def _verify(self, request: Request) -> Sender:
-        """Check a signature against what is known about the users."""
+    async def authenticate_form(self, request: Request, signature: FormSignature | None) -> Sender:
+        """Return the sender of a form. A signature in its headers or query doesn't count. Raises as `authenticate`."""
+        sender = await (self._verify_afresh(request, signature) if signature else self._without_signature(request))
+        request.is_from_stranger = self._has_users and not sender.user
+        return sender
+
+    async def _without_signature(self, request: Request) -> Sender:
+        if not request.has_arrived:
+            await self._look_up(ANYONE)  # How much the sender may send depends on whether there are users.
+        session = self._sessions.open(Identity(request.address, request.certified_user))
+        return Sender(session, request.certified_user.decode("utf-8", "replace"))
+
+    def _verify(self, request: Request, of_form: FormSignature | None = None) -> Sender:
+        """Check the signature of a request, or that of its form, against what is known about the users."""
         if not self._has_users:
             check_expiry(request, time.time())
             identity = Identity(request.address, request.certified_user, b"", WITHOUT_USERS)
             return Sender(self._sessions.open(identity))
-        signature = signature_of(request, time.time())
+        signature = of_form or signature_of(request, time.time())
         name = signature.access_key.encode("latin-1")
         key = self._keys.get(name)
         if key is None:
@@ -91,11 +107,11 @@ class Authenticator:
         session = self._sessions.open(Identity(request.address, b"", name, key.credential))
         return Sender(session, name.decode(), chunks)
 
-    async def _verify_afresh(self, request: Request) -> Sender:
-        name = _claimed_user(request)
+    async def _verify_afresh(self, request: Request, of_form: FormSignature | None = None) -> Sender:
+        name = _claimed_user(request, of_form)
         await self._look_up(name or ANYONE)  # The answer for anyone tells whether there are users.
         try:
-            return self._verify(request)
+            return self._verify(request, of_form)
         except S3Error:
             if self._is_audited:
                 report = ReportSignature(name or b"-", request.address.encode() or b"-")
@@ -120,10 +136,10 @@ class Authenticator:
             self._keys[name] = expect(Key, answer)
 
 
-def _claimed_user(request: Request) -> bytes:
+def _claimed_user(request: Request, of_form: FormSignature | None) -> bytes:
     """Return the access key of a request; empty if the signature is malformed or no user can have that name."""
     try:
-        name: bytes = CLIENT.parse(signature_of(request, time.time()).access_key.encode("latin-1"))
+        name: bytes = CLIENT.parse((of_form or signature_of(request, time.time())).access_key.encode("latin-1"))
     except (S3Error, LineError):
         return b""
     return name

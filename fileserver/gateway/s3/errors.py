@@ -17,6 +17,7 @@ _CODES: Final = {
     307: "TemporaryRedirect",
     400: """AuthorizationHeaderMalformed AuthorizationQueryParametersError BadDigest EntityTooLarge EntityTooSmall
         IllegalVersioningConfigurationException
+        InvalidPolicyDocument MalformedPOSTRequest MaxPostPreDataLengthExceededError
         IncompleteBody InvalidArgument InvalidBucketName InvalidDigest InvalidPart InvalidPartOrder InvalidRequest
         InvalidStorageClass InvalidURI KeyTooLongError MalformedTrailerError MalformedXML MaxMessageLengthExceeded
         MetadataTooLarge RequestHeaderSectionTooLarge RequestTimeout XAmzContentSHA256Mismatch""",

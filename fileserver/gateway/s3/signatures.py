@@ -1,10 +1,11 @@
-"""Amazon's signatures, versions 4 and 2, in headers and in presigned URLs. Pure: secrets and the time are passed in."""
+"""Amazon's signatures, versions 4 and 2, in headers, presigned URLs and forms. Pure: secrets and time are passed in."""
 
 from __future__ import annotations
 
 import hmac
 import re
 from base64 import b64encode
+from collections.abc import Mapping
 from contextlib import suppress
 from datetime import UTC, datetime
 from email.utils import mktime_tz, parsedate_tz
@@ -29,6 +30,8 @@ _V4_PARAMETERS: Final = tuple(
     f"X-Amz-{name}" for name in ("Algorithm", "Credential", "SignedHeaders", "Signature", "Date", "Expires")
 )
 _V2_PARAMETERS: Final = ("AWSAccessKeyId", "Signature", "Expires")
+_V4_FIELDS: Final = ("x-amz-algorithm", "x-amz-credential", "x-amz-date", "x-amz-signature")
+_V2_FIELDS: Final = ("awsaccesskeyid", "signature")
 _V2_SIGNED_PARAMETERS: Final = re.compile(
     "accelerate|acl|analytics|cors|delete|inventory|lifecycle|location|logging|metrics|notification|object-lock"
     "|partNumber|policy|replication|requestPayment|restore|select|select-type|tagging|torrent|uploadId|uploads"
@@ -38,7 +41,7 @@ _is_presigned: Final = re.compile(
     rb"(?:^|&)(?:X-Amz-(?:Algorithm|Credential|Signature)|AWSAccessKeyId|Signature)="
 ).search
 _is_moved_header: Final = re.compile("(?i)x-amz-|content-(?!length)|cache-control").match
-_is_header_name: Final = re.compile(r"[-!#$%&'*+.^_`|~0-9a-z]+").fullmatch
+is_header_name: Final = re.compile(r"[-!#$%&'*+.^_`|~0-9a-z]+").fullmatch
 _has_control_character: Final = re.compile(r"[\x00-\x08\x0a-\x1f\x7f]").search
 _is_timestamp: Final = re.compile(r"[0-9]{8}T[0-9]{6}Z").fullmatch
 _is_number: Final = re.compile(r"-?[0-9]{1,18}").fullmatch
@@ -143,10 +146,31 @@ class SignatureV2:
         text = ""
         for resource in (f"{path}/", path) if path.count("/") == 1 else (path,):  # Some sign a bucket as /bucket/.
             text = "\n".join((*lines, resource + suffix))
-            expected = b64encode(hmac.digest(secret, text.encode("latin-1"), "sha1"))
-            if hmac.compare_digest(expected, self._signature.encode("latin-1")):
+            if _is_signature_v2(self._signature, secret, text):
                 return
         raise _mismatch(AWSAccessKeyId=self.access_key, StringToSign=text, SignatureProvided=self._signature)
+
+
+@attrs.define(slots=True)
+class FormSignature:
+    """A well-formed signature of a form's policy. The policy says when it expires."""
+
+    access_key: str
+    _signature: str
+    _policy: str
+    _scope: str | None = None
+    """None in version 2."""
+
+    def verify(self, _request: Request, secret: bytes) -> None:
+        """Check the signature. Raises S3Error."""
+        if self._scope is None:
+            is_right = _is_signature_v2(self._signature, secret, self._policy)
+        else:
+            is_right = _is_signature_v4(self._signature, _signing_key(secret, self._scope), self._policy)
+        if not is_right:
+            raise _mismatch(
+                AWSAccessKeyId=self.access_key, StringToSign=self._policy, SignatureProvided=self._signature
+            )
 
 
 Signature: TypeAlias = SignatureV4 | SignatureV2
@@ -175,6 +199,26 @@ def signature_of(request: Request, now: float) -> Signature:
         raise _bad_authorization(f"Authorization must be a signature of the type {_ALGORITHM} or AWS.")
     _checked_time(request, now)
     return SignatureV2(access_key, signature, "" if "x-amz-date" in request.headers else request.headers["date"])
+
+
+def form_signature(fields: Mapping[str, str]) -> FormSignature | None:
+    """Return the signature in a form's fields, which have lower-case names; None without one. Raises S3Error."""
+    is_v4 = "x-amz-credential" in fields or "x-amz-signature" in fields
+    if not is_v4 and fields.keys().isdisjoint(_V2_FIELDS):
+        return None
+    names = ("policy", *(_V4_FIELDS if is_v4 else _V2_FIELDS))
+    if missing := next((name for name in names if name not in fields), None):
+        raise S3Error("InvalidArgument", f"A signed form needs the field {missing} before file.", ArgumentName=missing)
+    policy, *values = (fields[name].encode().decode("latin-1") for name in names)
+    if not is_v4:
+        return FormSignature(values[0], values[1], policy)
+    algorithm, credential, timestamp, signature = values
+    if algorithm != _ALGORITHM:
+        raise S3Error("InvalidArgument", f"x-amz-algorithm must be {_ALGORITHM}.", ArgumentName="x-amz-algorithm")
+    if _parse_timestamp(timestamp) is None:
+        raise S3Error("InvalidArgument", "x-amz-date must be like 20260131T235959Z.", ArgumentName="x-amz-date")
+    access_key, scope = _split_credential(credential, timestamp, "InvalidArgument")
+    return FormSignature(access_key, signature, policy, scope)
 
 
 def check_expiry(request: Request, now: float) -> None:
@@ -258,7 +302,7 @@ def _query_of(request: Request) -> Query:
 
 def _headers_in(query: Query) -> dict[str, str]:
     headers = {name.lower(): value for name, value in query if _is_moved_header(name) and name not in _V4_PARAMETERS}
-    if not all(_is_header_name(name) and not _has_control_character(value) for name, value in headers.items()):
+    if not all(is_header_name(name) and not _has_control_character(value) for name, value in headers.items()):
         raise S3Error("InvalidArgument", "A header in the query has a character that no header can have.")
     return headers
 
@@ -321,6 +365,11 @@ def _signing_key(secret: bytes, scope: str) -> bytes:
 def _is_signature_v4(signature: str, key: bytes, text: str) -> bool:
     expected = hmac.digest(key, text.encode("latin-1"), "sha256").hex()
     return signature.isascii() and hmac.compare_digest(expected, signature)
+
+
+def _is_signature_v2(signature: str, secret: bytes, text: str) -> bool:
+    expected = b64encode(hmac.digest(secret, text.encode("latin-1"), "sha1"))
+    return hmac.compare_digest(expected, signature.encode("latin-1"))
 
 
 def _spellings(raw_path: bytes) -> tuple[str, ...]:

@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Sequence
 from functools import partial
 from typing import Final, NamedTuple, TypeAlias
 
 from fileserver.gateway.http.conditions import HEADERS as CONDITION_HEADERS
-from fileserver.gateway.http.messages import Response
+from fileserver.gateway.http.messages import Request, Response
 from fileserver.gateway.s3.api import (
     buckets,
     deletions,
@@ -23,7 +23,7 @@ from fileserver.gateway.s3.api import (
     versioning,
     versions,
 )
-from fileserver.gateway.s3.api.call import OWNER_ID, S3Call, invalid_argument
+from fileserver.gateway.s3.api.call import OWNER_ID, Location, S3Call, invalid_argument
 from fileserver.gateway.s3.api.conditions import COPY_SOURCE
 from fileserver.gateway.s3.errors import S3Error
 from fileserver.model.keeping.kept import NULL_ID
@@ -35,6 +35,11 @@ class _Route(NamedTuple):
     handler: Handler
     headers: tuple[str, ...] = ()
     """The guarded headers that the handler evaluates."""
+
+
+async def _refuse_other_than_form(_call: S3Call) -> Response:
+    why = "Bucket POST must be of the enclosure-type multipart/form-data"
+    raise S3Error("PreconditionFailed", "Send the form with enctype multipart/form-data.", Condition=why)
 
 
 _ON_WRITE: Final = ("if-match", "if-none-match", "if-unmodified-since")
@@ -53,6 +58,7 @@ _ROUTES: Final = {
     "GET bucket lifecycle": _Route(lifecycle.get_lifecycle),
     "PUT bucket lifecycle": _Route(lifecycle.put_lifecycle),
     "DELETE bucket lifecycle": _Route(lifecycle.delete_lifecycle),
+    "POST bucket": _Route(_refuse_other_than_form),  # The app takes forms to `forms.post_object`.
     "POST bucket delete": _Route(deletions.delete_objects),
     "GET object": _Route(downloads.get_object, _ON_READ),
     "HEAD object": _Route(downloads.get_object, _ON_READ),
@@ -117,7 +123,7 @@ def handler_for(call: S3Call) -> Handler:
     subresources = _subresources(call) if call.query else ()
     route = _ROUTES.get(" ".join((method, kind, *subresources)))
     if route is None or request.method not in _METHODS:
-        if request.method in _METHODS and (subresources or (method, kind) == ("POST", "bucket")):
+        if request.method in _METHODS and subresources:
             raise S3Error(
                 "NotImplemented", f"{request.method} ?{'&'.join(subresources)} isn't supported on this {kind}."
             )
@@ -137,6 +143,12 @@ def handler_for(call: S3Call) -> Handler:
             if not is_default:
                 raise S3Error("NotImplemented", f"The header {name} isn't supported in this request.", Header=name)
     return route.handler
+
+
+def is_form(request: Request, target: Location, query: Iterable[str]) -> bool:
+    """Return whether a POST is a form, whose sender is known only when its fields have arrived."""
+    is_multipart = request.headers.get("content-type", "").lower().startswith("multipart/form-data")
+    return is_multipart and bool(target.bucket) and not target.key and all(map(_is_harmless, query))
 
 
 def _takes_version(method: str, kind: str, subresources: Sequence[str]) -> bool:
