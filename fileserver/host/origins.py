@@ -5,7 +5,8 @@ Any web page can make its visitor's browser send requests to servers that only t
 
 - ``Sec-Fetch-Site`` and ``Origin`` say which site they come from. Browsers leave both out of a ``GET`` over plain HTTP
   to another machine. ``Referer`` and ``Accept`` still tell most of these requests, except for a link or a frame on a
-  page that hides where it is. They are only needed for ``/set`` and ``/delete``: pages can't see replies to others.
+  page that hides where it is. They are needed for ``/set`` and ``/delete``, and for S3's objects, which a page
+  could show or run. Pages can't see other replies.
 - A site's owner can point its name to one of our servers after the page has loaded (DNS rebinding). The page then looks
   like one of that server, but ``Host`` has a name that isn't ours.
 
@@ -31,13 +32,13 @@ from fileserver.config.addresses import ALL_INTERFACES, ip_of
 
 _LOOPBACK: Final = frozenset({"localhost", "127.0.0.1", "::1"})
 _CHANGING_GETS: Final = frozenset({"/set", "/delete"})
+_EMBEDDED: Final = frozenset({"object", "embed"})
 _match_host: Final = re.compile(r"(?:\[([^\]]*)\]|([^:]*))(?::[0-9]*)?").fullmatch
 _find_forwarded_host: Final = re.compile(r'(?:^|;) ?host="?([^";]*)', re.IGNORECASE).search
 _FOREIGN: Final = (
     "pages of other sites can't use this cluster; open its own page at /, or use a program such as curl. "
     "A proxy has to pass on the Host header with its port, and its name has to be in http_hosts"
 )
-_FOREIGN_TO_S3: Final = "web pages can't use the S3 port, except to link to a presigned URL"
 _PATH_STYLE: Final = "If the name begins with a bucket, add only the rest, or make the client use path-style addresses"
 _ip_of: Final = lru_cache(maxsize=64)(ip_of)
 _find_signature: Final = re.compile(rb"(?:^|&)(?:X-Amz-)?Signature=").search
@@ -101,31 +102,17 @@ class Origins:
             return None  # A link from elsewhere to our page.
         return _FOREIGN
 
-    def s3_refusal(self, method: str, raw_query: bytes, headers: Mapping[str, str]) -> str | None:
-        """Return the `refusal` for the S3 port. That port has no page of its own, so browsers may only download.
-
-        Of what comes from other sites, only a presigned link that the user follows is accepted, since the page can't
-        see where it leads. A signature alone proves nothing, because a cluster without users accepts any.
-        """
-        host, site = headers.get("host", ""), headers.get("sec-fetch-site")
-        if (why := self.host_refusal(host)) and not self.bucket_in(host):
-            return f"{why}. {_PATH_STYLE}"
-        if "origin" in headers or (site is not None and method not in {"GET", "HEAD"}):
-            return _FOREIGN_TO_S3
-        if site in {None, "none", "same-origin"}:
-            return None
-        return None if headers.get("sec-fetch-mode") == "navigate" and _find_signature(raw_query) else _FOREIGN_TO_S3
+    def s3_host_refusal(self, host: str) -> str | None:
+        """Return the `host_refusal` for the S3 port, where a host may begin with a bucket."""
+        why = self.host_refusal(host)
+        return f"{why}. {_PATH_STYLE}" if why and not self.bucket_in(host) else None
 
     def _is_of_other_page(self, headers: Mapping[str, str]) -> bool:
         """Return whether a request without ``Sec-Fetch-Site`` and ``Origin`` comes from a page of another site."""
         referer = headers.get("referer")
         if referer is not None:
             return not self.is_own_url(referer, headers)
-        # A user who types an address wants to see a page. Images, styles and scripts are parts of a page.
-        accept = headers.get("accept", "text/html")
-        return "text/html" not in accept and (
-            "image/" in accept or headers.get("user-agent", "").startswith("Mozilla/")
-        )
+        return _is_part_of_page(headers)
 
     def is_own_url(self, url: str, headers: Mapping[str, str]) -> bool:
         """Return whether a URL in a request is at a server of this cluster, or where the request was sent."""
@@ -170,6 +157,36 @@ class Origins:
         if name in _LOOPBACK:
             return self._aliases | _LOOPBACK
         return self._aliases | {_host_name(host) if name in ALL_INTERFACES else name}
+
+
+def is_foreign_to_s3(method: str, raw_query: bytes, headers: Mapping[str, str]) -> bool:
+    """Return whether a page of another site has caused a request to the S3 port, which has no page of its own.
+
+    A presigned link that the user follows doesn't count, since the page can't see where it leads.
+    """
+    if "origin" in headers:
+        return True
+    site = headers.get("sec-fetch-site")
+    if method not in {"GET", "HEAD"}:
+        return site is not None
+    if site is not None:
+        # The events of <object> and <embed> tell the page whether an object exists.
+        is_link = headers.get("sec-fetch-mode") == "navigate" and headers.get("sec-fetch-dest") not in _EMBEDDED
+        return site not in {"none", "same-origin"} and not (is_link and _find_signature(raw_query))
+    if headers.get("authorization", "").startswith("AWS"):  # A page can't add this without sending its origin.
+        return False
+    if (referer := headers.get("referer")) is None:
+        return _is_part_of_page(headers)
+    is_link = "text/html" in headers.get("accept", "")
+    # The viewers of videos and PDFs name the object itself.
+    is_own = referer.partition("://")[2].partition("/")[0] == headers.get("host")
+    return not is_own and not (is_link and _find_signature(raw_query))
+
+
+def _is_part_of_page(headers: Mapping[str, str]) -> bool:
+    """Return whether a browser asks for an image, a script or the like. A user who types an address wants a page."""
+    accept = headers.get("accept", "text/html")
+    return "text/html" not in accept and ("image/" in accept or headers.get("user-agent", "").startswith("Mozilla/"))
 
 
 def _as_sent(name: str) -> str:

@@ -49,6 +49,10 @@ class Request:
     """Empty if the bucket is in the path."""
     is_from_stranger: bool = False
     """Whether the cluster has users, and the sender hasn't proved to be one."""
+    is_from_other_site: bool = False
+    """Whether a page of another site has caused this request to the S3 port."""
+    cors_document: str | None = None
+    """The CORS rules of the bucket, once they have been looked up for this request; empty if it has none."""
     cleanups: list[Callable[[], None]] = attrs.field(factory=list)
     """Called when the response has been sent, or can't be."""
 

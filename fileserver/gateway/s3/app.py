@@ -13,13 +13,17 @@ from fileserver.client.errors import ClientError, DeniedError, NotAppliedError
 from fileserver.config import ClusterConfig
 from fileserver.gateway.http.guard import Guard
 from fileserver.gateway.http.messages import Request, Response
+from fileserver.gateway.s3.api import cross_site
 from fileserver.gateway.s3.api.buckets import REGION
 from fileserver.gateway.s3.api.call import Location, S3Call, decoded
-from fileserver.gateway.s3.api.routing import handler_for
+from fileserver.gateway.s3.api.routing import handler_for, is_download
 from fileserver.gateway.s3.authentication import Authenticator
+from fileserver.gateway.s3.browsers import Browsers
 from fileserver.gateway.s3.bucket_rules import RuleCache
 from fileserver.gateway.s3.errors import S3Error, error_response, new_request_id, translated
+from fileserver.gateway.s3.signatures import is_signed
 from fileserver.gateway.sessions import Connect, Sessions
+from fileserver.host.origins import is_foreign_to_s3
 from fileserver.host.problems import Problem
 from fileserver.model.errors import Busy, Error, Reason, Redirect
 
@@ -49,18 +53,35 @@ class S3Api:
         self._rules: Final = RuleCache(rule_generation)
         self._config: Final = config
         self._guard: Final = guard
+        self._browsers: Final = Browsers(sessions)
         self._authenticator: Final = Authenticator(sessions, is_audited=config.audit_log)
 
     async def handle(self, request: Request) -> Response:
         """See `Api`."""
-        origins, headers = self._guard.origins, request.headers
-        await self._guard.check(partial(origins.s3_refusal, request.method, request.raw_query, headers))
-        if bucket := origins.bucket_in(headers.get("host", "")):
+        if not is_foreign_to_s3(request.method, request.raw_query, request.headers):
+            return await self._answer(request)
+        # A browser shows its certificate whichever page has caused the request.
+        request.is_from_other_site, request.certified_user = True, b""
+        try:
+            response = await self._answer(request)
+        except Exception as error:  # noqa: BLE001 - the page has to be able to read any error
+            response = self.error_response(error, request)
+        await self._browsers.add_headers(request, response)
+        return response
+
+    async def _answer(self, request: Request) -> Response:
+        origins, host = self._guard.origins, request.headers.get("host", "")
+        await self._guard.check(partial(origins.s3_host_refusal, host))
+        if bucket := origins.bucket_in(host):
             if not _is_bucket(bucket):
                 raise S3Error("InvalidBucketName", _BAD_BUCKET, BucketName=bucket)
             request.bucket_in_host = bucket
-        response = await self._execute_with_current_rights(request)
+        if request.method == "OPTIONS":
+            response = await self._browsers.preflight(request)
+        else:
+            response = await self._execute_with_current_rights(request)
         response.headers["x-amz-request-id"] = new_request_id()
+        response.headers["Vary"] = "Origin"  # Otherwise a cache would give this to a page that needs CORS headers.
         return response
 
     def error_response(self, error: Exception, request: Request | None) -> Response:
@@ -75,7 +96,9 @@ class S3Api:
             case _:
                 _logger.error("an S3 request has failed", exc_info=error)
                 found = S3Error("InternalError", f"The outcome is unknown: {Reason.BUG.text()}.")
-        return error_response(found, b"" if request is None else request.resource)
+        response = error_response(found, b"" if request is None else request.resource)
+        response.headers["Vary"] = "Origin"
+        return response
 
     async def _execute_with_current_rights(self, request: Request) -> Response:
         """Repeat a request that is denied, since the cached credentials may be outdated. It has changed nothing."""
@@ -97,6 +120,10 @@ class S3Api:
         request.cleanups.append(sender.session.close)
         query = _parse_query(request.raw_query) if request.raw_query else {}
         call = S3Call(request, sender, self._config, Location.parse(request.resource), query, self._rules)
+        if request.is_from_other_site:
+            if not (sender.user or fresh) and is_signed(request):  # The first user may have been added meanwhile.
+                return await self._execute(request, fresh=True)
+            await cross_site.admit(call, is_download=is_download(call))
         return await handler_for(call)(call)
 
     def _redirect(self, leader: str, request: Request) -> S3Error | None:

@@ -16,12 +16,12 @@ from fileserver.model.errors import Busy, Reason
 _CODES: Final = {
     307: "TemporaryRedirect",
     400: """AuthorizationHeaderMalformed AuthorizationQueryParametersError BadDigest EntityTooLarge EntityTooSmall
-        IllegalVersioningConfigurationException
+        BadRequest IllegalVersioningConfigurationException
         InvalidPolicyDocument MalformedPOSTRequest MaxPostPreDataLengthExceededError
         IncompleteBody InvalidArgument InvalidBucketName InvalidDigest InvalidPart InvalidPartOrder InvalidRequest
         InvalidStorageClass InvalidURI KeyTooLongError MalformedTrailerError MalformedXML MaxMessageLengthExceeded
         MetadataTooLarge RequestHeaderSectionTooLarge RequestTimeout XAmzContentSHA256Mismatch""",
-    403: "AccessDenied InvalidAccessKeyId QuotaExceeded RequestTimeTooSkewed SignatureDoesNotMatch",
+    403: "AccessDenied AccessForbidden InvalidAccessKeyId QuotaExceeded RequestTimeTooSkewed SignatureDoesNotMatch",
     404: """MetadataConfigurationNotFound MetadataTableConfigurationNotFound NoSuchAnnotation NoSuchBucket
         NoSuchBucketPolicy NoSuchCORSConfiguration NoSuchConfiguration NoSuchKey NoSuchLifecycleConfiguration
         NoSuchPublicAccessBlockConfiguration NoSuchTagSet NoSuchUpload NoSuchVersion NoSuchWebsiteConfiguration

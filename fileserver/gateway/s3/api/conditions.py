@@ -157,14 +157,20 @@ class Source(NamedTuple):
     """For the response."""
 
 
-async def copy_source(call: S3Call) -> Source:
-    """Look up the source of a copy, and check the conditions on it. Raises S3Error."""
-    headers = call.request.headers
-    path, _, query = headers[COPY_SOURCE].encode("latin-1").partition(b"?versionId=")
+def parse_copy_source(header: str) -> tuple[Location, int | None]:
+    """Return the object and the version id that a copy names. Raises S3Error."""
+    path, _, query = header.encode("latin-1").partition(b"?versionId=")
     wanted = versions.parse_id(decoded(query) or None)
     source = Location.parse(path.replace(b"+", b" "))  # As at Amazon. s5cmd relies on it.
     if not source.key:
-        raise invalid_argument(COPY_SOURCE, headers[COPY_SOURCE], "The copy source must have the form bucket/key.")
+        raise invalid_argument(COPY_SOURCE, header, "The copy source must have the form bucket/key.")
+    return source, wanted
+
+
+async def copy_source(call: S3Call) -> Source:
+    """Look up the source of a copy, and check the conditions on it. Raises S3Error."""
+    headers = call.request.headers
+    source, wanted = parse_copy_source(headers[COPY_SOURCE])
     conditions = Conditions.of(headers, f"{COPY_SOURCE}-")
     try:
         file, version = await versions.require_object(call, source, wanted)

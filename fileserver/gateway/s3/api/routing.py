@@ -11,6 +11,7 @@ from fileserver.gateway.http.conditions import HEADERS as CONDITION_HEADERS
 from fileserver.gateway.http.messages import Request, Response
 from fileserver.gateway.s3.api import (
     buckets,
+    cors,
     deletions,
     downloads,
     lifecycle,
@@ -55,6 +56,9 @@ _ROUTES: Final = {
     "GET bucket versions": _Route(version_listings.list_versions),
     "GET bucket versioning": _Route(versioning.get_versioning),
     "PUT bucket versioning": _Route(versioning.put_versioning),
+    "GET bucket cors": _Route(cors.get_cors),
+    "PUT bucket cors": _Route(cors.put_cors),
+    "DELETE bucket cors": _Route(cors.delete_cors),
     "GET bucket lifecycle": _Route(lifecycle.get_lifecycle),
     "PUT bucket lifecycle": _Route(lifecycle.put_lifecycle),
     "DELETE bucket lifecycle": _Route(lifecycle.delete_lifecycle),
@@ -149,6 +153,12 @@ def is_form(request: Request, target: Location, query: Iterable[str]) -> bool:
     """Return whether a POST is a form, whose sender is known only when its fields have arrived."""
     is_multipart = request.headers.get("content-type", "").lower().startswith("multipart/form-data")
     return is_multipart and bool(target.bucket) and not target.key and all(map(_is_harmless, query))
+
+
+def is_download(call: S3Call) -> bool:
+    """Return whether a request is a GetObject or HeadObject of the current version."""
+    is_read = call.request.method in ("GET", "HEAD") and bool(call.target.key)
+    return is_read and "versionId" not in call.query and _subresources(call) in ([], ["partNumber"])
 
 
 def _takes_version(method: str, kind: str, subresources: Sequence[str]) -> bool:
