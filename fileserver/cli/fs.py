@@ -45,6 +45,7 @@ from fileserver.cli.fs_commands.files.history import explaining_absence, log, ve
 from fileserver.cli.fs_commands.files.listing import info, list_files, ls, stat
 from fileserver.cli.fs_commands.files.organizing import cp, mkdir, mv, rm
 from fileserver.cli.fs_commands.files.reverting import revert
+from fileserver.cli.fs_commands.files.sharing import share
 from fileserver.cli.fs_commands.files.sync import get, put
 from fileserver.cli.fs_commands.files.targets import warn_of_odd_name
 from fileserver.cli.fs_commands.files.text_output import NotText, TextOutput
@@ -61,7 +62,7 @@ from fileserver.local_cluster.registry import default_servers
 from raftnode.network.tls.files import TlsFiles
 
 SECTIONS: Final = {
-    "Files and folders": ("ls", "cat", "put", "get", "cp", "mv", "rm", "mkdir", "du", "info"),
+    "Files and folders": ("ls", "cat", "put", "get", "cp", "mv", "rm", "mkdir", "du", "info", "share"),
     "Single files, for scripts": ("read", "write", "append", "cas", "delete", "touch", "stat", "list", "lock"),
     "History": ("log", "versions", "revert", "keep", "purge"),
     "Backups": ("backup", "restore", "copy"),
@@ -349,6 +350,7 @@ for command in (
     rm,
     mkdir,
     du,
+    share,
     versions,
     keep,
     purge,

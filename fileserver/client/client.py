@@ -18,6 +18,7 @@ from fileserver.client.core.driver import run
 from fileserver.client.core.servers import Auth
 from fileserver.client.dependents import Dependents
 from fileserver.client.dump import Dump
+from fileserver.client.links import DEFAULT_LINK_SECONDS
 from fileserver.client.local_file import Readable, Writable
 from fileserver.client.locks.contender import Contender, Terms, Waiters
 from fileserver.client.locks.election import Observer
@@ -231,6 +232,25 @@ class Client:
     def info(self, name: bytes | str, *, at: When | None = None) -> FileInfo:
         """Return all that is known about a file except its content. Raises NoSuchFileError."""
         return run(self._core.info(name, at=at))
+
+    def share(
+        self, name: bytes | str, *, expires_in_seconds: Seconds = DEFAULT_LINK_SECONDS, endpoint: str | None = None
+    ) -> str:
+        """Return a link to a file that works without signing in: a presigned URL of the S3 port.
+
+        The link stops working early if the user's key for S3 is replaced, or the user may no longer read the file. A
+        user without a key gets one, if it may make one.
+
+        Args:
+            name: the file, whose current content the link shows.
+            expires_in_seconds: how long the link works; at most 7 days.
+            endpoint: the URL at which the recipients reach the S3 port, such as a proxy's; by default a server's own.
+
+        Raises:
+            NoSuchFileError: there is no such file.
+            BadRequestError: the user has no key, or no server has an S3 address.
+        """
+        return run(self._core.share(name, expires_in_seconds=expires_in_seconds, endpoint=endpoint))
 
     def dir(
         self,

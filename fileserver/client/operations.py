@@ -24,12 +24,14 @@ from fileserver.client.arguments import (
     encode_prefix,
     keep_command,
     touch_command,
+    whole_seconds,
     write_command,
 )
 from fileserver.client.core.call import Call
 from fileserver.client.core.messages import expect, files_in, rule_set_in, versions_in
 from fileserver.client.core.session import Session
 from fileserver.client.errors import NoSuchFileError, UnsupportedError, VersionError
+from fileserver.client.links import DEFAULT_LINK_SECONDS, make_link
 from fileserver.client.local_file import Readable, Writable
 from fileserver.client.locks.election import read_leader
 from fileserver.client.past import explaining_gaps, find_instant, is_folder_name, version_at
@@ -212,6 +214,13 @@ class Operations:
             async with self._file_at(query.name, at) as then:
                 details = expect(Details, await self.session.call(replace(query, version=then)))
         return described(details.name, details.file)
+
+    async def share(
+        self, name: bytes | str, *, expires_in_seconds: Seconds = DEFAULT_LINK_SECONDS, endpoint: str | None = None
+    ) -> str:
+        """Return a link to a file that works without signing in."""
+        seconds, host = whole_seconds("expires_in_seconds", expires_in_seconds), self.session.servers.addresses[0].host
+        return await make_link(self.session.call, encode_name(name), seconds, endpoint, host)
 
     async def dir(
         self,

@@ -114,7 +114,7 @@ class AsyncUsers:
 
     async def new_key(self, name: str) -> str:
         """Return a new secret key for S3, whose access key is the user's name. The old one stops working at once."""
-        key = secrets.token_hex(_KEY_BYTES)
+        key = random_key()
         await self._session.call(Proposal((SetKey(encode_client(name), key.encode()),)))
         return key
 
@@ -218,6 +218,11 @@ class Users:
     def set_quota(self, prefix: bytes | str, *, bytes_max: int = 0, files_max: int = 0) -> None:
         """Limit all files whose names begin with a prefix. 0 means any number; with both, there is no quota."""
         run(self._core.set_quota(prefix, bytes_max=bytes_max, files_max=files_max))
+
+
+def random_key() -> str:
+    """Return a new secret key for S3."""
+    return secrets.token_hex(_KEY_BYTES)
 
 
 def _permissions(*levels: Prefixes) -> list[bytes]:

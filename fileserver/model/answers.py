@@ -135,6 +135,13 @@ class Key:
 
 
 @value
+class Link:
+    """A URL at which anybody can read a file for a while."""
+
+    url: str = attrs.field(repr=False)
+
+
+@value
 class Quotas:
     """Quotas, with how much of them is used."""
 
@@ -176,6 +183,7 @@ Answer: TypeAlias = (
     | Users
     | Locations
     | Key
+    | Link
     | BucketSettings
     | Quotas
     | Status

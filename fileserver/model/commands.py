@@ -429,6 +429,14 @@ class SetKey:
     content: Content = attrs.field(repr=False)
 
 
+@command(53, "add key", since=3, needs_memory=False)
+class AddKey:
+    """Give a user a secret key for S3, unless it has one."""
+
+    name: Name
+    content: Content = attrs.field(repr=False)
+
+
 @command(14, "set quota")
 class SetQuota:
     """Limit the files whose names start with a prefix; 0 means no limit."""
@@ -624,6 +632,7 @@ Command: TypeAlias = (
     | SetUser
     | RemoveUser
     | SetKey
+    | AddKey
     | SetQuota
     | BeginImport
     | ImportFile

@@ -66,6 +66,12 @@ class Reason(Enum):
     NO_USER = "there is no user with this name"
     NO_ADMIN = "nobody would have admin permission for all files; give it to a user first"
 
+    # A link can't be made
+    LINK_EXPIRY = "a link lasts from 1 second to 7 days, which is the limit of S3's signatures"
+    BAD_ENDPOINT = "the endpoint must be a URL without a path, such as https://s3.example.com"
+    NO_KEY = "{} has no key for S3, with which links are signed: an admin can make one with bin/fs users key {}"
+    OPERATOR_HAS_NO_KEY = "the operator has no key for S3, with which links are signed: sign in as a user"
+
     # Permissions
     NO_PERMISSION = "this needs a permission: sign in, or ask an admin for it"
     WRONG_TOKEN = "there is no such user, or the token is wrong"

@@ -145,6 +145,16 @@ class MayWrite:
 
 
 @value
+class Share:
+    """Ask for a `Link` to a file, signed with the key of the client's user."""
+
+    name: Name
+    seconds: int
+    endpoint: bytes
+    """The URL at which the link's recipients reach an S3 port."""
+
+
+@value
 class ListQuotas:
     """Ask for the `Quotas` of the files that the client may read."""
 
@@ -274,6 +284,7 @@ SimpleQuery: TypeAlias = (
     | GetKey
     | GetBucket
     | MayWrite
+    | Share
     | ListQuotas
     | GetStatus
 )

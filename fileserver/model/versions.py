@@ -15,7 +15,8 @@ version  what is new
 3        the history has a budget for large content, to which `ForgetContent` is limited; `ForgetDeleted`; limits for
          the pieces of a file and the work of a proposal; renamed files have the date of the rename as well;
          snapshots have large files in columns; stagings have deadlines; `StageBlob`, and batches that name blobs;
-         quotas count whole blobs; rules that keep versions, and lifecycle rules; the settings of buckets; `SetTags`
+         quotas count whole blobs; rules that keep versions, and lifecycle rules; the settings of buckets; `SetTags`;
+         `AddKey`
 =======  ==========================================================================================================
 """
 

@@ -24,6 +24,7 @@ from fileserver.model.answers import (
     FoundInstant,
     FoundVersion,
     Key,
+    Link,
     Locations,
     LostFile,
     Metadata,
@@ -180,6 +181,8 @@ def _encode_other_answer(answer: Answer) -> bytes | Sequence[Piece]:  # noqa: C9
             return _sized(b"BLOBS", [b"%d %d %d %d %d %d\n" % (it.offset, *it.blob_id, *it[2:]) for it in extents])
         case Key(credential, secret):
             return b"KEY %d %b\r\n" % (credential, secret)
+        case Link(url):
+            return _sized(b"LINK", [url.encode()])
         case BucketSettings():
             return _sized(b"BUCKET", [answer.encoded])
         case Quotas(quotas):

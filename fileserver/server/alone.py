@@ -169,6 +169,7 @@ class AloneBackend:
             "bytes": store.bytes,
             "space": {"kept_versions": store.kept.versions, "kept_bytes": store.kept.charged_bytes},
             "max_file_bytes": self._max_file_bytes,
+            "s3_url": None,
             "clock": self.clock_us() / MICROSECONDS,
             "state_hash": store.state_hash(),
             "memory_full": self.memory.refusal is not None,

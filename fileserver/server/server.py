@@ -127,7 +127,7 @@ async def serve(
         blob_directory = BlobDirectory(storage.filesystem, directory, storage.health)
         blobs = BlobStore(blob_directory, store, node, _blob_options(config), runtime, _log_event)
         backend = ClusterBackend(config, node, store, blobs, runtime, _date_us)
-        service = Service(backend, runtime.now_us, loop.wake, access, may_stop=config.allow_stop)
+        service = Service(backend, runtime.now_us, loop.wake, access, may_stop=config.allow_stop, config=config)
         listeners = {port: await _listen(listening.addresses.get(port)) for port in PORTS if port != "peer"}
 
         stopped_by_client = trio.Event()

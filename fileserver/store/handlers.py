@@ -12,6 +12,7 @@ from fileserver.model.commands import (
     FLUSHED_AT_ONCE,
     KEEP_EXPTIME,
     AbortUpload,
+    AddKey,
     Append,
     BeginImport,
     BeginUpload,
@@ -168,6 +169,8 @@ def handle(command: Command, changes: Changes) -> int | File:  # noqa: C901, PLR
             changes.note_new_permissions()
         case SetKey():
             changes.users.set_key(changes.rights, command.name, _parameters(command.content))
+        case AddKey():
+            changes.users.set_key(changes.rights, command.name, _parameters(command.content), replaces=False)
         case SetBucket():
             buckets = changes.administer_prefix(command.name).buckets
             buckets.replace(command.name, _parameters(command.content), command.if_checksum)

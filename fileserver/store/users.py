@@ -112,8 +112,8 @@ class UserTable:
         self.last_credential = max(self.last_credential, credential)
         self._put(user)
 
-    def set_key(self, rights: Rights, name: Name, key: bytes) -> None:
-        """Replace a user's key; with an empty one, remove it."""
+    def set_key(self, rights: Rights, name: Name, key: bytes, *, replaces: bool = True) -> None:
+        """Set a user's key; with an empty one, remove it. Unless this ``replaces``, an existing key stays."""
         old = self.by_name.get(name)
         if old is None:
             raise Refused(Invalid(Reason.NO_USER) if rights.admin else DENIED)
@@ -121,6 +121,8 @@ class UserTable:
             raise Refused(DENIED)
         if key and (name == ANYONE or not _is_key(key)):
             raise Refused(Invalid(Reason.BAD_KEY))
+        if old.key and not replaces:
+            return
         self.last_credential += bool(key)
         self._put(attrs.evolve(old, key_credential=self.last_credential if key else 0, key=key))
 

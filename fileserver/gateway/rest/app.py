@@ -17,7 +17,7 @@ from fileserver.gateway.rest import cors, problems
 from fileserver.gateway.rest.arguments import path_of_url
 from fileserver.gateway.rest.authentication import Authenticator, identity_of
 from fileserver.gateway.rest.responses import json_response
-from fileserver.gateway.rest.routes import commands, files, folders, history, lists, moves, rules, versions
+from fileserver.gateway.rest.routes import commands, files, folders, history, links, lists, moves, rules, versions
 from fileserver.gateway.rest.routes.openapi import DESCRIPTION
 from fileserver.gateway.rest.routes.pages import ClusterStates, Page
 from fileserver.gateway.sessions import Connect, RequestSession, Sessions
@@ -72,6 +72,7 @@ class RestApi:
             "/deleted": _readable(versions.list_deleted),
             "/revert": {"POST": versions.revert_folder},
             "/revert/*": {"POST": versions.revert_file},
+            "/share/*": {"POST": links.share},
             "/rules": {**_readable(rules.list_rules), "PUT": rules.set_rule, "DELETE": rules.end_rule},
             "/log": _readable(lists.list_changes),
             "/log/*": _readable(history.read_change),

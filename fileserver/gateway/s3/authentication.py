@@ -28,6 +28,7 @@ from fileserver.gateway.s3.signatures import (
 )
 from fileserver.gateway.sessions import Identity, RequestSession, Sessions
 from fileserver.model.answers import Done, Key
+from fileserver.model.links import SECRET_OF_ANYONE
 from fileserver.model.queries import GetKey
 from fileserver.model.users import ANYONE, WITHOUT_USERS
 from fileserver.protocol.fields import CLIENT, LineError
@@ -99,6 +100,9 @@ class Authenticator:
             return Sender(self._sessions.open(identity))
         signature = of_form or signature_of(request, time.time())
         name = signature.access_key.encode("latin-1")
+        if name == ANYONE and of_form is None:  # A share link that only expires. Its sender is nobody in particular.
+            chunks = signature.verify(request, SECRET_OF_ANYONE)
+            return Sender(self._sessions.open(Identity(request.address)), "", chunks)
         key = self._keys.get(name)
         if key is None:
             why = "No user with this name has a key. An admin can make one with bin/fs users key NAME."

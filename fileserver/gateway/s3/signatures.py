@@ -9,7 +9,6 @@ from collections.abc import Mapping
 from contextlib import suppress
 from datetime import UTC, datetime
 from email.utils import mktime_tz, parsedate_tz
-from functools import lru_cache
 from hashlib import sha256
 from typing import Final, TypeAlias
 from urllib.parse import parse_qsl, quote, unquote_to_bytes
@@ -19,12 +18,18 @@ import attrs
 from fileserver.gateway.http.messages import Request
 from fileserver.gateway.s3.checksums import OF_EMPTY_CONTENT
 from fileserver.gateway.s3.errors import S3Error
+from fileserver.model.signing import (
+    ALGORITHM,
+    EXPIRES_SECONDS_MAX,
+    UNSIGNED_PAYLOAD,
+    canonical_query,
+    sign,
+    signing_key,
+    string_to_sign,
+)
 
 CONTENT_SHA256: Final = "x-amz-content-sha256"
-UNSIGNED_PAYLOAD: Final = "UNSIGNED-PAYLOAD"
-_ALGORITHM: Final = "AWS4-HMAC-SHA256"
 _SKEW_SECONDS_MAX: Final = 15 * 60
-_EXPIRES_SECONDS_MAX: Final = 7 * 24 * 3600
 _EMPTY_SHA256: Final = sha256().hexdigest()
 _V4_PARAMETERS: Final = tuple(
     f"X-Amz-{name}" for name in ("Algorithm", "Credential", "SignedHeaders", "Signature", "Date", "Expires")
@@ -70,7 +75,7 @@ class ChunkVerifier:
         self._verify("TRAILER", sha256(text.encode("latin-1")).hexdigest(), signature)
 
     def _verify(self, kind: str, hashes: str, signature: str) -> None:
-        text = f"{_ALGORITHM}-{kind}\n{self._time_and_scope}\n{self._previous}\n{hashes}"
+        text = f"{ALGORITHM}-{kind}\n{self._time_and_scope}\n{self._previous}\n{hashes}"
         if not _is_signature_v4(signature, self._key, text):
             raise _mismatch(StringToSign=text, SignatureProvided=signature)
         self._previous = signature
@@ -98,19 +103,18 @@ class SignatureV4:
             if unsigned := [name for name in unsigned if implied.get(name) != headers[name]]:
                 why = "The request has headers that aren't signed."
                 raise S3Error("AccessDenied", why, HeadersNotSigned=", ".join(unsigned))
-        encoded = sorted((_quote(name), _quote(value)) for name, value in query if name != "X-Amz-Signature")
         lines = [
-            "&".join([f"{name}={value}" for name, value in encoded]),
+            canonical_query([pair for pair in query if pair[0] != "X-Amz-Signature"]),
             *[f"{name}:{_trimmed(headers.get(name, ''))}" for name in names],
             "",
             self._signed_headers,
             self._payload_hash,
         ]
-        key, time_and_scope = _signing_key(secret, self._scope), f"{self._timestamp}\n{self._scope}"
+        key, time_and_scope = signing_key(secret, self._scope), f"{self._timestamp}\n{self._scope}"
         canonical = text = ""
         for path in _spellings(request.raw_path):
             canonical = "\n".join((request.method, path, *lines))
-            text = f"{_ALGORITHM}\n{time_and_scope}\n{sha256(canonical.encode('latin-1')).hexdigest()}"
+            text = string_to_sign(time_and_scope, canonical)
             if _is_signature_v4(self._signature, key, text):
                 is_streamed = self._payload_hash.startswith("STREAMING-")
                 return ChunkVerifier(key, time_and_scope, self._signature) if is_streamed else None
@@ -166,7 +170,7 @@ class FormSignature:
         if self._scope is None:
             is_right = _is_signature_v2(self._signature, secret, self._policy)
         else:
-            is_right = _is_signature_v4(self._signature, _signing_key(secret, self._scope), self._policy)
+            is_right = _is_signature_v4(self._signature, signing_key(secret, self._scope), self._policy)
         if not is_right:
             raise _mismatch(
                 AWSAccessKeyId=self.access_key, StringToSign=self._policy, SignatureProvided=self._signature
@@ -192,11 +196,11 @@ def signature_of(request: Request, now: float) -> Signature:
     if _is_presigned(request.raw_query):
         raise _bad_authorization("Sign either with the Authorization header or in the query, not both.")
     scheme, _, rest = authorization.partition(" ")
-    if scheme == _ALGORITHM:
+    if scheme == ALGORITHM:
         return _header_v4(request, rest, now)
     access_key, _, signature = rest.rpartition(":")
     if scheme != "AWS" or not access_key:
-        raise _bad_authorization(f"Authorization must be a signature of the type {_ALGORITHM} or AWS.")
+        raise _bad_authorization(f"Authorization must be a signature of the type {ALGORITHM} or AWS.")
     _checked_time(request, now)
     return SignatureV2(access_key, signature, "" if "x-amz-date" in request.headers else request.headers["date"])
 
@@ -213,8 +217,8 @@ def form_signature(fields: Mapping[str, str]) -> FormSignature | None:
     if not is_v4:
         return FormSignature(values[0], values[1], policy)
     algorithm, credential, timestamp, signature = values
-    if algorithm != _ALGORITHM:
-        raise S3Error("InvalidArgument", f"x-amz-algorithm must be {_ALGORITHM}.", ArgumentName="x-amz-algorithm")
+    if algorithm != ALGORITHM:
+        raise S3Error("InvalidArgument", f"x-amz-algorithm must be {ALGORITHM}.", ArgumentName="x-amz-algorithm")
     if _parse_timestamp(timestamp) is None:
         raise S3Error("InvalidArgument", "x-amz-date must be like 20260131T235959Z.", ArgumentName="x-amz-date")
     access_key, scope = _split_credential(credential, timestamp, "InvalidArgument")
@@ -261,12 +265,12 @@ def _presigned_v4(request: Request, parameters: dict[str, str], now: float) -> S
     if not all(name in parameters for name in _V4_PARAMETERS):
         raise S3Error(code, f"A presigned URL needs the parameters {', '.join(_V4_PARAMETERS)}.")
     algorithm, credential, signed_headers, signature, timestamp, expires = map(parameters.__getitem__, _V4_PARAMETERS)
-    if algorithm != _ALGORITHM:
-        raise S3Error(code, f"X-Amz-Algorithm must be {_ALGORITHM}.")
+    if algorithm != ALGORITHM:
+        raise S3Error(code, f"X-Amz-Algorithm must be {ALGORITHM}.")
     if (signed_at := _parse_timestamp(timestamp)) is None:
         raise S3Error(code, "X-Amz-Date must be like 20260131T235959Z.")
-    if not (_is_number(expires) and 0 <= int(expires) <= _EXPIRES_SECONDS_MAX):
-        raise S3Error(code, f"X-Amz-Expires must be from 0 to {_EXPIRES_SECONDS_MAX} seconds, which is a week.")
+    if not (_is_number(expires) and 0 <= int(expires) <= EXPIRES_SECONDS_MAX):
+        raise S3Error(code, f"X-Amz-Expires must be from 0 to {EXPIRES_SECONDS_MAX} seconds, which is a week.")
     access_key, scope = _split_credential(credential, timestamp, code)
     if signed_at > now + _SKEW_SECONDS_MAX:
         raise S3Error("AccessDenied", "Request is not valid yet", ServerTime=_iso(now))
@@ -354,17 +358,8 @@ def _iso(seconds: float) -> str:
 # Signing
 
 
-@lru_cache(maxsize=256)
-def _signing_key(secret: bytes, scope: str) -> bytes:
-    key = b"AWS4" + secret
-    for part in scope.encode("latin-1").split(b"/"):
-        key = hmac.digest(key, part, "sha256")
-    return key
-
-
 def _is_signature_v4(signature: str, key: bytes, text: str) -> bool:
-    expected = hmac.digest(key, text.encode("latin-1"), "sha256").hex()
-    return signature.isascii() and hmac.compare_digest(expected, signature)
+    return signature.isascii() and hmac.compare_digest(sign(key, text), signature)
 
 
 def _is_signature_v2(signature: str, secret: bytes, text: str) -> bool:
@@ -376,10 +371,6 @@ def _spellings(raw_path: bytes) -> tuple[str, ...]:
     """Return the path as it was sent, which some clients sign, and in the canonical form."""
     sent = raw_path.decode("latin-1")
     return (sent,) if _is_canonical_path(raw_path) else (sent, quote(unquote_to_bytes(raw_path)))
-
-
-def _quote(text: str) -> str:
-    return quote(text, safe="", encoding="latin-1")
 
 
 def _trimmed(value: str) -> str:

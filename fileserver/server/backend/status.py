@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 
 from fileserver import __version__
 from fileserver.build import build_id
@@ -33,7 +33,7 @@ def status_of(
 ) -> Mapping[str, object]:
     """Return the values, ready for JSON. ``clock_us`` is the cluster clock as this server extrapolates it."""
     raft = node.raft
-    failure = _failure(node, store, blobs)
+    failure, servers = _failure(node, store, blobs), status_of_members(node, config)
     return {
         "id": raft.server_id,
         "cluster": config.cluster,
@@ -62,8 +62,15 @@ def status_of(
         "space": _space_of(store, node),
         "content": _content_of(blobs),
         "members_index": raft.configuration_index,
-        "servers": status_of_members(node, config),
+        "servers": servers,
+        "s3_url": _s3_url(config, servers, raft.server_id if config.forward else raft.leader_id),
     }
+
+
+def _s3_url(config: ClusterConfig, servers: Sequence[Mapping[str, object]], preferred_id: int | None) -> str | None:
+    """Return the URL of an S3 port. A signature names its host, so a link doesn't survive a redirect to the leader."""
+    addresses = [each["s3"] for each in sorted(servers, key=lambda each: each["id"] != preferred_id) if each["s3"]]
+    return f"{'https' if config.tls_of('s3') else 'http'}://{addresses[0]}" if addresses else None
 
 
 def versions_of(store: Store, supported_version: int) -> Mapping[str, object]:

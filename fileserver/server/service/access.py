@@ -14,6 +14,7 @@ from typing import Final, TypeAlias
 from fileserver.model.commands import (
     DECLARATIONS,
     Aborted,
+    AddKey,
     Command,
     Copy,
     CopyVersion,
@@ -181,6 +182,8 @@ class AccessControl:
                     self._record(event, recipient, author, name=command.name or b"*")
                 elif isinstance(command, SetKey):
                     self._record("key set" if command.content else "key removed", recipient, author, name=command.name)
+                elif isinstance(command, AddKey):
+                    self._record("key added", recipient, author, name=command.name)
                 elif isinstance(command, SetRule):
                     limits = b"%d %d" % (command.age_us, command.versions)
                     state = RuleState(command.state).name.lower().encode()

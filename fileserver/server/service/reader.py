@@ -18,6 +18,7 @@ from fileserver.model.answers import (
     Files,
     FoundVersion,
     Key,
+    Link,
     Locations,
     Metadata,
     PartList,
@@ -50,6 +51,7 @@ from fileserver.model.queries import (
     ReadEntry,
     ReadMany,
     ReadRange,
+    Share,
     SignIn,
     SimpleQuery,
     Stat,
@@ -58,6 +60,7 @@ from fileserver.model.users import GET
 from fileserver.server.service.access import AccessControl
 from fileserver.server.service.backend import Backend
 from fileserver.server.service.caller import Caller, guarded
+from fileserver.server.service.links import LinkSigner
 from fileserver.store.kept.listings import find_version
 from fileserver.store.kept.past import Past
 
@@ -72,12 +75,13 @@ _LOCATED_MAX: Final = 5000
 class Reader:
     """Answers the queries whose answer comes in one piece."""
 
-    def __init__(self, backend: Backend, access: AccessControl, *, may_stop: bool) -> None:
+    def __init__(self, backend: Backend, access: AccessControl, links: LinkSigner, *, may_stop: bool) -> None:
         """``may_stop`` says whether clients can stop the server."""
         self._backend: Final = backend
         self._store: Final = backend.store
         self._past: Final = Past(backend.store)
         self._access: Final = access
+        self._links: Final = links
         self.may_stop: Final = may_stop
         self._status: Status | None = None
 
@@ -124,6 +128,8 @@ class Reader:
                 return self._get_bucket(caller, query)
             case MayWrite():
                 return self._may_write(caller, query)
+            case Share():
+                return self._share(caller, query)
             case ListQuotas():
                 return self._list_quotas(caller)
             case GetStatus():
@@ -184,6 +190,12 @@ class Reader:
         if not isinstance(found, Contents):
             return found
         return Details(name, self._dated(name, found.file), found.clock_us, renamed_us_of(found.file.attributes))
+
+    def _share(self, caller: Caller, query: Share) -> Link | Error | None:
+        found = self._read(caller, query.name, None, "share")
+        return (
+            self._links.sign(query, found.file, self._access.user_of(caller)) if isinstance(found, Contents) else found
+        )
 
     def _dated(self, name: Name, file: File) -> File:
         """Give a file from before dates the date of the upgrade. The history doesn't know any dates."""

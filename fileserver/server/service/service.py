@@ -7,6 +7,7 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Final
 
+from fileserver.config import ClusterConfig
 from fileserver.model.admin import AdminRequest, Compare, Stop
 from fileserver.model.blobs import BLOB_BYTES_MAX, Extent
 from fileserver.model.commands import (
@@ -41,6 +42,7 @@ from fileserver.server.service.access import AccessControl, is_operator
 from fileserver.server.service.backend import Backend
 from fileserver.server.service.batches import Barrier, ChangeBatch, QueryBatch
 from fileserver.server.service.caller import Caller
+from fileserver.server.service.links import LinkSigner
 from fileserver.server.service.metadata import metadata_bytes_in
 from fileserver.server.service.reader import Reader
 from fileserver.server.service.scheduler import (
@@ -83,12 +85,13 @@ class Service:
         access: AccessControl | None = None,
         *,
         may_stop: bool = False,
+        config: ClusterConfig | None = None,
         staging_memory_bytes: int = STAGING_MEMORY_BYTES,
         blob_bytes: int = BLOB_BYTES_MAX,
     ) -> None:
         """``wake`` asks for a turn. ``may_stop`` says whether clients can stop the server.
 
-        Stagings are sealed in blobs of ``blob_bytes``, rounded up to whole pieces.
+        Stagings are sealed in blobs of ``blob_bytes``, rounded up to whole pieces. ``config`` has the hosts for links.
         """
         self.store: Final = backend.store
         """For reading only."""
@@ -101,7 +104,7 @@ class Service:
         self.is_restricted = False
         """Whether requests have to pass `refusal` and `count_request` now. Usually they can skip both."""
         self._backend: Final = backend
-        self._reader: Final = Reader(backend, self.access, may_stop=may_stop)
+        self._reader: Final = Reader(backend, self.access, LinkSigner(backend, config), may_stop=may_stop)
         self.streams: Final = Streams(backend, self.access)
         self.answer: Final = self._reader.answer
         self._new_batch: Final = partial(ChangeBatch, self._observe)

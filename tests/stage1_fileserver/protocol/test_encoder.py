@@ -35,6 +35,7 @@ _ATTRIBUTES = st.dictionaries(st.text(min_size=1, max_size=3), st.text(max_size=
 _VALUES: dict[fields.Field, st.SearchStrategy[Any]] = {
     **dict.fromkeys((fields.NAME, fields.CLIENT, fields.WORD, fields.QUOTA_PREFIX), _NAMES),
     **dict.fromkeys((fields.VERSION, fields.COUNT, fields.SERVER_ID, fields.PART, fields.REVISION), _NUMBERS),
+    fields.SECONDS: _NUMBERS,
     fields.UPLOAD: st.sampled_from([b"a", b"0-_Z", b"x" * 64]),
     **dict.fromkeys((fields.EXPTIME, fields.QUOTA_LIMIT), st.integers(0, MAX_EXPTIME_SECONDS)),
     fields.USER_OR_ALL: _NAMES | st.just(b""),

@@ -89,6 +89,7 @@ ANSWERS = st.one_of(
     st.builds(answers.Quotas, st.lists(st.builds(Quota, OPTIONAL_NAMES, *[NUMBERS] * 4), max_size=3)),
     st.builds(answers.Status, st.dictionaries(st.text(max_size=5), NUMBERS | st.none(), max_size=3)),
     st.builds(answers.Locations, st.lists(LOCATIONS, max_size=3)),
+    st.builds(answers.Link, st.text()),
     st.builds(answers.Key, NUMBERS, NAMES),
     st.builds(answers.Watching, NUMBERS),
     st.builds(answers.Progress, NUMBERS),

@@ -7,6 +7,7 @@ import pytest
 from fileserver.model.commands import (
     ANY_VERSION,
     Aborted,
+    AddKey,
     BeginImport,
     Checkpoint,
     Extend,
@@ -360,6 +361,13 @@ def test_a_key_is_set_by_an_admin_of_its_user(store: Store) -> None:
     assert run_by(store, b"root", propose(SetKey(b"nobody", KEY))) == [Invalid(Reason.NO_USER)]
     for name, key in ((b"anyone", KEY), (b"anna", b"short"), (b"anna", KEY + b"\n")):
         assert run_by(store, b"root", propose(SetKey(name, key))) == [Invalid(Reason.BAD_KEY)]
+
+
+def test_adding_a_key_never_replaces_one(store: Store) -> None:
+    assert run_by(store, b"root", propose(AddKey(b"root", KEY))) == [0]
+    before = store.users.by_name[b"root"]
+    assert run_by(store, b"root", propose(AddKey(b"root", KEY[::-1]))) == [0]
+    assert (before.key, store.users.by_name[b"root"]) == (KEY, before)
 
 
 def test_snapshots_have_keys(store: Store) -> None:

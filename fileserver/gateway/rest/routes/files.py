@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from http import HTTPStatus
+from typing import Final
 
 import attrs
 
@@ -27,13 +28,23 @@ from fileserver.model.keeping.kept import At
 from fileserver.model.queries import GetStatus, Info, ReadRange
 from fileserver.model.versions import REAL_FILES_SINCE
 
+_PDF: Final = "application/pdf"
+
 
 async def read(request: Request, session: RequestSession) -> Response:
     """Answer a GET or HEAD."""
-    name, given = file_and_parameters(request, "version", "at")
+    name, given = file_and_parameters(request, "version", "at", "preview")
+    if given.get("preview", b"pdf") != b"pdf":
+        raise Problem(HTTPStatus.BAD_REQUEST, "preview can only be pdf")
     if "at" in given:
-        return await _read_at(request, session, name, given)
-    return await _read_version(request, session, name, number(given, "version"))
+        response = await _read_at(request, session, name, given)
+    else:
+        response = await _read_version(request, session, name, number(given, "version"))
+    if "preview" in given:
+        # Whatever the content is, only the browser's viewer for PDFs gets it.
+        response.headers.pop("Content-Disposition", None)
+        response.headers |= {"Content-Type": _PDF, **content_types.protection_for(_PDF)}
+    return response
 
 
 async def _read_at(request: Request, session: RequestSession, name: bytes, given: Mapping[str, bytes]) -> Response:

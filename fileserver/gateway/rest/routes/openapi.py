@@ -8,10 +8,12 @@ from __future__ import annotations
 from typing import Any, Final, TypeAlias
 
 from fileserver import __version__
+from fileserver.client.links import DEFAULT_LINK_SECONDS
 from fileserver.gateway.rest.kept_attributes import MODE_PATTERN
 from fileserver.gateway.rest.routes.rules import DAYS_MAX, VERSIONS_MAX
 from fileserver.gateway.rest.routes.versions import LISTED_MAX
 from fileserver.model.files import MAX_EXPTIME_SECONDS, PATH_BYTES_MAX
+from fileserver.model.signing import EXPIRES_SECONDS_MAX
 from fileserver.model.users import USER_BYTES_MAX
 
 Json: TypeAlias = dict[str, Any]
@@ -74,6 +76,11 @@ _RULE: Final[Json] = {
         "kept_versions": _USAGE,
         "kept_bytes": _USAGE,
     },
+}
+_LINK: Final[Json] = {
+    "type": "object",
+    "required": ["url", "expires_in"],
+    "properties": {"url": {**_TEXT, "format": "uri"}, "expires_in": _SECONDS},
 }
 _CHANGE: Final[Json] = {
     "type": "object",
@@ -269,6 +276,14 @@ _PARAMETERS: Final[Json] = {
     "Last-Event-ID": _parameter("header", "Last-Event-ID", "The same; browsers send it after a pause.", _WHOLE),
     "change": _parameter("path", "version", "The version of the change.", _WHOLE, required=True),
     "key": _parameter("query", "key", "The path.", _PATH, required=True),
+    "link_expiry": _parameter(
+        "query",
+        "expires_in",
+        "Seconds until the link expires.",
+        {"type": "integer", "minimum": 1, "maximum": EXPIRES_SECONDS_MAX, "default": DEFAULT_LINK_SECONDS},
+    ),
+    "endpoint": _parameter("query", "endpoint", "The URL at which the recipients reach the S3 port.", _TEXT),
+    "preview": _parameter("query", "preview", "Let a browser show the file in its viewer.", {"enum": ["pdf"]}),
     "replaced_path": _parameter("query", "path", "The path.", _PATH, required=True),
     "val": _parameter("query", "val", "The content.", _TEXT, required=True),
 }
@@ -287,7 +302,7 @@ def _read(summary: str, whole: Json) -> Json:
         "206": _ok("A part of it.", _ANYTHING, "Content-Range", *_OF_FILES),
         "304": {"description": "The client has this version already.", "headers": _headers("ETag")},
     }
-    parameters = ("version", "at", *_CONDITIONS, "If-Modified-Since", "Range", "If-Range")
+    parameters = ("version", "at", "preview", *_CONDITIONS, "If-Modified-Since", "Range", "If-Range")
     return _operation(summary, responses, "404", "410", "412", "416", parameters=parameters)
 
 
@@ -421,6 +436,15 @@ _PATHS: Final[Json] = {
             {"204": {"description": "Reverted.", "headers": _headers("ETag")}},
             *("404", "412", "504"),
             parameters=("reverted_version", *_CONDITIONS, "Client-Name"),
+        ),
+    },
+    "/share/{name}": {
+        "parameters": [{"$ref": "#/components/parameters/name"}],
+        "post": _operation(
+            "Make a link to a file that works without signing in",
+            {"200": _ok("A presigned URL of the S3 port.", _json(_LINK))},
+            *("404", "504"),
+            parameters=("link_expiry", "endpoint"),
         ),
     },
     "/rules": {

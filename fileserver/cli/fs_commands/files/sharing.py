@@ -1,0 +1,60 @@
+"""``bin/fs share``: a link to a file that works without signing in."""
+
+from __future__ import annotations
+
+import sys
+
+import click
+
+from fileserver.cli.common import fail, warn
+from fileserver.cli.fs_commands.completion import complete_name
+from fileserver.cli.fs_commands.connection import connected
+from fileserver.cli.fs_commands.files.file_command import FileCommand
+from fileserver.cli.fs_commands.json_output import JSON, print_json
+from fileserver.cli.fs_commands.spelling import find_name, is_file, is_folder, shown
+from fileserver.cli.terminal import is_terminal
+from fileserver.cli.units import WholeDuration
+from fileserver.client.links import DEFAULT_LINK_SECONDS
+from fileserver.client.options import variable_for
+from fileserver.config.addresses import is_loopback
+from fileserver.model.links import Endpoint
+from fileserver.model.names import path_of
+
+
+@click.command(cls=FileCommand)
+@click.argument("name", shell_complete=complete_name)
+@click.option(
+    "--expires",
+    type=WholeDuration(),
+    default=DEFAULT_LINK_SECONDS,
+    metavar="TIME",
+    help="How long the link works, in seconds or such as 1h; at most 7d. Default: 1d.",
+)
+@click.option(
+    "--endpoint",
+    envvar=variable_for("endpoint"),
+    metavar="URL",
+    help="Where the link's recipients reach the S3 port, such as https://s3.example.com for a proxy. Default: "
+    "QUINTET_ENDPOINT, or else the S3 address of a server.",
+)
+@JSON
+@click.pass_context
+def share(context: click.Context, name: str, expires: int, endpoint: str | None, as_json: bool) -> None:
+    """Print a link to a file that works without signing in.
+
+    The link shows the file's current content until it expires, your key for S3 is replaced, or you may no longer read
+    the file. If you have no key and may make one, this makes it.
+    """
+    with connected(context) as client:
+        found = find_name(client, name)
+        if found.endswith(b"/") or (not is_file(client, found) and is_folder(client, found)):
+            fail(f"{shown(found.decode(), sys.stderr)} is a folder, and a link leads to one file: name a file")
+        url = client.share(found, expires_in_seconds=expires, endpoint=endpoint)
+    if as_json:
+        print_json(name=found, path=path_of(found), url=url, expires_in=expires)
+    else:
+        click.echo(url)
+    if endpoint is None and is_terminal(sys.stderr):
+        own = Endpoint.parse(url[: url.index("/", len("https://"))])
+        if is_loopback(own.address.host):
+            warn("this link works only on this machine: name an address that others can reach with --endpoint")
