@@ -11,6 +11,10 @@
 ``/metrics``
     The same numbers and more, for Prometheus (:mod:`fileserver.server.monitoring.metrics`).
 
+The S3 port answers MinIO's probes: ``/minio/health/live`` like ``/livez``, and ``ready``, ``cluster`` and
+``cluster/read`` like ``/readyz``. Reads need a majority, as changes do. ``cluster?maintenance=true`` asks whether the
+server can be stopped, and gets 412 if the other connected voters are no majority.
+
 This module uses no networking library, since both the server and the gateway import it.
 """
 
@@ -37,6 +41,8 @@ NEEDS_HTTPS = "this port requires TLS: use https:// instead of http://"
 _TEXT: Final = "text/plain; charset=utf-8"
 _METHODS: Final = "GET, HEAD, OPTIONS"
 _PATHS: Final = frozenset(path.encode() for path in PATHS)
+MINIO_LIVE: Final = b"/minio/health/live"
+_MINIO_PATHS: Final = frozenset(b"/minio/health/" + each for each in (b"live", b"ready", b"cluster", b"cluster/read"))
 
 
 def text_response(status: int, text: str, headers: Mapping[str, str] | None = None) -> Response:
@@ -80,6 +86,30 @@ def respond(method: bytes, raw_path: bytes, status: Status, metrics: Metrics, ga
         no_files = f"ok, but without files over HTTP: {gateway_trouble}" if gateway_trouble else ""
         return text_response(code, f"{trouble or limits or no_files or 'ok'}\n")
     return text_response(HTTPStatus.OK, f"{json.dumps(now, indent=1)}\n", {"Content-Type": "application/json"})
+
+
+def is_minio_probe(method: str, raw_path: bytes, raw_query: bytes, headers: Mapping[str, str]) -> bool:
+    """Return whether a request to the S3 port is a probe. A signed one is for an object in the bucket ``minio``."""
+    if raw_path not in _MINIO_PATHS or method not in {"GET", "HEAD"}:
+        return False
+    return not (headers.get("authorization", "").startswith("AWS") or b"Signature=" in raw_query)
+
+
+def respond_as_minio(raw_path: bytes, raw_query: bytes, status: Mapping[str, Any]) -> Response:
+    """Return the response to a request that `is_minio_probe`."""
+    headers = {"Cache-Control": "no-store"}
+    if raw_path != MINIO_LIVE and (trouble := why_unhealthy(status)):
+        return text_response(HTTPStatus.SERVICE_UNAVAILABLE, f"{trouble}\n", headers)
+    if b"/cluster" in raw_path and b"maintenance=true" in raw_query.split(b"&"):
+        voters = [server for server in status["servers"] if server["voter"]]
+        # Only the leader knows who is alive. Others know the version of those to which they are connected.
+        others = [
+            each for each in voters if each["id"] != status["id"] and each.get("alive", each["supported_version"])
+        ]
+        if 2 * len(others) <= len(voters):
+            why = f"without this server, only {len(others)} of {len(voters)} voters would be left\n"
+            return text_response(HTTPStatus.PRECONDITION_FAILED, why, headers)
+    return text_response(HTTPStatus.OK, "", headers)
 
 
 def why_unhealthy(status: Mapping[str, Any]) -> str | None:

@@ -43,7 +43,7 @@ from fileserver.host.http_limits import ConnectionLimits
 from fileserver.host.http_parser import Head
 from fileserver.host.introductions import receive_introduction
 from fileserver.host.origins import Origins
-from fileserver.host.probes import RETRY_SECONDS, Metrics, Status, respond, response_for
+from fileserver.host.probes import MINIO_LIVE, RETRY_SECONDS, Metrics, Status, is_minio_probe, respond, response_for
 from fileserver.host.problems import Problem
 from fileserver.host.programs import how_it_ended, module_command
 from fileserver.host.responses import Response
@@ -309,8 +309,12 @@ class GatewayProcess:
         return respond(method.encode(), request.raw_path, self._status, self._metrics, why)
 
 
-def _s3_unavailable(why: str, _: Head) -> Response:
+def _s3_unavailable(why: str, request: Head) -> Response:
     """Answer a request to the S3 port without the gateway, with an error after which clients try again."""
+    if request.raw_path == MINIO_LIVE and is_minio_probe(
+        request.method, request.raw_path, request.raw_query, request.headers
+    ):
+        return Response(HTTPStatus.OK)  # The server restarts the gateway, so nobody has to restart the server.
     error = f"<Error><Code>ServiceUnavailable</Code><Message>{escape(why)}</Message></Error>"
     headers = {"Content-Type": "application/xml", "Retry-After": str(RETRY_SECONDS)}
     return Response(HTTPStatus.SERVICE_UNAVAILABLE, headers, error.encode())

@@ -96,9 +96,11 @@ def test_clients_are_told_to_retry_while_the_gateway_is_down(servers: Cluster) -
     os.kill(pid, signal.SIGSTOP)
     try:
         status, body = get(servers, address, "/")
+        probes = [get(servers, address, f"/minio/health/{name}")[0] for name in ("live", "ready")]
     finally:
         with suppress(ProcessLookupError):
             os.kill(pid, signal.SIGCONT)
     assert status == 503
+    assert probes == [200, 503]
     assert "<Code>ServiceUnavailable</Code>" in body
     wait_until(lambda: get(servers, address, "/")[0] == usual)

@@ -6,11 +6,13 @@ import asyncio
 import json
 from collections import deque
 from http import HTTPStatus
-from typing import Any, Final
+from typing import Any, Final, cast
+
+import attrs
 
 from fileserver.gateway.http.content_types import TEXT
 from fileserver.gateway.http.messages import Request, Response
-from fileserver.host.probes import METRICS_TYPE, Metrics
+from fileserver.host.probes import METRICS_TYPE, Metrics, respond_as_minio
 
 ANSWER_SECONDS: Final = 2.0
 NO_ANSWER: Final = f"the server process hasn't answered within {ANSWER_SECONDS:.0f} s"
@@ -42,6 +44,13 @@ class Probes:
             waiting = self._waiting.popleft()
             if not waiting.done():
                 waiting.set_result(json.loads(line))
+
+    async def answer_as_minio(self, request: Request) -> Response:
+        """Return the response to one of MinIO's probes, which come through the S3 port."""
+        response = await self.answer(attrs.evolve(request, method="GET", raw_path=b"/status"))
+        if response.status != HTTPStatus.OK:
+            return response
+        return respond_as_minio(request.raw_path, request.raw_query, json.loads(cast("bytes", response.body)))
 
     async def answer(self, request: Request) -> Response:
         """Return the server's response to a probe."""
