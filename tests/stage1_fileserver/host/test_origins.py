@@ -6,7 +6,7 @@ import attrs
 import pytest
 
 from fileserver.config import Address, ServerConfig, local_cluster
-from fileserver.host.origins import Origins
+from fileserver.host.origins import Origins, is_foreign_to_s3
 
 LOCAL = local_cluster(nodes=3, host="127.0.0.1", port=8080)
 SPREAD = attrs.evolve(
@@ -160,3 +160,32 @@ def test_our_own_page_behind_a_proxy_that_hides_its_address() -> None:
     assert accepted(origin="http://files.example.com:8443")
     assert not accepted(origin="http://evil.example"), "its name may have been rebound to the proxy"
     assert not accepted(origin="http://files.example.com:8443", sec_fetch_site="cross-site")
+
+
+@pytest.mark.parametrize(
+    ("method", "query", "headers", "is_foreign"),
+    [
+        ("GET", b"", {}, False),
+        ("PUT", b"", {"user-agent": "Mozilla/5.0", "accept": "*/*"}, False),
+        ("GET", b"", {"user-agent": "Mozilla/5.0", "accept": "*/*", "authorization": "AWS a:b"}, False),
+        ("GET", b"", {"user-agent": "Mozilla/5.0", "accept": "*/*", "authorization": "Basic YTpi"}, True),
+        ("GET", b"", {"origin": "null"}, True),
+        ("PUT", b"", {"sec-fetch-site": "same-origin"}, True),
+        ("GET", b"", {"sec-fetch-site": "none"}, False),
+        ("GET", b"", {"sec-fetch-site": "same-site", "sec-fetch-mode": "navigate"}, True),
+        ("GET", b"Signature=a", {"sec-fetch-site": "cross-site", "sec-fetch-mode": "navigate"}, False),
+        (
+            "GET",
+            b"Signature=a",
+            {"sec-fetch-site": "cross-site", "sec-fetch-mode": "navigate", "sec-fetch-dest": "object"},
+            True,
+        ),
+        ("GET", b"Signature=a", {"accept": "image/png"}, True),
+        ("GET", b"Signature=a", {"accept": "text/html", "referer": "http://other/"}, False),
+        ("GET", b"", {"accept": "text/html", "referer": "http://other/"}, True),
+        ("GET", b"", {"accept": "*/*", "referer": "http://b.files:8380/film", "host": "b.files:8380"}, False),
+        ("GET", b"", {"accept": "*/*", "referer": "http://b.files:3000/", "host": "b.files:8380"}, True),
+    ],
+)
+def test_requests_of_other_sites_to_the_s3_port(method, query, headers, is_foreign):
+    assert is_foreign_to_s3(method, query, headers) == is_foreign
