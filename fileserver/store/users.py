@@ -61,7 +61,7 @@ class UserTable:
         return bool(self.by_name or self.last_credential)
 
     def rights(self, author: Author | None) -> Rights:
-        """Return what a client may do; nothing if its credential isn't valid any more."""
+        """Return what a client may do; the object `NO_RIGHTS` itself only if its credential isn't valid any more."""
         if not self.by_name:
             return ALL_RIGHTS
         author = author or ANONYMOUS

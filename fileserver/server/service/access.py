@@ -160,6 +160,13 @@ class AccessControl:
 
     # The audit log
 
+    def may_use_public(self, caller: Caller, level: bytes, name: Name) -> bool:
+        """Return whether a permission is public and the caller's credential, if it has one, is still valid.
+
+        The gateway relies on a denial to learn that a key which it has cached was replaced.
+        """
+        return self._store.buckets.is_public(level, name) and self.rights(caller) is not NO_RIGHTS
+
     def deny(self, caller: Caller, title: str, name: Name = b"") -> Denied:
         """Record that a query was denied, and return the error."""
         self._record("denied", caller, caller.author, request=title.encode(), name=name)

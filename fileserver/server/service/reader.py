@@ -170,7 +170,7 @@ class Reader:
             return IMPORTING  # Files that haven't been loaded yet would appear to be missing.
         file = store.lookup(name)
         if store.users.by_name and not name.startswith(store.users.rights(caller.author).read):
-            if not store.buckets.is_public(GET, name) or version not in (None, file and file.version):
+            if not self._access.may_use_public(caller, GET, name) or version not in (None, file and file.version):
                 return self._access.deny(caller, title, name)
             file = file and store.buckets.public_view(name, file)
         if version is not None and (file is None or file.version != version):
@@ -226,7 +226,7 @@ class Reader:
         if store.users.by_name:
             readable = self._access.rights(caller).read
             for name in names:
-                if not (name.startswith(readable) or store.buckets.is_public(GET, name)):
+                if not (name.startswith(readable) or self._access.may_use_public(caller, GET, name)):
                     return self._access.deny(caller, "read", name)
         files, clock_us = [*map(store.lookup, names)], self._backend.clock_us()
         due = [file.deadline_us for file in files if file is not None and 0 < file.deadline_us <= clock_us]

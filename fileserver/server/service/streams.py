@@ -88,7 +88,7 @@ class Streams:
         rights = self._access.rights(caller)
         subject = query.name if isinstance(query, ListVersions | FindInstant) else query.prefix
         prefixes = rights.readable(subject)
-        if isinstance(query, ListFiles) and query.at is None and self._store.buckets.is_public(LIST, subject):
+        if isinstance(query, ListFiles) and query.at is None and self._access.may_use_public(caller, LIST, subject):
             prefixes = (subject,)
         is_file = isinstance(query, ListVersions) or (isinstance(query, FindInstant) and not query.is_prefix)
         needs_all = isinstance(query, Dump) and query.with_settings

@@ -74,6 +74,14 @@ def test_everybody_can_read_a_public_file_without_its_tags(root):
     assert ask(stranger, b"read b/pub/a") == DENIED
 
 
+def test_a_removed_user_is_denied_public_files_too(root):
+    set_bucket(root, BROWSE)
+    ask(root, user(b"add-user", b"anna", b"read c/"))
+    anna = signed_in(root.server, b"anna")
+    ask(root, b"remove-user anna")
+    assert ask(anna, b"read b/pub/a") == ask(anna, b"list b/pub/") == DENIED
+
+
 def test_a_policy_grants_no_more_than_it_says(root):
     set_bucket(root, BROWSE)
     stranger = Client(root.server)
