@@ -69,6 +69,7 @@ class _Sender:
             )
             for is_counted in (True, False)
         )
+        self.credential: Final = credential
         self.made_at: Final = time.monotonic()
         self.was_used = True
         self.is_retired = False
@@ -92,6 +93,11 @@ class RequestSession:
         self._sender: Final = sender
         self._next: Session = sender.counted
         self._download: Download | None = None
+
+    @property
+    def credential(self) -> int:
+        """That of the sender's `Identity`."""
+        return self._sender.credential
 
     def __enter__(self) -> Self:
         return self

@@ -55,7 +55,7 @@ class RuleCache:
 
     def __init__(self, generation: Callable[[], int]) -> None:
         self._generation: Final = generation
-        self._entries: Final[dict[tuple[str, Name], BucketRules]] = {}
+        self._entries: Final[dict[tuple[str, int, Name], BucketRules]] = {}
         self._cached_generation = self._size = 0
 
     async def get(self, sender: Sender, marker: Name) -> BucketRules:
@@ -65,12 +65,13 @@ class RuleCache:
         if generation != self._cached_generation or self._size > _CACHED_MAX:
             self._entries.clear()
             self._cached_generation, self._size = generation, 0
-        if (rules := self._entries.get((sender.user, marker))) is None:
+        key = sender.user, sender.session.credential, marker  # A key that has been replaced is denied everything.
+        if (rules := self._entries.get(key)) is None:
             try:
                 rules = BucketRules(rule_set_in(await sender.session.call(ListRules(marker))))
             except DeniedError:
-                return NO_RULES  # The request itself will be denied.
+                rules = NO_RULES  # The request is for a public object, or will be denied too.
             if generation == self._cached_generation:  # Otherwise the reply may be older than the other entries.
-                self._entries[sender.user, marker] = rules
+                self._entries[key] = rules
                 self._size += 1 + len(rules)
         return rules

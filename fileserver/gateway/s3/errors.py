@@ -18,6 +18,7 @@ _CODES: Final = {
     400: """AuthorizationHeaderMalformed AuthorizationQueryParametersError BadDigest EntityTooLarge EntityTooSmall
         BadRequest IllegalVersioningConfigurationException
         InvalidPolicyDocument MalformedPOSTRequest MaxPostPreDataLengthExceededError
+        AccessControlListNotSupported InvalidTag MalformedPolicy
         IncompleteBody InvalidArgument InvalidBucketName InvalidDigest InvalidPart InvalidPartOrder InvalidRequest
         InvalidStorageClass InvalidURI KeyTooLongError MalformedTrailerError MalformedXML MaxMessageLengthExceeded
         MetadataTooLarge RequestHeaderSectionTooLarge RequestTimeout XAmzContentSHA256Mismatch""",
@@ -50,6 +51,7 @@ _CODE_OF_REASON: Final[dict[Reason | None, str]] = {
     Reason.OVER_QUOTA_KEPT: "QuotaExceeded",
     Reason.TOO_LARGE: "EntityTooLarge",
     Reason.CONTENT_TOO_LARGE: "EntityTooLarge",
+    Reason.BAD_TAGS: "InvalidTag",
     Reason.NEEDS_UPGRADE: "NotImplemented",
     Reason.UPGRADING: "NotImplemented",
 }

@@ -224,7 +224,6 @@ def test_what_is_not_supported_is_refused(cluster, bucket):
         {"ACL": "public-read"},
         {"ServerSideEncryption": "AES256"},
         {"ObjectLockLegalHoldStatus": "ON"},
-        {"Tagging": "a=b"},
         {"StorageClass": "GLACIER"},
         {"WriteOffsetBytes": 4},
         {"ExpectedBucketOwner": "1"},
@@ -233,10 +232,8 @@ def test_what_is_not_supported_is_refused(cluster, bucket):
     with_mfa = {"Status": "Enabled", "MFADelete": "Enabled"}
     assert error_of(bucket.put_bucket_versioning, VersioningConfiguration=with_mfa) == "NotImplemented"
     for method, more in (
-        (bucket.put_bucket_policy, {"Policy": "{}"}),
         (bucket.put_bucket_request_payment, {"RequestPaymentConfiguration": {"Payer": "Requester"}}),
         (bucket.put_bucket_notification_configuration, {"NotificationConfiguration": {"EventBridgeConfiguration": {}}}),
-        (bucket.put_object_tagging, {"Key": "k", "Tagging": {"TagSet": [{"Key": "a", "Value": ""}]}}),
         (bucket.get_object_torrent, {"Key": "k"}),
     ):
         assert error_of(method, **more) == "NotImplemented", more

@@ -4,21 +4,23 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from contextlib import suppress
+from functools import partial
 
 import attrs
 
 from fileserver.client.errors import VersionError
+from fileserver.gateway.http.messages import Response
 from fileserver.gateway.s3.api.call import S3Call
 from fileserver.gateway.s3.api.conditions import attempts
 from fileserver.gateway.s3.errors import S3Error
 from fileserver.model.buckets import BUCKET_SETTINGS_BYTES_MAX, BucketSettings
 from fileserver.model.commands import SetBucket
-from fileserver.model.queries import GetBucket
+from fileserver.model.queries import GetBucket, MayWrite
 
 
 async def read_document(call: S3Call, name: str, missing_code: str) -> str:
     """Return a document of the target's bucket. Readers too can learn that it isn't set. Raises S3Error."""
-    await call.require_bucket(call.target)
+    await call.require_readable_bucket()
     if name in (await call.settings()).documents:
         settings = await call.sender.session.ask(GetBucket(call.target.marker), BucketSettings)
         if name in settings.documents:
@@ -30,6 +32,18 @@ def with_document(name: str, text: str | None, settings: BucketSettings) -> Buck
     """Return the settings with one document replaced; None removes it."""
     others = {key: each for key, each in settings.documents.items() if key != name}
     return attrs.evolve(settings, documents=others if text is None else others | {name: text})
+
+
+async def delete_document(
+    call: S3Call, name: str, replaced: Callable[[str, None, BucketSettings], BucketSettings] = with_document
+) -> Response:
+    """Answer a request such as DeleteBucketPolicy. If the document isn't set, it changes nothing and needs no admin."""
+    await call.sender.session.call(MayWrite(call.target.marker))
+    if name in (await call.settings()).documents:
+        await change_settings(call, partial(replaced, name, None))
+    else:
+        await call.require_bucket(call.target)
+    return Response(204)
 
 
 async def change_settings(call: S3Call, changed: Callable[[BucketSettings], BucketSettings]) -> None:

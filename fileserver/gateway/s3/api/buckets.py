@@ -21,7 +21,8 @@ from fileserver.client.errors import (
 )
 from fileserver.client.session import expect, versions_in
 from fileserver.gateway.http.messages import Response
-from fileserver.gateway.s3 import xml
+from fileserver.gateway.s3 import tags, xml
+from fileserver.gateway.s3.api import acls, tagging
 from fileserver.gateway.s3.api.call import OWNER, S3Call, number, xml_response
 from fileserver.gateway.s3.api.conditions import attempts
 from fileserver.gateway.s3.api.listings import key_in_token, list_page, token_for
@@ -29,15 +30,27 @@ from fileserver.gateway.s3.api.metadata import xml_date
 from fileserver.gateway.s3.bucket_rules import BucketRules
 from fileserver.gateway.s3.errors import S3Error
 from fileserver.model.answers import UploadList
-from fileserver.model.commands import AbortUpload, Cas, CheckPrefix, Delete, Proposal, Purge, SetLifecycle, SetRule
+from fileserver.model.buckets import NO_SETTINGS, BucketSettings
+from fileserver.model.commands import (
+    AbortUpload,
+    Cas,
+    CheckPrefix,
+    Delete,
+    Proposal,
+    Purge,
+    SetBucket,
+    SetLifecycle,
+    SetRule,
+)
 from fileserver.model.files import File, Name
 from fileserver.model.keeping.kept import PURGED_AT_ONCE, RuleState, VersionKind
 from fileserver.model.keeping.lifecycle import encode_lifecycle
 from fileserver.model.multipart import LISTED_MAX
 from fileserver.model.names import name_of, path_of
-from fileserver.model.queries import ListFiles, ListUploads, ListVersions
+from fileserver.model.queries import GetBucket, ListFiles, ListUploads, ListVersions, MayWrite
 
 REGION: Final = "us-east-1"
+OWNERSHIP_HEADER: Final = "x-amz-object-ownership"
 _BUCKETS_MAX: Final = 10_000
 _is_bucket_name: Final = re.compile(r"(?!.*(\.\.|\.-|-\.))(?!(\d+\.){3}\d+$)[a-z0-9][a-z0-9.-]{1,61}[a-z0-9]").fullmatch
 
@@ -106,17 +119,50 @@ async def create_bucket(call: S3Call) -> Response:
         raise S3Error("InvalidBucketName", why, BucketName=target.bucket)
     configuration = await call.document("CreateBucketConfiguration")
     settings = {} if configuration is None else {each.tag: each for each in configuration if len(each) or each.text}
-    region = settings.pop("LocationConstraint", None)
+    region, tag_list = settings.pop("LocationConstraint", None), settings.pop("Tags", None)
     if settings:
         raise S3Error("NotImplemented", f"A bucket can't have the setting {min(settings)}.")
+    await _prepare_settings(call, "" if tag_list is None else tags.from_elements(tag_list, tags.ON_BUCKET_MAX))
     with suppress(BadRequestError, VersionError):  # Another protocol may have removed such a bucket.
         await _discard_uploads(call)
     try:
         await call.commit(Cas(target.marker, b"", 0))
     except VersionError:
         if region is not None and region.text != REGION:
-            raise S3Error("BucketAlreadyOwnedByYou", "The bucket exists already.", BucketName=target.bucket) from None
+            raise _exists_already(call) from None
     return Response(200, {"Location": f"/{target.bucket}"})
+
+
+def _exists_already(call: S3Call) -> S3Error:
+    return S3Error("BucketAlreadyOwnedByYou", "The bucket exists already.", BucketName=call.target.bucket)
+
+
+async def _prepare_settings(call: S3Call, stored_tags: str) -> None:
+    """Give a bucket that doesn't exist yet its first settings, instead of those that ``rm -r`` may have left."""
+    marker, session = call.target.marker, call.sender.session
+    ownership = acls.OWNERSHIPS.get(call.request.headers.get(OWNERSHIP_HEADER, "").lower(), "")
+    documents = {tagging.DOCUMENT: stored_tags, acls.OWNERSHIP: ownership}
+    new = BucketSettings({name: text for name, text in documents.items() if text})
+    for _ in attempts():
+        # The settings are read first, so the checksum protects those of a bucket that is being created meanwhile.
+        if not ((old := await call.settings()) or new):
+            return
+        await session.call(MayWrite(marker))
+        if await call.files(ListFiles(marker, limit=1)) or await call.outlasts_its_files(call.target):
+            if stored_tags:
+                raise _exists_already(call)
+            return
+        try:
+            await session.change(SetBucket(marker, old.checksum, new.encoded))
+        except VersionError:
+            continue
+        except BadRequestError as error:
+            if old and isinstance(error, DeniedError):
+                why = "Access Denied: an earlier bucket of this name has left settings. Let an admin create the bucket."
+                raise S3Error("AccessDenied", why) from None
+            if old or stored_tags:  # The ownership changes nobody's permissions, so writers may name it too.
+                raise
+        return
 
 
 async def head_bucket(call: S3Call) -> Response:
@@ -127,12 +173,17 @@ async def head_bucket(call: S3Call) -> Response:
 
 async def delete_bucket(call: S3Call) -> Response:
     """Answer DeleteBucket. A marker that somebody has written content to isn't deleted."""
-    marker = await call.lookup(call.target.marker)
+    name, session = call.target.marker, call.sender.session
+    marker, settings = await asyncio.gather(call.lookup(name), call.settings())
+    if settings:
+        await session.call(GetBucket(name))  # Only admins may ask this, and only they can remove the settings.
     if rules := await call.rules(call.target):
         await _delete_with_rules(call, marker, rules)
     else:
         await _delete_marker(call, marker)
     with suppress(ClientError):  # The bucket is gone in any case, and creating it tries this again.
+        if settings:  # This comes last, so that a bucket that isn't empty stays public throughout.
+            await session.change(SetBucket(name, settings.checksum, NO_SETTINGS.encoded))
         await _discard_uploads(call)
     return Response(204)
 

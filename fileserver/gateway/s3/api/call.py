@@ -19,11 +19,11 @@ from fileserver.gateway.s3.authentication import Sender
 from fileserver.gateway.s3.bucket_rules import BucketRules, RuleCache
 from fileserver.gateway.s3.errors import S3Error
 from fileserver.gateway.s3.payload import Payload
-from fileserver.model.buckets import BucketSettings
+from fileserver.model.buckets import BucketSettings, bucket_of
 from fileserver.model.commands import Cas, CheckPrefix, Command, Proposal
 from fileserver.model.files import PATH_BYTES_MAX, File, Name
 from fileserver.model.names import name_of
-from fileserver.model.queries import GetBucket, ListAllVersions, ListFiles, MayWrite, Stat
+from fileserver.model.queries import GetBucket, ListAllVersions, ListFiles, ListUploads, MayWrite, Stat
 
 OWNER_ID: Final = "quintet"
 """Files have no owners, so everything belongs to the cluster."""
@@ -65,7 +65,7 @@ class Location:
     @property
     def marker(self) -> Name:
         """The name of the bucket's marker, which is also the prefix of its files."""
-        return self.name[: self.name.index(b"/") + 1]
+        return bucket_of(self.name)
 
     def no_such_bucket(self) -> S3Error:
         """Return the error for a missing bucket."""
@@ -143,7 +143,7 @@ class S3Call:
 
     async def require_bucket(self, location: Location) -> None:
         """Raise NoSuchBucket if the user can see that a bucket doesn't exist."""
-        if await self.files(ListFiles(location.marker, limit=1)):
+        if not location.bucket or await self.files(ListFiles(location.marker, limit=1)):
             return
         try:
             await self.sender.session.call(Stat(location.marker))
@@ -152,6 +152,15 @@ class S3Call:
                 raise location.no_such_bucket() from None
         except DeniedError:
             return  # The user may read only a part of the bucket, and that is empty.
+
+    async def require_reader(self) -> None:
+        """Raise DeniedError unless the user may read some of the target's bucket without the help of its policy."""
+        await self.sender.session.call(ListUploads(1, self.target.marker))  # No policy allows this query.
+
+    async def require_readable_bucket(self) -> None:
+        """Raise the errors of `require_reader` and `require_bucket` for the target."""
+        await self.require_reader()
+        await self.require_bucket(self.target)
 
     async def has_versions(self, marker: Name) -> bool:
         """Return whether a bucket has any object, kept version or delete marker, apart from those of its own marker."""
@@ -193,13 +202,17 @@ class S3Call:
         if await request.receive() if size is None else size.strip("0"):
             raise S3Error("InvalidRequest", "A copy can't have a body. Leave out either the body or x-amz-copy-source.")
 
-    async def document(self, root: str, *, with_checksum: bool = True) -> Element | None:
-        """Receive the body as XML; None if it is empty. ``with_checksum`` is as for `Payload`."""
+    async def body(self, *, with_checksum: bool = True) -> bytes:
+        """Receive a document. ``with_checksum`` is as for `Payload`."""
         permission = MayWrite(self.target.name, is_prefix=not self.target.key)
         with Payload(
             self.request, self.sender, _DOCUMENT_BYTES_MAX, permission, with_checksum=with_checksum
         ) as payload:
-            body = await payload.read_all(_DOCUMENT_BYTES_MAX)
+            return await payload.read_all(_DOCUMENT_BYTES_MAX)
+
+    async def document(self, root: str, *, with_checksum: bool = True) -> Element | None:
+        """Receive the body as XML; None if it is empty."""
+        body = await self.body(with_checksum=with_checksum)
         try:
             return xml.parse(body, root) if body else None
         except ValueError as error:

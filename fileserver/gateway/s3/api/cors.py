@@ -5,7 +5,7 @@ from __future__ import annotations
 from functools import partial
 
 from fileserver.gateway.http.messages import Response
-from fileserver.gateway.s3.api.bucket_settings import change_settings, read_document, with_document
+from fileserver.gateway.s3.api.bucket_settings import change_settings, delete_document, read_document, with_document
 from fileserver.gateway.s3.api.call import S3Call
 from fileserver.gateway.s3.cors_rules import NAME, ROOT, document_for
 
@@ -25,5 +25,4 @@ async def put_cors(call: S3Call) -> Response:
 
 async def delete_cors(call: S3Call) -> Response:
     """Answer DeleteBucketCors."""
-    await change_settings(call, partial(with_document, NAME, None))
-    return Response(204)
+    return await delete_document(call, NAME)

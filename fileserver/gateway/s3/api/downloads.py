@@ -5,7 +5,7 @@ from __future__ import annotations
 from contextlib import suppress
 from typing import Final
 
-from fileserver.client.errors import GoneError, NoSuchFileError
+from fileserver.client.errors import DeniedError, GoneError, NoSuchFileError
 from fileserver.client.session import expect
 from fileserver.gateway.direct_reads import file_content
 from fileserver.gateway.http import content_types
@@ -49,7 +49,10 @@ async def _read_beginning(call: S3Call, start: int, length: int) -> tuple[Excerp
         raise await versions.missing_object(call, target) from None
     if not (await call.rules(target)).affect(target.name):
         return excerpt, None
-    version = await versions.find_version(call, target.name, excerpt.file.version)
+    try:
+        version = await versions.find_version(call, target.name, excerpt.file.version)
+    except DeniedError:
+        return excerpt, None  # The versions of public objects are private.
     if version is None and (await call.rules(target)).rule_for(target.name) is not None:
         raise NoSuchFileError  # The version was dropped meanwhile, so its id is unknown.
     return excerpt, version
@@ -84,7 +87,11 @@ async def _get(call: S3Call) -> Response:
         # Once the download has begun, the server keeps the content, even if the file is replaced.
         response.body, session = beginning, call.sender.session
         if rest.length:
-            response.body = file_content(session, await session.download(rest), rest.name, rest.start, beginning)
+            try:
+                download = await session.download(rest)
+            except DeniedError as error:  # A version stops being public when it is replaced.
+                raise NoSuchFileError from error
+            response.body = file_content(session, download, rest.name, rest.start, beginning)
     return response
 
 

@@ -49,7 +49,7 @@ _MINIMUMS: Final = ("all_storage_classes_128K", "varies_by_storage_class")
 
 async def get_lifecycle(call: S3Call) -> Response:
     """Answer GetBucketLifecycleConfiguration."""
-    await call.require_bucket(call.target)
+    await call.require_readable_bucket()
     if not (rules := (await call.rules(call.target)).lifecycle):
         raise S3Error("NoSuchLifecycleConfiguration", "The bucket lifecycle isn't set.", BucketName=call.target.bucket)
     response = xml_response(_ROOT, *map(_format_rule, rules))

@@ -9,6 +9,7 @@ from typing import Final
 
 import attrs
 
+from fileserver.client.errors import DeniedError
 from fileserver.gateway.http.messages import Response
 from fileserver.gateway.s3 import xml
 from fileserver.gateway.s3.api.call import OWNER, S3Call, invalid_argument, number, xml_response
@@ -33,6 +34,8 @@ class Page:
     """The marker for the next page."""
     is_truncated: bool = False
     has_seen_files: bool = False
+    was_allowed: bool = False
+    """False if the page is empty for a reason that needed no request to the server."""
 
 
 async def list_page(call: S3Call, folder: str, prefix: str, delimiter: str, after: str, count: int) -> Page:
@@ -47,7 +50,7 @@ async def list_page(call: S3Call, folder: str, prefix: str, delimiter: str, afte
         name_of(stem_of(whole_prefix)), start_name(folder + start), limit, True, with_folders=delimiter == "/"
     )
     files = await call.files(query)
-    page.has_seen_files = bool(files)
+    page.has_seen_files, page.was_allowed = bool(files), True
     for name, file in files:
         key = path_of(name).decode("utf-8", "replace")[len(folder) :]
         if not key.startswith(prefix):
@@ -128,7 +131,11 @@ class Listing:
         call, count = self._call, self.count
         page = await list_page(call, f"{call.target.bucket}/", self.prefix, self.delimiter, after, count)
         if not page.has_seen_files:
-            await call.require_bucket(call.target)
+            try:
+                await call.require_bucket(call.target)
+            except DeniedError:
+                if not page.was_allowed:  # Otherwise the policy allows listing only a part of the bucket.
+                    raise
         return page
 
     def key_field(self, name: str, key: str | None) -> str:

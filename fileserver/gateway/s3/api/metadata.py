@@ -14,7 +14,7 @@ from datetime import UTC, datetime
 from itertools import groupby
 from typing import Final
 
-from fileserver.gateway.s3 import xml
+from fileserver.gateway.s3 import tags, xml
 from fileserver.gateway.s3.errors import S3Error
 from fileserver.model.checksums import ALGORITHMS
 from fileserver.model.files import (
@@ -23,6 +23,7 @@ from fileserver.model.files import (
     ETAG_ATTRIBUTE,
     FLAGS_ATTRIBUTE,
     MICROSECONDS,
+    TAGS_ATTRIBUTE,
     Attributes,
     File,
     attributes_bytes,
@@ -46,12 +47,14 @@ CONTENT_HEADERS: Final = {name.lower(): name for name in _NAMES}
 _ALGORITHMS: Final = {f"{CHECKSUM_PREFIX}{each}": each for each in ALGORITHMS}
 _USER: Final = "x-amz-meta-"
 _RESERVED_PREFIXES: Final = (CHECKSUM_PREFIX, _USER)
-_RESERVED: Final = frozenset(("", FLAGS_ATTRIBUTE, *CONTENT_HEADERS))
+_RESERVED: Final = frozenset(("", FLAGS_ATTRIBUTE, TAGS_ATTRIBUTE, *CONTENT_HEADERS))
 _RCLONE_MD5_HEADER: Final = f"{_USER}md5chksum"
 _RCLONE_MD5_ATTRIBUTE: Final = f"{CHECKSUM_PREFIX}md5chksum"
 _USER_BYTES_MAX: Final = 2048
 _HEADER_BYTES_MAX: Final = 6144
 """For user metadata and content headers together. The rest of a file's attributes is for checksums and parts."""
+_TAGGED_BYTES_MAX: Final = ATTRIBUTES_BYTES_MAX - 512
+"""For these and the tags together, which leaves room for the ETag and a checksum."""
 _is_token: Final = re.compile(r"[\w!#$%&'*+.^`|~-]+", re.ASCII).fullmatch
 _is_etag: Final = re.compile(r"[0-9a-f]{32}(-[0-9]{1,5})?").fullmatch
 _is_checksum: Final = re.compile(r"[A-Za-z0-9+/=]{8,44}(-[0-9]{1,5})?").fullmatch
@@ -60,7 +63,7 @@ _has_control_character: Final = re.compile(r"[\x00-\x08\x0a-\x1f\x7f]").search
 
 
 def attributes_from(headers: Mapping[str, str]) -> dict[str, str]:
-    """Return the attributes for the content headers and user metadata of a request. Raises S3Error."""
+    """Return the attributes for the content headers, user metadata and tags of a request. Raises S3Error."""
     attributes, user_bytes, size_bytes = {}, 0, 0
     for name, value in headers.items():
         if name in CONTENT_HEADERS:
@@ -79,7 +82,17 @@ def attributes_from(headers: Mapping[str, str]) -> dict[str, str]:
         codings = [each for each in attributes.pop("content-encoding").split(",") if each.strip() != "aws-chunked"]
         if codings:
             attributes["content-encoding"] = ",".join(codings).strip()
+    if tags.HEADER in headers and (stored := tags.from_header(headers[tags.HEADER])):
+        attributes[TAGS_ATTRIBUTE] = stored
+        if size_bytes + len(stored.encode()) > _TAGGED_BYTES_MAX:
+            why = f"The metadata and the tags can have {_TAGGED_BYTES_MAX} bytes together."
+            raise S3Error("MetadataTooLarge", why, MaxSizeAllowed=_TAGGED_BYTES_MAX)
     return attributes
+
+
+def tags_of(attributes: Attributes) -> str:
+    """Return an object's tags in their stored form."""
+    return dict(attributes).get(TAGS_ATTRIBUTE, "")
 
 
 def _user_attribute(header: str) -> str:
@@ -106,13 +119,15 @@ def header_value(text: str) -> str:
 
 
 def headers_for(attributes: Attributes) -> dict[str, str]:
-    """Return the content headers and user metadata of an object."""
+    """Return the content headers, the user metadata and the number of tags of an object."""
     headers = {"Content-Type": "binary/octet-stream"}
     for key, text in attributes:
         if key in CONTENT_HEADERS:
             headers[CONTENT_HEADERS[key]] = header_value(text)
         elif key == _RCLONE_MD5_ATTRIBUTE:
             headers[_RCLONE_MD5_HEADER] = header_value(text)
+        elif key == TAGS_ATTRIBUTE:
+            headers["x-amz-tagging-count"] = str(len(tags.parse(text)))
         elif not key.startswith(CHECKSUM_PREFIX) and key != FLAGS_ATTRIBUTE and _is_token(key):
             headers[_USER + key.lower().removeprefix(_USER)] = header_value(text)
     return headers

@@ -12,7 +12,7 @@ from typing import Final
 from fileserver.client.errors import ClientError, GoneError, NoSuchFileError
 from fileserver.client.session import expect
 from fileserver.gateway.http.messages import Response
-from fileserver.gateway.s3 import checksums, xml
+from fileserver.gateway.s3 import checksums, tags, xml
 from fileserver.gateway.s3.api import metadata, versions
 from fileserver.gateway.s3.api.call import S3Call, invalid_argument, number, xml_response
 from fileserver.gateway.s3.api.conditions import Checks, copy_source, write_conditionally
@@ -20,10 +20,11 @@ from fileserver.gateway.s3.errors import S3Error
 from fileserver.gateway.s3.integrity import BodyVerifier, check_size
 from fileserver.host.responses import http_date
 from fileserver.model.commands import Check, Copy, CopyVersion, Write
-from fileserver.model.files import ETAG_ATTRIBUTE, MICROSECONDS, Attributes, File, with_flags
+from fileserver.model.files import ETAG_ATTRIBUTE, MICROSECONDS, Attributes, File, with_flags, with_tags
 from fileserver.model.queries import MayWrite, ReadRange
 
 _DIRECTIVE: Final = "x-amz-metadata-directive"
+TAGGING_DIRECTIVE: Final = "x-amz-tagging-directive"
 _WANTED: Final = "x-amz-object-attributes"
 _LISTED_PARTS_MAX: Final = 1000
 _HASHED_BYTES_MAX: Final = 5 << 30
@@ -51,19 +52,25 @@ def _requested_algorithm(call: S3Call) -> str | None:
     return checksums.algorithm_named(named) if named else None
 
 
+def _replaces(call: S3Call, header: str) -> bool:
+    """Return whether a directive of a copy says REPLACE. Raises S3Error."""
+    directive = call.request.headers.get(header, "COPY")
+    if directive.upper() not in ("COPY", "REPLACE"):
+        raise invalid_argument(header, directive, f"{header} must be COPY or REPLACE.")
+    return directive.upper() == "REPLACE"
+
+
 async def copy_object(call: S3Call) -> Response:
     """Answer CopyObject. The copy shares the content of its source, which is read only for missing checksums."""
     target, headers = call.target, call.request.headers
-    directive = headers.get(_DIRECTIVE, "COPY").upper()
-    if directive not in ("COPY", "REPLACE"):
-        raise invalid_argument(_DIRECTIVE, headers[_DIRECTIVE], "The metadata directive must be COPY or REPLACE.")
-    replacement = metadata.attributes_from(headers) if directive == "REPLACE" else None
+    replacement = metadata.attributes_from(headers) if _replaces(call, _DIRECTIVE) else None
+    new_tags = tags.from_header(headers.get(tags.HEADER, "")) if _replaces(call, TAGGING_DIRECTIVE) else None
     algorithm = _requested_algorithm(call)
     await call.refuse_body()
 
     async def copy(checks: Checks) -> tuple[File, dict[str, str]]:
         source, file, is_kept, is_named_version, source_headers = await copy_source(call)
-        changes_metadata = replacement is not None or algorithm is not None or "x-amz-storage-class" in headers
+        changes_metadata = (replacement, new_tags, algorithm) != (None, None, None) or "x-amz-storage-class" in headers
         if source == target and not (changes_metadata or is_named_version):
             raise S3Error("InvalidRequest", f"To copy an object to itself, change its metadata: {_DIRECTIVE}: REPLACE.")
         if source != target:  # The source may date from a time with a higher limit.
@@ -71,6 +78,9 @@ async def copy_object(call: S3Call) -> Response:
         values = dict(with_flags(0, file.attributes))
         if replacement is not None:
             values = metadata.lasting_attributes(file.attributes) | replacement
+        values = dict(
+            with_tags(metadata.tags_of(file.attributes) if new_tags is None else new_tags, (*values.items(),))
+        )
         stored = metadata.checksums_of(file.attributes)
         has_parts = "-" in values.get(ETAG_ATTRIBUTE, "")  # As at Amazon, the copy is in one piece even then.
         if algorithm not in (None, *stored) or (has_parts and (algorithm or file.size <= _HASHED_BYTES_MAX)):
@@ -118,8 +128,8 @@ async def digests_of(call: S3Call, query: ReadRange, algorithm: str | None) -> t
 
 async def get_attributes(call: S3Call) -> Response:
     """Answer GetObjectAttributes."""
-    file, version = await versions.require_object(call, call.target, versions.requested_id(call))
-    stored = metadata.checksums_of(file.attributes)
+    version = await versions.require_readable_version(call)
+    file, stored = version.file, metadata.checksums_of(version.file.attributes)
     # Only this operation gives a checksum of parts without their number.
     checksum = metadata.part_checksum_fields({name: text.partition("-")[0] for name, text in stored.items()})
     checksum += xml.field("ChecksumType", metadata.checksum_type(stored))

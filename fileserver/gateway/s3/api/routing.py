@@ -3,23 +3,28 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Awaitable, Callable, Iterable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 from typing import Final, NamedTuple, TypeAlias
 
 from fileserver.gateway.http.conditions import HEADERS as CONDITION_HEADERS
 from fileserver.gateway.http.messages import Request, Response
+from fileserver.gateway.s3 import tags
 from fileserver.gateway.s3.api import (
+    acls,
     buckets,
     cors,
     deletions,
     downloads,
     lifecycle,
+    links,
     listings,
     multipart,
     multipart_listings,
     objects,
+    public_access,
     settings,
+    tagging,
     version_listings,
     versioning,
     versions,
@@ -28,6 +33,7 @@ from fileserver.gateway.s3.api.call import OWNER_ID, Location, S3Call, invalid_a
 from fileserver.gateway.s3.api.conditions import COPY_SOURCE
 from fileserver.gateway.s3.errors import S3Error
 from fileserver.model.keeping.kept import NULL_ID
+from fileserver.model.links import PATH_PARAMETER
 
 Handler: TypeAlias = Callable[[S3Call], Awaitable[Response]]
 
@@ -49,6 +55,7 @@ _ON_SOURCE: Final = tuple(f"{COPY_SOURCE}-{each}" for each in CONDITION_HEADERS)
 _ROUTES: Final = {
     # The method, what the path names, and the subresources in alphabetical order. COPY is a PUT with a source.
     "GET service": _Route(buckets.list_buckets),
+    **{f"{each} service {PATH_PARAMETER}": _Route(links.get_file, _ON_READ) for each in ("GET", "HEAD")},
     "PUT bucket": _Route(buckets.create_bucket),
     "HEAD bucket": _Route(buckets.head_bucket),
     "DELETE bucket": _Route(buckets.delete_bucket),
@@ -59,6 +66,20 @@ _ROUTES: Final = {
     "GET bucket cors": _Route(cors.get_cors),
     "PUT bucket cors": _Route(cors.put_cors),
     "DELETE bucket cors": _Route(cors.delete_cors),
+    "GET bucket tagging": _Route(tagging.get_bucket_tags),
+    "PUT bucket tagging": _Route(tagging.put_bucket_tags),
+    "DELETE bucket tagging": _Route(tagging.delete_bucket_tags),
+    "GET bucket policy": _Route(public_access.get_policy),
+    "PUT bucket policy": _Route(public_access.put_policy),
+    "DELETE bucket policy": _Route(public_access.delete_policy),
+    "GET bucket policyStatus": _Route(public_access.get_policy_status),
+    "GET bucket publicAccessBlock": _Route(public_access.get_block),
+    "PUT bucket publicAccessBlock": _Route(public_access.put_block),
+    "DELETE bucket publicAccessBlock": _Route(public_access.delete_block),
+    "GET bucket location": _Route(public_access.get_location),
+    "GET bucket ownershipControls": _Route(acls.get_ownership),
+    "PUT bucket ownershipControls": _Route(acls.put_ownership),
+    "DELETE bucket ownershipControls": _Route(acls.delete_ownership),
     "GET bucket lifecycle": _Route(lifecycle.get_lifecycle),
     "PUT bucket lifecycle": _Route(lifecycle.put_lifecycle),
     "DELETE bucket lifecycle": _Route(lifecycle.delete_lifecycle),
@@ -68,25 +89,28 @@ _ROUTES: Final = {
     "HEAD object": _Route(downloads.get_object, _ON_READ),
     "GET object partNumber": _Route(downloads.get_object, _ON_READ),
     "HEAD object partNumber": _Route(downloads.get_object, _ON_READ),
-    "PUT object": _Route(objects.put_object, _ON_WRITE),
-    "COPY object": _Route(objects.copy_object, (*_ON_WRITE, *_ON_SOURCE)),
+    "PUT object": _Route(objects.put_object, (*_ON_WRITE, tags.HEADER)),
+    "COPY object": _Route(objects.copy_object, (*_ON_WRITE, *_ON_SOURCE, tags.HEADER, objects.TAGGING_DIRECTIVE)),
     "DELETE object": _Route(deletions.delete_object, (*_ON_WRITE, deletions.IF_SIZE, deletions.IF_DATE)),
     "GET object attributes": _Route(objects.get_attributes),
-    "POST object uploads": _Route(multipart.create_upload),
+    "GET object tagging": _Route(tagging.get_object_tags),
+    "PUT object tagging": _Route(tagging.put_object_tags),
+    "DELETE object tagging": _Route(tagging.delete_object_tags),
+    "POST object uploads": _Route(multipart.create_upload, (tags.HEADER,)),
     "PUT object partNumber uploadId": _Route(multipart.upload_part),
     "COPY object partNumber uploadId": _Route(multipart.copy_part, (*_ON_SOURCE, f"{COPY_SOURCE}-range")),
     "POST object uploadId": _Route(multipart.complete_upload, _ON_WRITE),
     "DELETE object uploadId": _Route(multipart.abort_upload),
     "GET object uploadId": _Route(multipart_listings.list_parts),
     "GET bucket uploads": _Route(multipart_listings.list_uploads),
-    **{f"GET {each} acl": _Route(settings.get_acl) for each in ("bucket", "object")},
-    **{f"PUT {each} acl": _Route(settings.put_acl) for each in ("bucket", "object")},
+    **{f"GET {each} acl": _Route(acls.get_acl) for each in ("bucket", "object")},
+    **{f"PUT {each} acl": _Route(acls.put_acl) for each in ("bucket", "object")},
     **{f"GET {each}": _Route(partial(settings.get_setting, each)) for each in settings.READABLE},
     **{f"PUT {each}": _Route(partial(settings.put_setting, each)) for each in settings.WRITABLE},
     **{f"DELETE {each}": _Route(settings.delete_setting) for each in settings.DELETABLE},
 }
 _SUBRESOURCES: Final = {
-    *(name for route in _ROUTES for name in route.split()[2:3]),
+    *(name for route in _ROUTES if " service " not in route for name in route.split()[2:3]),
     *("events", "part", "restore", "select", "session", "torrent"),
 }
 """The parameters that select a read. Others are ignored there, as Amazon does."""
@@ -94,7 +118,7 @@ _ITEMS: Final = ("id", "annotationName")
 """Parameters that select one item of a setting, and come last in a route. By themselves they mean nothing."""
 _is_harmless: Final = re.compile("(?i)x-|content-|(AWSAccessKeyId|Signature|Expires|versionId|cache-control)$").match
 _METHODS: Final = ("GET", "HEAD", "PUT", "POST", "DELETE")
-_STORED_HEADERS: Final = re.compile("x-amz-(acl|grant-|object-lock-|object-ownership|storage-class|tagging|website-)")
+_STORED_HEADERS: Final = re.compile("x-amz-(grant-|object-lock-|object-ownership|storage-class|tagging|website-)")
 """Headers that describe what is being created. Some clients send them with every request."""
 _GUARDED_HEADERS: Final = re.compile(
     "if-|content-range|(content-|repr-)?digest|x-amz-(bucket-|copy-source-(if-|range)|if-|mfa|rename-|write-offset-bytes"
@@ -102,11 +126,9 @@ _GUARDED_HEADERS: Final = re.compile(
 )
 """The beginnings of the other headers that ask for a condition, a protection or a feature."""
 _DEFAULTS: Final = {
-    # Everything has one owner, so whatever is granted to the owner or the writer is granted already.
-    "x-amz-acl": ("private", "bucket-owner-full-control", "bucket-owner-read"),
     "x-amz-expected-bucket-owner": (OWNER_ID,),
     "x-amz-grant-full-control": (f"id={OWNER_ID}", f'id="{OWNER_ID}"'),
-    "x-amz-object-ownership": ("bucketownerenforced", "bucketownerpreferred", "objectwriter"),
+    buckets.OWNERSHIP_HEADER: (*acls.OWNERSHIPS,),
     "x-amz-source-expected-bucket-owner": (OWNER_ID,),
     "x-amz-bucket-namespace": ("global",),
     "x-amz-bucket-object-lock-enabled": ("false",),
@@ -146,13 +168,21 @@ def handler_for(call: S3Call) -> Handler:
             is_default = value.lower() in _DEFAULTS.get(name, ()) or (not value and "if-" not in name)
             if not is_default:
                 raise S3Error("NotImplemented", f"The header {name} isn't supported in this request.", Header=name)
-    return route.handler
+    return partial(_with_acl, route.handler) if is_storing and acls.HEADER in request.headers else route.handler
 
 
-def is_form(request: Request, target: Location, query: Iterable[str]) -> bool:
+async def _with_acl(handler: Handler, call: S3Call) -> Response:
+    await acls.require_true(call, call.request.headers[acls.HEADER])
+    return await handler(call)
+
+
+def is_form(request: Request) -> bool:
     """Return whether a POST is a form, whose sender is known only when its fields have arrived."""
-    is_multipart = request.headers.get("content-type", "").lower().startswith("multipart/form-data")
-    return is_multipart and bool(target.bucket) and not target.key and all(map(_is_harmless, query))
+    if not request.headers.get("content-type", "").lower().startswith("multipart/form-data"):
+        return False
+    names = (pair.partition("=")[0] for pair in request.raw_query.decode("latin-1").split("&") if pair)
+    target = Location.parse(request.resource)
+    return bool(target.bucket) and not target.key and all(map(_is_harmless, names))
 
 
 def is_download(call: S3Call) -> bool:
@@ -173,6 +203,8 @@ def _subresources(call: S3Call) -> list[str]:
     For a change, that includes unknown ones: otherwise a new kind of request could overwrite or delete the object.
     """
     if call.request.method in ("GET", "HEAD"):
+        if PATH_PARAMETER in call.query and not call.target.bucket:
+            return [PATH_PARAMETER]
         names = sorted(name for name in call.query if name in _SUBRESOURCES or name.lower() in CONDITION_HEADERS)
         return names and names + [name for name in _ITEMS if name in call.query]
     return sorted((name for name in call.query if not _is_harmless(name)), key=lambda name: (name in _ITEMS, name))

@@ -19,6 +19,7 @@ _STATES: Final = {"Enabled": RuleState.KEEPING, "Suspended": RuleState.SUSPENDED
 
 async def get_versioning(call: S3Call) -> Response:
     """Answer GetBucketVersioning. A rule with a shorter prefix counts too, and one that has ended is suspended."""
+    await call.require_reader()
     await require_bucket_or_versions(call, call.target)
     rule = (await call.rules(call.target)).rule_for(call.target.marker)
     status = None if rule is None else "Enabled" if rule.state is RuleState.KEEPING else "Suspended"

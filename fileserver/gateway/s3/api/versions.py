@@ -7,7 +7,7 @@ from contextlib import suppress
 from typing import Final
 from urllib.parse import quote
 
-from fileserver.client.errors import ClientError, NoSuchFileError
+from fileserver.client.errors import ClientError, DeniedError, NoSuchFileError
 from fileserver.client.session import Reply, expect
 from fileserver.gateway.s3.api.call import Location, S3Call, invalid_argument
 from fileserver.gateway.s3.api.metadata import header_value
@@ -17,7 +17,7 @@ from fileserver.model.answers import FoundVersion
 from fileserver.model.files import MICROSECONDS, VERSION_MAX, File, Name
 from fileserver.model.keeping.kept import LATEST_ID, NULL_ID, RuleState, Version
 from fileserver.model.keeping.lifecycle import first_abort, first_expiry
-from fileserver.model.queries import FindVersion
+from fileserver.model.queries import FindVersion, ListFiles
 
 ID_HEADER: Final = "x-amz-version-id"
 MARKER_HEADER: Final = "x-amz-delete-marker"
@@ -106,9 +106,17 @@ async def latest_marker(call: S3Call, location: Location) -> Version | None:
 
 
 async def missing_object(call: S3Call, location: Location) -> S3Error:
-    """Return the error for a file that the server hasn't found. Raises NoSuchBucket."""
-    await call.require_bucket(location)
-    marker = await latest_marker(call, location)
+    """Return the error for a file that the server hasn't found. Raises NoSuchBucket.
+
+    As at Amazon, a client that may get public objects but not list them is denied instead.
+    """
+    try:
+        await call.require_bucket(location)
+    except DeniedError:
+        await call.files(ListFiles(location.name, limit=1))  # The policy may allow listing a part of the bucket.
+    marker = None
+    with suppress(DeniedError):  # The versions of public objects are private.
+        marker = await latest_marker(call, location)
     return location.no_such_key(None if marker is None else marker_headers(id_of(marker)))
 
 
@@ -117,14 +125,27 @@ async def require_object(call: S3Call, location: Location, wanted: int | None) -
     if wanted is None:
         if (file := await call.lookup(location.name)) is None:
             raise await missing_object(call, location)
-        if not (await call.rules(location)).affect(location.name):
-            return file, None
-        version = await find_version(call, location.name, LATEST_ID)
-        if version is None or version.is_deletion:
-            raise await missing_object(call, location)
-    else:
-        version = await require_version(call, location, wanted)
+        if (await call.rules(location)).affect(location.name):
+            with suppress(DeniedError):  # The versions of public objects are private.
+                version = await _require_latest(call, location)
+                return version.file, version
+        return file, None
+    version = await require_version(call, location, wanted)
     return version.file, version
+
+
+async def require_readable_version(call: S3Call) -> Version:
+    """Return the version of the target that the request names, or else the current one. No policy allows this."""
+    if (wanted := requested_id(call)) is None:
+        return await _require_latest(call, call.target)
+    return await require_version(call, call.target, wanted)
+
+
+async def _require_latest(call: S3Call, location: Location) -> Version:
+    version = await find_version(call, location.name, LATEST_ID)
+    if version is None or version.is_deletion:
+        raise await missing_object(call, location)
+    return version
 
 
 # Headers

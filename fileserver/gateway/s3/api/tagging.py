@@ -1,0 +1,76 @@
+"""Gets, puts and deletes the tags of objects and buckets. An object keeps its version, ETag and date."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from functools import partial
+from typing import Final
+
+from fileserver.client.errors import ClientError, NoSuchFileError
+from fileserver.gateway.http.messages import Response
+from fileserver.gateway.s3 import tags
+from fileserver.gateway.s3.api import versions
+from fileserver.gateway.s3.api.bucket_settings import change_settings, delete_document, read_document, with_document
+from fileserver.gateway.s3.api.call import S3Call, xml_response
+from fileserver.gateway.s3.api.conditions import attempts
+from fileserver.gateway.s3.api.metadata import tags_of
+from fileserver.model.commands import ANY_VERSION, SetTags
+from fileserver.model.queries import MayWrite
+
+DOCUMENT: Final = "tagging"
+_ROOT: Final = "Tagging"
+
+
+async def get_object_tags(call: S3Call) -> Response:
+    """Answer GetObjectTagging."""
+    version = await versions.require_readable_version(call)
+    response = xml_response(_ROOT, tags.tag_set(tags_of(version.file.attributes)))
+    response.headers |= await versions.id_headers(call, call.target, version, versions.ID_HEADER)
+    return response
+
+
+async def put_object_tags(call: S3Call) -> Response:
+    """Answer PutObjectTagging."""
+    stored = tags.from_document(await call.document(_ROOT), tags.ON_OBJECT_MAX)
+    return Response(200, await _replace(call, stored))
+
+
+async def delete_object_tags(call: S3Call) -> Response:
+    """Answer DeleteObjectTagging."""
+    return Response(204, await _replace(call, ""))
+
+
+async def _replace(call: S3Call, stored: str) -> dict[str, str]:
+    """Replace the tags of the version that the request names, and return the header with its id."""
+    target, session = call.target, call.sender.session
+    for _ in attempts():
+        version = await versions.require_readable_version(call)
+        number = version.file.version
+        if stored == tags_of(version.file.attributes):  # This also works before the cluster has been upgraded.
+            await session.call(MayWrite(target.name))
+            break
+        with suppress(NoSuchFileError):
+            wanted = number if "versionId" in call.query else ANY_VERSION
+            number = await session.change(SetTags(target.name, wanted, stored.encode()))
+            break
+    with suppress(ClientError):  # The change has been made, so the request must not fail any more.
+        tagged = version if number == version.file.version else await versions.find_version(call, target.name, number)
+        return await versions.id_headers(call, target, tagged, versions.ID_HEADER)
+    return {}
+
+
+async def get_bucket_tags(call: S3Call) -> Response:
+    """Answer GetBucketTagging."""
+    return xml_response(_ROOT, tags.tag_set(await read_document(call, DOCUMENT, "NoSuchTagSet")))
+
+
+async def put_bucket_tags(call: S3Call) -> Response:
+    """Answer PutBucketTagging."""
+    stored = tags.from_document(await call.document(_ROOT), tags.ON_BUCKET_MAX)
+    await change_settings(call, partial(with_document, DOCUMENT, stored or None))
+    return Response(204)
+
+
+async def delete_bucket_tags(call: S3Call) -> Response:
+    """Answer DeleteBucketTagging."""
+    return await delete_document(call, DOCUMENT)

@@ -1,0 +1,211 @@
+"""Translates a bucket policy into the permissions that the store enforces, or refuses it.
+
+A policy that Amazon would refuse gets MalformedPolicy. A valid one gets NotImplemented unless the permissions express
+it exactly, since granting more would leak files, and granting less would break the application later.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from typing import Any, Final, NamedTuple
+
+from fileserver.gateway.s3.errors import S3Error
+from fileserver.model.files import PATH_BYTES_MAX, Name
+from fileserver.model.names import name_of, stem_of
+from fileserver.model.users import GET, LIST, Permission
+
+POLICY_BYTES_MAX: Final = 20 * 1024
+_ARN: Final = "arn:aws:s3:::"
+_GET: Final = "s3:getobject"
+_LIST: Final = "s3:listbucket"
+_LOCATION: Final = "s3:getbucketlocation"
+_OLD_VERSION: Final = "2008-10-17"
+"""The default. It has no variables."""
+_VERSIONS: Final = (_OLD_VERSION, "2012-10-17")
+_NEGATABLE: Final = ("Principal", "Action", "Resource")
+_ELEMENTS: Final = {"Sid", "Effect", "Condition", *_NEGATABLE, *(f"Not{each}" for each in _NEGATABLE)}
+_PRINCIPALS: Final = {"AWS", "CanonicalUser", "Federated", "Service"}
+_SHOWN_MAX: Final = 200
+_ESCAPE: Final = re.compile(r"\$\{([*?$])\}")
+_is_action: Final = re.compile(r"\*|s3:[a-z0-9*?]+", re.ASCII | re.IGNORECASE).fullmatch
+
+
+class Grants(NamedTuple):
+    """What a policy allows everybody."""
+
+    permissions: tuple[Permission, ...]
+    has_location: bool
+    """Whether that includes GetBucketLocation, which only the gateway answers."""
+
+
+def text_of(body: bytes) -> str:
+    """Return the policy in a request's body. Raises S3Error."""
+    if len(body) > POLICY_BYTES_MAX:
+        raise _malformed(f"It has {len(body)} bytes, and at most {POLICY_BYTES_MAX} are allowed")
+    try:
+        return body.decode()
+    except UnicodeError:
+        raise _malformed("It must be UTF-8") from None
+
+
+def grants_of(text: str, bucket: str) -> Grants:
+    """Return what a bucket's policy grants. Raises S3Error."""
+    policy = _load(text)
+    statements = policy["Statement"] if isinstance(policy["Statement"], list) else [policy["Statement"]]
+    if not statements:
+        raise _malformed("It needs at least one Statement")
+    for statement in statements:
+        _check_form(statement, bucket)
+    has_variables = policy.get("Version", _OLD_VERSION) != _OLD_VERSION
+    grants = [_translate(each, bucket, has_variables=has_variables) for each in statements]
+    permissions = {permission for each in grants for permission in each.permissions}
+    return Grants(tuple(sorted(permissions)), any(each.has_location for each in grants))
+
+
+def _malformed(why: str) -> S3Error:
+    return S3Error("MalformedPolicy", f"The policy is malformed. {why}.")
+
+
+def _unsupported(what: str, advice: str) -> S3Error:
+    return S3Error("NotImplemented", f"A policy can't have {what}. {advice}.")
+
+
+def _shown(value: object) -> str:
+    return json.dumps(value, ensure_ascii=False)[:_SHOWN_MAX]
+
+
+# The form, as Amazon checks it
+
+
+def _load(text: str) -> dict[str, Any]:
+    try:
+        policy = json.loads(text, object_pairs_hook=_without_repeats)
+        json.dumps(policy, ensure_ascii=False, allow_nan=False).encode()  # Python accepts NaN and lone surrogates.
+    except (ValueError, RecursionError) as error:
+        raise _malformed(f"It isn't valid JSON: {error}") from None
+    if not isinstance(policy, dict) or policy.keys() - {"Version", "Id"} != {"Statement"}:
+        raise _malformed("It must be an object with a Statement, and optionally a Version and an Id")
+    if policy.get("Version", _OLD_VERSION) not in _VERSIONS or not isinstance(policy.get("Id", ""), str):
+        raise _malformed(f"Its Version must be {' or '.join(_VERSIONS)}, and its Id a string")
+    return policy
+
+
+def _without_repeats(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
+    """Refuse repeated keys, of which the first might be a restriction."""
+    if len(found := dict(pairs)) < len(pairs):
+        raise ValueError("an object has the same key twice")
+    return found
+
+
+def _strings(name: str, value: object) -> list[str]:
+    values = value if isinstance(value, list) else [value]
+    if not values or not all(isinstance(each, str) for each in values):
+        raise _malformed(f"{name} must be a string or a list of strings")
+    return values
+
+
+def _check_form(statement: object, bucket: str) -> None:
+    if not isinstance(statement, dict):
+        raise _malformed("Each Statement must be an object")
+    if unknown := statement.keys() - _ELEMENTS:
+        raise _malformed(f"A Statement can't have the element {_shown(min(unknown))}")
+    if statement.get("Effect") not in ("Allow", "Deny") or not isinstance(statement.get("Sid", ""), str):
+        raise _malformed("The Effect of a Statement must be Allow or Deny, and its Sid a string")
+    principal, actions, resources = (_either(statement, each) for each in _NEGATABLE)
+    if principal != "*":
+        if not (isinstance(principal, dict) and principal and principal.keys() <= _PRINCIPALS):
+            raise _malformed('A Principal must be "*" or an object such as {"AWS": "*"}')
+        for kind, names in principal.items():
+            _strings(kind, names)
+    for action in _strings("Action", actions):
+        if not _is_action(action):
+            raise _malformed(f"{_shown(action)} isn't an action of S3")
+    for resource in _strings("Resource", resources):
+        named = resource.removeprefix(_ARN).partition("/")[0]
+        if resource != "*" and not (resource.startswith(_ARN) and (named == bucket or {*named} & {*"*?$"})):
+            raise _malformed(f"The resource {_shown(resource)} must be {_ARN}{bucket} or lie within it")
+    conditions = statement.get("Condition", {})
+    if not isinstance(conditions, dict) or not all(isinstance(each, dict) for each in conditions.values()):
+        raise _malformed("A Condition must be an object with an object for each operator")
+
+
+def _either(statement: dict[str, Any], name: str) -> object:
+    """Return the value of an element or of its negation."""
+    if (name in statement) == (f"Not{name}" in statement):
+        raise _malformed(f"Each Statement needs either {name} or Not{name}")
+    return statement.get(name, statement.get(f"Not{name}"))
+
+
+# The meaning
+
+
+def _translate(statement: dict[str, Any], bucket: str, *, has_variables: bool) -> Grants:
+    actions = _supported_actions(statement)
+    resources = [each.removeprefix(_ARN).partition("/") for each in _strings("Resource", statement["Resource"])]
+    if any(named != bucket for named, _, _ in resources):
+        raise _unsupported("a wildcard or a variable in the name of the bucket", f"Write {_ARN}{bucket}")
+    patterns = [key for _, slash, key in resources if slash]
+    if _GET in actions and not patterns:
+        raise _malformed(f"s3:GetObject needs a resource such as {_ARN}{bucket}/*")
+    if actions != {_GET} and len(patterns) == len(resources):
+        raise _malformed(f"s3:ListBucket and s3:GetBucketLocation need the resource {_ARN}{bucket}")
+    conditions, permissions = statement.get("Condition"), []
+    listed = _listed_prefixes(conditions, actions, has_variables=has_variables) if conditions else [""]
+    if _LIST in actions:
+        permissions += [(LIST, _name_prefix(bucket, each)) for each in listed]
+    for pattern in patterns if _GET in actions else ():
+        if not pattern.endswith("*"):
+            raise _unsupported(f"the single key {_shown(pattern)}", "Name a prefix, which ends in *")
+        permissions.append((GET, _name_prefix(bucket, _literal(pattern.rstrip("*"), "*?", has_variables))))
+    return Grants(tuple(permissions), _LOCATION in actions)
+
+
+def _supported_actions(statement: dict[str, Any]) -> set[str]:
+    """Return the actions in lower case, if the statement allows them to everybody."""
+    advice = "It can only allow everybody to read; give other permissions with bin/fs users"
+    if negations := [each for each in statement if each.startswith("Not")]:
+        raise _unsupported(negations[0], advice)
+    if statement["Effect"] != "Allow":
+        raise _unsupported("the Effect Deny", advice)
+    principal = statement["Principal"]
+    if principal != "*" and "*" not in _strings("AWS", principal.get("AWS", "")):
+        raise _unsupported(f"the Principal {_shown(principal)}", advice)
+    actions = _strings("Action", statement["Action"])
+    for action in actions:
+        if action.lower() not in (_GET, _LIST, _LOCATION):
+            advice = "It can allow s3:GetObject, s3:ListBucket and s3:GetBucketLocation"
+            raise _unsupported(f"the action {_shown(action)}", advice)
+    return {each.lower() for each in actions}
+
+
+def _listed_prefixes(conditions: dict[str, dict[str, Any]], actions: set[str], *, has_variables: bool) -> list[str]:
+    """Return the prefixes that conditions allow. A longer prefix lists only keys that the allowed one lists too."""
+    tests = [(operator, key.lower(), value) for operator, keys in conditions.items() for key, value in keys.items()]
+    match tests:
+        case [("StringEquals", "s3:prefix", value)] if actions == {_LIST}:
+            return [_literal(each, "", has_variables) for each in _strings("s3:prefix", value)]
+        case [("StringLike", "s3:prefix", value)] if actions == {_LIST}:
+            return [_literal(each.rstrip("*"), "*?", has_variables) for each in _strings("s3:prefix", value)]
+    advice = "The only one is StringEquals or StringLike on s3:prefix, in a Statement for s3:ListBucket alone"
+    raise _unsupported(f"the Condition {_shown(conditions)}", advice)
+
+
+def _literal(pattern: str, wildcards: str, has_variables: bool) -> str:
+    """Return the text for which a pattern stands. ``${*}`` is an asterisk, and likewise for ``?`` and ``$``."""
+    plain = _ESCAPE.sub("_", pattern) if has_variables else pattern
+    if any(each in plain for each in wildcards) or (has_variables and "${" in plain):
+        raise _unsupported(
+            f"a wildcard or a variable within {_shown(pattern)}", "Name a prefix, with * only at its end"
+        )
+    return _ESCAPE.sub(r"\1", pattern) if has_variables else pattern
+
+
+def _name_prefix(bucket: str, prefix: str) -> Name:
+    """Return the prefix of exactly those names whose keys have a prefix."""
+    path = f"{bucket}/{prefix}".encode()
+    if len(path) > PATH_BYTES_MAX:
+        raise _malformed(f"The bucket, a slash and a prefix can have {PATH_BYTES_MAX} bytes together")
+    if stem_of(path) != path:  # The name prefix a% would also cover the key "a b", whose name is a%20b.
+        raise _unsupported(f"the prefix {_shown(prefix)}, whose end looks like an escape", "End it with a slash")
+    return name_of(path)
