@@ -7,7 +7,9 @@ from typing import Final
 from tests.fuzzing.blob_targets import BLOB_FILE, BLOB_MESSAGE
 from tests.fuzzing.client_targets import CONFIG, HTTP, MEMCACHED, PARSER
 from tests.fuzzing.command_targets import COMMANDS, CONTENTS, ENTRIES
+from tests.fuzzing.cors_targets import CORS
 from tests.fuzzing.disk_targets import HARD_STATE, LOG, SNAPSHOT
+from tests.fuzzing.form_targets import FORM, FORM_POLICY
 from tests.fuzzing.peer_targets import CODEC, FRAMES, HELLO
 from tests.fuzzing.target import Target
 
@@ -15,6 +17,7 @@ TARGETS: Final[dict[str, Target]] = {
     target.name: target
     for target in (
         *(PARSER, MEMCACHED, HTTP, CONFIG),
+        *(CORS, FORM, FORM_POLICY),
         *(HELLO, FRAMES, CODEC),
         *(ENTRIES, COMMANDS, CONTENTS),
         *(LOG, HARD_STATE, SNAPSHOT),

@@ -16,14 +16,18 @@ from fileserver.gateway.http.messages import Request, Response
 from fileserver.gateway.s3.api import cross_site
 from fileserver.gateway.s3.api.buckets import REGION
 from fileserver.gateway.s3.api.call import Location, S3Call, decoded
-from fileserver.gateway.s3.api.routing import handler_for, is_download
+from fileserver.gateway.s3.api.forms import post_object
+from fileserver.gateway.s3.api.routing import handler_for, is_download, is_form
 from fileserver.gateway.s3.authentication import Authenticator
 from fileserver.gateway.s3.browsers import Browsers
 from fileserver.gateway.s3.bucket_rules import RuleCache
 from fileserver.gateway.s3.errors import S3Error, error_response, new_request_id, translated
-from fileserver.gateway.s3.signatures import is_signed
+from fileserver.gateway.s3.form_data import Form
+from fileserver.gateway.s3.signatures import form_signature, is_signed
 from fileserver.gateway.sessions import Connect, Sessions
+from fileserver.host.http_limits import ConnectionLimits
 from fileserver.host.origins import is_foreign_to_s3
+from fileserver.host.probes import is_minio_probe
 from fileserver.host.problems import Problem
 from fileserver.model.errors import Busy, Error, Reason, Redirect
 
@@ -47,9 +51,15 @@ class S3Api:
     """The `Api` of the S3 port."""
 
     def __init__(
-        self, config: ClusterConfig, sessions: Sessions, guard: Guard, rule_generation: Callable[[], int] = lambda: 0
+        self,
+        config: ClusterConfig,
+        sessions: Sessions,
+        guard: Guard,
+        rule_generation: Callable[[], int] = lambda: 0,
+        probe: Callable[[Request], Awaitable[Response]] | None = None,
     ) -> None:
-        """``rule_generation`` is as :mod:`fileserver.gateway.s3.bucket_rules` describes it."""
+        """See :mod:`fileserver.gateway.s3.bucket_rules` for ``rule_generation``. ``probe`` answers MinIO's probes."""
+        self._probe: Final = probe
         self._rules: Final = RuleCache(rule_generation)
         self._config: Final = config
         self._guard: Final = guard
@@ -58,7 +68,12 @@ class S3Api:
 
     async def handle(self, request: Request) -> Response:
         """See `Api`."""
-        if not is_foreign_to_s3(request.method, request.raw_query, request.headers):
+        method, raw_query, headers = request.method, request.raw_query, request.headers
+        if not is_foreign_to_s3(method, raw_query, headers):
+            # Probes may name any host, such as that of a container, and reveal nothing about files.
+            is_probe = is_minio_probe(method, request.raw_path, raw_query, headers)
+            if is_probe and self._probe and not self._guard.origins.bucket_in(headers.get("host", "")):
+                return await self._probe(request)
             return await self._answer(request)
         # A browser shows its certificate whichever page has caused the request.
         request.is_from_other_site, request.certified_user = True, b""
@@ -104,6 +119,8 @@ class S3Api:
         """Repeat a request that is denied, since the cached credentials may be outdated. It has changed nothing."""
         body = None
         if request.method in ("PUT", "POST"):
+            if request.method == "POST" and is_form(request):
+                return await self._execute_form(request)
             if request.method == "POST" or not _is_small(request):  # DeleteObjects reports denials key by key.
                 return await self._execute(request, fresh=True)
             body = _RecordedBody(request.receive)
@@ -114,6 +131,17 @@ class S3Api:
             if body is not None:
                 body.rewind()
             return await self._execute(request, fresh=True)
+
+    async def _execute_form(self, request: Request) -> Response:
+        """Receive the fields first, since the signature is among them."""
+        request.is_from_stranger = True
+        form = Form(request)
+        await form.receive_fields(ConnectionLimits.of(self._config).head_seconds)
+        sender = await self._authenticator.authenticate_form(request, form_signature(form.fields))
+        request.cleanups.append(sender.session.close)
+        call = S3Call(request, sender, self._config, Location.parse(request.resource), {}, self._rules)
+        await cross_site.admit(call)
+        return await post_object(call, form)
 
     async def _execute(self, request: Request, *, fresh: bool) -> Response:
         sender = await self._authenticator.authenticate(request, fresh=fresh)

@@ -84,6 +84,7 @@ class Authenticator:
         """Return the sender of a form. A signature in its headers or query doesn't count. Raises as `authenticate`."""
         sender = await (self._verify_afresh(request, signature) if signature else self._without_signature(request))
         request.is_from_stranger = self._has_users and not sender.user
+        request.headers = headers_in_query(request) | request.headers
         return sender
 
     async def _without_signature(self, request: Request) -> Sender:

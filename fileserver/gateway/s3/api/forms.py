@@ -13,7 +13,8 @@ from urllib.parse import quote, urlencode, urlsplit
 import attrs
 
 from fileserver.gateway.http.messages import Response
-from fileserver.gateway.s3 import checksums, xml
+from fileserver.gateway.s3 import checksums, tags, xml
+from fileserver.gateway.s3.api import acls
 from fileserver.gateway.s3.api.call import Location, S3Call, invalid_argument
 from fileserver.gateway.s3.api.metadata import CONTENT_HEADERS
 from fileserver.gateway.s3.api.routing import handler_for
@@ -21,7 +22,8 @@ from fileserver.gateway.s3.errors import S3Error
 from fileserver.gateway.s3.form_data import OVERHEAD_BYTES_MAX, Form
 from fileserver.gateway.s3.form_policy import FormPolicy
 from fileserver.gateway.s3.integrity import check_size
-from fileserver.gateway.s3.signatures import CONTENT_SHA256, UNSIGNED_PAYLOAD, is_header_name
+from fileserver.gateway.s3.signatures import CONTENT_SHA256, is_header_name
+from fileserver.model.signing import UNSIGNED_PAYLOAD
 
 _is_header: Final = re.compile("x-amz-|if-|content-md5").match
 _changes_the_body: Final = re.compile("x-amz-(copy-source|content-sha256|decoded-content-length|trailer)").match
@@ -49,6 +51,7 @@ async def post_object(call: S3Call, form: Form) -> Response:
     headers = _headers_of(fields) | {"transfer-encoding": "chunked"}  # The file's size is unknown.
     put = attrs.evolve(request, method="PUT", headers=headers, receive=partial(_receive, form, sizes), trailers={})
     put_call = attrs.evolve(call, request=put, target=Location.of(bucket, fields["key"]), query={})
+    await acls.require_true(put_call, request.headers.get(acls.HEADER, ""))
     stored = await handler_for(put_call)(put_call)
     return _success(put_call, fields, stored.headers, _url_of(call, fields["key"]))
 
@@ -71,9 +74,9 @@ def _headers_of(fields: Mapping[str, str]) -> dict[str, str]:
         if _changes_the_body(name):
             raise S3Error("NotImplemented", f"The field {name} isn't supported in a form.")
         if name == "tagging":
-            name, value = "x-amz-tagging", _tagging_header(value)
+            name, value = tags.HEADER, _tagging_header(value)
         elif name == "acl":
-            name = "x-amz-acl"
+            name = acls.HEADER
         elif name not in CONTENT_HEADERS and not _is_header(name):
             continue
         if not is_header_name(name) or name in headers:
@@ -84,10 +87,10 @@ def _headers_of(fields: Mapping[str, str]) -> dict[str, str]:
 
 def _tagging_header(document: str) -> str:
     try:
-        tags = xml.parse(document.encode(), "Tagging").iterfind("TagSet/Tag")
+        tagging = xml.parse(document.encode(), "Tagging")
     except ValueError as error:
         raise S3Error("MalformedXML", f"The XML in the field tagging is malformed: {error}.") from None
-    return urlencode([(tag.findtext("Key", ""), tag.findtext("Value", "")) for tag in tags], quote_via=quote)
+    return tags.from_document(tagging, tags.ON_OBJECT_MAX)  # Stored tags are a valid header.
 
 
 def _url_of(call: S3Call, key: str) -> str:
