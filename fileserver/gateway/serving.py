@@ -61,7 +61,7 @@ async def serve(server_id: int, channel: socket.socket) -> None:
     )
     limits, tls = ConnectionLimits.of(config), encryption.ports if encryption else {}
     http_port = Port(rest, limits, metrics.http, tls.get("http"))
-    s3 = S3Api(config, s3_sessions(config, connect, Path(blobs)), guard, rule_generation.get)
+    s3 = S3Api(config, s3_sessions(config, connect, Path(blobs)), guard, rule_generation.get, probes.answer_as_minio)
     s3_port = Port(s3, limits, metrics.s3, tls.get("s3"))
 
     async def follow_server() -> None:

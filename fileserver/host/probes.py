@@ -103,9 +103,8 @@ def respond_as_minio(raw_path: bytes, raw_query: bytes, status: Mapping[str, Any
     if b"/cluster" in raw_path and b"maintenance=true" in raw_query.split(b"&"):
         voters = [server for server in status["servers"] if server["voter"]]
         # Only the leader knows who is alive. Others know the version of those to which they are connected.
-        others = [
-            each for each in voters if each["id"] != status["id"] and each.get("alive", each["supported_version"])
-        ]
+        sign = "alive" if status["role"] == "leader" else "supported_version"
+        others = [each for each in voters if each["id"] != status["id"] and each[sign]]
         if 2 * len(others) <= len(voters):
             why = f"without this server, only {len(others)} of {len(voters)} voters would be left\n"
             return text_response(HTTPStatus.PRECONDITION_FAILED, why, headers)
