@@ -32,7 +32,6 @@ from fileserver.config.addresses import ALL_INTERFACES, ip_of
 
 _LOOPBACK: Final = frozenset({"localhost", "127.0.0.1", "::1"})
 _CHANGING_GETS: Final = frozenset({"/set", "/delete"})
-_EMBEDDED: Final = frozenset({"object", "embed"})
 _match_host: Final = re.compile(r"(?:\[([^\]]*)\]|([^:]*))(?::[0-9]*)?").fullmatch
 _find_forwarded_host: Final = re.compile(r'(?:^|;) ?host="?([^";]*)', re.IGNORECASE).search
 _FOREIGN: Final = (
@@ -170,8 +169,8 @@ def is_foreign_to_s3(method: str, raw_query: bytes, headers: Mapping[str, str]) 
     if method not in {"GET", "HEAD"}:
         return site is not None
     if site is not None:
-        # The events of <object> and <embed> tell the page whether an object exists.
-        is_link = headers.get("sec-fetch-mode") == "navigate" and headers.get("sec-fetch-dest") not in _EMBEDDED
+        # Frames navigate as well, but would show the object as a part of the page.
+        is_link = (headers.get("sec-fetch-mode"), headers.get("sec-fetch-dest", "document")) == ("navigate", "document")
         return site not in {"none", "same-origin"} and not (is_link and _find_signature(raw_query))
     if headers.get("authorization", "").startswith("AWS"):  # A page can't add this without sending its origin.
         return False

@@ -177,7 +177,7 @@ def test_our_own_page_behind_a_proxy_that_hides_its_address() -> None:
         (
             "GET",
             b"Signature=a",
-            {"sec-fetch-site": "cross-site", "sec-fetch-mode": "navigate", "sec-fetch-dest": "object"},
+            {"sec-fetch-site": "cross-site", "sec-fetch-mode": "navigate", "sec-fetch-dest": "iframe"},
             True,
         ),
         ("GET", b"Signature=a", {"accept": "image/png"}, True),

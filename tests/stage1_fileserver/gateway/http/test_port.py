@@ -20,7 +20,7 @@ from fileserver.gateway.s3 import xml
 from fileserver.gateway.s3.app import S3Api
 from fileserver.host.http_limits import ConnectionLimits
 from fileserver.host.http_parser import HEAD_BYTES_MAX
-from fileserver.host.origins import Origins
+from fileserver.host.origins import Origins, is_foreign_to_s3
 from fileserver.host.problems import Problem
 from tests.support import gateway
 
@@ -42,7 +42,8 @@ class Port:
         self.produced_bytes = 0
 
     async def handle(self, request: Request) -> Response:
-        if why := Origins(CONFIG).s3_refusal(request.method, request.raw_query, request.headers):
+        is_foreign = is_foreign_to_s3(request.method, request.raw_query, request.headers)
+        if why := "another site" if is_foreign else Origins(CONFIG).s3_host_refusal(request.headers.get("host", "")):
             raise Problem(403, why)
         path = request.raw_path.decode()
         if path == "/refuse":
@@ -314,6 +315,6 @@ LINK = ("Sec-Fetch-Site: cross-site", "Sec-Fetch-Mode: navigate")
         (head("DELETE /b/k", "Sec-Fetch-Site: same-origin"), 403),
     ],
 )
-def test_web_pages_can_only_link_to_presigned_urls(port: Port, request_head: bytes, status: int) -> None:
+def test_other_hosts_and_pages_are_recognized_except_for_presigned_links(port: Port, request_head: bytes, status: int) -> None:
     with port.connect(request_head) as client, response_on(client) as response:
         assert response.status == status
