@@ -186,6 +186,9 @@ def test_unsigned_requests_are_those_of_the_certificate(site):
     s3.put_object(Bucket="b", Key="k", Body=b"")
     assert site.author() == "dora"
     assert refusal(s3.put_object, Bucket="other", Key="k", Body=b"") == "AccessDenied"
+    # A browser would show the certificate for any page.
+    s3.meta.events.register("before-send", lambda request, **_: request.headers.update({"Origin": "http://other"}))
+    assert refusal(s3.get_object, Bucket="b", Key="k") == "AccessDenied"
 
 
 def test_a_large_body_is_not_awaited_without_permission(site):
