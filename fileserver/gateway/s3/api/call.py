@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Mapping
 from contextlib import suppress
 from typing import Final
-from urllib.parse import unquote_to_bytes
+from urllib.parse import quote, unquote_to_bytes
 from xml.etree.ElementTree import Element
 
 import attrs
@@ -119,6 +119,12 @@ class S3Call:
     def settings(self) -> Awaitable[BucketSettings]:
         """Return the present settings of the target's bucket, whoever asks. Show them only to admins."""
         return self.sender.session.ask(GetBucket(self.target.marker, is_for_gateway=True), BucketSettings)
+
+    def target_url(self) -> str:
+        """Return the URL of the target, at the host that the request names."""
+        request, target = self.request, self.target
+        path = target.key if request.bucket_in_host else f"{target.bucket}/{target.key}"
+        return f"{'https' if request.is_encrypted else 'http'}://{request.headers.get('host', '')}/{quote(path)}"
 
     def commit(self, *commands: Command) -> Awaitable[Reply]:
         """Execute commands as a transaction."""

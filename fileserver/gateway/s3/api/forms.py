@@ -48,12 +48,13 @@ async def post_object(call: S3Call, form: Form) -> Response:
     if fields.get("bucket", bucket) != bucket:
         raise invalid_argument("bucket", fields["bucket"], f"The form was sent to another bucket, {bucket}.")
     check_size(int(request.headers.get("content-length", 0)) - OVERHEAD_BYTES_MAX, sizes.stop - 1)
-    headers = _headers_of(fields) | {"transfer-encoding": "chunked"}  # The file's size is unknown.
+    # "chunked" says that the file's size is unknown.
+    headers = _headers_of(fields) | {"host": request.headers.get("host", ""), "transfer-encoding": "chunked"}
     put = attrs.evolve(request, method="PUT", headers=headers, receive=partial(_receive, form, sizes), trailers={})
     put_call = attrs.evolve(call, request=put, target=Location.of(bucket, fields["key"]), query={})
     await acls.require_true(put_call, request.headers.get(acls.HEADER, ""))
     stored = await handler_for(put_call)(put_call)
-    return _success(put_call, fields, stored.headers, _url_of(call, fields["key"]))
+    return _success(put_call, fields, stored.headers)
 
 
 async def _receive(form: Form, sizes: range) -> bytes:
@@ -93,18 +94,12 @@ def _tagging_header(document: str) -> str:
     return tags.from_document(tagging, tags.ON_OBJECT_MAX)  # Stored tags are a valid header.
 
 
-def _url_of(call: S3Call, key: str) -> str:
-    request = call.request
-    origin = f"{'https' if request.is_encrypted else 'http'}://{request.headers.get('host', '')}"
-    return f"{origin}/{quote(key if request.bucket_in_host else f'{call.target.bucket}/{key}')}"
-
-
-def _success(call: S3Call, fields: Mapping[str, str], headers: dict[str, str], url: str) -> Response:
+def _success(call: S3Call, fields: Mapping[str, str], headers: dict[str, str]) -> Response:
     """Return the response that a form asks for. As at Amazon, an unusable address or status is ignored."""
     result = {"Bucket": call.target.bucket, "Key": call.target.key, "ETag": headers["ETag"]}
     if address := _redirection(fields.get("success_action_redirect") or fields.get("redirect", ""), result):
         return Response(303, headers | {"Location": address})
-    status = fields.get("success_action_status")
+    status, url = fields.get("success_action_status"), call.target_url()
     if status != "201":
         return Response(200 if status == "200" else 204, headers | {"Location": url})
     children = (xml.field(*each) for each in ({"Location": url} | result).items())

@@ -14,7 +14,6 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from itertools import pairwise
 from typing import Final, NamedTuple
-from urllib.parse import quote
 from xml.etree.ElementTree import Element
 
 from fileserver.client.errors import BadRequestError, ClientError, NoSuchFileError, VersionError
@@ -260,11 +259,9 @@ async def complete_upload(call: S3Call) -> Response:
         if file is None or not made.issubset(file.attributes):
             raise
         attributes, result = file.attributes, file.version
-    origin = f"{'https' if call.request.is_encrypted else 'http'}://{call.request.headers.get('host', '')}"
-    path = target.key if call.request.bucket_in_host else f"{target.bucket}/{target.key}"
     response = xml_response(
         "CompleteMultipartUploadResult",
-        xml.field("Location", f"{origin}/{quote(path)}"),
+        xml.field("Location", call.target_url()),
         xml.field("Bucket", target.bucket),
         xml.field("Key", target.key),
         xml.field("ETag", f'"{_combined_etag(choices)}"'),
