@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-import asyncio
 from base64 import b64decode, b64encode
 from collections.abc import Hashable
 from contextlib import nullcontext, suppress
+from functools import partial
+from types import SimpleNamespace
 from unittest import mock
 
 from fileserver.gateway.http.messages import Request
@@ -15,7 +16,7 @@ from fileserver.gateway.s3.form_data import Form
 from fileserver.gateway.s3.form_policy import FormPolicy
 from fileserver.gateway.s3.signatures import form_signature
 from tests.fuzzing.containers import chunks
-from tests.fuzzing.target import Target, with_constants
+from tests.fuzzing.target import Target
 from tests.support.forms import CONTENT_TYPE, END, form_body, part, policy_of
 
 
@@ -44,8 +45,7 @@ def _outcome(pieces: list[bytes]) -> tuple[dict[str, str], bytes] | S3Error:
 
 
 def _run_form(data: bytes) -> Hashable:
-    with mock.patch.object(asyncio, "timeout", nullcontext):
-        whole, in_pieces = _outcome([data]), _outcome(chunks(data, bytes([1, len(data) % 41, 3])))
+    whole, in_pieces = _outcome([data]), _outcome(chunks(data, bytes([1, len(data) % 41, 3])))
     if errors := [each for each in (whole, in_pieces) if isinstance(each, S3Error)]:
         # Depending on the pieces, the parser overlooks a bare line feed in a header, or a boundary within the preamble.
         assert len(errors) == 2 or errors[0].code == "MalformedPOSTRequest"
@@ -72,7 +72,13 @@ FORM = Target(
         *(part(name, "a") for name in ("file", "key", "content-md5")),
         part("policy", "") + part("AWSAccessKeyId", "é") + part("signature", "é"),
     ),
-    environment=with_constants((form_data, "FIELDS_BYTES_MAX", 700), (form_data, "OVERHEAD_BYTES_MAX", 1000)),
+    environment=partial(
+        mock.patch.multiple,
+        form_data,
+        FIELDS_BYTES_MAX=700,
+        OVERHEAD_BYTES_MAX=1000,
+        asyncio=SimpleNamespace(timeout=nullcontext),
+    ),
 )
 
 _FIELDS = {"bucket": "b", "key": "a/$", "content-type": "image/png"}

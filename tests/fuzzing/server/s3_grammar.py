@@ -62,10 +62,16 @@ _FIELDS: Final = {
         (
             *b"location versioning tagging acl uploads versions attributes delete policy cors lifecycle".split(),
             *b"logging metrics metrics&id=a retention annotation annotation&annotationName=a".split(),
+            *(b"policyStatus", b"publicAccessBlock", b"ownershipControls"),
         ),
         (b"select", b"uploadId", b"partNumber", b"versionId", b"id", b"acl&acl", b"=", b"%ff", b"&" * 9000),
     ),
     "acl": Field((b"private", b"bucket-owner-full-control"), (b"public-read", *TEXTS)),
+    "in_json": Field((b"", b"1", b"b/"), (*WORDS, b"%2", b"${", b"?", b"\\ud800", b'", "', b"[" * 9000)),
+    "action": Field((b'"s3:GetObject"', b'["s3:GetObject", "s3:ListBucket"]'), (b'"*"', b"[]", b"1", b"[" * 9000)),
+    "boolean": Field((b"true", b"false"), _IN_XML),
+    "ownership": Field((b"BucketOwnerEnforced", b"ObjectWriter"), _IN_XML),
+    "tagging": Field((b"a=1&b",), (b"=", b"a&a", b"%", b"%ff", b"&" * 9000, b"a=" + b"%E6%97%A5" * 256, *TEXTS)),
     "digest_in_url": in_url(Field((b"AAAAAA==", b"NhCmhg=="), _DIGESTS)),
     "any_method": Field((b"GET", b"HEAD", b"PUT", b"POST", b"DELETE"), FIELDS["method"].extreme),
     "token": in_url(Field((b"",), (*_DIGESTS, *(b64encode(word) for word in WORDS)))),
@@ -93,6 +99,24 @@ _FIELDS: Final = {
     "timestamp_in_url": Field((b"<now>",), in_url(Field((), _TIMESTAMPS)).extreme),
     "credential": Field((b"root/<scope>",), _CREDENTIALS),
     "credential_in_url": Field((b"root/<scope>",), [word + b"/<scope>" for word in in_url(_KEY).extreme]),
+    "form_field": Field(
+        (b"x-amz-meta-a", b"Content-Type", b"success_action_redirect", b"success_action_status", b"acl", b"tagging"),
+        (*WORDS, *b"file key bucket policy signature x-amz-signature Content-MD5 If-Match x-amz-copy-source".split()),
+    ),
+    "form_value": Field(
+        (b"201", b"private", b"http://a/?b#c", b"${filename}", b"<Tagging><TagSet/></Tagging>"),
+        (
+            *WORDS,
+            b"http://[",
+            b"http://a:b/\r\nc: d",
+            b"${filename}" * 1500,
+            b"<Tagging><TagSet><Tag/></TagSet></Tagging>",
+        ),
+    ),
+    "form_key": _KEY,
+    "boundary": Field((b"b", b'"b"'), TEXTS),
+    "condition": Field((b'{"bucket": "a"}',), (b"{}", b"[]", b"[" * 9000, b'"', b'{"\\ud800": "\\ud800"}', *WORDS)),
+    "expiration": Field((b"2999-01-01T00:00:00Z",), (b"0001-01-01T00:00:00+23:59", *_TIMESTAMPS)),
     "expires": Field((b"<soon>",), in_url(templates.NUMBER).extreme),
 }
 
@@ -110,6 +134,23 @@ def _chunked(kind: str, size: str, *headers: str, body: str) -> str:
     return _request("PUT /a/2", "Content-Encoding: aws-chunked", *headers, body=body)
 
 
+def _form(*fields: tuple[str, str], boundary: str = "b", headers: tuple[str, ...] = (), end: str = "--b--") -> str:
+    parts = (f'--b\r\nContent-Disposition: form-data; name="{name}"\r\n\r\n{value}\r\n' for name, value in fields)
+    content_type = f"Content-Type: multipart/form-data; boundary={boundary}"
+    return _request("POST /a", content_type, *headers, body="".join(parts) + end)
+
+
+def _signed_by_root(conditions: str, expiration: str = "2999-01-01T00:00:00Z") -> tuple[tuple[str, str], ...]:
+    """Return the fields of a form that may have any key."""
+    policy = f'{{"expiration": "{expiration}", "conditions": [["starts-with", "$key", ""], {conditions}]}}'
+    return (
+        ("AWSAccessKeyId", "root"),
+        ("policy", f"<policy>{policy}</policy>"),
+        ("signature", "<signature of the policy>"),
+    )
+
+
+_TAG: Final = "<Tag><Key>{in_xml}</Key><Value>{in_xml}</Value></Tag>"
 _IN_UPLOAD: Final = "/a/parts?uploadId=<upload>"
 _COMPLETION: Final = (
     "<CompleteMultipartUpload><Part><PartNumber>{}</PartNumber><ETag>{}</ETag>{}</Part></CompleteMultipartUpload>"
@@ -132,6 +173,30 @@ _REQUESTS: Final = (
     _request("GET /a?list-type=2&encoding-type=url&prefix={word}&delimiter={word}&start-after={word}"),
     _request("GET /a?list-type=2&continuation-token={token}&fetch-owner=true"),
     _request("GET /a?versions&key-marker={word}&version-id-marker={word}"),
+    # Policies and tags
+    _request(
+        "PUT /a?policy",
+        body='{"Statement": {"Effect": "Allow", "Principal": "*", "Action": {action}, '
+        '"Resource": ["arn:aws:s3:::a", "arn:aws:s3:::a/{in_json}*"]}}',
+    ),
+    _request(
+        "PUT /a?publicAccessBlock",
+        body="<PublicAccessBlockConfiguration><BlockPublicAcls>{boolean}</BlockPublicAcls>"
+        "<RestrictPublicBuckets>{boolean}</RestrictPublicBuckets></PublicAccessBlockConfiguration>",
+    ),
+    _request(
+        "PUT /a?ownershipControls",
+        body="<OwnershipControls><Rule><ObjectOwnership>{ownership}</ObjectOwnership></Rule></OwnershipControls>",
+    ),
+    *(_request(f"PUT {path}?tagging", body=f"<Tagging><TagSet>{_TAG}</TagSet></Tagging>") for path in ("/a", "/a/1")),
+    _request("PUT /{bucket}", body=f"<CreateBucketConfiguration><Tags>{_TAG}</Tags></CreateBucketConfiguration>"),
+    _request("{any_method} /a/{key}?tagging&versionId={word}"),
+    _request("PUT /a/1", "x-amz-tagging: {tagging}", "x-amz-acl: {acl}"),
+    _request("PUT /a/2", "x-amz-copy-source: a/1", "x-amz-tagging-directive: {directive}", "x-amz-tagging: {tagging}"),
+    _request(
+        "PUT /a/1?acl",
+        body="<AccessControlPolicy><Grant><Grantee><URI>{in_xml}</URI></Grantee></Grant></AccessControlPolicy>",
+    ),
     # Objects
     _request("{any_method} /a/{key}"),
     _request("{any_method} /a/1?{subresource}"),
@@ -190,6 +255,22 @@ _REQUESTS: Final = (
     _request(f"POST {_IN_UPLOAD}", body=_COMPLETION.format("{in_xml}", "{etag_in_xml}", "")),
     _request(f"POST {_IN_UPLOAD}", "x-amz-mp-object-size: {raw_number}", "If-Match: {tags}", body=_ONE_PART),
     _request(f"POST {_IN_UPLOAD}", "x-amz-checksum-{algorithm}: {digest}", body=_ONE_PART),
+    # Forms
+    _form(("key", "1"), ("{form_field}", "{form_value}"), ('file"; filename="{word}', "hello"), boundary="{boundary}"),
+    _form(
+        ("key", "{form_key}"),
+        *_signed_by_root('{condition}, ["content-length-range", 0, {raw_number}]', "{expiration}"),
+        ("file", "{content}"),
+    ),
+    *(
+        _form(
+            ("key", "1"),
+            *_signed_by_root(f'{{"bucket": "a"}}, ["starts-with", "${name}", ""]'),
+            (name, "{form_value}"),
+            ("file", "hello"),
+        )
+        for name in ("success_action_redirect", "tagging", "Content-Type")
+    ),
     # Who sends it
     _request("GET /a/1", "Authorization: {authorization}"),
     _request("GET /a/1", "Authorization: AWS {text}:{signature}", "x-amz-date: {timestamp}"),
@@ -207,6 +288,22 @@ _REQUESTS: Final = (
         "host: localhost\r\nContent-Length: 0\r\n\r\n"
     ),
     _request("{any_method} /a/1", "Origin: {origin}", "Sec-Fetch-Site: cross-site"),
+    _request("PUT /a/2", "Origin: {origin}", "x-amz-copy-source: {source}"),
+    _request("GET /{bucket}/{key}", "Referer: {origin}", "Accept: {text}"),
+    _request(
+        "OPTIONS /{bucket}/{key}",
+        "Origin: {origin}",
+        "Access-Control-Request-Method: {any_method}",
+        "Access-Control-Request-Headers: {text}",
+    ),
+    _request(
+        "PUT /a?cors",
+        body="<CORSConfiguration><CORSRule><AllowedMethod>{any_method}</AllowedMethod><AllowedOrigin>*</AllowedOrigin>"
+        "<AllowedHeader>*</AllowedHeader><ExposeHeader>{in_xml}</ExposeHeader><MaxAgeSeconds>{in_xml}</MaxAgeSeconds>"
+        "</CORSRule></CORSConfiguration>",
+    ),
+    _request("GET /a/1", "Origin: {origin}", "Access-Control-Request-Headers: {text}"),
+    "{any_method} /minio/health/cluster?maintenance={word} HTTP/1.0\r\nhost: localhost\r\n\r\n",
     "{method} /a/1 {http}\r\nHost: {host}\r\nConnection: close\r\n\r\n",
 )
 _CHUNK: Final = b"10000\r\n%b\r\n" % bytes(0x10000)
@@ -223,6 +320,8 @@ GRAMMAR: Final = Grammar(
         Flood(_chunked("UNSIGNED-PAYLOAD-TRAILER", "5", _ENDLESS, body="").encode(), _CHUNK),
         Flood(_chunked("UNSIGNED-PAYLOAD-TRAILER", "0", _ENDLESS, body="0\r\n").encode(), b"a:b\r\n"),
         Flood(_request("POST /a?delete", "Content-MD5: <md5>", "Transfer-Encoding: chunked").encode(), _CHUNK),
+        Flood(_form(("key", "1"), headers=(_ENDLESS,), end="").encode(), b"x"),
+        Flood(_form(("key", "1"), ("file", ""), headers=(_ENDLESS,), end="").encode(), b"x"),
         Flood(_request("GET /a/1", _ENDLESS).encode(), b"x"),
         Flood(b"", b"GET /a/large HTTP/1.1\r\nHost: localhost\r\n\r\n", 100_000),
     ),

@@ -16,6 +16,7 @@ from urllib.parse import parse_qsl, quote
 from tests.fuzzing.server.templates import KEYS
 
 _SIGNER: Final = re.compile(rb"\r\nAuthorization: <signed by (\w+)>")
+_POLICY: Final = re.compile(rb"<policy>(.*)</policy>", re.DOTALL)
 _CHUNK: Final = re.compile(rb"chunk-signature=<signature>\r\n(.*?)\r\n", re.DOTALL)
 
 
@@ -24,6 +25,10 @@ def finished(request: bytes) -> bytes:
     now = time.strftime("%Y%m%dT%H%M%SZ", time.gmtime()).encode()
     scope = now[:8] + b"/us-east-1/s3/aws4_request"
     head, separator, body = request.partition(b"\r\n\r\n")
+    if policy := _POLICY.search(body):
+        encoded = b64encode(policy[1])
+        form_signature = b64encode(hmac.digest(KEYS[b"root"], encoded, "sha1"))
+        body = body.replace(policy[0], encoded).replace(b"<signature of the policy>", form_signature)
     for placeholder, value in {
         b"<now>": now,
         b"<scope>": scope,
