@@ -1,11 +1,12 @@
-/** Shows a file's content: text, an image, or bytes. */
+/** Shows a file's content: text, an image, a PDF, audio, video, or bytes. */
 
 import { fileAddress } from "../addresses.js";
 import { SHOWN_BYTES_MAX } from "../files/requests.js";
 import { attempt } from "../parts/dialogs.js";
 import { element, fill } from "../parts/elements.js";
 import { ago, size } from "../parts/format.js";
-import { imageType, textOf } from "./kinds.js";
+import { imageType, mediaType, textOf } from "./kinds.js";
+import { mediaView, stopPlayers } from "./media.js";
 
 const HEX_BYTES = 16 * 1024;
 const HEX_COLUMNS = 16;
@@ -15,6 +16,8 @@ export class Content {
   #page;
   #path;
   #image = null;
+  /** The version whose PDF, audio or video is shown. */
+  #playing = null;
 
   constructor(page, path) {
     this.#page = page;
@@ -23,6 +26,16 @@ export class Content {
 
   /** Show what was read of the file. */
   show(file) {
+    const type = mediaType(file.bytes);
+    if (type === null) return this.#showBytes(file);
+    if (this.#playing === file.version) return;
+    const failed = () => this.#showBytes(file, element("p", { class: "note" }, "This browser can't play the file."));
+    this.close();
+    this.#playing = file.version;
+    fill(this.element, this.#draftNote(), mediaView(this.#page.servers, this.#path, file.version, type, failed));
+  }
+
+  #showBytes(file, note = null) {
     const { bytes, size: total } = file;
     const isWhole = bytes.length === total;
     const text = textOf(bytes, isWhole);
@@ -31,13 +44,16 @@ export class Content {
     fill(
       this.element,
       this.#draftNote(),
+      note,
       !isWhole && this.#moreNote(bytes.length, total),
       image ? this.#imageView(image, bytes) : text === null ? bytesView(bytes, total) : textView(text),
     );
   }
 
-  /** Free what the browser keeps for an image. */
+  /** Free what the browser keeps for an image or a player. */
   close() {
+    this.#playing = null;
+    stopPlayers(this.element);
     URL.revokeObjectURL(this.#image);
   }
 

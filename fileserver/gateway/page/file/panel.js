@@ -9,9 +9,11 @@ import { element, fill, setText } from "../parts/elements.js";
 import { date, exactTime, size } from "../parts/format.js";
 import { icon, iconButton } from "../parts/icons.js";
 import { Content } from "./content.js";
+import { Details } from "./details.js";
 import { Editor } from "./editor.js";
 import { expiryButton } from "./expiry.js";
 import { textOf } from "./kinds.js";
+import { share } from "./sharing.js";
 import { Versions } from "./versions.js";
 
 /** Only this much of a file is read at first. */
@@ -22,7 +24,7 @@ export class FilePanel {
   #page;
   #onclose;
   #tab = "";
-  /** What was read: `{version, size, modifiedMs, expiresAtMs, bytes}`; null if there is no such file. */
+  /** What was read: `{version, size, modifiedMs, expiresAtMs, type, bytes}`; null if there is no such file. */
   #file = undefined;
   /** The part that is shown. Each has `element`, `show(file)` and `close()`. */
   #part = null;
@@ -31,6 +33,7 @@ export class FilePanel {
   #lastRead = null;
   #facts = element("span", {});
   #expiry;
+  #details;
   #tabs = element("nav", { class: "tabs", "aria-label": "Parts of the file" });
   #actions = element("div", { class: "actions" });
   #body = element("div", { class: "body" });
@@ -41,6 +44,7 @@ export class FilePanel {
     this.path = path;
     this.#onclose = onclose;
     this.#expiry = expiryButton(page, path);
+    this.#details = new Details(page, path, this.#closed.signal);
     const folder = folderOf(path);
     this.element = element(
       "article",
@@ -59,6 +63,7 @@ export class FilePanel {
       element("p", { class: "facts" }, this.#facts, this.#expiry.button),
       this.#tabs,
       this.#body,
+      this.#details.element,
     );
     const { signal } = this.#closed;
     page.history.addEventListener("change", (event) => this.#changed(event.detail), { signal });
@@ -131,6 +136,7 @@ export class FilePanel {
       fill(this.#body, this.#part.element);
     }
     this.#part.show(this.#file);
+    this.#details.show(Part === Content ? this.#file : null);
     this.#showFacts();
     this.#showActions();
   }
@@ -183,6 +189,7 @@ export class FilePanel {
         ),
       file && [
         iconButton("download", "Download", () => download(page, [entry])),
+        iconButton("link", "Share", () => share(page, this.path)),
         iconButton("rename", "Rename", () => rename(page, entry), { "data-key": "f2" }),
         iconButton("move", "Move", () => move(page, [entry], folderOf(this.path)), { "data-key": "m" }),
         iconButton("trash", "Delete", () => deleteFile(page, entry)),

@@ -71,8 +71,8 @@ export class Files {
    * Read a file, or up to `bytesMax` bytes from `start` on.
    *
    * @param {{version?: number, start?: number, bytesMax?: number, signal?: AbortSignal}} options
-   * @returns `{version, size, modifiedMs, expiresAtMs, bytes}`; null if there is no such file; `{gone: true}` if that
-   *   version is no longer kept
+   * @returns `{version, size, modifiedMs, expiresAtMs, type, bytes}`; null if there is no such file; `{gone: true}` if
+   *   that version is no longer kept
    */
   async read(path, { version = null, start = 0, bytesMax = null, signal = null } = {}) {
     const headers = bytesMax === null ? {} : { Range: `bytes=${start}-${start + bytesMax - 1}` };
@@ -90,8 +90,22 @@ export class Files {
       size: total === undefined ? bytes.length : Number(total),
       modifiedMs: Date.parse(answer.headers.get("Last-Modified")) || null,
       expiresAtMs: expiresIn > 0 ? Date.now() + expiresIn * 1000 : null,
+      type: answer.headers.get("Content-Type"),
       bytes,
     };
+  }
+
+  /** Return the attributes of a file, as far as the user may see them. */
+  async attributes(path, signal = null) {
+    const target = fileTarget(path, { limit: 1 }, "versions");
+    const { ok, body } = await this.#servers.request(target, { as: "json", accept: [400, 401, 403, 404], signal });
+    return (ok && body.versions[0]?.attributes) || {};
+  }
+
+  /** Return a link to a file that works without signing in. With a null `endpoint`, it leads to a server itself. */
+  async share(path, seconds, endpoint) {
+    const target = fileTarget(path, { expires_in: seconds, endpoint }, "share");
+    return (await this.#servers.request(target, { method: "POST", as: "json" })).body.url;
   }
 
   /**
@@ -199,7 +213,7 @@ export class Files {
   }
 }
 
-/** Return the URL of a file, relative to any server. The routes "versions" and "revert" have the same form. */
+/** Return the URL of a file, relative to any server. Other routes about one file have the same form. */
 export function fileTarget(path, parameters = {}, route = "files") {
   // Browsers and proxies resolve "." and ".." in a URL, even percent-encoded ones, and merge slashes.
   const isPlain = !path.split("/").some((part) => ["", ".", ".."].includes(part));

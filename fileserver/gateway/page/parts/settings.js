@@ -28,6 +28,15 @@ export class Settings extends EventTarget {
     this.#set("quintet.keys", isOn ? "on" : "off");
   }
 
+  /** The address with which the user's last share link began; empty for a server's own. */
+  get linkEndpoint() {
+    return this.#get("quintet.endpoint") ?? "";
+  }
+
+  set linkEndpoint(url) {
+    this.#set("quintet.endpoint", url);
+  }
+
   /** Return the unsaved text of a file: `{text, version, atMs}`, `version` being the one that was edited; or null. */
   draft(path) {
     const stored = this.#get(`quintet.draft.${path}`);

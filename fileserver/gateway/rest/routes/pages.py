@@ -35,7 +35,7 @@ _TYPES: Final = {
 _CONTENT_SECURITY_POLICY: Final = (
     "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' blob:; "
     # All servers of the cluster, also those that join while the page is open.
-    "connect-src http: https:; "
+    "connect-src http: https:; media-src http: https:; frame-src 'self'; "
     "base-uri 'none'; form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'"
 )
 

@@ -1,0 +1,63 @@
+/** Makes a link to a file that works without signing in. */
+
+import { ask, attempt, notify } from "../parts/dialogs.js";
+import { element } from "../parts/elements.js";
+import { exactTime } from "../parts/format.js";
+import { s3Url } from "./details.js";
+
+const DAY_SECONDS = 86400;
+const DURATIONS = { "10 minutes": 600, "1 hour": 3600, "1 day": DAY_SECONDS, "7 days": 7 * DAY_SECONDS };
+
+/** Ask how long the link shall work, and show it. */
+export async function share({ files, settings, cluster }, path) {
+  const duration = element(
+    "select",
+    { id: "link-duration", autofocus: true },
+    Object.entries(DURATIONS).map(([text, value]) => element("option", { value }, text)),
+  );
+  duration.value = DAY_SECONDS;
+  const endpoint = element("input", {
+    type: "url",
+    id: "link-endpoint",
+    value: settings.linkEndpoint,
+    placeholder: s3Url(cluster),
+    spellcheck: "false",
+  });
+  const pressed = await ask({
+    title: "Share this file",
+    content: [
+      element("p", {}, "Anybody with the link can read the file without signing in, also after it has changed."),
+      element("label", { for: duration.id }, "The link works for"),
+      duration,
+      element("label", { for: endpoint.id }, "Public S3 address, if there is a proxy"),
+      endpoint,
+    ],
+    buttons: [{ name: "create", text: "Create link", kind: "main" }],
+  });
+  if (pressed === null) return;
+  await attempt(async () => {
+    const seconds = Number(duration.value);
+    const url = await files.share(path, seconds, endpoint.value || null);
+    settings.linkEndpoint = endpoint.value;
+    await showLink(url, Date.now() + seconds * 1000);
+  });
+}
+
+async function showLink(url, expiresAtMs) {
+  const field = element("input", { id: "link", value: url, readonly: true, autofocus: true });
+  // Browsers offer the clipboard only over HTTPS and on localhost.
+  const canCopy = Boolean(navigator.clipboard);
+  const pressed = await ask({
+    title: "Your link",
+    content: [
+      element("label", { for: field.id }, "Link"),
+      field,
+      element("p", { class: "hint" }, `It works until ${exactTime(expiresAtMs)}, unless your S3 key is replaced.`),
+    ],
+    buttons: [{ name: "close", text: "Close" }, ...(canCopy ? [{ name: "copy", text: "Copy", kind: "main" }] : [])],
+    canCancel: false,
+  });
+  if (pressed !== "copy") return;
+  await navigator.clipboard.writeText(url);
+  notify("The link is on the clipboard.");
+}
