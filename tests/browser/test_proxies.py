@@ -3,12 +3,8 @@
 from __future__ import annotations
 
 import gzip
-import os
 import re
-import shutil
-import socket
 import ssl
-import subprocess
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, closing
 from http.client import HTTPSConnection
@@ -20,9 +16,9 @@ from playwright.sync_api import Browser, Page, expect
 
 from fileserver.client import Client
 from fileserver.server.directory.operator_token import read_operator_token
-from tests.support.clusters import ROOT, Cluster, eventually
+from tests.support.clusters import Cluster, eventually
 from tests.support.effort import first
-from tests.support.processes import Process
+from tests.support.proxies import from_manual, running_proxy
 
 PROXIES = ("nginx", "haproxy")
 StartProxy = Callable[[str, str], int]
@@ -34,12 +30,6 @@ def _lasting_cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Clust
         yield cluster
 
 
-def from_manual(name: str) -> str:
-    found = re.search(rf"```{name}\n(.*?)```", (ROOT / "docs/http.md").read_text(), re.DOTALL)
-    assert found is not None
-    return found[1]
-
-
 @pytest.fixture
 def start_proxy(cluster: Cluster, certificates: Path, tmp_path: Path) -> Iterator[StartProxy]:
     """Run a proxy with a configuration that has the manual's addresses, and return its port."""
@@ -47,27 +37,10 @@ def start_proxy(cluster: Cluster, certificates: Path, tmp_path: Path) -> Iterato
     pem = tmp_path / "files.pem"
     pem.write_text((certificates / "server-1.pem").read_text() + (certificates / "server-1.key").read_text())
 
-    async def accepts() -> bool:
-        await trio.lowlevel.checkpoint()
-        with socket.socket() as trial:
-            return trial.connect_ex(("127.0.0.1", port)) == 0
-
     def start(name: str, text: str) -> int:
-        program = shutil.which(name, path=f"{os.environ['PATH']}:/usr/sbin")
-        if program is None:
-            pytest.skip(f"there is no {name}; on Debian: apt install {name}")
         text = re.sub(r":?8443", f"127.0.0.1:{port}", text).replace("/etc/ssl/files.pem", str(pem))
         text = re.sub(r"10\.0\.0\.\d:8180", f"127.0.0.1:{cluster.port(1) + 100}", text)
-        config = tmp_path / "proxy.conf"
-        options = ["-f", str(config)]
-        if name == "nginx":
-            kinds = ("client_body", "proxy", "fastcgi", "uwsgi", "scgi")
-            paths = "".join(f"{kind}_temp_path {tmp_path}/{kind};" for kind in kinds)
-            text = f"daemon off; master_process off; pid pid; events {{}} http {{ access_log off; {paths} {text} }}"
-            options = ["-p", str(tmp_path), "-e", "stderr", "-c", str(config)]
-        config.write_text(text)
-        stack.callback(stack.enter_context(Process([program, *options], stdin=subprocess.DEVNULL)).kill)
-        trio.run(eventually, f"{name} listens", accepts, 10)
+        stack.enter_context(running_proxy(name, text, port, tmp_path))
         return port
 
     with ExitStack() as stack:

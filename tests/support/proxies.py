@@ -1,0 +1,56 @@
+"""Runs the proxies whose configurations the manual has."""
+
+from __future__ import annotations
+
+import os
+import re
+import shutil
+import socket
+import subprocess
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+import pytest
+import trio
+
+from tests.support.clusters import ROOT, eventually
+from tests.support.processes import Process
+
+
+def from_manual(name: str, page: str = "http.md") -> str:
+    """Return the configuration of a proxy on a page."""
+    found = re.search(rf"```{name}\n(.*?)```", (ROOT / "docs" / page).read_text(), re.DOTALL)
+    assert found is not None
+    return found[1]
+
+
+@contextmanager
+def running_proxy(name: str, text: str, port: int, directory: Path) -> Iterator[None]:
+    """Run a proxy that listens on a port of 127.0.0.1, or skip the test if it isn't installed."""
+
+    async def accepts() -> bool:
+        await trio.lowlevel.checkpoint()
+        with socket.socket() as trial:
+            return trial.connect_ex(("127.0.0.1", port)) == 0
+
+    program = shutil.which(name, path=f"{os.environ['PATH']}:/usr/sbin")
+    if program is None:
+        pytest.skip(f"there is no {name}; on Debian: apt install {name}")
+    config = directory / "proxy.conf"
+    options = ["-f", str(config)]
+    if name == "nginx":
+        kinds = ("client_body", "proxy", "fastcgi", "uwsgi", "scgi")
+        paths = "".join(f"{kind}_temp_path {directory}/{kind};" for kind in kinds)
+        text = f"daemon off; master_process off; pid pid; events {{}} http {{ access_log off; {paths} {text} }}"
+        options = ["-p", str(directory), "-e", "stderr", "-c", str(config)]
+    elif name == "caddy":
+        text = "{\nadmin off\ndefault_bind 127.0.0.1\n}\n" + text
+        options = ["run", "--adapter", "caddyfile", "--config", str(config)]
+    config.write_text(text)
+    with Process([program, *options], stdin=subprocess.DEVNULL, env={"HOME": str(directory)}) as process:
+        try:
+            trio.run(eventually, f"{name} listens", accepts, 10)
+            yield
+        finally:
+            process.kill()
