@@ -70,6 +70,10 @@ class Reason(Enum):
     LINK_EXPIRY = "a link lasts from 1 second to 7 days, which is the limit of S3's signatures"
     BAD_ENDPOINT = "the endpoint must be a URL without a path, such as https://s3.example.com"
     NO_KEY = "{} has no key for S3, with which links are signed: an admin can make one with bin/fs users key {}"
+    LINK_NEEDS_CERTIFICATE = (
+        "the S3 port requires client certificates, so a link wouldn't work without one: "
+        'set "client_cert" to "optional" for that port, or name the endpoint of a proxy'
+    )
     OPERATOR_HAS_NO_KEY = "the operator has no key for S3, with which links are signed: sign in as a user"
 
     # Permissions

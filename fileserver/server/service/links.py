@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Callable
 
 from fileserver.config import ClusterConfig
 from fileserver.host.origins import Origins
@@ -20,11 +19,12 @@ from fileserver.server.service.backend import Backend
 class LinkSigner:
     """Makes links, and refuses to make one that wouldn't work."""
 
-    def __init__(self, backend: Backend, config: ClusterConfig | None, now: Callable[[], float] = time.time) -> None:
+    def __init__(self, backend: Backend, config: ClusterConfig | None) -> None:
         """Without a ``config``, any host will do."""
         self._backend = backend
         self._origins = None if config is None else Origins(config)
-        self._now = now
+        tls = None if config is None else config.tls_of("s3")
+        self._needs_certificate = tls is not None and tls.client_cert == "required"
 
     def sign(self, query: Share, file: File, client: Name) -> Link | Invalid:
         """Return the link to a file that a client may read. ``client`` is its user, or empty."""
@@ -36,6 +36,8 @@ class LinkSigner:
             return Invalid(Reason.BAD_ENDPOINT)
         if why := self._host_refusal(endpoint.host_header):
             return invalid(why)
+        if self._needs_certificate and self._backend.status()["s3_url"] == str(endpoint):
+            return Invalid(Reason.LINK_NEEDS_CERTIFICATE)
         store = self._backend.store
         if (user := store.users.by_name.get(client)) is not None and client != ANYONE:
             if not user.key:
@@ -45,7 +47,7 @@ class LinkSigner:
             return Invalid(Reason.OPERATOR_HAS_NO_KEY)
         else:
             name, secret = ANYONE, SECRET_OF_ANYONE
-        return Link(link_to(query.name, file.attributes, endpoint, name, secret, self._now(), query.seconds))
+        return Link(link_to(query.name, file.attributes, endpoint, name, secret, time.time(), query.seconds))
 
     def _is_open(self, name: Name) -> bool:
         store = self._backend.store

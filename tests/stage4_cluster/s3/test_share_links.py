@@ -188,3 +188,11 @@ def test_the_command_with_a_certificate(servers, operator, user, fetch):
     assert json.loads(share("b/a", "--json").stdout).keys() == {"name", "path", "url", "expires_in"}
     folder = share("b/")
     assert (folder.returncode, "is a folder" in folder.stderr) == (2, True)
+
+
+def test_a_port_that_requires_certificates():
+    with cluster(tls={"client_cert": "required"}) as own, Client(own.servers, tls=own.tls) as client:
+        client.write("b/a", "")
+        with pytest.raises(BadRequestError, match="requires client certificates"):
+            client.share("b/a")
+        assert client.share("b/a", endpoint="https://localhost").startswith("https://localhost/b/a?")
