@@ -203,6 +203,8 @@ _REQUESTS: Final = (
     _request("GET /a/large", "Range: bytes={raw_number}-{raw_number}"),
     _request("GET /a/1", "Range: {range}", "If-Range: {tags}", "x-amz-checksum-mode: ENABLED"),
     _request("GET /a/{key}?partNumber={part}"),
+    _request("GET /?file={word}&versionId={word}", "Range: {range}"),
+    _request("GET /?file={key}", "If-None-Match: {tags}"),
     _request("GET /a/1", "If-Match: {tags}", "If-Modified-Since: {date}", "If-Unmodified-Since: {date}"),
     _request("GET /a/1?response-content-type={word}&response-expires={word}", "If-None-Match: {tags}"),
     _request("GET /a/parts?attributes", "x-amz-object-attributes: ETag,ObjectParts", "x-amz-max-parts: {raw_number}"),
