@@ -148,7 +148,18 @@ class ClientLoop:
         """Receive from every socket that is ready, and hand the requests to the service."""
         self._now = now = self._loop.now_us() / 1e6
         self.service.begin_pass()
-        connections = self._connections
+        # A system call leaves the processor's caches cold, so the requests are handled after all of these calls.
+        for connection, data in self._receive(ready):
+            connection.received_at, conversation = now, connection.conversation
+            conversation.receive(data)
+            if conversation.input.is_unparsed or not data:  # The conversation may not want more.
+                self._updated.append(connection.fd)
+        self.service.end_pass()
+        self._flush()
+
+    def _receive(self, ready: list[tuple[int, int]]) -> list[tuple[SocketConnection, bytes]]:
+        """Return what has arrived on each socket, except for large content, which is passed on at once."""
+        connections, received = self._connections, []
         for fd, mask in ready:
             connection = connections.get(fd)
             if connection is None:
@@ -171,13 +182,9 @@ class ClientLoop:
                 conversation.input.has_ended or (conversation.output.is_closed and not conversation.output.unsent_bytes)
             ):
                 self._drop(connection)
-                continue
-            connection.received_at = now
-            conversation.receive(data)
-            if conversation.input.is_unparsed or not data:  # The conversation may not want more.
-                self._updated.append(connection.fd)
-        self.service.end_pass()
-        self._flush()
+            else:
+                received.append((connection, data))
+        return received
 
     def _receive_content(self, connection: SocketConnection) -> bool:
         """Receive large content in whole pieces, which needn't be copied. Return False if nothing has come."""
