@@ -108,6 +108,33 @@ class RequestParser(InputBuffer):
         assert not isinstance(request, SetDetails), "attributes aren't a file"
         return request if self._details is None else _with_details(request, self._details), self._content_bytes
 
+    def lone_request(self, data: bytes) -> Read | Proposal | None:
+        """Return the request if nothing is unparsed, and new data is exactly one plain read or write.
+
+        Otherwise return None, and leave the data for `feed`.
+        """
+        if (
+            self._data
+            or self._rule
+            or self._line
+            or self._details
+            or self._stopped
+            or not (match := _match_plain(data))
+        ):
+            return None
+        name, client, number, written, numbytes, exptime, _ = match.groups()
+        start = match.end()
+        if not written:
+            return Read(name) if name and start == len(data) else None
+        content = data[start:-2]
+        # Without content, the line's own end must not pass for that of the content.
+        if not (
+            len(content) == int(numbytes) <= self._plain_bytes_max and data.startswith(_CRLF, start + len(content))
+        ):
+            return None
+        write = Write(written, content, int(exptime) if exptime else 0)
+        return Proposal((write,), RequestId(client, int(number)) if client else None)
+
     def next_requests(self, count_max: int) -> list[Request]:
         """Return the next requests that have arrived completely, at most ``count_max``."""
         requests: list[Request] = []

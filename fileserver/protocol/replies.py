@@ -138,10 +138,8 @@ def _encode_result(result: Result, proposal: Proposal) -> bytes:
     return b"%b %b\r\n" % (reply[:-2], name) if name else reply
 
 
-def encode_answer(answer: Answer) -> bytes | Sequence[Piece]:
-    """Return the reply to a query, in pieces if it may be long."""
-    if type(answer) is not Contents:  # A class pattern would slow down the most frequent answer.
-        return _encode_other_answer(answer)
+def encode_contents(answer: Contents) -> bytes | Sequence[Piece]:
+    """Return the reply to a read, in pieces if it is long."""
     version, deadline_us, size, content, _, _ = answer.file
     exptime = remaining_seconds(deadline_us, answer.clock_us) if deadline_us else 0
     if size <= JOINED_BYTES_MAX and type(content) is bytes:
@@ -149,7 +147,8 @@ def encode_answer(answer: Answer) -> bytes | Sequence[Piece]:
     return _with_content(b"CONTENTS %d %d %d\r\n" % (version, size, exptime), content)
 
 
-def _encode_other_answer(answer: Answer) -> bytes | Sequence[Piece]:  # noqa: C901 - one case for each answer
+def encode_answer(answer: Answer) -> bytes | Sequence[Piece]:  # noqa: C901 - one case for each answer
+    """Return the reply to a query, in pieces if it may be long."""
     match answer:
         case Metadata(file, clock_us):
             return b"STAT %d %d %d\r\n" % (file.version, file.size, file.exptime(clock_us))
@@ -194,8 +193,10 @@ def _encode_other_answer(answer: Answer) -> bytes | Sequence[Piece]:  # noqa: C9
             return b"WATCH %d\r\n" % after
         case Progress(version):
             return b"PROGRESS %d\r\n" % version
-        case Files() | Contents():
-            raise ValueError("the line protocol reads one file at a time, which `encode_answer` encodes")
+        case Contents():
+            return encode_contents(answer)
+        case Files():
+            raise ValueError("the line protocol reads one file at a time")
         case _:
             assert_never(answer)
 

@@ -52,6 +52,9 @@ def _with_diverted_content(pieces: list[bytes]) -> list[Request]:
     requests: list[Request] = []
     diverted = bytearray()
     for piece in pieces:
+        if (lone := line_parser.lone_request(piece)) is not None:
+            requests.append(lone)
+            continue
         line_parser.feed(piece)
         for request in line_parser.next_requests(len(piece) + 1):
             content = tuple(bytes(diverted[at : at + PIECE_BYTES]) for at in range(0, len(diverted), PIECE_BYTES))

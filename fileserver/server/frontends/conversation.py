@@ -26,7 +26,7 @@ from fileserver.model.errors import Denied, Error, Failure, NotApplied, OutcomeU
 from fileserver.model.users import Author
 from fileserver.protocol.input_buffer import InputBuffer
 from fileserver.server.frontends.input import Input, RequestT, Sink
-from fileserver.server.frontends.output import OUTPUT_BYTES_MAX, Output, Reply
+from fileserver.server.frontends.output import OUTPUT_BYTES_MAX, Output, Reply, as_whole
 from fileserver.server.service.scheduler import LIGHT_COST_MAX, QUERY_COST, Account
 from fileserver.server.service.service import Service
 from fileserver.server.service.staging import Staging
@@ -216,7 +216,13 @@ class Conversation(Generic[RequestT]):
         if self.account.cost > LIGHT_COST_MAX:
             # Otherwise the client's next request would pay, however late it comes.
             self._service.scheduler.end_turn(self.account)
-        if self._is_busy or self._last_reply is not None:
+        if (
+            self.input.is_unparsed
+            or self.input.requests
+            or self._queries
+            or self._long_reply
+            or self._last_reply is not None
+        ):
             self.resume()
 
     def _answer_queries(self) -> None:
@@ -228,7 +234,7 @@ class Conversation(Generic[RequestT]):
                 queries.appendleft(query)
                 self._in_flight = len(queries)
                 return
-            self.output.add(reply, is_whole=True)
+            self.output.add(reply if type(reply) is bytes else as_whole(reply))
 
     def _continue_reply(self, long_reply: LongReply) -> bool:
         """Send the next chunk of a long reply; return False if that has to wait."""

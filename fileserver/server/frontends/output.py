@@ -47,6 +47,13 @@ class _Head(bytes):
     __slots__ = ()
 
 
+def as_whole(reply: Reply) -> Reply:
+    """Mark pieces as a whole reply, as opposed to a chunk in the middle of one."""
+    if len(reply) > 1 and isinstance(reply[0], bytes) and isinstance(reply[1], Extent):
+        return [_Head(reply[0]), *reply[1:]]
+    return reply
+
+
 class Output:
     """The conversation calls `add`. The owner of the socket sends the `buffers`, and then calls `sent`."""
 
@@ -66,7 +73,7 @@ class Output:
         self.is_closed = False
         self.is_lost = False
 
-    def add(self, reply: Reply, *, is_whole: bool = False) -> None:
+    def add(self, reply: Reply) -> None:
         """Add a reply or a chunk of one, unless the output is closed."""
         if not reply or self.is_closed:
             return
@@ -77,17 +84,16 @@ class Output:
             size = len(reply)
             self.unsent_bytes += size
         else:
-            size = self._add_pieces((reply,) if isinstance(reply, bytes) else reply, is_whole=is_whole)
-        self._writer.account.cost += size // SENT_BYTES_PER_COST
+            size = self._add_pieces((reply,) if isinstance(reply, bytes) else reply)
+        if size >= SENT_BYTES_PER_COST:
+            self._writer.account.cost += size // SENT_BYTES_PER_COST
 
-    def _add_pieces(self, pieces: Sequence[Piece], *, is_whole: bool) -> int:
+    def _add_pieces(self, pieces: Sequence[Piece]) -> int:
         size = sum(map(len, pieces))
         self.unsent_bytes += size
         if not self._backlog and Extent not in map(type, pieces):
             self.buffers.extend(pieces)  # type: ignore[arg-type]  # all are bytes
             return size
-        if is_whole and len(pieces) > 1 and isinstance(pieces[0], bytes) and isinstance(pieces[1], Extent):
-            pieces = [_Head(pieces[0]), *pieces[1:]]
         self._backlog.extend(filter(None, pieces))
         self._backlog_bytes += size
         self._refill()

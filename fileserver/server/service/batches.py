@@ -81,9 +81,11 @@ class ChangeBatch:
     def applied(self, results: Sequence[Result]) -> None:
         """Complete the batch with one result for each proposal."""
         self._observe(self, results)
-        for recipient, proposals, own_results in self.split(results):
+        end = 0
+        for recipient, proposals in self._groups:
+            start, end = end, end + len(proposals)
             try:
-                recipient.applied(proposals, own_results)
+                recipient.applied(proposals, results[start:end])
             except Exception as error:  # noqa: BLE001 - like `guarded`, which would cost a call for each request
                 recipient.crashed(error)
 

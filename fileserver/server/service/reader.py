@@ -92,9 +92,9 @@ class Reader:
         """
         match query:
             case Read():
-                return self._read(caller, query.name, query.version, "read")
+                return self.read(caller, query.name, query.version, "read")
             case Stat():
-                found = self._read(caller, query.name, None, "stat")
+                found = self.read(caller, query.name, None, "stat")
                 return Metadata(found.file, found.clock_us) if isinstance(found, Contents) else found
             case Info():
                 if query.is_replaced:
@@ -105,7 +105,7 @@ class Reader:
             case ReadMany():
                 return self._read_many(caller, query.names)
             case ReadRange():
-                found = self._read(caller, query.name, query.version, "read")
+                found = self.read(caller, query.name, query.version, "read")
                 if not isinstance(found, Contents):
                     return found
                 content = slice_of(found.file.content, query.start, query.start + query.length)
@@ -164,11 +164,12 @@ class Reader:
 
     # Files
 
-    def _read(self, caller: Caller, name: Name, version: int | At | None, title: str) -> Contents | Error | None:
+    def read(self, caller: Caller, name: Name, version: int | At | None, title: str) -> Contents | Error | None:
+        """Answer a `Read`. ``title`` names the request in the audit log."""
         store = self._store
         if store.unfinished_import is not None:
             return IMPORTING  # Files that haven't been loaded yet would appear to be missing.
-        file = store.lookup(name)
+        file = store.table.get(name)
         if store.users.by_name and not name.startswith(store.users.rights(caller.author).read):
             if not self._access.may_use_public(caller, GET, name) or version not in (None, file and file.version):
                 return self._access.deny(caller, title, name)
@@ -186,7 +187,7 @@ class Reader:
         return None
 
     def _describe(self, caller: Caller, name: Name, version: int | At | None) -> Details | Error | None:
-        found = self._read(caller, name, version, "info")
+        found = self.read(caller, name, version, "info")
         if not isinstance(found, Contents):
             return found
         return Details(name, self._dated(name, found.file), found.clock_us, renamed_us_of(found.file.attributes))
@@ -204,7 +205,7 @@ class Reader:
     def _find_version(self, caller: Caller, query: FindVersion) -> FoundVersion | Error | None:
         if not query.name.startswith(self._access.rights(caller).read):  # The versions of public files are private.
             return self._access.deny(caller, "version", query.name)
-        found = self._read(caller, query.name, None, "version")
+        found = self.read(caller, query.name, None, "version")
         if found is None or (found != NOT_FOUND and not isinstance(found, Contents)):
             return found
         if (version := find_version(self._store, query.name, query.id)) is None:
@@ -212,7 +213,7 @@ class Reader:
         return FoundVersion(version._replace(file=self._store.dated(version.file)), self._backend.clock_us())
 
     def _locate(self, caller: Caller, query: Locate) -> Locations | Error | None:
-        found = self._read(caller, query.name, query.version, "read")
+        found = self.read(caller, query.name, query.version, "read")
         if not isinstance(found, Contents):
             return found
         pieces = pieces_of(slice_of(found.file.content, query.start, query.start + query.length))[:_LOCATED_MAX]
@@ -281,7 +282,7 @@ class Reader:
 
     def _describe_replaced(self, caller: Caller, name: Name) -> Details | Error | None:
         # No file has version 0, but the permission is checked all the same.
-        found = self._read(caller, name, self._store.history.replaced_version(name), "info")
+        found = self.read(caller, name, self._store.history.replaced_version(name), "info")
         return Details(name, found.file, found.clock_us) if isinstance(found, Contents) else found
 
     def _read_entry(self, caller: Caller, version: int) -> Entry | Error:

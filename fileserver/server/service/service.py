@@ -31,8 +31,9 @@ from fileserver.model.commands import (
     SetLifecycle,
     SetRule,
     Write,
+    content_in,
 )
-from fileserver.model.contents import PIECE_BYTES, pieces_of
+from fileserver.model.contents import PIECE_BYTES, pieces_of, size_of
 from fileserver.model.errors import Busy, Error, NotApplied, Reason
 from fileserver.model.files import SHORT_NAME_BYTES_MAX
 from fileserver.model.queries import GetStatus, Query, SignIn
@@ -107,6 +108,7 @@ class Service:
         self._reader: Final = Reader(backend, self.access, LinkSigner(backend, config), may_stop=may_stop)
         self.streams: Final = Streams(backend, self.access)
         self.answer: Final = self._reader.answer
+        self.read: Final = self._reader.read
         self._new_batch: Final = partial(ChangeBatch, self._observe)
         memory = StagingMemory(staging_memory_bytes)
         self.stagings: Final = Stagings(backend, self.scheduler, memory, self._new_batch, blob_bytes)
@@ -208,10 +210,17 @@ class Service:
         author, size, commands, metadata_bytes, work, is_slow = caller.author, 0, 0, 0, 0, False
         for proposal in proposals:
             proposal.author = author
-            size += proposal.content_bytes
             commands += len(proposal.commands) or 1
             for each in proposal.commands:
-                if type(each) is not Write or each.attributes or len(each.name) > SHORT_NAME_BYTES_MAX:
+                if (
+                    type(each) is Write
+                    and type(each.content) is bytes
+                    and not each.attributes
+                    and len(each.name) <= SHORT_NAME_BYTES_MAX
+                ):
+                    size += len(each.content)
+                else:
+                    size += size_of(content_in(each))
                     metadata_bytes += metadata_bytes_in(each)
                     work += self._work_of(each)
                     is_slow = is_slow or isinstance(each, _SLOW)

@@ -525,6 +525,32 @@ def test_any_bytes_in_any_chunks_lead_to_the_same_requests(data: bytes, cuts: li
     assert not any(isinstance(request, BadRequest) and request.close for request in whole[:-1])
 
 
+LONE = [b"read a\r\n", b"read a\n", b"write a 0\r\n\r\n", b"once me 7 write a 2 60\r\n\r\n\r\n"]
+
+
+@pytest.mark.parametrize("data", LONE)
+def test_a_lone_request_is_recognised_only_whole_and_between_requests(data: bytes) -> None:
+    parser = RequestParser()
+    assert [parser.lone_request(data)] == parse(data)
+    assert not parser.in_request
+    for other in (*(data[:end] for end in range(len(data))), data + b"r", data * 2):
+        assert parser.lone_request(other) is None
+    for earlier in (b"r", b"write b 9\r\n", b"attributes 2\r\n{}\r\n", b"r\xff\xfb\x01", b"write b x\r\n"):
+        parser = RequestParser()
+        parser.feed(earlier)
+        parser.next_requests(9)
+        assert parser.lone_request(data) is None
+
+
+@given(data=_INPUT)
+@example(data=b"client me\r\n")
+@example(data=b"write a 1\r\nx\n\n")
+@example(data=b"write a 1001\r\n%b\r\n" % bytes(MAX_FILE_BYTES + 1))
+def test_a_lone_request_is_what_the_parser_would_find(data: bytes) -> None:
+    request = RequestParser(MAX_FILE_BYTES).lone_request(data)
+    assert request is None or [request] == parse(data)
+
+
 def test_it_tells_how_much_of_a_large_content_has_arrived() -> None:
     parser = RequestParser(10 * PIECE_BYTES)
     parser.feed(b"write x 5\r\nab")
