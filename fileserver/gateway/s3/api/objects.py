@@ -92,6 +92,8 @@ async def copy_object(call: S3Call) -> Response:
             reply = await call.commit(*checks, CopyVersion(source.name, file.version, target.name, attributes, False))
         else:
             command = Copy(source.name, target.name, attributes, keeps_attributes=False)
+            if new_tags is None and attributes == file.attributes:  # Tags can change although the version doesn't.
+                command = Copy(source.name, target.name)
             reply = await call.commit(*checks, Check(source.name, file.version), command)
         made = file._replace(version=expect(int, reply), attributes=attributes, modified_us=time.time_ns() // 1000)
         return made, source_headers
