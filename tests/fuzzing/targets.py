@@ -11,6 +11,7 @@ from tests.fuzzing.cors_targets import CORS
 from tests.fuzzing.disk_targets import HARD_STATE, LOG, SNAPSHOT
 from tests.fuzzing.form_targets import FORM, FORM_POLICY
 from tests.fuzzing.peer_targets import CODEC, FRAMES, HELLO
+from tests.fuzzing.policy_targets import POLICY, TAGS
 from tests.fuzzing.target import Target
 
 TARGETS: Final[dict[str, Target]] = {
@@ -18,6 +19,7 @@ TARGETS: Final[dict[str, Target]] = {
     for target in (
         *(PARSER, MEMCACHED, HTTP, CONFIG),
         *(CORS, FORM, FORM_POLICY),
+        *(POLICY, TAGS),
         *(HELLO, FRAMES, CODEC),
         *(ENTRIES, COMMANDS, CONTENTS),
         *(LOG, HARD_STATE, SNAPSHOT),

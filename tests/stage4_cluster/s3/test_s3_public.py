@@ -242,7 +242,7 @@ def test_a_new_bucket_inherits_no_settings(files, bucket, anna, status):
     bucket.allow(listing(bucket.name))
     assert error_of(writer.allow, getting(bucket.name)) == error_of(writer.delete_bucket_policy) == DENIED
     assert (error_of(writer.create_bucket), error_of(bucket.delete_bucket), status("")) == (None, "BucketNotEmpty", 200)
-    bucket.delete_objects(Delete={"Objects": [{"Key": key} for key in bucket.keys()]})
+    bucket.delete_objects(Delete={"Objects": [{"Key": key} for key in ("pub/a", "private")]})
     assert error_of(writer.delete_bucket) == DENIED
     bucket.delete_bucket()
     writer.create_bucket()

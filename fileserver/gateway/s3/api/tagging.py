@@ -7,6 +7,7 @@ from functools import partial
 from typing import Final
 
 from fileserver.client.errors import ClientError, NoSuchFileError
+from fileserver.client.session import expect
 from fileserver.gateway.http.messages import Response
 from fileserver.gateway.s3 import tags
 from fileserver.gateway.s3.api import versions
@@ -15,6 +16,8 @@ from fileserver.gateway.s3.api.call import S3Call, xml_response
 from fileserver.gateway.s3.api.conditions import attempts
 from fileserver.gateway.s3.api.metadata import tags_of
 from fileserver.model.commands import ANY_VERSION, SetTags
+from fileserver.model.files import File
+from fileserver.model.keeping.kept import Version
 from fileserver.model.queries import MayWrite
 
 DOCUMENT: Final = "tagging"
@@ -42,20 +45,27 @@ async def delete_object_tags(call: S3Call) -> Response:
 
 async def _replace(call: S3Call, stored: str) -> dict[str, str]:
     """Replace the tags of the version that the request names, and return the header with its id."""
-    target, session = call.target, call.sender.session
     for _ in attempts():
         version = await versions.require_readable_version(call)
-        number = version.file.version
-        if stored == tags_of(version.file.attributes):  # This also works before the cluster has been upgraded.
-            await session.call(MayWrite(target.name))
-            break
-        with suppress(NoSuchFileError):
-            wanted = number if "versionId" in call.query else ANY_VERSION
-            number = await session.change(SetTags(target.name, wanted, stored.encode()))
-            break
+        with suppress(NoSuchFileError):  # The version was deleted meanwhile.
+            return await _id_headers(call, version, await _store(call, version.file, stored))
+    raise AssertionError("the last attempt raises an error")
+
+
+async def _store(call: S3Call, file: File, stored: str) -> int:
+    """Return the version that has the tags now. Unless the request names one, it may be newer than ``file``."""
+    name, session = call.target.name, call.sender.session
+    if stored == tags_of(file.attributes):  # This also works before the cluster has been upgraded.
+        await session.call(MayWrite(name))
+        return file.version
+    wanted = file.version if "versionId" in call.query else ANY_VERSION
+    return expect(int, await session.change(SetTags(name, wanted, stored.encode())))
+
+
+async def _id_headers(call: S3Call, known: Version, number: int) -> dict[str, str]:
     with suppress(ClientError):  # The change has been made, so the request must not fail any more.
-        tagged = version if number == version.file.version else await versions.find_version(call, target.name, number)
-        return await versions.id_headers(call, target, tagged, versions.ID_HEADER)
+        tagged = known if number == known.file.version else await versions.find_version(call, call.target.name, number)
+        return await versions.id_headers(call, call.target, tagged, versions.ID_HEADER)
     return {}
 
 

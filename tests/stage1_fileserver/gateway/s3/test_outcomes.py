@@ -116,6 +116,25 @@ def test_a_streamed_put_has_an_unknown_outcome_only_after_its_commit(word, reply
     assert asyncio.run(respond("PUT", (b"x" * 999 + b"\n") * 2000 + b"end", replies)).status == status
 
 
+def test_a_public_get_takes_one_request_although_the_rules_are_denied():
+    replies, words = {b"fetch": b"CONTENTS 1 1 0 1 @0 {}\r\nx\r\n", b"rules": DENIED}, []
+
+    def reply_to(line):
+        words.append(line.split()[0])
+        return replies.get(words[-1], OK)
+
+    async def get_three_times():
+        sessions = s3_sessions(CONFIG, connecting_to(reply_to, []))
+        api = S3Api(CONFIG, sessions, Guard(Origins(CONFIG), sessions.status), lambda: 1)
+        requests = [Request("GET", b"/bucket/key", b"", {}, None, has_arrived=True) for _ in range(3)]
+        bodies = [(await api.handle(each)).body for each in requests]
+        sessions.close()
+        return bodies
+
+    assert asyncio.run(get_three_times()) == [b"x"] * 3
+    assert [each for each in words if not each.endswith(b"-as")] == [b"fetch", b"rules", b"fetch", b"fetch"]
+
+
 def test_a_download_fails_if_the_server_cannot_read_on():
     async def download():
         replies = {b"fetch": b"CONTENTS 1 1 0 900000 @0 {}\r\nx\r\n", b"range": b"CONTENTS 1 899999 0 900000\r\nxx"}
