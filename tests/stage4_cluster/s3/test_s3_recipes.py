@@ -1,5 +1,6 @@
 """Follow the recipes of docs/s3.md with the real programs, where they are installed. Only the port is replaced."""
 
+import json
 import os
 import re
 import shlex
@@ -8,6 +9,7 @@ import subprocess
 import sys
 import time
 from contextlib import contextmanager, suppress
+from pathlib import Path
 
 import pytest
 
@@ -28,6 +30,9 @@ resource "terraform_data" "slow" {
   }
 }
 """
+APPLICATIONS = Path(__file__).with_name("applications")
+TOFU_PLUGINS = os.environ.get("TOFU_PLUGIN_DIR")
+"""A directory with the provider registry.terraform.io/hashicorp/aws, which the tests never download."""
 
 
 def needs(*programs):
@@ -213,3 +218,59 @@ def test_two_runs_of_opentofu_exclude_each_other_while_the_leader_is_killed(quin
     assert (holder.returncode, waiter.returncode) == (0, 0)
     assert runs.read_text().splitlines() == ["begin first", "end first", "begin second", "end second"]
     assert "1 added, 0 changed, 1 destroyed" in output  # It has seen the state that the first run left.
+
+
+@pytest.fixture
+def run_as_owner(quintet_cluster, tmp_path):
+    """Return a function that runs an application, with a block of the page in its place, as the admin of ``site/``."""
+    reader = Reader(quintet_cluster, tmp_path)
+    with Client(quintet_cluster.servers, auth=quintet_cluster.operator) as operator:
+        operator.users.add("root", admin=[""])
+        operator.users.add("anna", admin=["site/"])
+        operator.users.remove("anyone")
+        key = operator.users.new_key("anna")
+
+    def run(application, block_text, script):
+        source = (APPLICATIONS / application).read_text()
+        (tmp_path / application).write_text(re.sub(r"(?m)^(#|//) RECIPE$", lambda _: reader.block(block_text), source))
+        return reader.run(f"export AWS_ACCESS_KEY_ID=anna AWS_SECRET_ACCESS_KEY={shlex.quote(key)}\n{script}")
+
+    return run
+
+
+@pytest.mark.slow
+@pytest.mark.quintet
+def test_django_storages(run_as_owner):
+    pytest.importorskip("storages")
+    assert run_as_owner("site_in_django.py", "STORAGES", f"{shlex.quote(sys.executable)} site_in_django.py") == "done\n"
+
+
+@pytest.mark.slow
+@needs("node")
+@pytest.mark.quintet
+def test_the_sdk_for_javascript(run_as_owner):
+    packages = [
+        f"@aws-sdk/{each}" for each in ("client-s3", "lib-storage", "s3-request-presigner", "s3-presigned-post")
+    ]
+    if subprocess.run(
+        ["node", "-e", f"{json.dumps(packages)}.map(require)"], capture_output=True, check=False
+    ).returncode:
+        pytest.skip(f"not in NODE_PATH: {', '.join(packages)}")
+    assert run_as_owner("site.cjs", "S3Client", "node site.cjs").endswith("done\n")
+
+
+@pytest.mark.slow
+@needs("tofu")
+@pytest.mark.skipif(not TOFU_PLUGINS, reason="TOFU_PLUGIN_DIR isn't set")
+@pytest.mark.timeout(290)  # The provider watches a new lifecycle configuration for a minute.
+@pytest.mark.quintet
+def test_the_aws_provider_of_opentofu(run_as_owner, quintet_cluster):
+    script = f"""
+        tofu init -plugin-dir={shlex.quote(TOFU_PLUGINS)}
+        tofu apply -auto-approve
+        tofu plan -detailed-exitcode
+        tofu destroy -auto-approve
+    """
+    assert "No changes." in run_as_owner("site.tf", 'provider "aws"', script)
+    with Client(quintet_cluster.servers, auth=quintet_cluster.operator) as operator:
+        assert not operator.list("site/")
