@@ -175,7 +175,8 @@ def is_foreign_to_s3(method: str, raw_query: bytes, headers: Mapping[str, str]) 
     if headers.get("authorization", "").startswith("AWS"):  # A page can't add this without sending its origin.
         return False
     if (referer := headers.get("referer")) is None:
-        return _is_part_of_page(headers)
+        # Many downloaders call themselves Mozilla, but only browsers also name a language.
+        return _is_part_of_page(headers) and ("accept-language" in headers or "image/" in headers["accept"])
     is_link = "text/html" in headers.get("accept", "")
     # The viewers of videos and PDFs name the object itself.
     is_own = referer.partition("://")[2].partition("/")[0] == headers.get("host")

@@ -168,7 +168,13 @@ def test_our_own_page_behind_a_proxy_that_hides_its_address() -> None:
         ("GET", b"", {}, False),
         ("PUT", b"", {"user-agent": "Mozilla/5.0", "accept": "*/*"}, False),
         ("GET", b"", {"user-agent": "Mozilla/5.0", "accept": "*/*", "authorization": "AWS a:b"}, False),
-        ("GET", b"", {"user-agent": "Mozilla/5.0", "accept": "*/*", "authorization": "Basic YTpi"}, True),
+        (
+            "GET",
+            b"",
+            {"user-agent": "Mozilla/5.0", "accept": "*/*", "accept-language": "en", "authorization": "Basic YTpi"},
+            True,
+        ),
+        ("GET", b"", {"user-agent": "Mozilla/5.0", "accept": "*/*"}, False),  # A downloader, which 0.3.0 served.
         ("GET", b"", {"origin": "null"}, True),
         ("PUT", b"", {"sec-fetch-site": "same-origin"}, True),
         ("GET", b"", {"sec-fetch-site": "none"}, False),
