@@ -193,10 +193,10 @@ class Reader:
         return Details(name, self._dated(name, found.file), found.clock_us, renamed_us_of(found.file.attributes))
 
     def _share(self, caller: Caller, query: Share) -> Link | Error | None:
-        found = self._read(caller, query.name, None, "share")
-        return (
-            self._links.sign(query, found.file, self._access.user_of(caller)) if isinstance(found, Contents) else found
-        )
+        found = self.read(caller, query.name, None, "share")
+        if not isinstance(found, Contents):
+            return found
+        return self._links.sign(query, found.file, self._access.user_of(caller))
 
     def _dated(self, name: Name, file: File) -> File:
         """Give a file from before dates the date of the upgrade. The history doesn't know any dates."""
