@@ -16,7 +16,7 @@ version  what is new
          the pieces of a file and the work of a proposal; renamed files have the date of the rename as well;
          snapshots have large files in columns; stagings have deadlines; `StageBlob`, and batches that name blobs;
          quotas count whole blobs; rules that keep versions, and lifecycle rules; the settings of buckets; `SetTags`;
-         `AddKey`
+         `AddKey`; batches have puts in columns, and the history has them in rows of plain writes
 =======  ==========================================================================================================
 """
 
@@ -45,5 +45,7 @@ BLOB_COLUMNS_SINCE: Final = 3
 STAGING_DEADLINES_SINCE: Final = 3
 BLOBS_BESIDE_LOG_SINCE: Final = 3
 KEPT_VERSIONS_SINCE: Final = 3
+PUTS_SINCE: Final = 3
+"""Batches have runs of puts, and all servers know the request ``put-object``."""
 UNUSED_BYTES_COUNT_SINCE: Final = 3
 """Quotas count whole blobs, also if a file or an upload has only a range of one."""

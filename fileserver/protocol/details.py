@@ -5,6 +5,8 @@ from __future__ import annotations
 import json
 from datetime import UTC, datetime, timedelta
 from functools import lru_cache
+from itertools import repeat
+from json.encoder import encode_basestring as _quoted
 from typing import Any, Final
 
 from fileserver.model.files import (
@@ -36,11 +38,15 @@ _KINDS: Final = {
 }
 """By the keys ``kept`` and ``deleted``."""
 _encode_json: Final = json.JSONEncoder(ensure_ascii=False).encode
+_decode_json: Final = json.JSONDecoder().decode
 
 
 def _to_json(value: object) -> str:
+    return _in_one_line(_encode_json(value))
+
+
+def _in_one_line(text: str) -> str:
     """Return JSON that is one line even for programs that split at Unicode's line separators."""
-    text = _encode_json(value)
     if text.isascii():
         return text
     return text.replace("\x85", r"\u0085").replace("\u2028", r"\u2028").replace("\u2029", r"\u2029")
@@ -60,7 +66,10 @@ def format_date(date_us: int) -> str | None:
 
 def encode_attributes(attributes: Attributes) -> bytes:
     """Return a JSON object in one line."""
-    return _to_json({key: text for key, text in attributes if key not in _HIDDEN}).encode() if attributes else b"{}"
+    if not attributes:
+        return b"{}"
+    pairs = [f"{_quoted(key)}: {_quoted(text)}" for key, text in attributes if key not in _HIDDEN]
+    return b"{%b}" % _in_one_line(", ".join(pairs)).encode()
 
 
 def parse_attributes(encoded: bytes) -> Attributes:
@@ -68,7 +77,7 @@ def parse_attributes(encoded: bytes) -> Attributes:
     if encoded == b"{}":
         return ()
     try:
-        values = json.loads(encoded.decode())
+        values = _decode_json(encoded.decode())
     except (ValueError, RecursionError):
         raise ValueError("the attributes aren't valid JSON in UTF-8") from None
     return attributes_of(values)
@@ -76,7 +85,7 @@ def parse_attributes(encoded: bytes) -> Attributes:
 
 def attributes_of(values: Any) -> Attributes:
     """Return a dictionary as attributes. Raises ValueError, which explains the problem."""
-    if not isinstance(values, dict) or not all(isinstance(each, str) for pair in values.items() for each in pair):
+    if not isinstance(values, dict) or not all(map(isinstance, (*values, *values.values()), repeat(str))):
         raise ValueError("the attributes must be an object whose keys and values are strings")
     if not _HIDDEN.isdisjoint(values):
         raise ValueError(f"the key of an attribute can't be empty or {FLAGS_ATTRIBUTE}")

@@ -10,7 +10,7 @@ import re
 from typing import Any, Final
 
 from fileserver.model.commands import Command, ImportFile, Proposal, RequestId, Write
-from fileserver.model.contents import loaded_pieces
+from fileserver.model.contents import bytes_of, loaded_pieces
 from fileserver.model.files import VERSION_MAX, flags_of
 from fileserver.model.queries import ListAllVersions, ListFiles, ListVersions, Read
 from fileserver.model.values import replace
@@ -23,6 +23,7 @@ from fileserver.protocol.telnet import ESCAPE
 _JOINED_BYTES_MAX: Final = 256 * 1024
 """Content up to this size is copied, so that one system call sends the request."""
 _is_plain: Final = re.compile(rb"[!-~]+").fullmatch
+_is_word: Final = re.compile(rb"[^\s\xff]+").fullmatch
 _RULES_OF: Final = {rule.kind: [each for each in RULES.values() if each.kind is rule.kind] for rule in RULES.values()}
 
 
@@ -44,6 +45,21 @@ def encode_request(request: Request) -> list[bytes]:
     for command in request.commands:
         pieces += _encode(command, None)
     return pieces + _encode(Commit(), request.once)
+
+
+def encode_put(write: Write, once: RequestId | None) -> list[bytes] | None:
+    """Return a small put (:mod:`fileserver.model.puts`) as one request; None if it has to be sent as a transaction."""
+    name, content, attributes = write.name, bytes_of(write.content), write.attributes
+    if write.exptime or flags_of(attributes) or not _is_word(name) or (once is not None and not _is_word(once.client)):
+        return None
+    encoded, prefix = (
+        encode_attributes(attributes),
+        b"" if once is None else b"once %b %d " % (once.client, once.number),
+    )
+    return [
+        b"attributes %d\r\n%b\r\n%bput-object %b %d\r\n%b\r\n"
+        % (len(encoded), encoded, prefix, name, len(content), content)
+    ]
 
 
 def encode_line(proposal: Proposal, content_bytes: int) -> bytes:

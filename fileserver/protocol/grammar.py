@@ -15,6 +15,7 @@ from fileserver.model.contents import PIECE_BYTES, Content, bytes_of
 from fileserver.model.errors import Reason
 from fileserver.model.files import with_flags
 from fileserver.model.keeping.lifecycle import LIFECYCLE_BYTES_MAX
+from fileserver.model.puts import put_of
 from fileserver.model.settings import why_not_storable
 from fileserver.model.users import KEY_BYTES_MAX, SETTINGS_BYTES_MAX
 from fileserver.protocol import requests
@@ -77,6 +78,7 @@ class Rule:
         *,
         once: bool = False,
         flags: bool = False,
+        is_put: bool = False,
         content_bytes_max: int | None = None,
         fixed: Mapping[str, object] | None = None,
         defaults: Mapping[str, object] | None = None,
@@ -90,6 +92,7 @@ class Rule:
             summary: what `help` says about it. Requests without one are meant for programs, and aren't listed.
             once: whether `ONCE_PREFIX` may precede it.
             flags: whether `FLAGS_PREFIX` may precede it.
+            is_put: whether the request stands for the put of its command (:mod:`fileserver.model.puts`).
             content_bytes_max: the limit of its content, if that isn't a file.
             fixed: attributes of ``kind`` that the first word implies.
             defaults: the values of optional fields for which ``kind`` has no default.
@@ -104,6 +107,7 @@ class Rule:
         self.summary: Final = summary
         self.once: Final = once
         self.flags: Final = flags
+        self.is_put: Final = is_put
         self.fixed: Final = fixed or {}
         self._presets = {**self.fixed, **(defaults or {})}
         self.fields: Final = tuple(
@@ -139,10 +143,12 @@ class Rule:
             raise self._misuse("a field is missing", prefix)
         if len(given) > len(self.fields):
             raise self._misuse("too many fields", prefix)
-        values = {**self._presets}
+        values: dict[str, Any] = {**self._presets}
         for at, word in enumerate(given):
             name, parse, _, _ = self.fields[at]
             values[name] = parse(word)
+        if self.is_put and b"/" not in values["name"]:
+            raise self._misuse("the name must begin with a bucket and a slash", prefix)
         if self._has_size_max:
             values["size_max"] = max_file_bytes
         if prefix is ONCE_PREFIX:
@@ -162,7 +168,7 @@ class Rule:
         if self.kind is commands.EndImport and (why := why_not_storable(bytes_of(content))):
             return requests.BadRequest(f"these aren't the users and quotas of a backup: {why}", False)
         once = values.pop("once", None)
-        return Proposal((self.kind(**values),), once)
+        return put_of(self.kind(**values), once) if self.is_put else Proposal((self.kind(**values),), once)
 
     def _misuse(self, why: str, prefix: tuple[str, ...], *, is_end_unknown: bool = False) -> LineError:
         return LineError(f"{why}; usage: {' '.join((*prefix, self.usage))}", is_end_unknown=is_end_unknown)
@@ -178,6 +184,8 @@ RULES: Final = {rule.word: rule for rule in (
          name=NAME, start=COUNT, length=COUNT, version=VERSION_OR_INSTANT, fixed={"with_details": True}),
     Rule("write <name> <numbytes> [<exptime>]", commands.Write, "create or replace a file",
          name=NAME, content=NUMBYTES, exptime=EXPTIME, once=True, flags=True),
+    Rule("put-object <name> <numbytes> [<exptime>]", commands.Write,
+         name=NAME, content=NUMBYTES, exptime=EXPTIME, once=True, is_put=True),
     Rule("cas <name> <version> <numbytes> [<exptime>]", commands.Cas, "replace this version; 0: create",
          name=NAME, if_version=VERSION_OR_ANY, content=NUMBYTES, exptime=EXPTIME, once=True),
     Rule("append <name> <numbytes> [<exptime>]", commands.Append, "add to a file, or create it",

@@ -30,6 +30,7 @@ from fileserver.model.commands import (
 )
 from fileserver.model.contents import PIECE_BYTES, bytes_of
 from fileserver.model.files import MAX_FILE_BYTES_DEFAULT, flags_of, with_flags
+from fileserver.model.puts import put_of
 from fileserver.model.queries import Read
 from fileserver.model.values import replace
 from fileserver.protocol import byte_counts
@@ -54,6 +55,12 @@ _match_plain: Final = re.compile(
           (?:[ ]([0-9]{1,9}))?
         | client[ ]([!-~]{1,64})
     )\r?\n""",
+    re.VERBOSE,
+).match
+_match_put: Final = re.compile(
+    rb"""attributes[ ]([0-9]{1,4})\r\n([^\r]{2,9999})\r\n
+    (?:once[ ]([!-~]{1,64})[ ]([1-9][0-9]{0,17})[ ])?
+    put-object[ ]([!-.0-~]{0,255}/[!-~]{0,768})[ ]([0-9]{1,9})\r\n""",
     re.VERBOSE,
 ).match
 
@@ -159,6 +166,10 @@ class RequestParser(InputBuffer):
                     requests.append(Proposal((write,), RequestId(client, int(number)) if client else None))
                     position = end + 2
                     continue
+            if self._rule is None and not (self._line or self._details) and (found := self._plain_put(data, position)):
+                put, position = found
+                requests.append(put)
+                continue
             self._position = position
             request = self._next_request()
             data, position, self._position = self._data, self._position, 0
@@ -173,6 +184,21 @@ class RequestParser(InputBuffer):
                 requests.append(request)
         self._data = data[position:]
         return requests
+
+    def _plain_put(self, data: bytes, position: int) -> tuple[Proposal, int] | None:
+        """Return a complete and valid put that has the form of `encode_put`, and where it ends; otherwise None."""
+        if not (match := _match_put(data, position)):
+            return None
+        json_bytes, encoded, client, number, name, numbytes = match.groups()
+        start = match.end()
+        end = start + int(numbytes)
+        if len(encoded) != int(json_bytes) or data[end : end + 2] != _CRLF or end - start > self._plain_bytes_max:
+            return None
+        try:
+            write = Write(name, data[start:end], 0, parse_attributes(encoded))
+        except ValueError:
+            return None
+        return put_of(write, RequestId(client, int(number)) if client else None), end + 2
 
     def _next_request(self) -> Request | SetDetails | None:
         if self._rule is not None:
@@ -286,7 +312,7 @@ def _with_details(request: Request, details: SetDetails | BadRequest) -> Request
         return request
     if isinstance(details, BadRequest):
         return details
-    command = request.commands[0] if isinstance(request, Proposal) else None
+    command = request.commands[-1] if isinstance(request, Proposal) else None
     if not isinstance(request, Proposal) or not isinstance(command, _TakesAttributes):
         return BadRequest(_NO_CHANGE_FOLLOWS, False)
     try:
@@ -299,4 +325,5 @@ def _with_details(request: Request, details: SetDetails | BadRequest) -> Request
         return BadRequest("only an import can set the date of a file; use the attribute mtime", False)
     elif isinstance(command, Copy | CopyVersion):
         command = replace(command, keeps_attributes=False)
-    return Proposal((replace(command, attributes=attributes) if attributes else command,), request.once)
+    command = replace(command, attributes=attributes) if attributes else command
+    return Proposal((*request.commands[:-1], command), request.once, request.is_transaction)

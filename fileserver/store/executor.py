@@ -8,7 +8,7 @@ Theory of operation
     3. its commands run on one overlay (:mod:`fileserver.store.changes`), which is committed unless one is refused,
     4. its result is remembered, if it has a request id.
 
-    A run of plain writes takes a shortcut if it is certain that all of them succeed.
+    A run of plain writes or puts takes a shortcut if it is certain that all of them succeed.
 """
 
 from __future__ import annotations
@@ -18,6 +18,7 @@ from bisect import bisect_right
 from collections.abc import Iterator, Sequence
 from itertools import accumulate, repeat
 
+from fileserver.model.buckets import bucket_of
 from fileserver.model.commands import Aborted, Command, Proposal, Result, Staged
 from fileserver.model.contents import Content, pieces_of, size_of, slice_of
 from fileserver.model.errors import DENIED, IMPORTING, OVERLOADED, STAGING_LOST
@@ -154,6 +155,9 @@ def _write_all(state: State, writes: Writes) -> range | None:
         return None
     if writes.if_versions and not state.table.has_versions(names, writes.if_versions):
         return None
+    # Whoever may write a file may look for its bucket, and no put makes a bucket disappear.
+    if writes.attributes and not all(map(state.table.has_prefix, {*map(bucket_of, names)})):
+        return None
     if state.users.by_name or state.table.quotas.by_prefix:
         # Servers of version 1 keep such writes in separate rows of the history, which is trimmed by row.
         if state.cluster_version < TYPED_BATCHES_SINCE or not state.table.has_room(names, writes.sizes):
@@ -174,7 +178,7 @@ def _write_all(state: State, writes: Writes) -> range | None:
     deadlines = tuple(map(deadline_after, writes.exptimes, repeat(clock_us))) if writes.exptimes else ()
     if state.kept.rules.by_prefix:
         state.kept.record(_with_rules(state, writes, authors))
-    replaced = state.table.put_all(names, last_version, deadlines, writes.contents, state.date_us)
+    replaced = state.table.put_all(names, last_version, deadlines, writes.contents, writes.attributes, state.date_us)
     state.version += len(names)
     state.history.add_writes((names, writes.contents, writes.sizes, clock_us, deadlines, authors), *replaced)
     return versions
@@ -188,7 +192,8 @@ def _with_rules(state: State, writes: Writes, authors: Sequence[bytes]) -> Itera
         old, unused = (
             (written[name], 0) if name in written else (state.table.get(name), state.table.unused.get(name, 0))
         )
-        new = written[name] = File(version, 0, writes.sizes[at], writes.contents[at], (), date_us)
+        attributes = writes.attributes[at] if writes.attributes else ()
+        new = written[name] = File(version, 0, writes.sizes[at], writes.contents[at], attributes, date_us)
         client = authors[at] if authors else b""
         yield Change(name, old, new, version, version, date_us, state.clock_us, client, False, unused)
 

@@ -44,6 +44,13 @@ def named_write(client: str, number: int) -> bytes:
     return f"once {client} {number} ".encode() + write(client, number)
 
 
+def s3_put(client: str, number: int) -> bytes:
+    """Return what the gateway sends for a small object."""
+    attributes = b'{"checksum-etag": "%b", "content-type": "text/plain"}' % noise(number, 16).hex().encode()
+    put = change("put-object", f"anna/{client}", noise(hash((client, number)), 256))
+    return b"attributes %d\r\n%b\r\nonce %b %d %b" % (len(attributes), attributes, client.encode(), number, put)
+
+
 def read(client: str, _number: int) -> bytes:
     return f"read anna/{client}\r\n".encode()
 
@@ -84,6 +91,8 @@ CASES = {
     "64 reads through a follower": Case(
         read, 64, Limits(4_450, 3, 3, 66, 66, 0), Limits(640, 3, 3, 3, 3, 0), at_follower=True
     ),
+    "one S3 put": Case(s3_put, 1, Limits(1_000, 3, 3, 3, 3, 1), Limits(430, 1, 1, 1, 1, 1)),
+    "64 S3 puts": Case(s3_put, 64, Limits(20_000, 3, 3, 66, 66, 1), Limits(4_300, 1, 1, 1, 1, 1)),
     "64 named writes": Case(named_write, 64, Limits(5_900, 3, 3, 66, 66, 1), Limits(950, 1, 1, 1, 1, 1)),
     "64 named writes of a user": Case(
         named_write, 64, Limits(6_000, 3, 3, 66, 66, 1), Limits(1_000, 1, 1, 1, 1, 1), is_signed_in=True

@@ -42,8 +42,10 @@ from fileserver.client.errors import (
 from fileserver.config import Address
 from fileserver.model.answers import DumpHead, EventPage, FilePage, RulePage, Status, VersionPage
 from fileserver.model.commands import Proposal
+from fileserver.model.puts import small_put_in
 from fileserver.model.queries import GetStatus
-from fileserver.protocol.encoder import encode_line
+from fileserver.model.versions import PUTS_SINCE
+from fileserver.protocol.encoder import encode_line, encode_put
 from fileserver.protocol.reply_buffer import MalformedReplyError
 from fileserver.protocol.reply_parser import End, Item
 from fileserver.protocol.requests import Introduce, Request
@@ -192,13 +194,23 @@ class Connection:
             return 1
         if call.needs_identity and request.once is None:
             request.once = self._identities.next(position)
-        encoded = encode(request) if streamed_bytes is None else [encode_line(request, streamed_bytes)]
         replies = 2 + len(request.commands) if request.is_transaction else 1
+        if streamed_bytes is not None:
+            encoded = [encode_line(request, streamed_bytes)]
+        elif request.is_transaction and (put := self._as_put(request)):
+            encoded, replies = put, 1
+        else:
+            encoded = encode(request)
         if request.author is not None and request.author.name != self._author:
             pieces += self.introduction(request.author.name)
             replies += 1
         pieces += encoded
         return replies
+
+    def _as_put(self, transaction: Proposal) -> list[bytes] | None:
+        """Return a transaction as one request, if it is a small put and the server is known to understand that."""
+        write = small_put_in(transaction) if self.status.get("cluster_version", 1) >= PUTS_SINCE else None
+        return None if write is None else encode_put(write, transaction.once)
 
     def introduction(self, author: bytes) -> list[bytes]:
         """Return the request that has later changes recorded under this name, unless they are already. Send it next."""

@@ -141,7 +141,8 @@ class LineConversation(Conversation[Request]):
     # Requests
 
     def _begin_group(self, budget: int) -> None:
-        if self.is_relayed and self._transaction is None and self._watch is None and self._begin_transactions(budget):
+        is_begin = self.is_relayed and type(self.input.requests[0]) is Begin
+        if is_begin and self._transaction is None and self._watch is None and self._begin_transactions(budget):
             return
         request = self.input.requests.pop(0)
         if self._transaction is not None:
@@ -273,7 +274,7 @@ class LineConversation(Conversation[Request]):
     def _begin_transactions(self, budget: int) -> bool:
         """Begin the next transactions as one group, if they have arrived whole and are valid; return whether so.
 
-        Each of the gateway's S3 writes is a transaction. One by one, each would take a round of replication.
+        S3's deletions, copies and conditional puts are transactions. Alone, each would take a round of replication.
         """
         service, requests = self._service, self.input.requests
         is_restricted = service.is_restricted or self.input.follows_timeout

@@ -91,6 +91,8 @@ class Transaction:
         return self._refuse(_NOT_ALLOWED) if isinstance(request, AdminRequest) else invalid(_NOT_ALLOWED)
 
     def _add_change(self, request: Proposal, announced_bytes: int) -> Error | None:
+        if request.is_transaction:
+            return self._refuse("put-object is a transaction itself; use check-some and write in this one")
         (command,), size = request.commands, request.content_bytes
         if not isinstance(command, TransactionCommand):
             return self._refuse(_NOT_ALLOWED)

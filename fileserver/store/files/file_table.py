@@ -119,6 +119,10 @@ class FileTable:
         names: Iterator[Name] = self.names.irange(prefix, prefix + _LAST_SUFFIX)
         return names
 
+    def has_prefix(self, prefix: Name) -> bool:
+        """Return whether any name starts with ``prefix``. A folder's marker saves the search."""
+        return prefix in self.files or next(self.names_with(prefix), None) is not None
+
     def count(self, prefix: Name) -> int:
         """Count the files whose names start with ``prefix``."""
         return int(self.names.bisect_right(prefix + _LAST_SUFFIX) - self.names.bisect_left(prefix))
@@ -187,13 +191,19 @@ class FileTable:
         return new
 
     def put_all(
-        self, names: Sequence[Name], version: int, deadlines: Sequence[int], contents: Sequence[bytes], modified_us: int
+        self,
+        names: Sequence[Name],
+        version: int,
+        deadlines: Sequence[int],
+        contents: Sequence[bytes],
+        attributes: Sequence[Attributes],
+        modified_us: int,
     ) -> tuple[list[int], list[int], list[Content]]:
-        """Create or replace files without attributes, and return the versions, sizes and content that they had.
+        """Create or replace small files, and return the versions, sizes and content that they had.
 
-        The files get the versions after ``version``. ``deadlines`` may be empty if none of them expires.
+        The files get the versions after ``version``. ``deadlines`` and ``attributes`` may be empty if none has any.
         """
-        files, is_plain, place = self.files, not (deadlines or self.views), -1
+        files, is_plain, place = self.files, not (deadlines or attributes or self.views), -1
         old_versions, old_sizes = [0] * len(names), [0] * len(names)
         old_contents: list[Content] = [*contents]  # Overwriting is faster than appending.
         for name in names:
@@ -213,7 +223,8 @@ class FileTable:
                     if self.quotas.by_prefix:
                         self.quotas.add(name, size - old_size, 0)
             else:
-                self.put(name, (version, deadlines[place] if deadlines else 0, size, content, (), modified_us))
+                deadline_us, own = deadlines[place] if deadlines else 0, attributes[place] if attributes else ()
+                self.put(name, (version, deadline_us, size, content, own, modified_us))
                 self.digest -= version - old_version  # All versions are added below.
         self.digest += (place + 1) * (2 * version - place) // 2 - sum(old_versions)
         return old_versions, old_sizes, old_contents

@@ -4,7 +4,7 @@ Theory of operation
     A batch is the byte 2, any number of sections, and the byte 255. If it has much content that compresses well, it is
     the byte 3, the size of the rest (4 bytes), and the rest as an LZ4 block. Numbers are little-endian.
 
-    A section starts with its kind (1 byte) and a count (4 bytes). Kinds below 32 are runs of that many plain writes
+    A section starts with its kind (1 byte) and a count (4 bytes). Kinds below 64 are runs of that many plain writes
     (:mod:`fileserver.store.writes`), by column. Each bit of the kind adds columns::
 
         always   names, content
@@ -13,9 +13,12 @@ Theory of operation
         4        credentials
         8        clients, request numbers
         16       required versions, which make each write a cas
+        32       attributes, which make each write a put; not with 16, and not before `PUTS_SINCE`
 
     A column of numbers has 8 bytes for each. A column of strings has all their sizes (4 bytes for content, otherwise 1)
-    and then all their bytes.
+    and then all their bytes. The puts of a run have the same keys. Their attributes are the size of the keys and the
+    size of the values (4 bytes each), the keys, and the values of one put after the other. Each string is in UTF-8, and
+    is followed by the byte 255.
 
     Kind 128 has other proposals. The count is the size of a CBOR array, with this array for each proposal::
 
@@ -39,8 +42,9 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Callable, Iterable, Sequence
+from functools import lru_cache
 from io import BytesIO
-from itertools import groupby
+from itertools import chain, cycle, groupby
 from typing import Any, Final, TypeAlias
 
 import attrs
@@ -49,14 +53,23 @@ import cbor2
 from fileserver.model.blobs import PACKED_ID, BlobIds, pack_ids, unpack_ids
 from fileserver.model.commands import DECLARATIONS, Cas, Command, Proposal, RequestId, Staged
 from fileserver.model.contents import PIECE_BYTES, as_content, loaded_pieces, size_of
-from fileserver.model.files import DATE_US_MAX, MAX_EXPTIME_SECONDS
+from fileserver.model.files import (
+    ATTRIBUTES_BYTES_MAX,
+    DATE_US_MAX,
+    FLAGS_ATTRIBUTE,
+    MAX_EXPTIME_SECONDS,
+    RENAMED_ATTRIBUTE,
+    Attributes,
+    attributes_bytes,
+)
 from fileserver.model.users import ANONYMOUS, Author
-from fileserver.model.versions import BLOBS_BESIDE_LOG_SINCE, TYPED_BATCHES_SINCE
+from fileserver.model.versions import BLOBS_BESIDE_LOG_SINCE, PUTS_SINCE, TYPED_BATCHES_SINCE
+from fileserver.store.files.file_table import FEW_ATTRIBUTES
 from fileserver.store.formats import legacy
 from fileserver.store.formats.columns import numbers_column, sizes_column
 from fileserver.store.formats.compression import CONTENT_BYTES_MIN, compress_block, decompress_block
 from fileserver.store.formats.fields import check_proposal
-from fileserver.store.writes import Writes, run_type
+from fileserver.store.writes import Writes, put_keys, run_type
 
 __all__ = ["BadBatch", "Payload", "Writes", "blobs_in", "decode_batch", "encode_batch", "with_blobs"]
 
@@ -71,8 +84,9 @@ _MARKS: Final = (_PLAIN, _COMPRESSED)
 _END: Final = b"\xff"
 _SIZE: Final = struct.Struct("<I")
 _SECTION: Final = struct.Struct("<BI")
-_EXPTIMES, _AUTHORS, _CREDENTIALS, _ONCE, _CAS = 1, 2, 4, 8, 16
-_RUN_KINDS: Final = frozenset(kind for kind in range(32) if kind & (_AUTHORS | _CREDENTIALS) != _CREDENTIALS)
+_EXPTIMES, _AUTHORS, _CREDENTIALS, _ONCE, _CAS, _PUTS = 1, 2, 4, 8, 16, 32
+_RUN_KINDS: Final = frozenset(kind for kind in range(_PUTS + _CAS) if kind & (_AUTHORS | _CREDENTIALS) != _CREDENTIALS)
+_TEXT_SIZES: Final = struct.Struct("<II")
 _ROWS: Final = 128
 _DATE_US: Final = struct.Struct("<Q")
 _DATE_HEAD: Final = _SECTION.pack(129, _DATE_US.size)
@@ -114,8 +128,14 @@ def encode_batch(
         for command_type, group in groupby(proposals, run_type):
             if command_type is not None:
                 content_bytes += _encode_run([*group], buffers)
-            else:
+            elif cluster_version < PUTS_SINCE:
                 content_bytes += _encode_rows(group, buffers, cluster_version)
+            else:
+                for keys, alike in groupby(group, put_keys):
+                    if keys is None:
+                        content_bytes += _encode_rows(alike, buffers, cluster_version)
+                    else:
+                        content_bytes += _encode_run([*alike], buffers, keys)
     except struct.error as error:
         raise ValueError(f"a number is out of range: {error}") from error
     buffers.append(_END)
@@ -139,11 +159,11 @@ def _read_blobs(read: _Read) -> BlobIds:
     return unpack_ids(read(int.from_bytes(read(_SIZE.size), "little") * PACKED_ID.size))
 
 
-def _encode_run(proposals: Sequence[Proposal], buffers: list[bytes]) -> int:
-    """Add a section of plain writes to ``buffers``, and return the size of their content."""
+def _encode_run(proposals: Sequence[Proposal], buffers: list[bytes], keys: tuple[str, ...] | None = None) -> int:
+    """Add a section of plain writes, or of puts with these keys, to ``buffers``. Return the size of their content."""
     names, contents, exptimes, authors, credentials, clients, numbers = [], [], [], [], [], [], []
     for proposal in proposals:
-        write: Any = proposal.commands[0]
+        write: Any = proposal.commands[-1]
         author, once = proposal.author or ANONYMOUS, proposal.once or _NO_ID
         names.append(write.name)
         contents.append(write.content)
@@ -171,8 +191,20 @@ def _encode_run(proposals: Sequence[Proposal], buffers: list[bytes]) -> int:
     if type(proposals[0].commands[0]) is Cas:
         kind |= _CAS
         buffers.append(numbers_column(count).pack(*[each.commands[0].if_version for each in proposals]))  # type: ignore[union-attr]
+    if keys is not None:
+        kind |= _PUTS
+        buffers += _encode_attributes(keys, [each.commands[1].attributes for each in proposals])  # type: ignore[union-attr]
     buffers[head] = _SECTION.pack(kind, count)
     return sum(sizes)
+
+
+def _encode_attributes(keys: Sequence[str], attributes: Sequence[Attributes]) -> tuple[bytes, bytes, bytes]:
+    packed_keys = _END.join((*map(str.encode, keys), b""))
+    values = _END.join((*map(str.encode, [*chain.from_iterable(chain(*attributes))][1::2]), b""))
+    _decode_keys(packed_keys)
+    if len(packed_keys) + len(values) > ATTRIBUTES_BYTES_MAX:
+        _check_sizes(attributes)
+    return _TEXT_SIZES.pack(len(packed_keys), len(values)), packed_keys, values
 
 
 def _encode_rows(proposals: Iterable[Proposal], buffers: list[bytes], cluster_version: int) -> int:
@@ -235,7 +267,7 @@ def decode_batch(payload: Payload, cluster_version: int) -> Batch:
             if kind == _ROWS:
                 batch += _decode_rows(read(count), read, cluster_version)
             else:
-                batch.append(_decode_run(kind, count, read))
+                batch.append(_decode_run(kind, count, read, cluster_version))
     except struct.error as error:
         raise BadBatch(f"the batch is truncated: {error}") from error
     except (ValueError, TypeError, LookupError, OverflowError, cbor2.CBORDecodeError) as error:
@@ -243,7 +275,7 @@ def decode_batch(payload: Payload, cluster_version: int) -> Batch:
     return batch
 
 
-def _decode_run(kind: int, count: int, read: _Read) -> Writes:
+def _decode_run(kind: int, count: int, read: _Read, cluster_version: int) -> Writes:
     if kind not in _RUN_KINDS or not count:
         raise ValueError(f"a section is empty or has the unknown kind {kind}")
     if count == 1:  # Most batches of a server that isn't busy. It takes half the time without iterators.
@@ -272,7 +304,37 @@ def _decode_run(kind: int, count: int, read: _Read) -> Writes:
         writes.numbers = numbers_column(count).unpack(read(8 * count))
     if kind & _CAS:
         writes.if_versions = numbers_column(count).unpack(read(8 * count))
+    elif kind & _PUTS:
+        if cluster_version < PUTS_SINCE:
+            raise ValueError(f"cluster version {cluster_version} has no runs of puts")
+        writes.attributes = _decode_attributes(count, read)
     return writes
+
+
+def _decode_attributes(count: int, read: _Read) -> Sequence[Attributes]:
+    keys_bytes, values_bytes = _TEXT_SIZES.unpack(read(_TEXT_SIZES.size))
+    keys, values = _decode_keys(read(keys_bytes)), read(values_bytes).split(_END)
+    if values.pop() or len(values) != count * len(keys):
+        raise ValueError(f"{count} puts with {len(keys)} keys have {len(values)} values")
+    pairs = zip(cycle(keys), map(bytes.decode, values))
+    attributes = tuple(zip(*[pairs] * len(keys), strict=True)) or ((),) * count
+    if keys_bytes + values_bytes > ATTRIBUTES_BYTES_MAX:
+        _check_sizes(attributes)
+    return attributes
+
+
+@lru_cache(maxsize=64)
+def _decode_keys(packed: bytes) -> tuple[str, ...]:
+    """Return the keys of a run of puts. Raises ValueError unless they are few, in order, and none is reserved."""
+    *keys, rest = map(bytes.decode, packed.split(_END))
+    if rest or len(keys) > FEW_ATTRIBUTES or keys != sorted({*keys} - {RENAMED_ATTRIBUTE, FLAGS_ATTRIBUTE}):
+        raise ValueError(f"invalid keys of attributes: {packed!r:.50}")
+    return tuple(keys)
+
+
+def _check_sizes(attributes: Iterable[Attributes]) -> None:
+    if max(map(attributes_bytes, attributes)) > ATTRIBUTES_BYTES_MAX:
+        raise ValueError(f"the attributes of a put have more than {ATTRIBUTES_BYTES_MAX} bytes")
 
 
 def _check_exptimes(exptimes: Sequence[int]) -> None:

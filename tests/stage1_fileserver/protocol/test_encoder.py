@@ -21,9 +21,10 @@ from fileserver.model.files import (
     with_flags,
 )
 from fileserver.model.keeping.kept import LATEST_ID, At
+from fileserver.model.puts import put_of, small_put_in
 from fileserver.model.queries import ListFiles, Read
 from fileserver.protocol import fields
-from fileserver.protocol.encoder import encode_line, encode_request
+from fileserver.protocol.encoder import encode_line, encode_put, encode_request
 from fileserver.protocol.grammar import RULES, Rule
 from fileserver.protocol.parser import RequestParser
 from fileserver.protocol.requests import Begin, Commit, Control, Request, SetDetails
@@ -70,6 +71,8 @@ def requests(draw: st.DrawFn, rule: Rule) -> Request:
         values["size_max"] = MAX_FILE_BYTES_DEFAULT
     if rule.kind is commands.EndImport:
         values["content"] = b"quota 1 2 p\n"
+    if rule.is_put:
+        return put_of(Write(**values | {"name": b"bucket/" + values["name"]}), once)
     request: Any = Commit(once) if rule.kind is Commit else rule.kind(**values)
     return Proposal((request,), once) if rule.kind in commands.DECLARATIONS else request
 
@@ -82,9 +85,31 @@ def parsed(pieces: list[bytes]) -> list[Request]:
     return found
 
 
-@given(st.tuples(*(requests(rule) for rule in RULES.values() if rule.kind is not SetDetails)))
+@given(st.tuples(*(requests(rule) for rule in RULES.values() if rule.kind is not SetDetails and not rule.is_put)))
 def test_every_request_survives_the_round_trip(sent: tuple[Request, ...]) -> None:
     assert parsed([piece for request in sent for piece in encode_request(request)]) == [*sent]
+
+
+@given(requests(RULES[b"put-object"]), st.sampled_from([1, 7, 1000]))
+def test_a_put_is_one_request_unless_it_expires(put: Proposal, step: int) -> None:
+    """Only a request that arrives whole takes the parser's shortcut."""
+    write = small_put_in(put)
+    pieces = encode_put(write, put.once)
+    assert (pieces is None) == bool(write.exptime)
+    if pieces is not None:
+        data, parser, found = b"".join(pieces) * 2, RequestParser(), []
+        for start in range(0, len(data), step):
+            parser.feed(data[start : start + step])
+            found += parser.next_requests(100)
+        assert found == [put, put]
+
+
+@pytest.mark.parametrize(
+    ("write", "client"),
+    [(Write(b"a/b c", b""), b"me"), (Write(b"a/b", b""), b"m\ne"), (Write(b"a/b", b"", 0, with_flags(1)), b"me")],
+)
+def test_a_put_leaves_errors_to_the_transaction(write: Write, client: bytes) -> None:
+    assert encode_put(write, RequestId(client, 1)) is None
 
 
 def test_every_query_has_a_rule() -> None:

@@ -14,6 +14,8 @@ from hypothesis import strategies as st
 
 from fileserver.model.commands import (
     DECLARATIONS,
+    Cas,
+    CheckPrefix,
     Command,
     Extend,
     Flush,
@@ -27,6 +29,7 @@ from fileserver.model.commands import (
 )
 from fileserver.model.contents import PIECE_BYTES, cut
 from fileserver.model.files import FLAGS_ATTRIBUTE, FLAGS_MAX, MAX_EXPTIME_SECONDS, NAME_BYTES_MAX, with_flags
+from fileserver.model.puts import put_of
 from fileserver.model.users import Author
 from fileserver.store.formats.batches import BadBatch, Writes, decode_batch
 from tests.stage1_fileserver.store.store_commands import (
@@ -199,6 +202,43 @@ def row(command: list[object]) -> bytes:
     return section(128, len(encoded), encoded)
 
 
+def puts(keys: bytes, values: bytes) -> bytes:
+    return section(32, 1, b"\2a/" + struct.pack("<3I", 0, len(keys), len(values)) + keys + values)
+
+
+def test_puts_have_columns_only_from_cluster_version_3_on() -> None:
+    put = put_of(Write(b"a/", b"", 0, (("k", "v"),)), None)
+    assert encode(put) == puts(b"k\xff", b"v\xff")
+    assert decoded(encode(put, cluster_version=2), 2) == decoded(encode(put)) == [put]
+    with pytest.raises(BadBatch, match="cluster version 2 has no runs of puts"):
+        decoded(encode(put), 2)
+
+
+def test_the_limit_for_attributes_is_that_of_each_put() -> None:
+    fitting, too_large = (put_of(Write(b"a/b", b"", 0, (("k", "v" * size),)), None) for size in (8191, 8192))
+    assert decoded(encode(fitting, fitting)) == [fitting, fitting]
+    for bad in (too_large, put_of(Write(b"a/b", b"", 0, (("", "1"),)), None)):
+        with pytest.raises(ValueError, match="attributes"):
+            encode(fitting, bad)
+
+
+@pytest.mark.parametrize(
+    "commands",
+    [
+        (CheckPrefix(b"a/", False), Write(b"a/b", b"")),
+        (CheckPrefix(b"a", True), Write(b"a/b", b"")),
+        (CheckPrefix(b"", True), Write(b"a", b"")),
+        (CheckPrefix(b"a/", True), Cas(b"a/b", b"", 0)),
+        (CheckPrefix(b"a/", True), Write(b"a/" + b"b" * 300, b"")),
+        (CheckPrefix(b"a/", True), Write(b"a/b", b"", 0, with_flags(1))),
+        (CheckPrefix(b"a/", True), Write(b"a/b", b"", 0, tuple((str(key), "") for key in range(10, 27)))),
+    ],
+)
+def test_what_only_resembles_a_small_put_keeps_its_meaning(commands: tuple[Command, ...]) -> None:
+    proposal = Proposal(commands, is_transaction=True)
+    assert decoded(encode(proposal)) == [proposal]
+
+
 def legacy(*rows: tuple[int, int, int, bytes]) -> bytes:
     """Encode rows of operation, argument, exptime and content for cluster version 1."""
     operations, arguments, exptimes, contents = zip(*rows, strict=True)
@@ -219,7 +259,16 @@ def legacy(*rows: tuple[int, int, int, bytes]) -> bytes:
     [
         (b"", "no batches that start"),
         (cbor2.dumps([1, b"name", 0, 0, b""]), "no batches that start with 0x85"),
-        (section(32, 1, bytes(5)), "unknown kind 32"),
+        (section(48, 1, bytes(5)), "unknown kind 48"),
+        (puts(b"a", b""), "invalid keys"),
+        (puts(b"\xff", b"\xff"), "invalid keys"),
+        (puts(b"b\xffa\xff", b"\xff\xff"), "invalid keys"),
+        (puts(b"memcached-flags\xff", b"x\xff"), "invalid keys"),
+        (puts(b"".join(b"%d\xff" % key for key in range(10, 27)), b"\xff" * 17), "invalid keys"),
+        (puts(b"a\xff", b"\xff\xff"), "1 keys have 2 values"),
+        (puts(b"a\xff", b"\xffx"), "1 keys have 1 values"),
+        (puts(b"a\xff", b"\x80\xff"), "can't decode"),
+        (puts(b"a\xff", bytes(8192) + b"\xff"), "more than 8192 bytes"),
         (section(4, 1, bytes(13)), "unknown kind 4"),
         (section(0, 0, b""), "empty"),
         (section(0, 2**32 - 1, b""), "truncated"),

@@ -1,4 +1,4 @@
-"""Runs of plain writes have the same effect on the shortcut as one by one."""
+"""Runs of plain writes and puts have the same effect on the shortcut as one by one."""
 
 from __future__ import annotations
 
@@ -8,8 +8,9 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from fileserver.model.commands import Cas, Proposal, RemoveUser, SetUser
-from fileserver.model.errors import WrongVersion
+from fileserver.model.commands import Aborted, Cas, Proposal, RemoveUser, SetRule, SetUser, Write
+from fileserver.model.errors import NOT_FOUND, WrongVersion
+from fileserver.model.puts import put_of
 from fileserver.model.users import BY_CERTIFICATE, BY_SERVER, Author
 from fileserver.store.executor import execute
 from fileserver.store.store import Store
@@ -40,6 +41,7 @@ OTHERS = st.one_of(
             propose(SetUser(b"bob", b"write a/", exists=False)),
             propose(RemoveUser(b"anyone")),
             begin_import(b"backup", 1),
+            propose(SetRule(b"a/", 1)),
         ]
     ),
     st.builds(quota, st.sampled_from([b"", b"a/"]), st.sampled_from([0, 5, 999]), st.sampled_from([0, 2, 99])),
@@ -48,7 +50,10 @@ OTHERS = st.one_of(
 )
 EXPTIMES = st.sampled_from([0, 0, 0, 1, -1])
 CAS = st.builds(Cas, NAMES, st.binary(max_size=4), st.sampled_from([0, 0, 0, 1, 2, 3, -1]), EXPTIMES).map(propose)
-WRITES = st.builds(by, AUTHORS, st.builds(write, NAMES, st.binary(max_size=4), EXPTIMES) | CAS)
+ATTRIBUTES = st.sampled_from([(), (("a", ""),), (("a", "\0\xff"),), (("a", "1"), ("b", "2"))])
+IN_BUCKETS = st.sampled_from([b"a/", b"a/1", b"a/1", b"a/2", b"a/b/c", b"c/1"])
+PUTS = st.builds(put_of, st.builds(Write, IN_BUCKETS, st.binary(max_size=4), EXPTIMES, ATTRIBUTES), st.none())
+WRITES = st.builds(by, AUTHORS, st.builds(write, NAMES, st.binary(max_size=4), EXPTIMES) | CAS | PUTS)
 REQUEST_IDS = st.none() | st.tuples(st.sampled_from([b"x", b"y", b"z"]), st.sampled_from([1, 1, 1, 1, 1, 0, -1]))
 """A client, and what it adds to its last number."""
 STEPS = st.tuples(
@@ -64,16 +69,19 @@ def everything_in(store: Store) -> object:
 
 
 @settings(max_examples=examples(400), deadline=None)
-@given(st.sampled_from([1, 2, 2, 2]), st.booleans(), st.lists(STEPS, max_size=6))
+@given(st.sampled_from([1, 2, 3, 3]), st.booleans(), st.lists(STEPS, max_size=6))
 def test_the_shortcut_has_the_effect_of_the_general_path(cluster_version: int, has_users: bool, steps: list) -> None:
     fast, general = new_store(cluster_version=cluster_version), new_store(cluster_version=cluster_version)
     numbers: dict[tuple[bytes, bytes], int] = {}
     for others, writes, seconds in steps:
         for store in (fast, general):
             preparation = [by(OPERATOR, each) for each in [ADD_ANNA] * has_users + others]
+            preparation = [each for each in preparation if each.needed_version <= cluster_version]
             run(store, *preparation, clock_us=store.clock_us + seconds * SECOND_US)
         proposals = []
         for proposal, request_id in writes:
+            if proposal.needed_version > cluster_version:
+                continue
             if request_id is not None:
                 client, step = request_id
                 key = proposal.author.name if proposal.author and proposal.author.credential else b"", client
@@ -98,6 +106,17 @@ def test_what_programs_send_takes_the_shortcut(proposals: list[Proposal]) -> Non
     store = new_store()
     run(store, quota(b"", 999, 9), quota(b"full/", 0, 1), write(b"full/1"), ADD_ANNA)
     assert store.apply(0, 1, BytesIO(encode(*proposals))) == range(2, 4)
+
+
+@pytest.mark.parametrize("existing", [b"a/", b"a/other"])
+def test_puts_take_the_shortcut_if_their_bucket_exists(existing: bytes) -> None:
+    store = new_store()
+    run(store, write(existing), propose(SetRule(b"a/", 1)))
+    puts = [put_of(Write(b"a/b", b"", 0, (("k", text),)), None) for text in "12"]
+    assert store.apply(0, 1, BytesIO(encode(*puts))) == range(2, 4)
+    assert store.kept.find(b"a/b", 2).attributes == (("k", "1"),)
+    assert store.lookup(b"a/b").attributes == (("k", "2"),)
+    assert run(store, put_of(Write(b"b/b", b"", 0, (("k", ""),)), None), puts[0]) == [Aborted(NOT_FOUND, 0), 4]
 
 
 def test_only_one_of_two_equal_cas_in_a_run_succeeds() -> None:

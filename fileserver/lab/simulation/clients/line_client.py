@@ -18,7 +18,7 @@ from fileserver.lab.simulation.checks.consistency import Listed
 from fileserver.lab.simulation.checks.model import PATH_TOO_LONG
 from fileserver.lab.simulation.checks.requests import Request, Violation, needs_upgrade, unescaped
 from fileserver.lab.simulation.clients.connected_client import ConnectedClient
-from fileserver.lab.simulation.clients.line_protocol import encode, queued_requests
+from fileserver.lab.simulation.clients.line_protocol import encode, is_put, queued_requests
 from fileserver.lab.simulation.clients.request_source import RequestSource
 from fileserver.lab.simulation.cluster.server import SimulatedServer
 from fileserver.lab.simulation.environment import Environment
@@ -138,7 +138,7 @@ class SimulatedClient(ConnectedClient):
         if not self._waiting:
             raise Violation(f"a reply without a request: {reply}")
         operation = self._waiting[0].operation
-        if isinstance(operation, tuple) and self._queued <= len(queued_requests(operation)):
+        if isinstance(operation, tuple) and not is_put(operation) and self._queued <= len(queued_requests(operation)):
             self._queued += 1
             return  # The last reply tells the outcome.
         self._queued = 0

@@ -42,6 +42,14 @@ def encode(request: Request) -> bytes:
     return _encode(request.operation, once) + b"\r\n"
 
 
+def is_put(commands: tuple[TransactionCommand, ...]) -> bool:
+    """Return whether a transaction is sent as the one request ``put-object``."""
+    match commands:
+        case CheckPrefix(bucket, has_files=True), Write(name):
+            return bucket.endswith(b"/") and bucket.count(b"/") == 1 and name.startswith(bucket)
+    return False
+
+
 def queued_requests(commands: tuple[TransactionCommand, ...]) -> list[bytes]:
     """Encode the requests of a transaction."""
     return [request for command in commands for request in _queued(command)]
@@ -68,6 +76,12 @@ def _with_json(word: bytes, attributes: Attributes) -> bytes:
 
 
 def _encode(what: Operation, once: bytes = b"") -> bytes:
+    if isinstance(what, tuple) and is_put(what):
+        write, content = what[1], bytes_in(*what)
+        assert isinstance(write, Write), "a put has a write"
+        exptime = b" %d" % write.exptime if write.exptime else b""
+        put = b"%bput-object %b %d%b\r\n%b" % (once, write.name, len(content), exptime, content)
+        return b"%b\r\n%b" % (_with_json(b"attributes", write.attributes), put) if write.attributes else put
     if isinstance(what, (Write, Cas, Copy)) and (attributes_in(what) or not getattr(what, "keeps_attributes", True)):
         return b"%b\r\n%b" % (_with_json(b"attributes", attributes_in(what)), _encode_request(what, once))
     return _encode_request(what, once)

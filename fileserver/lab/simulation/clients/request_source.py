@@ -114,6 +114,8 @@ class RequestSource:
             checks = [CheckPrefix(self._any_prefix(), rng.random() < 0.6)] if self._uses_folders() else []
             return first, *others_or_folders, *checks
         if self._uses_folders():
+            if rng.random() < 0.3:
+                return self._put()
             query = rng.choice(
                 (Info(self._any_name()), ListFiles(self._any_prefix(), with_details=True, with_folders=True))
             )
@@ -126,6 +128,12 @@ class RequestSource:
         if kind is Read and load.big and rng.random() < 0.3:
             return ReadRange(name, rng.choice((0, 3, PIECE_BYTES, rng.randrange(300_000))), rng.randrange(200_000))
         return self._operation(kind, name)
+
+    def _put(self) -> Operation:
+        """Write a file if its bucket has files, as S3 does."""
+        top = self._top_name()
+        write = self._change(Write, top + self._rng.choice(ENDINGS))
+        return CheckPrefix(top + b"/", has_files=True), replace(write, attributes=self._any_attributes())
 
     def _uses_folders(self) -> bool:
         share = self._environment.load.folders

@@ -209,3 +209,32 @@ def test_each_transaction_of_a_group_that_fails_gets_all_its_replies(gateway: Cl
     words = [line.split()[0] for line in gateway.takes_all().splitlines()]
     assert words == [b"OK", b"QUEUED", b"ERR_INTERNAL"] * 2
     assert asks(gateway, b"write x 0", b"") == [b"OK 1"]
+
+
+@pytest.mark.parametrize("size", [1, PIECE_BYTES + 1, 5 * PIECE_BYTES])
+def test_a_put_writes_a_file_if_its_bucket_exists(client: Client, size: int) -> None:
+    put = with_json(b"attributes", a="b") + b"\r\nonce me %%d put-object b/x/y %d\r\n%b" % (size, bytes(size))
+    assert asks(client, put % 1, b"write b/ 0", b"", put % 1) == [
+        b"ERR_FILE_NOT_FOUND b/",
+        b"OK 1",
+        b"ERR_FILE_NOT_FOUND b/",
+    ]
+    assert asks(client, put % 2, put % 2) == [b"OK 2", b"OK 2"]
+    info = json.loads(asks(client, b"info b/x/y")[1])
+    assert (info["size"], info["attributes"]) == (size, {"a": "b"})
+
+
+@pytest.mark.parametrize(
+    ("lines", "why"),
+    [
+        ([b"put-object x 1", b"1"], b"must begin with a bucket"),
+        ([b"attributes 2", b"[]", b"put-object b/x 1", b"1"], b"must be an object"),
+        ([b"attributes 3", b"{}", b"put-object b/x 1", b"1"], b"announced"),
+        ([b"attributes 2", b"{}", b"put-object b/x 1", b"12"], b"announced"),
+        ([b"begin", b"put-object b/x 1", b"1", b"commit"], b"put-object is a transaction itself"),
+    ],
+)
+def test_a_bad_put_changes_nothing(client: Client, lines: list[bytes], why: bytes) -> None:
+    asks(client, b"write b/ 0", b"")
+    assert why in asks(client, *lines)[-1]
+    assert client.backend.store.version == 1

@@ -167,7 +167,7 @@ def test_not_even_admins_can_do_what_the_gateway_does(root: Client, command: byt
 
 
 def test_the_requests_below_are_all_there_are() -> None:
-    others = b"check", b"more", b"trailer", b"stop", b"members", b"quotas"
+    others = b"check", b"more", b"trailer", b"stop", b"members", b"quotas", b"put-object"
     assert {*REQUESTS, *SINCE_VERSION_2, *WITH_UPLOAD, *WITH_RULES, *OPEN_TO_ALL, *FOR_THE_GATEWAY, *others} == {*RULES}
 
 
@@ -189,6 +189,15 @@ def test_both_names_need_a_permission(anna: Client, root: Client, command: bytes
     assert ask(anna, request).startswith(DENIED if is_upgraded else b"ERR_CMD_ERR this needs cluster version")
     assert root.backend.store.state_hash() == before
     assert ask(root, request).startswith(b"OK") == is_upgraded
+
+
+@pytest.mark.parametrize("root", [2, 3], indirect=True)
+def test_a_put_has_the_permissions_of_its_transaction(anna: Client, root: Client) -> None:
+    before = root.backend.store.state_hash()
+    assert ask(anna, b"put-object conf/x 0\r\n\r\n") == DENIED.replace(b"\r", b" conf/x\r")
+    assert ask(anna, b"put-object none/x 0\r\n\r\n") == DENIED.replace(b"\r", b" none/\r")
+    assert root.backend.store.state_hash() == before
+    assert ask(anna, b"put-object conf/b/x 0\r\n\r\n").startswith(b"OK")
 
 
 @pytest.mark.parametrize("root", [2], indirect=True)
