@@ -180,7 +180,8 @@ class Raft(Core):
 
     def step(self, event: Event, now_us: int) -> None:
         """Take one event that happened at ``now_us``. The next ready value has what follows from it."""
-        self.now_us = max(self.now_us, now_us)
+        if now_us > self.now_us:
+            self.now_us = now_us
         match event:
             case Receive():
                 self._receive(event.sender, event.message)

@@ -13,6 +13,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Collection, Iterable, Mapping
+from itertools import repeat
 from typing import Final
 
 import attrs
@@ -146,5 +147,5 @@ def _is_majority(voters: frozenset[ServerId], servers: Collection[ServerId]) -> 
 
 
 def _majority_value(voters: frozenset[ServerId], values: Mapping[ServerId, int]) -> int:
-    ordered = sorted([values.get(voter, 0) for voter in voters], reverse=True)
-    return ordered[len(voters) // 2]
+    ascending = sorted(map(values.get, voters, repeat(0)))
+    return ascending[(len(voters) - 1) // 2]

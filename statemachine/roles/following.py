@@ -118,7 +118,8 @@ class Following(RoleState):
             self.refuse_entries(sender, message, NO_ROUND)
             return
         self._heard_round(message.round_number)
-        self._fail_old_reads()
+        if self._asked:
+            self._fail_old_reads()
         if message.prev_log_index >= log.base_index:
             if log.term_at(message.prev_log_index) != message.prev_log_term:
                 self.refuse_entries(sender, message, message.round_number)
@@ -129,7 +130,8 @@ class Following(RoleState):
             covered = log.base_index - message.prev_log_index
             self._append_new_entries(log.first_index, message.entries_term, message.entries[covered:])
         match_index = message.prev_log_index + len(message.entries)
-        self.verified_index = max(self.verified_index, min(match_index, log.last_index))
+        if match_index > self.verified_index:
+            self.verified_index = min(match_index, log.last_index)
         self._learn_commit_index(message.leader_commit)
         if raft.may_have_forgotten:
             self._remember_if_caught_up()
@@ -172,10 +174,10 @@ class Following(RoleState):
     def _learn_commit_index(self, leader_commit: int) -> None:
         """Execute step 5. An index whose entries haven't come yet counts when they have."""
         raft = self.raft
-        raft.known_commit_index = max(raft.known_commit_index, leader_commit)
-        committed = min(raft.known_commit_index, self.verified_index)
-        if committed > raft.commit_index:
-            raft.advance_commit_index(committed)
+        if leader_commit > raft.known_commit_index:
+            raft.known_commit_index = leader_commit
+        if raft.known_commit_index > raft.commit_index:
+            raft.advance_commit_index(min(raft.known_commit_index, self.verified_index))
 
     def _remember_if_caught_up(self) -> None:
         """Let this server's votes count again once it has all that its leader has called committed.

@@ -182,8 +182,10 @@ class Core(ABC):
     def advance_commit_index(self, index: int) -> None:
         """Note that everything up to ``index`` is committed."""
         assert index <= self.log.last_index, "committed past the end of the log"
-        self.commit_index = max(self.commit_index, index)
-        self.known_commit_index = max(self.known_commit_index, self.commit_index)
+        if index > self.commit_index:
+            self.commit_index = index
+        if index > self.known_commit_index:
+            self.known_commit_index = index
 
     # The members
 

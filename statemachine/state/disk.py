@@ -135,12 +135,13 @@ class DiskState:
 
     def save_entries(self, last_run: EntriesRun) -> None:
         """Note that a ready value includes entries, the last of which are ``last_run``."""
-        self._saves.append(_Save(last_run.term, last_run.last_index, good_until=last_run.last_index))
+        last_index = last_run.last_index
+        self._saves.append(_Save(last_run.term, last_index, last_index))
 
     def entries_saved(self, term: int, index: int) -> bool:
         """Note that a save and all before it are done; return whether ``persisted_index`` has grown."""
         for done in self._saves:
-            if (done.term, done.index) == (term, index):
+            if done.index == index and done.term == term:
                 break
         else:
             return False

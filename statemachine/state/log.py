@@ -25,6 +25,7 @@ class Log:
         "base_index",
         "base_term",
         "last_index",
+        "last_term",
         "memory_base",
         "memory_bytes",
     )
@@ -37,6 +38,8 @@ class Log:
         self.base_index = base_index
         self.base_term = base_term
         self.last_index = base_index
+        self.last_term = base_term
+        """The last entry's term; 0 for a log that never had one."""
         self.memory_base = base_index
         """Later entries are in memory."""
         self.memory_bytes = 0
@@ -46,11 +49,6 @@ class Log:
     def first_index(self) -> int:
         """The index of the first entry kept, or of the next one if there are none."""
         return self.base_index + 1
-
-    @property
-    def last_term(self) -> int:
-        """The last entry's term; 0 for a log that never had one."""
-        return self._run_terms[-1] if self._run_terms else self.base_term
 
     def term_at(self, index: int) -> int | None:
         """Return the term of the entry at ``index``, or None if the log doesn't have it."""
@@ -73,6 +71,8 @@ class Log:
 
         There are as many as fit into ``bytes_max``, but at least one. ``first_index`` must be in memory.
         """
+        if first_index == self.last_index:
+            return self.last_term, (self._entries[-1],)
         run = bisect_right(self._run_firsts, first_index) - 1
         start = first_index - self.memory_base - 1
         end = self._run_end(run) - self.memory_base
@@ -114,7 +114,8 @@ class Log:
         if not self._run_terms or self._run_terms[-1] != term:
             self._run_firsts.append(self.last_index + 1)
             self._run_terms.append(term)
-        self._entries.extend(entries)
+            self.last_term = term
+        self._entries += entries
         self.last_index += len(entries)
         self.memory_bytes += sum(map(len, entries))
 
@@ -125,6 +126,7 @@ class Log:
         del self._run_firsts[keep:]
         del self._run_terms[keep:]
         self.last_index = last_index
+        self.last_term = self._run_terms[-1] if self._run_terms else self.base_term
 
     def compact(self, first_index_kept: int) -> None:
         """Drop the entries before ``first_index_kept``, which is at most ``last_index + 1``."""
@@ -173,7 +175,7 @@ class Log:
         self._run_firsts.clear()
         self._run_terms.clear()
         self.base_index = self.memory_base = self.last_index = base_index
-        self.base_term = base_term
+        self.base_term = self.last_term = base_term
 
     def runs(self) -> list[tuple[int, int]]:
         """Return the first index and the term of each run of entries that share a term."""

@@ -97,6 +97,12 @@ def test_reads_are_confirmed_by_two_followers(raft):
     assert [confirmed.barrier for confirmed in raft.ready().barriers] == [1]
 
 
+def test_a_follower_that_waits_for_an_outcome_is_not_asked_to_confirm_reads(raft):
+    first = submit(raft)
+    submit(raft, *{2, 3, 4, 5} - first)
+    assert {to for to, _ in sent(step(raft, ReadBarrier(1)))} == first
+
+
 def test_a_follower_far_behind_gets_everything_that_was_due_with_a_heartbeat():
     """Its window holds one of the three entries, and each acknowledgement brings the next one."""
     options = Options(heartbeat_us=100 * MS, append_bytes_max=1, inflight_messages_max=1)

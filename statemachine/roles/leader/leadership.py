@@ -64,7 +64,7 @@ class Leadership(RoleState):
 
     def add_output(self) -> None:
         """Send what has become due since the last call."""
-        if self._reads:
+        if self._reads.pending:
             if self._reads.need_round_after(self.replication.round_number):
                 self.replication.begin_round(heartbeat=False)
             self._confirm_reads()  # A server that is alone needs no answer.
@@ -114,7 +114,8 @@ class Leadership(RoleState):
             super().submit(event)
         elif event.entries:
             self.raft.append_to_log(self.raft.current_term, event.entries)
-            self.replication.await_commit(event.waiting)
+            if event.waiting:
+                self.replication.await_commit(event.waiting)
             self.replication.appended(sum(map(len, event.entries)))
 
     def entries_saved(self) -> None:
@@ -135,8 +136,10 @@ class Leadership(RoleState):
         elif self.replication.accepted(progress, message.match_index):
             if message.match_index > self.raft.commit_index:
                 self._advance_commit_index(sender)
-            self._hand_over_if_caught_up()
-        self._confirm_reads()
+            if self.transfer_target is not None:
+                self._hand_over_if_caught_up()
+        if self._reads.pending:
+            self._confirm_reads()
 
     def install_snapshot_result(self, sender: ServerId, message: InstallSnapshotResult) -> None:
         """Take a follower's answer to a chunk of a snapshot."""
@@ -151,7 +154,8 @@ class Leadership(RoleState):
         if progress is None or message.term != self.raft.current_term:
             return None
         progress.last_contact_us = self.raft.now_us
-        progress.acknowledged_round = max(progress.acknowledged_round, message.round_number)
+        if message.round_number > progress.acknowledged_round:
+            progress.acknowledged_round = message.round_number
         return progress
 
     def _advance_commit_index(self, by: ServerId) -> None:
@@ -166,10 +170,9 @@ class Leadership(RoleState):
         index = raft.configuration.quorum_value(matches)
         if index <= raft.commit_index or raft.log.term_at(index) != raft.current_term:
             return
-        is_first_of_term = not raft.committed_in_term
         raft.advance_commit_index(index)
         self.replication.committed(by)
-        if is_first_of_term:
+        if self._reads.early:
             self._reads.term_committed(self.replication.round_number + 1)
         self._go_on_with_change()
 
@@ -231,10 +234,9 @@ class Leadership(RoleState):
         self._reads.add(sender, message.barrier, self.replication.round_number + 1)
 
     def _confirm_reads(self) -> None:
-        if self._reads:
-            rounds = {server: progress.acknowledged_round for server, progress in self.replication.progress.items()}
-            rounds[self.raft.server_id] = self.replication.round_number
-            self._reads.confirm(self.raft.configuration.quorum_value(rounds))
+        rounds = {server: progress.acknowledged_round for server, progress in self.replication.progress.items()}
+        rounds[self.raft.server_id] = self.replication.round_number
+        self._reads.confirm(self.raft.configuration.quorum_value(rounds))
 
     def snapshot_replaced(self, server: ServerId) -> None:
         """Send a follower the newest snapshot instead."""

@@ -133,7 +133,8 @@ class Progress:
             return False
         self.match_index = index
         self.matched_round = round_number
-        self.next_index = max(self.next_index, index + 1)
+        if self.next_index <= index:
+            self.next_index = index + 1
         self.progressed_us = now_us
         return True
 

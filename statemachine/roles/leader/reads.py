@@ -13,14 +13,13 @@ from __future__ import annotations
 
 from collections import deque
 
-import attrs
-
 from statemachine.interface.messages import ReadIndexResult, ServerId
 from statemachine.interface.ready import BarrierConfirmed
+from statemachine.interface.values import value
 from statemachine.state.core import Core
 
 
-@attrs.frozen(slots=True)
+@value
 class PendingRead:
     """A barrier that the leader has to confirm."""
 
@@ -38,10 +37,10 @@ class PendingReads:
     def __init__(self, raft: Core) -> None:
         """Begin with none."""
         self._raft = raft
-        self._early: list[tuple[ServerId, int]] = []
+        self.early: list[tuple[ServerId, int]] = []
         """Barriers that wait for an entry of the leader's term to be committed."""
-        self._pending: deque[PendingRead] = deque()
-        """In order of their rounds."""
+        self.pending: deque[PendingRead] = deque()
+        """Barriers that wait for a round, in order of their rounds."""
 
     def add(self, requester: ServerId, barrier: int, round_number: int) -> None:
         """Add a barrier; ``round_number`` is that of the next round.
@@ -50,19 +49,19 @@ class PendingReads:
         2. "The leader saves its current commit index in a local variable readIndex" (6.4).
         """
         if self._raft.committed_in_term:
-            self._pending.append(PendingRead(requester, barrier, self._raft.commit_index, round_number))
+            self.pending.append(PendingRead(requester, barrier, self._raft.commit_index, round_number))
         else:
-            self._early.append((requester, barrier))
+            self.early.append((requester, barrier))
 
     def term_committed(self, round_number: int) -> None:
         """Go on with the barriers that waited for an entry of this term to be committed."""
-        early, self._early = self._early, []
+        early, self.early = self.early, []
         for requester, barrier in early:
             self.add(requester, barrier, round_number)
 
     def need_round_after(self, round_number: int) -> bool:
         """Return whether reads wait for a round, and none that would confirm any has begun."""
-        return bool(self._pending) and self._pending[0].round_number > round_number
+        return bool(self.pending) and self.pending[0].round_number > round_number
 
     def confirm(self, round_number: int) -> None:
         """Confirm the barriers of a round that a majority has answered, and of those before it.
@@ -71,8 +70,8 @@ class PendingReads:
            cluster. Once these acknowledgments are received, the leader knows that there could not have existed a leader
            for a greater term at the moment it sent the heartbeats" (6.4).
         """
-        while self._pending and self._pending[0].round_number <= round_number:
-            read = self._pending.popleft()
+        while self.pending and self.pending[0].round_number <= round_number:
+            read = self.pending.popleft()
             if read.requester == self._raft.server_id:
                 self._raft.output.barriers.append(BarrierConfirmed(read.barrier, read.read_index))
             else:
@@ -80,8 +79,8 @@ class PendingReads:
 
     def fail(self) -> None:
         """Fail all barriers: this server no longer leads."""
-        barriers = [(read.requester, read.barrier) for read in self._pending]
-        for requester, barrier in barriers + self._early:
+        barriers = [(read.requester, read.barrier) for read in self.pending]
+        for requester, barrier in barriers + self.early:
             if requester == self._raft.server_id:
                 self._raft.output.barriers_failed.append(barrier)
             else:
@@ -89,7 +88,3 @@ class PendingReads:
 
     def _answer(self, requester: ServerId, barrier: int, read_index: int) -> None:
         self._raft.answer(requester, ReadIndexResult(self._raft.current_term, barrier, read_index))
-
-    def __bool__(self) -> bool:
-        """Return whether any read waits for a round."""
-        return bool(self._pending)

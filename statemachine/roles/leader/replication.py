@@ -10,7 +10,8 @@ How a follower is served depends on its :class:`~statemachine.roles.leader.progr
 
 While a majority commits changes in time, the other followers get entries only with the next heartbeat, or in
 bulk, unless they wait for something. A leader with four followers so sends and receives half as many messages. A
-follower that is watching waits for everything: it gets each entry and each new commit index at once.
+follower that is watching waits for everything: it gets each entry and each new commit index at once. Only the
+followers of that majority are asked to confirm reads.
 
 Heartbeats are sent on time whatever else is sent, because entries may take long to arrive. They claim only what the
 follower has acknowledged, so they may overtake entries without being refused. For the same reason a missing answer is
@@ -64,6 +65,8 @@ class Replication:
         """The log's end at the last heartbeat. If it isn't committed by the next, all followers are served at once."""
         self._built: dict[tuple[int, bool], AppendEntries] = {}
         """Messages built by one call of :meth:`send`. Followers at one index share them, so they are encoded once."""
+        self._committed = Committed(raft.current_term, 0)
+        """The latest such message. Followers share it for the same reason."""
 
     # Sending
 
@@ -79,7 +82,6 @@ class Replication:
             return
         raft = self._raft
         assert raft.disk.hard_state_is_saved, "nobody leads a term that isn't on disk"
-        committed = Committed(raft.current_term, raft.commit_index)
         contact, heartbeat = self._contact_due, self._heartbeat_due
         self.is_due = self._contact_due = self._heartbeat_due = False
         serves_all = heartbeat or self._withheld_bytes >= raft.options.withheld_bytes_max
@@ -91,12 +93,14 @@ class Replication:
             elif server not in self._prompt and progress.can_wait and server not in raft.watching:
                 continue
             has_entries = self._send_entries(server, progress)
-            if heartbeat or (contact and not has_entries):
+            if heartbeat or (contact and not has_entries and server in self._prompt):
                 # Below the log's beginning nothing can be claimed. The follower answers all the same.
                 acknowledged = max(progress.match_index, raft.log.base_index)
                 raft.send(server, self._append_entries(acknowledged))
-            if progress.state is REPLICATE:
-                self._send_position(server, progress, committed)
+            if progress.position_due:
+                self._ask_for_position(server, progress)
+            if progress.commit_wanted > progress.commit_sent or server in raft.watching:
+                self._send_commit_index(server, progress)
         self._built.clear()
 
     def _send_entries(self, server: ServerId, progress: Progress) -> bool:
@@ -140,15 +144,19 @@ class Replication:
         progress.commit_sent = message.leader_commit
         self._raft.send(server, message, urgent=False)
 
-    def _send_position(self, server: ServerId, progress: Progress, committed: Committed) -> None:
-        """Ask whether all entries have arrived, and tell the commit index to a follower that waits for it."""
-        if progress.position_due:
-            progress.position_due = False
-            self._raft.send(server, self._append_entries(progress.next_index - 1), urgent=False)
-        is_waiting = progress.commit_wanted > progress.commit_sent or server in self._raft.watching
-        if is_waiting and progress.commit_sent < committed.commit_index:
-            progress.commit_sent = committed.commit_index
-            self._raft.send(server, committed)
+    def _ask_for_position(self, server: ServerId, progress: Progress) -> None:
+        """Ask whether all entries have arrived."""
+        progress.position_due = False
+        self._raft.send(server, self._append_entries(progress.next_index - 1), urgent=False)
+
+    def _send_commit_index(self, server: ServerId, progress: Progress) -> None:
+        """Tell a follower that waits for the commit index, unless it knows."""
+        raft = self._raft
+        if progress.state is REPLICATE and progress.commit_sent < raft.commit_index:
+            if self._committed.commit_index != raft.commit_index:
+                self._committed = Committed(raft.current_term, raft.commit_index)
+            progress.commit_sent = raft.commit_index
+            raft.send(server, self._committed)
 
     def _append_entries(self, previous: int, *, with_entries: bool = False) -> AppendEntries:
         message = self._built.get((previous, with_entries))
@@ -412,8 +420,8 @@ class Replication:
         if by not in self._prompt and by != self._raft.server_id:
             self._prefer_furthest()
             self.is_due = True
-        commit_index = self._raft.commit_index
-        if self._raft.watching or any(
-            progress.commit_wanted > progress.commit_sent < commit_index for progress in self.progress.values()
-        ):
+        if self._raft.watching:
             self.is_due = True
+        for progress in self.progress.values():
+            if progress.commit_wanted > progress.commit_sent:
+                self.is_due = True
