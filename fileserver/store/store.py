@@ -120,7 +120,7 @@ class Store(State):
             for _ in self._migration:
                 return False
             self._migration = None
-        if self.table.count_due(clock_us) <= EXPIRED_AT_ONCE:
+        if not self.table.may_expire or self.table.count_due(clock_us) <= EXPIRED_AT_ONCE:
             return True
         self._totals_before_expiry = self._totals_before_expiry or self._totals()
         self._expire(EXPIRED_AT_ONCE)

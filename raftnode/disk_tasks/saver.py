@@ -188,7 +188,7 @@ class Saver:
             return False
         if self.attachments is not None and self.attachments.is_behind:
             return False
-        return sum(_size_bytes(run) for run in ready.runs) < self._in_place_bytes_max
+        return sum(map(_size_bytes, ready.runs)) < self._in_place_bytes_max
 
     def _save_in_place(self, ready: Ready) -> None:
         begun_us = self._now_us()
@@ -285,7 +285,7 @@ class _Batch:
         """Add a later ready value."""
         self.hard_state = ready.hard_state or self.hard_state
         self.runs += ready.runs
-        self.size_bytes += sum(_size_bytes(run) for run in ready.runs)
+        self.size_bytes += sum(map(_size_bytes, ready.runs))
 
 
 def _size_bytes(run: EntriesRun) -> int:

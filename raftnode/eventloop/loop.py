@@ -105,21 +105,22 @@ class EventLoop:
 
     async def _run_blocking(self, turn: Callable[[], None], deadline_us: Callable[[], int], others: OtherTasks) -> None:
         """Wait in the loop's own poller, and let other tasks run only when they have something to do."""
-        shared_us = 0
+        shared_us, now_us = 0, self.now_us()
         while True:
             due_us = deadline_us()
             if self._is_crowded:
                 # The last turn may have woken clients and servers on this machine, and what they send now shares the
                 # next turn. A lone client has nothing to share, and would only lose its place to other programs.
                 _give_way()
-            wait_us = 0 if self._is_woken else max(min(due_us, others.due_us) - self.now_us(), 0)
-            ready = self.poller.poll(wait_us / 1e6, _READY_MAX)
+                now_us = self.now_us()
+            wait_us = 0 if self._is_woken else min(due_us, others.due_us) - now_us
+            ready = self.poller.poll(wait_us / 1e6 if wait_us > 0 else 0, _READY_MAX)
             self._serve(ready)
             is_busy = self._turn_if_due(turn, due_us) or len(ready) > others.has_io
             now_us = self.now_us()
             if now_us >= others.due_us and (not is_busy or now_us >= shared_us + SHARE_US):
                 await others.run()
-                shared_us = self.now_us()
+                shared_us = now_us = self.now_us()
 
     async def _run_in_trio(self, turn: Callable[[], None], deadline_us: Callable[[], int]) -> None:
         """Wait through Trio's scheduler."""

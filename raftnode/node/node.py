@@ -327,12 +327,11 @@ class Node:
 
     def deadline_us(self) -> int:
         """Return when the next turn is due if nothing happens before."""
-        proposer_us = self._proposer.deadline_us(self._now_us)
-        return self.raft.deadline_us if proposer_us is None else min(self.raft.deadline_us, proposer_us)
+        return min(self.raft.deadline_us, self._proposer.deadline_us(self._now_us))
 
     def turn(self, application: Application) -> None:
         """Handle everything that has happened since the last turn, and everything that follows from it."""
-        now_us = self._now_us()
+        raft, barriers, now_us = self.raft, self._barriers, self._now_us()
         missed_us = self.clock.missed_us
         self._receive(now_us)
         if self.clock.missed_us != missed_us:
@@ -340,15 +339,23 @@ class Node:
             return
         if self._saved:
             self._report_saved(now_us)
-        self._notice_leader()
-        if self._may_change_version:
+        if raft.is_removed:
+            self.removed.set()
+        if (raft.leader_id, raft.current_term) != self._followed:
+            self._notice_leader()
+        if self._version.number < self.options.supported_version.number:
             self._follow_version(now_us)
-        self._propose(application, now_us)
-        self._ask_for_barrier(now_us)
-        self._carry_out()
+        if (waiting_bytes := application.waiting_bytes) is not None and self._proposer.is_batch_due(waiting_bytes):
+            self.submissions.add(application.next_batch())
+        self._proposer.propose(now_us)
+        if barriers.gathering:
+            self._ask_for_barrier(now_us)
+        if raft.has_output:
+            self._carry_out()
         while self._saved:
             self._report_saved(now_us)
-            self._carry_out()
+            if raft.has_output:
+                self._carry_out()
         if self._apply() and (self.takes_batch(application.waiting_bytes) or self._proposer.has_more):
             self.wake()  # The next round can begin.
 
@@ -404,7 +411,8 @@ class Node:
         else:
             if (is_watching := envelope.flags & codec.WATCHING_FLAG != 0) != (sender in self.raft.watching):
                 self.raft.step(PeerWatching(sender, is_watching), now_us)
-            self.clock.hear_voter(self.raft, message, envelope.clock_us, now_us)
+            if self.raft.leader_id is None:
+                self.clock.hear_voter(self.raft, message, envelope.clock_us, now_us)
             self.raft.step(Receive(sender, message), now_us)
 
     def _receive_entries(self, sender: int, message: AppendEntries, reading_us: int, now_us: int) -> None:
@@ -417,35 +425,36 @@ class Node:
         saved = self._saved[:]
         self._saved.clear()
         for ready in saved:
-            self._send(ready.messages_after_save)
+            if ready.messages_after_save:
+                self._send(ready.messages_after_save)
             if ready.must_save:
                 term, index = (ready.runs[-1].term, ready.runs[-1].last_index) if ready.runs else (0, 0)
                 self.raft.step(Persisted(term, index, ready.hard_state), now_us)
                 self.disk_space.check()
-            if any(received.chunk.done for received in ready.chunks_received):
+            if ready.chunks_received and any(received.chunk.done for received in ready.chunks_received):
                 self._snapshots.received()
 
     def _notice_leader(self) -> None:
-        if self.raft.is_removed:
-            self.removed.set()
         followed = (self.raft.leader_id, self.raft.current_term)
-        if followed != self._followed:
-            has_led = self._followed[0] == self.options.server_id
-            self._followed = followed
-            self._proposer.leader_changed()
-            if followed[0] not in (None, self.options.server_id):
-                self._another_leads.set()
-            if self.raft.is_leader:
-                self.clock.lead()
-            self._log("leader", leader=followed[0], term=followed[1], role=self.raft.role.value)
-            if has_led and self._saver.latest_save_us >= self.options.raft.election_timeout_us_max:
-                seconds = round(self._saver.latest_save_us / 1e6, 1)
-                self._log("this server doesn't lead any more", why=f"its disk hangs: a flush has taken {seconds} s")
-            if self.raft.votes_are_slow:
-                self._log("no leader yet", why="disks are slow, and each vote waits for two saves")
+        has_led = self._followed[0] == self.options.server_id
+        self._followed = followed
+        self._proposer.leader_changed()
+        if followed[0] not in (None, self.options.server_id):
+            self._another_leads.set()
+        if self.raft.is_leader:
+            self.clock.lead()
+        self._log("leader", leader=followed[0], term=followed[1], role=self.raft.role.value)
+        if has_led and self._saver.latest_save_us >= self.options.raft.election_timeout_us_max:
+            seconds = round(self._saver.latest_save_us / 1e6, 1)
+            self._log("this server doesn't lead any more", why=f"its disk hangs: a flush has taken {seconds} s")
+        if self.raft.votes_are_slow:
+            self._log("no leader yet", why="disks are slow, and each vote waits for two saves")
 
     def _follow_version(self, now_us: int) -> None:
-        """Act on a cluster version that has risen. As the leader, raise it if all members support a higher one."""
+        """Act on a cluster version that has risen. As the leader, raise it if all members support a higher one.
+
+        A leader first applies the entries of earlier terms, which may have raised it already.
+        """
         raft, supported = self.raft, self.options.supported_version
         version = self.replica.version
         if version != self._version:
@@ -453,24 +462,13 @@ class Node:
             self._transport.require_version(max(version, self._required_version))
             self._saver.upgrade_log()
             self._log("cluster version", number=version.number)
-        has_applied_earlier_terms = raft.log.term_at(self.replica.applied_index) == raft.current_term
-        if raft.is_leader and version.number < supported.number and has_applied_earlier_terms:
+        may_raise = raft.is_leader and version.number < supported.number
+        if may_raise and raft.log.term_at(self.replica.applied_index) == raft.current_term:
             servers = raft.configuration.members | raft.progress.keys()  # Removed ones may still get entries.
             common = min(self.supported_version(server) or 0 for server in servers)
             known = (*self.options.earlier_versions, supported)
             if higher := [each for each in known if version.number < each.number <= common]:
                 self._appender.append_upgrade(max(higher), now_us)
-
-    @property
-    def _may_change_version(self) -> bool:
-        """Whether `_follow_version` may have something to do."""
-        is_lower = self._version.number < self.options.supported_version.number
-        return is_lower and (self.raft.is_leader or self.replica.version != self._version)
-
-    def _propose(self, application: Application, now_us: int) -> None:
-        if self.takes_batch(application.waiting_bytes):
-            self.submissions.add(application.next_batch())
-        self._proposer.propose(now_us)
 
     def _ask_for_barrier(self, now_us: int) -> None:
         if self._barriers.is_due and self.raft.leader_id is not None:
@@ -480,27 +478,30 @@ class Node:
 
     def _carry_out(self) -> None:
         """Send and save what Raft says, in this order."""
-        if not self.raft.has_output:
-            return
         ready = self.raft.ready()
         if ready.peers is not None:
             known = self.raft.configuration.addresses
             addresses = {server: known.get(server, "") for server in sorted(ready.peers)}
             self._transport.set_peers(addresses, self.raft.configuration_index)
-        self._send(ready.messages)
+        if ready.messages:
+            self._send(ready.messages)
         for chunk in ready.chunks_to_send:
             self._send_chunk(chunk)
         if ready.entries_to_read:
             self._entry_reader.read(ready.entries_to_read)
-        if ready.must_save or ready.messages_after_save or ready.chunks_received:
+        if ready.messages_after_save or ready.must_save or ready.chunks_received:
             self._saver.save(ready)
+        if ready.barriers or ready.barriers_failed:
+            self._settle_barriers(ready)
+
+    def _settle_barriers(self, ready: Ready) -> None:
         for number in ready.barriers_failed:
             self._barriers.fail(number)
         if ready.barriers and self._barrier_answered_us:
             self.clock.hear_answer(self.raft, self._barrier_answered_us, self._barrier_asked_at_us)
         for confirmed in ready.barriers:
             self._barriers.confirm(confirmed.barrier, confirmed.read_index)
-        if self._barriers.is_due and (ready.barriers or (ready.barriers_failed and self._has_new_leader())):
+        if self._barriers.is_due and (ready.barriers or self._has_new_leader()):
             self.wake()
 
     def _has_new_leader(self) -> bool:
@@ -524,9 +525,12 @@ class Node:
             self._apply_entries(now_us)
             self.clock.observe(replica.clock_us, now_us)
             self._snapshots.check()
-            if replica.applied_index < raft.commit_index or self._may_change_version:
+            is_version_low = self._version.number < self.options.supported_version.number
+            may_change_version = is_version_low and (raft.is_leader or replica.version != self._version)
+            if replica.applied_index < raft.commit_index or may_change_version:
                 self.wake()
-        self._barriers.release(replica.applied_index)
+        if self._barriers.confirmed:
+            self._barriers.release(replica.applied_index)
         return has_news
 
     def _apply_entries(self, now_us: int) -> None:
@@ -539,6 +543,8 @@ class Node:
                 outcome = replica.apply(index, entry)
                 if outcome is not None:
                     self._proposer.applied(outcome, now_us)
+                if replica.applied_index == raft.commit_index:
+                    return
                 if self._now_us() >= until_us or (self._is_saturated and self.is_applying_paused):
                     return
                 if replica.is_halfway:
@@ -547,8 +553,6 @@ class Node:
     # Sending
 
     def _send(self, messages: list[Outgoing]) -> None:
-        if not messages:
-            return
         clock_us, flags = self.clock.now_us(), self.disk_space.own_flags() | self._watching_flag
         encoded_of, data = None, b""
         for outgoing in messages:

@@ -20,56 +20,52 @@ class ReadBarriers:
     """The reads of one server, by how far their barriers have got."""
 
     _next_number: int = 1
-    _gathering: list[BarrierPassed] = attrs.field(factory=list)
+    gathering: list[BarrierPassed] = attrs.field(factory=list)
     """Reads that wait for the next barrier."""
     _asked: list[BarrierPassed] = attrs.field(factory=list)
     """Reads whose barrier the leader hasn't confirmed yet."""
-    _confirmed: deque[tuple[int, list[BarrierPassed]]] = attrs.field(factory=deque)
+    confirmed: deque[tuple[int, list[BarrierPassed]]] = attrs.field(factory=deque)
     """Reads that wait for a log index to be applied."""
 
     def __len__(self) -> int:
         """Count the waiting reads."""
-        return len(self._gathering) + len(self._asked) + sum(len(reads) for _, reads in self._confirmed)
+        return len(self.gathering) + len(self._asked) + sum(len(reads) for _, reads in self.confirmed)
 
     def add(self, passed: BarrierPassed) -> None:
         """Call ``passed`` when the applied state includes everything that is committed now."""
-        self._gathering.append(passed)
+        self.gathering.append(passed)
 
     @property
     def is_due(self) -> bool:
         """Whether to ask for a barrier now."""
-        return bool(self._gathering) and not self._asked
+        return bool(self.gathering) and not self._asked
 
     def begin(self) -> int:
         """Return the number of the next barrier, which all gathered reads share."""
         assert self.is_due
-        self._asked, self._gathering = self._gathering, []
+        self._asked, self.gathering = self.gathering, []
         self._next_number += 1
         return self._next_number - 1
 
     def confirm(self, number: int, read_index: int) -> None:
         """Let the barrier's reads pass once ``read_index`` is applied."""
         if self._asked and number == self._next_number - 1:
-            self._confirmed.append((read_index, self._asked))
+            self.confirmed.append((read_index, self._asked))
             self._asked = []
 
     def fail(self, number: int) -> None:
         """Move the barrier's reads to the next one: the leader changed, or a message was lost."""
         if self._asked and number == self._next_number - 1:
-            self._gathering = self._asked + self._gathering
+            self.gathering = self._asked + self.gathering
             self._asked = []
-
-    def is_passed(self, applied_index: int) -> bool:
-        """Tell whether ``release`` would call anyone back."""
-        return bool(self._confirmed) and self._confirmed[0][0] <= applied_index
 
     def release(self, applied_index: int) -> None:
         """Call back the reads whose index is applied, oldest first."""
-        while self.is_passed(applied_index):
-            for passed in self._confirmed.popleft()[1]:
+        while self.confirmed and self.confirmed[0][0] <= applied_index:
+            for passed in self.confirmed.popleft()[1]:
                 passed()
 
     def forget(self, given_up: Collection[BarrierPassed]) -> None:
         """Drop reads whose clients no longer wait, so that they don't pile up while there is no leader."""
-        for waiting in (self._gathering, self._asked, *(reads for _, reads in self._confirmed)):
+        for waiting in (self.gathering, self._asked, *(reads for _, reads in self.confirmed)):
             waiting[:] = [passed for passed in waiting if passed not in given_up]

@@ -36,6 +36,7 @@ WAIT_US_MAX: Final = 2_000
 """A round waits for them for a third of the time that the last one took, and at most this long."""
 FORWARDED_FACTOR: Final = 3
 """Both limits are this much higher after a round with batches of other servers, whose clients are two hops further."""
+NEVER_US: Final = 1 << 62
 
 
 class LogAppender:
@@ -70,19 +71,17 @@ class LogAppender:
         self._stamped_term = 0
         """The last term in which this server has appended a stamp."""
         self._last_upgrade = (0, 0)  # The term and the version.
+        self._due_us: int | None = None
+        self._due_index = -1
+        """The applied index at which the machine said that something is due at `_due_us`."""
 
     def begin_term(self) -> None:
         """Forget the last term: what its leader has appended isn't known here."""
-        self.clear()
+        self._queue.clear()  # The senders will send their proposals to the new leader.
         self._appended.clear()
-        self._round_index = self._gathered_bytes = self._wait_us = self._wait_until_us = 0
+        self._queued_bytes = self._round_index = self._gathered_bytes = self._wait_us = self._wait_until_us = 0
         self._round_begun_us = None
         self._last_stamp_us = self._replica.clock_us
-
-    def clear(self) -> None:
-        """Drop all proposals: their senders will send them to the new leader."""
-        self._queue.clear()
-        self._queued_bytes = 0
 
     def add(self, sender: int, proposals: Iterable[Propose]) -> None:
         """Queue proposals of a server."""
@@ -94,32 +93,25 @@ class LogAppender:
         """Accept a session's batches anew: a replica has found one missing."""
         self._appended.pop(session, None)
 
-    def deadline_us(self, now_us: Callable[[], int]) -> int | None:
-        """Return when to call ``append`` although nothing happens before; None if there is no need."""
-        if not self._raft.accepts_submissions or self._raft.commit_index < self._round_index:
-            return None
-        if self._is_contended and self._wait_until_us:
-            due_us = self._wait_until_us
-        else:
-            tick_us = self._replica.machine.next_deadline_us()
-            if tick_us is None or tick_us <= self._last_stamp_us:
-                return None
-            due_us = tick_us
+    def deadline_us(self, now_us: Callable[[], int]) -> int:
+        """Return when to call ``append`` although nothing happens before."""
+        if self._raft.commit_index < self._round_index:
+            return NEVER_US
+        due_us = self._wait_until_us if self._is_contended and self._wait_until_us else self._tick_us()
+        if due_us == NEVER_US or not self._raft.accepts_submissions:
+            return NEVER_US
         return now_us() + max(due_us - self._clock.now_us(), 0)
 
     @property
     def has_more(self) -> bool:
         """Whether ``append`` would append batches."""
-        return bool(self._queue) and self._is_round_due
-
-    @property
-    def _is_round_due(self) -> bool:
-        return self.is_round_due_with(0)
+        return bool(self._queue) and self.is_round_due_with(0)
 
     def is_round_due_with(self, more_bytes: int) -> bool:
         """Decide whether the next round begins now or slightly later, if this much is added to it."""
         earlier_bytes = self._gathered_bytes
-        self._gathered_bytes = max(earlier_bytes, self._queued_bytes + more_bytes)
+        if self._queued_bytes + more_bytes > earlier_bytes:
+            self._gathered_bytes = self._queued_bytes + more_bytes
         if self._gathered_bytes >= self._round_bytes_enough:
             return True
         if self._raft.commit_index < self._round_index:
@@ -143,7 +135,9 @@ class LogAppender:
 
     def append(self, now_us: int) -> None:
         """Append what is queued, or a tick, if a round is due."""
-        if not self._raft.accepts_submissions or not self._is_round_due:
+        if not (self._queue or self._gathered_bytes or self._is_contended or self._tick_us() != NEVER_US):
+            return
+        if not self._raft.accepts_submissions or not self.is_round_due_with(0):
             return
         clock_us = self._clock.now_us()
         stamp_us = max(clock_us, self._last_stamp_us)
@@ -181,10 +175,14 @@ class LogAppender:
 
         A new leader does so at once if anything will ever be due, so that the log tells when its term began.
         """
-        due_us = self._replica.machine.next_deadline_us()
-        if due_us is None or due_us <= self._last_stamp_us:
-            return False
-        return due_us <= stamp_us or self._stamped_term != self._raft.current_term
+        due_us = self._tick_us()
+        return due_us <= stamp_us or (due_us != NEVER_US and self._stamped_term != self._raft.current_term)
+
+    def _tick_us(self) -> int:
+        """Return when something is due on the cluster clock, unless a stamp in the log has reached that time."""
+        if self._due_index != self._replica.applied_index:  # Only applying can bring that time forward.
+            self._due_index, self._due_us = self._replica.applied_index, self._replica.machine.next_deadline_us()
+        return NEVER_US if self._due_us is None or self._due_us <= self._last_stamp_us else self._due_us
 
     def _entry(self, stamp_us: int, sender: int, proposal: Propose) -> bytes | None:
         """Encode a proposal; None if it is in the log already, or must wait for the one before it."""

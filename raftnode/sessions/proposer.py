@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterator
 from typing import Final
 
 from raftnode.network.proposals import OPENS_SESSION, Proposals, Propose
-from raftnode.sessions.log_appender import LogAppender
+from raftnode.sessions.log_appender import NEVER_US, LogAppender
 from raftnode.sessions.replica import BatchApplied, BatchOutOfSequence, Outcome, Replica, SessionOpened, SessionsEnded
 from raftnode.sessions.submissions import Submissions
 from statemachine.raft import Raft
@@ -41,13 +41,13 @@ class Proposer:
         self._appender = appender
         self._nonce = nonce
         self._send = send
-        self._progress_us = 0
-        """When a batch was last applied, or sent while no other was in flight."""
-        self._session_asked_us: int | None = None
+        self._retry_us = 0
+        """When to ask for a session, or to send the batches in flight again."""
 
     def receive(self, sender: int, proposals: Proposals) -> None:
         """Take batches of another server. If this one doesn't lead, the sender will try the leader."""
-        self._appender.add(sender, proposals.items)
+        if self._raft.is_leader:
+            self._appender.add(sender, proposals.items)
 
     def leader_changed(self) -> None:
         """Send everything to the new leader, whose log may lack it."""
@@ -56,30 +56,23 @@ class Proposer:
 
     def connected_to_leader(self) -> None:
         """Send everything again: what was in flight on the old connection may be lost."""
-        self._session_asked_us = None
+        if not self.submissions.session:
+            self._retry_us = 0
         self.submissions.send_again()
 
-    def deadline_us(self, now_us: Callable[[], int]) -> int | None:
+    def deadline_us(self, now_us: Callable[[], int]) -> int:
         """Return when something has to be proposed even if nothing happens before."""
-        if self._raft.leader_id is None:
-            return None  # Nothing can be done until there is a leader.
-        resend_us = None
-        if self.submissions.in_flight:
-            resend_us = self._progress_us + RESEND_US
-        elif self._session_asked_us is not None and not self.submissions.session:
-            resend_us = self._session_asked_us + RESEND_US
-        append_us = self._appender.deadline_us(now_us)
-        if resend_us is None or append_us is None:
-            return append_us if resend_us is None else resend_us
-        return min(resend_us, append_us)
+        if self._raft.is_leader:
+            return min(self._retry_us, self._appender.deadline_us(now_us))
+        return NEVER_US if self._raft.leader_id is None else self._retry_us
 
     @property
     def has_more(self) -> bool:
-        """Whether ``propose`` has something new to send."""
-        if self._raft.leader_id is None:
-            return False
-        asks_for_session = not self.submissions.session and self._session_asked_us is None
-        return self.submissions.can_take or asks_for_session or self._appender.has_more
+        """Whether ``propose`` has further batches to send."""
+        raft = self._raft
+        return raft.leader_id is not None and (
+            self.submissions.can_take or (raft.is_leader and self._appender.has_more)
+        )
 
     def is_batch_due(self, size_bytes: int) -> bool:
         """Tell whether to make a batch of what this server's clients have sent, or to let it grow.
@@ -91,38 +84,36 @@ class Proposer:
 
     def propose(self, now_us: int) -> None:
         """Bring what is to be proposed to the leader's log."""
-        leader_id = self._raft.leader_id
-        own = [] if leader_id is None else self._take_own(now_us)
-        if self._raft.is_leader:
-            self._appender.add(self._raft.server_id, own)
+        raft = self._raft
+        if raft.leader_id is not None and (now_us >= self._retry_us or self.submissions.can_take):
+            own = self._take_own(now_us)
+            if raft.is_leader:
+                self._appender.add(raft.server_id, own)
+            else:
+                for group in _groups(own):
+                    self._send(raft.leader_id, Proposals(group))
+        if raft.is_leader:
             self._appender.append(now_us)
-            return
-        self._appender.clear()
-        if leader_id is not None:
-            for group in _groups(own):
-                self._send(leader_id, Proposals(group))
 
     def _take_own(self, now_us: int) -> list[Propose]:
         submissions = self.submissions
         if not submissions.session:
-            if self._session_asked_us is not None and now_us < self._session_asked_us + RESEND_US:
-                return []
-            self._session_asked_us = now_us
+            self._retry_us = now_us + RESEND_US
             return [Propose(OPENS_SESSION, self._nonce, self._replica.session_number(self._raft.server_id), b"")]
-        if not submissions.in_flight:
-            self._progress_us = now_us
-        elif now_us >= self._progress_us + RESEND_US:
-            self._progress_us = now_us
-            submissions.send_again()
-        return submissions.take()
+        if now_us < self._retry_us and submissions.in_flight:
+            return submissions.take()  # Further batches don't postpone the retry of earlier ones.
+        submissions.send_again()
+        own = submissions.take()
+        self._retry_us = now_us + RESEND_US if own else NEVER_US
+        return own
 
     def applied(self, outcome: Outcome, now_us: int) -> None:
         """Learn what became of an entry that this server has just applied."""
         submissions = self.submissions
         if isinstance(outcome, BatchApplied):
             if outcome.session == submissions.session:
-                self._progress_us = now_us
                 submissions.applied(outcome.sequence, outcome.results)
+                self._retry_us = now_us + RESEND_US if submissions.in_flight else NEVER_US
         elif isinstance(outcome, BatchOutOfSequence):
             self._appender.expect_again(outcome.session)
             if outcome.session == submissions.session:
@@ -130,6 +121,7 @@ class Proposer:
         elif isinstance(outcome, SessionOpened) and outcome.session.server_id == self._raft.server_id:
             if outcome.session.nonce == self._nonce:
                 submissions.session_opened(outcome.session.session)
+                self._retry_us = NEVER_US
             else:
                 self._ask_for_session_anew()
         elif isinstance(outcome, SessionsEnded) and submissions.session in outcome.sessions:
@@ -147,7 +139,7 @@ class Proposer:
     def _ask_for_session_anew(self) -> None:
         """Ask again: a request for a session in place of another one than the present one had no effect."""
         self.submissions.session_ended()
-        self._session_asked_us = None
+        self._retry_us = 0
 
 
 def _groups(proposals: list[Propose]) -> Iterator[tuple[Propose, ...]]:

@@ -119,24 +119,23 @@ class Submissions:
     @property
     def can_take(self) -> bool:
         """Whether ``take`` would return anything."""
-        if not self.session:
-            return False
         if self._next_to_send < len(self._proposed):
             return True
-        return self._waiting_count > 0 and any(
-            waiting and self._window_bytes[lane] < WINDOW_BYTES[lane] for lane, waiting in self._waiting.items()
-        )
+        if self._waiting_count and self.session:
+            for lane, waiting in self._waiting.items():
+                if waiting and self._window_bytes[lane] < WINDOW_BYTES[lane]:
+                    return True
+        return False
 
     def take(self) -> list[Propose]:
         """Return the batches to send to the current leader now."""
-        if not self.can_take:
+        if not self.session:
             return []
         self._fill_windows()
-        acknowledged = self.acknowledged
-        proposals = [
-            Propose(self.session, self._proposed[position].sequence, acknowledged, self._proposed[position].payload)
-            for position in range(self._next_to_send, len(self._proposed))
-        ]
+        acknowledged, proposals = self.acknowledged, []
+        for position in range(self._next_to_send, len(self._proposed)):
+            submission = self._proposed[position]
+            proposals.append(Propose(self.session, submission.sequence, acknowledged, submission.payload))
         self._next_to_send = len(self._proposed)
         return proposals
 

@@ -21,8 +21,6 @@ def test_reads_share_a_barrier_and_wait_for_its_index():
     barriers.confirm(number, read_index=10)
     barriers.release(9)
     assert passed == []
-    assert not barriers.is_passed(9)
-    assert barriers.is_passed(10)
     barriers.release(10)
     assert passed == ["one", "two"]
     assert len(barriers) == 0

@@ -8,7 +8,7 @@ import attrs
 
 from raftnode.cluster_clock import ClusterClock
 from raftnode.network.proposals import Proposals, Propose
-from raftnode.sessions.log_appender import LogAppender
+from raftnode.sessions.log_appender import NEVER_US, LogAppender
 from raftnode.sessions.proposer import Proposer
 from raftnode.sessions.replica import Replica
 from raftnode.sessions.submissions import Lane, Submission
@@ -102,7 +102,8 @@ class Server:
         self.proposer.leader_changed()
 
     def deadline_us(self) -> int | None:
-        return self.proposer.deadline_us(lambda: self.raft.now_us)
+        deadline_us = self.proposer.deadline_us(lambda: self.raft.now_us)
+        return None if deadline_us == NEVER_US else deadline_us
 
     def take_sent(self) -> list[Propose]:
         taken = [item for _, proposals in self.sent for item in proposals.items]

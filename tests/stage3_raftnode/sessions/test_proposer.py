@@ -262,7 +262,7 @@ def test_a_session_that_another_run_took_over_is_opened_anew() -> None:
     server.take_sent()
     server.apply(entries.encode_open_session(0, 2, NONCE + 1, 1))
     assert server.proposer.submissions.session == 0
-    assert server.proposer.has_more, "at once"
+    assert server.deadline_us() == 0, "at once"
     server.propose()
     assert server.take_sent() == [Propose(OPENS_SESSION, NONCE, 2, b"")]
     server.apply(entries.encode_open_session(0, 2, NONCE, 2))
