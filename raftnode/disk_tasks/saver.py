@@ -124,6 +124,11 @@ class Saver:
         return self._now_us() - self._begun_us if self._busy else self._speed.latest_us
 
     @property
+    def is_fast(self) -> bool:
+        """Whether a small save would be made at once, and take little time."""
+        return not (self._busy or self._queue or self._speed.is_slow())
+
+    @property
     def durations(self) -> Histogram:
         """How long all saves since the start took."""
         return self._speed.durations

@@ -346,8 +346,10 @@ class Node:
         if self._version.number < self.options.supported_version.number:
             self._follow_version(now_us)
         if (waiting_bytes := application.waiting_bytes) is not None and self._proposer.is_batch_due(waiting_bytes):
-            self.submissions.add(application.next_batch())
+            self._add_batch(application.next_batch(), now_us)
         self._proposer.propose(now_us)
+        if barriers.behind_batches:
+            barriers.give_up_late_batches(now_us)
         if barriers.gathering:
             self._ask_for_barrier(now_us)
         if raft.has_output:
@@ -470,6 +472,11 @@ class Node:
             if higher := [each for each in known if version.number < each.number <= common]:
                 self._appender.append_upgrade(max(higher), now_us)
 
+    def _add_batch(self, batch: Submission, now_us: int) -> None:
+        self.submissions.add(batch)
+        if self._barriers.gathering and len(batch.payload) < self.options.round_bytes_enough and self._saver.is_fast:
+            self._barriers.put_behind(batch, now_us)
+
     def _ask_for_barrier(self, now_us: int) -> None:
         if self._barriers.is_due and self.raft.leader_id is not None:
             self._barrier_asked_of = self._followed
@@ -529,7 +536,7 @@ class Node:
             may_change_version = is_version_low and (raft.is_leader or replica.version != self._version)
             if replica.applied_index < raft.commit_index or may_change_version:
                 self.wake()
-        if self._barriers.confirmed:
+        if self._barriers.confirmed or self._barriers.behind_batches:
             self._barriers.release(replica.applied_index)
         return has_news
 

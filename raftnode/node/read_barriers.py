@@ -3,16 +3,28 @@
 A barrier is a question to the leader: how far was the log committed when I asked? Once this server has applied that
 much, the reads behind the barrier may be answered. One barrier is asked for at a time. Reads that arrive meanwhile
 share the next one, so a barrier is always younger than its reads.
+
+A new batch of this server's changes serves as a barrier too, and saves the question and the leader's round of messages.
+Its entry enters the log after the reads began, so it follows everything that was committed by then. But reads must not
+depend on disks: if the batch isn't applied soon, they ask the leader after all, and so do later reads for a while.
 """
 
 from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Collection
+from typing import Final
 
 import attrs
 
+from raftnode.sessions.submissions import Submission
+
 BarrierPassed = Callable[[], None]
+
+BATCH_WAIT_US: Final = 50_000
+"""After this long, reads stop waiting for a batch. The next turn notices that, so a heartbeat's time may be added."""
+BATCH_PAUSE_US: Final = 2_000_000
+"""For this long afterwards, no reads wait for batches."""
 
 
 @attrs.define(slots=True)
@@ -26,10 +38,17 @@ class ReadBarriers:
     """Reads whose barrier the leader hasn't confirmed yet."""
     confirmed: deque[tuple[int, list[BarrierPassed]]] = attrs.field(factory=deque)
     """Reads that wait for a log index to be applied."""
+    behind_batches: deque[tuple[Submission, int, list[BarrierPassed]]] = attrs.field(factory=deque)
+    """Reads that wait for a batch to be applied, and until when they do."""
+    _paused_until_us: int = 0
 
     def __len__(self) -> int:
         """Count the waiting reads."""
-        return len(self.gathering) + len(self._asked) + sum(len(reads) for _, reads in self.confirmed)
+        return sum(map(len, self._all()))
+
+    def _all(self) -> tuple[list[BarrierPassed], ...]:
+        confirmed = (reads for _, reads in self.confirmed)
+        return self.gathering, self._asked, *confirmed, *(reads for _, _, reads in self.behind_batches)
 
     def add(self, passed: BarrierPassed) -> None:
         """Call ``passed`` when the applied state includes everything that is committed now."""
@@ -59,13 +78,30 @@ class ReadBarriers:
             self.gathering = self._asked + self.gathering
             self._asked = []
 
+    def put_behind(self, batch: Submission, now_us: int) -> None:
+        """Let the gathered reads pass once a batch is applied. It must not have been proposed yet."""
+        assert not batch.proposed, "its entry might be older than the reads"
+        if now_us >= self._paused_until_us:
+            self.behind_batches.append((batch, now_us + BATCH_WAIT_US, self.gathering))
+            self.gathering = []
+
+    def give_up_late_batches(self, now_us: int) -> None:
+        """Move the reads behind batches to the next barrier if the oldest batch takes too long."""
+        if self.behind_batches and now_us >= self.behind_batches[0][1]:
+            self._paused_until_us = now_us + BATCH_PAUSE_US
+            while self.behind_batches:
+                self.gathering = self.behind_batches.pop()[2] + self.gathering
+
     def release(self, applied_index: int) -> None:
-        """Call back the reads whose index is applied, oldest first."""
+        """Call back the reads whose index or batch is applied, oldest first."""
+        while self.behind_batches and self.behind_batches[0][0].is_applied:
+            for passed in self.behind_batches.popleft()[2]:
+                passed()
         while self.confirmed and self.confirmed[0][0] <= applied_index:
             for passed in self.confirmed.popleft()[1]:
                 passed()
 
     def forget(self, given_up: Collection[BarrierPassed]) -> None:
         """Drop reads whose clients no longer wait, so that they don't pile up while there is no leader."""
-        for waiting in (self.gathering, self._asked, *(reads for _, reads in self.confirmed)):
+        for waiting in self._all():
             waiting[:] = [passed for passed in waiting if passed not in given_up]

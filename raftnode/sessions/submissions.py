@@ -50,6 +50,7 @@ class Submission:
     sequence: int = 0
     """0 until it is first proposed."""
     withdrawn: bool = False
+    is_applied: bool = False
 
     @property
     def proposed(self) -> bool:
@@ -161,6 +162,7 @@ class Submissions:
         if self._next_to_send:
             self._next_to_send -= 1
         self._drop_payload(submission)
+        submission.is_applied = True
         if not submission.withdrawn:
             submission.done(results)
 

@@ -109,6 +109,8 @@ class Server:
     """The messages that the nodes logged in all runs."""
     leaders: list[tuple[int | None, int]] = attrs.Factory(list)
     """The leader and term after each change, in all runs."""
+    gathered: list[Submission] = attrs.Factory(list)
+    """The batches that the node has yet to ask for."""
 
     def __attrs_post_init__(self) -> None:
         self.filesystem = self.disk
@@ -200,10 +202,12 @@ class Server:
             self.stopped.set()
             cluster.something_happened()
 
-    waiting_bytes = None
+    @property
+    def waiting_bytes(self) -> int | None:
+        return len(self.gathered[0].payload) if self.gathered else None
 
     def next_batch(self) -> Submission:
-        raise AssertionError("nothing waits, because the tests submit batches")
+        return self.gathered.pop(0)
 
     def _turn(self) -> None:
         self.turns += 1
@@ -243,8 +247,8 @@ class Server:
             raise self.ended_by
         await self.cluster.nursery.start(self.run)
 
-    def submit(self, payload: bytes, lane: Lane = Lane.SMALL) -> Pending:
-        """Submit a batch."""
+    def submit(self, payload: bytes, lane: Lane = Lane.SMALL, *, when_asked: bool = False) -> Pending:
+        """Submit a batch, at once or when the node asks for it."""
         cluster = self.cluster
         pending = Pending(payload, self, self.boots, cluster.next_event())
 
@@ -255,7 +259,11 @@ class Server:
             cluster.something_happened()
 
         pending.submission = Submission(payload, done, lane)
-        self.node.submit(pending.submission)
+        if when_asked:
+            self.gathered.append(pending.submission)
+            self.node.wake()
+        else:
+            self.node.submit(pending.submission)
         cluster.history.append(pending)
         return pending
 

@@ -109,6 +109,22 @@ async def test_a_hanging_disk_delays_neither_heartbeats_nor_other_servers(
         await cluster.settle()
 
 
+async def test_a_read_does_not_wait_for_a_batch_that_the_disks_of_others_delay(autojump_clock: MockClock) -> None:
+    async with open_cluster(3, start=False) as cluster:
+        disks, leader = await at_rest_on_slow_disks(cluster, autojump_clock)
+        followers = [disks[server.server_id] for server in cluster.others(leader)]
+        for disk in followers:
+            disk.flush_seconds = 0.1
+        await leader.append(b"from now on they save in threads")
+        await cluster.settle()
+        for disk in followers:
+            disk.flush_seconds = 1.0
+        pending = leader.submit(b"slow", when_asked=True)
+        assert b"slow" not in await leader.read()
+        assert pending.ended is None
+        await cluster.settle(b"slow")
+
+
 async def test_slow_threads_are_not_mistaken_for_a_slow_disk(autojump_clock: MockClock) -> None:
     """Otherwise a disk that was slow once would be considered slow for as long as the server is busy."""
     async with open_cluster(3, start=False) as cluster:

@@ -54,6 +54,36 @@ async def test_simultaneous_reads_share_a_barrier(autojump_clock: MockClock) -> 
         assert leader.node.raft.round_number - round_number <= 4
 
 
+async def test_reads_that_come_with_a_batch_need_no_round_of_contact(autojump_clock: MockClock) -> None:
+    async with open_cluster() as cluster:
+        await cluster.servers[1].append(b"first")
+        await cluster.settle()
+        leader = await cluster.wait_leader()
+        round_number = leader.node.raft.round_number
+        for server in cluster.running:
+            payload = b"at-%d" % server.server_id
+            server.submit(payload, when_asked=True)
+            assert (await server.read())[-1] == payload
+        assert leader.node.raft.round_number - round_number <= 1, "a heartbeat at most"
+        await cluster.settle()
+
+
+async def test_a_deposed_leader_returns_nothing_outdated_behind_a_batch(autojump_clock: MockClock) -> None:
+    async with open_cluster() as cluster:
+        leader = await cluster.wait_leader()
+        await leader.append(b"before")
+        cluster.cut_off(leader)
+        leader.submit(b"late", when_asked=True)
+        stale = leader.begin_read()
+        others = cluster.others(leader)
+        await cluster.wait_leader(others)
+        await others[0].append(b"after")
+        assert not stale
+        cluster.heal(broken=True)
+        await all_answered(cluster, reads=1)
+        assert b"after" in stale[0].items
+
+
 async def test_a_restarted_server_returns_nothing_outdated(autojump_clock: MockClock) -> None:
     """Its disk has an old state. Even if it leads, reads wait for an entry of its own term (etcd#7331)."""
     async with open_cluster(3) as cluster:

@@ -7,7 +7,8 @@ from functools import partial
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, precondition, rule
 
-from raftnode.node.read_barriers import ReadBarriers
+from raftnode.node.read_barriers import BATCH_PAUSE_US, BATCH_WAIT_US, ReadBarriers
+from raftnode.sessions.submissions import Submission
 
 
 def test_reads_share_a_barrier_and_wait_for_its_index():
@@ -24,6 +25,40 @@ def test_reads_share_a_barrier_and_wait_for_its_index():
     barriers.release(10)
     assert passed == ["one", "two"]
     assert len(barriers) == 0
+
+
+def test_reads_behind_a_batch_pass_when_it_is_applied_and_later_ones_do_not():
+    passed = []
+    barriers, batch = ReadBarriers(), Submission(b"change", print)
+    given_up = partial(passed.append, "given up")
+    barriers.add(partial(passed.append, "early"))
+    barriers.add(given_up)
+    barriers.put_behind(batch, now_us=0)
+    assert not barriers.is_due
+    barriers.add(partial(passed.append, "late"))
+    barriers.forget({given_up})
+    barriers.give_up_late_batches(BATCH_WAIT_US - 1)
+    barriers.release(10)
+    assert (passed, len(barriers)) == ([], 2)
+    batch.is_applied = True
+    barriers.release(10)
+    assert (passed, len(barriers)) == (["early"], 1)
+
+
+def test_after_a_slow_batch_reads_ask_the_leader_for_a_while():
+    passed = []
+    barriers, slow = ReadBarriers(), Submission(b"change", print)
+    barriers.add(partial(passed.append, "read"))
+    barriers.put_behind(slow, now_us=0)
+    barriers.give_up_late_batches(BATCH_WAIT_US)
+    barriers.put_behind(Submission(b"next", print), BATCH_WAIT_US + BATCH_PAUSE_US - 1)
+    barriers.confirm(barriers.begin(), read_index=10)
+    slow.is_applied = True
+    barriers.release(10)
+    assert passed == ["read"]
+    barriers.add(partial(passed.append, "later"))
+    barriers.put_behind(Submission(b"last", print), BATCH_WAIT_US + BATCH_PAUSE_US)
+    assert not barriers.is_due
 
 
 def test_a_later_read_needs_a_later_barrier():
