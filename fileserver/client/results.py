@@ -13,6 +13,7 @@ from fileserver.model.events import Event, EventKind
 from fileserver.model.files import MICROSECONDS
 from fileserver.model.keeping.kept import DAY_US, KeepRule, Version, VersionKind
 from fileserver.model.names import path_of
+from fileserver.model.values import frozen
 from fileserver.protocol.details import date_of
 
 _WHAT = {kind: kind.name.lower() for kind in EventKind}
@@ -35,7 +36,7 @@ class _Named:
         return path_of(self.name).decode()
 
 
-@attrs.frozen(slots=True)
+@frozen
 class File:
     """A file, or what is known about it."""
 
@@ -47,7 +48,7 @@ class File:
     """Empty in the results of `stat` and `read_into`."""
 
 
-@attrs.frozen(slots=True)
+@frozen
 class ListedFile(_Named):
     """An entry in the result of `list`."""
 
@@ -57,7 +58,7 @@ class ListedFile(_Named):
     expires_in_seconds: int
 
 
-@attrs.frozen(slots=True)
+@frozen
 class FileInfo(_Named):
     """The result of `info`, or an entry in that of `dir`."""
 
@@ -76,7 +77,7 @@ class FileInfo(_Named):
         return not self.version
 
 
-@attrs.frozen(slots=True)
+@frozen
 class Change(_Named):
     """A change that was watched."""
 
@@ -96,7 +97,7 @@ class Change(_Named):
     """The size of the content, even if the watch has left that out."""
 
 
-@attrs.frozen(slots=True)
+@frozen
 class LoggedChange(_Named):
     """An entry in the result of `Client.log`."""
 
@@ -111,7 +112,7 @@ class LoggedChange(_Named):
     """The name of the client that made the change; empty if that isn't known."""
 
 
-@attrs.frozen(slots=True)
+@frozen
 class FileVersion(FileInfo):
     """An entry in the result of `Client.versions`. For a deletion, `modified` is the date of that."""
 
@@ -125,7 +126,7 @@ class FileVersion(FileInfo):
     """When a kept version was replaced or deleted."""
 
 
-@attrs.frozen(slots=True)
+@frozen
 class Rule:
     """An entry in the result of `Client.rules`. None stands for no limit."""
 
@@ -139,7 +140,7 @@ class Rule:
     kept_bytes: int
 
 
-@attrs.frozen(slots=True)
+@frozen
 class Instant:
     """The state of some files after a version."""
 
@@ -151,7 +152,7 @@ class Instant:
         return f"version {self.version}" + (f" ({local_date(self.date)})" if self.date else "")
 
 
-@attrs.frozen(slots=True)
+@frozen
 class Leader:
     """The candidate that leads in an election."""
 

@@ -16,6 +16,7 @@ import attrs
 from fileserver.model.contents import PIECE_BYTES
 from fileserver.model.files import NAME_BYTES_MAX, Name
 from fileserver.model.users import PUBLIC_LEVELS, Permission
+from fileserver.model.values import frozen
 
 BUCKET_SETTINGS_BYTES_MAX: Final = PIECE_BYTES
 ALL_BUCKET_SETTINGS_BYTES_MAX: Final = 8 << 20
@@ -35,7 +36,7 @@ def _is_name(prefix: Name) -> bool:
     return prefix.split() == [prefix] and len(prefix) <= NAME_BYTES_MAX
 
 
-@attrs.frozen
+@frozen
 class BucketSettings:
     """All settings of one bucket. They are replaced together, since one may forbid what another says."""
 

@@ -20,11 +20,12 @@ from fileserver.model.buckets import BucketSettings
 from fileserver.model.files import NAME_BYTES_MAX, VERSION_MAX, Name
 from fileserver.model.keeping.kept import Gap, Instant, KeepRule, RuleState
 from fileserver.model.keeping.lifecycle import LifecycleRule, encode_lifecycle, parse_lifecycle
+from fileserver.model.values import frozen
 
 RULE_SET_WORDS: Final = (b"keep", b"lifecycle", b"bucket", b"gap", b"gaps")
 
 
-@attrs.frozen
+@frozen
 class RuleSet:
     """Some or all of a cluster's rules."""
 

@@ -16,12 +16,13 @@ from fileserver.model.files import MAX_EXPTIME_SECONDS, QUOTA_PREFIX_BYTES_MAX, 
 from fileserver.model.quotas import Quota
 from fileserver.model.rule_set import RULE_SET_WORDS, RuleSet
 from fileserver.model.users import REQUESTS, SETTINGS_BYTES_MAX, USER_BYTES_MAX, User
+from fileserver.model.values import frozen
 
 _NO_SETTING: Final = REQUESTS + b" 0"
 """Stands for a user without token and permissions. Release 0.2.0 wrote nothing there, which an import refuses."""
 
 
-@attrs.frozen
+@frozen
 class ClusterSettings:
     """All users with their settings, which include the hashes of their tokens, all quotas and all rules."""
 

@@ -21,7 +21,7 @@ from typing import Final, NamedTuple, TypeAlias
 import attrs
 
 from fileserver.model.files import Name
-from fileserver.model.values import value
+from fileserver.model.values import frozen, value
 
 READ: Final = b"read"
 WRITE: Final = b"write"
@@ -118,7 +118,7 @@ def _without_repetitions(prefixes: Iterable[Name]) -> tuple[Name, ...]:
     return tuple(kept)
 
 
-@attrs.frozen(slots=True)
+@frozen
 class Settings:
     """What a client asks to change about a user; None to leave it as it is."""
 
@@ -147,7 +147,7 @@ class Settings:
         return cls(token, tuple(permissions) or None, requests_per_second)
 
 
-@attrs.frozen(slots=True)
+@frozen
 class User:
     """A user. Replaced as a whole when anything changes."""
 

@@ -1,12 +1,28 @@
-"""The decorator for the model's types."""
+"""The decorators for the model's types.
+
+attrs compiles the methods of each class that it gets, which takes half a millisecond. The model has 150 types, and a
+short program uses a dozen. So these decorators only make the class with its slots, and attrs supplies the rest when it
+is first needed. From then on the class has the same methods as if attrs had made it, and is as fast.
+
+Each annotation of such a class must be a field, and its methods can't use ``super()`` without arguments.
+"""
 
 from __future__ import annotations
 
-from typing import TypeVar, dataclass_transform
+from collections.abc import Callable, Mapping
+from functools import partial
+from typing import TYPE_CHECKING, Any, Final, TypeVar, cast, dataclass_transform
 
 import attrs
 
 T = TypeVar("T")
+
+_GENERATED: Final = (
+    *("__init__", "__repr__", "__eq__", "__hash__", "__getstate__", "__setstate__"),
+    *("__attrs_attrs__", "__match_args__"),
+)
+"""What attrs adds to a class."""
+_FIELDS: Final[dict[type, dict[str, object]]] = {}
 
 
 @dataclass_transform(frozen_default=True)
@@ -16,9 +32,64 @@ def value(cls: type[T]) -> type[T]:
     Only mypy enforces the immutability. Every request creates several values, and ``attrs.frozen`` would take twice as
     long to construct them.
     """
-    return attrs.define(cls, unsafe_hash=True, weakref_slot=False)
+    return _with_slots(cls, (), _GENERATED, partial(attrs.define, unsafe_hash=True, weakref_slot=False))
+
+
+if TYPE_CHECKING:  # Type checkers know what attrs' own decorator does.
+    from attrs import frozen as frozen  # noqa: PLC0414 - this form exports the name
+else:
+
+    def frozen(cls: type[T]) -> type[T]:
+        """Do what ``attrs.frozen`` does."""
+        weak = () if cls.__base__.__weakrefoffset__ else ("__weakref__",)
+        return _with_slots(cls, weak, (*_GENERATED, "__setattr__", "__delattr__"), attrs.frozen)
+
+
+def declared_fields(kind: type) -> Mapping[str, object]:
+    """Return the fields of a value, each with what its declaration assigns, or else ``attrs.NOTHING``.
+
+    Unlike ``attrs.fields``, this doesn't let attrs generate the methods.
+    """
+    return _FIELDS[kind]
 
 
 def replace(original: T, /, **fields: object) -> T:
     """Return a copy of a value with some fields replaced. mypy doesn't let ``attrs.evolve`` take values."""
     return attrs.evolve(original, **fields)  # type: ignore[misc]
+
+
+def _with_slots(
+    declared: type[T], other_slots: tuple[str, ...], generated: tuple[str, ...], define: Callable[[type], type]
+) -> type[T]:
+    """Return a class like ``declared`` with a slot for each field, and a `_Pending` for each of ``generated``."""
+
+    def complete() -> None:
+        # The methods from attrs refer to fields by name and never to their class, so another class can use them.
+        for name, member in vars(define(declared)).items():
+            if name in generated or name not in vars(built):
+                setattr(built, name, member)
+
+    inherited = _FIELDS.get(declared.__bases__[0], {})
+    members = {name: each for name, each in vars(declared).items() if name not in ("__dict__", "__weakref__")}
+    fields = {name: members.pop(name, attrs.NOTHING) for name in declared.__annotations__}
+    members |= {name: _Pending(complete) for name in generated}
+    members["__slots__"] = (*(name for name in fields if name not in inherited), *other_slots)
+    members["__qualname__"] = declared.__qualname__
+    built: Any = type(declared.__name__, declared.__bases__, members)
+    _FIELDS[built] = inherited | fields
+    return cast("type[T]", built)
+
+
+class _Pending:
+    """Stands for a member of a class until any such member is used. Then ``complete`` replaces all of them."""
+
+    def __init__(self, complete: Callable[[], None]) -> None:
+        self._complete: Final = complete
+
+    def __set_name__(self, owner: type, name: str) -> None:
+        self._owner, self._name = owner, name
+
+    def __get__(self, instance: object, owner: type) -> object:
+        self._complete()
+        member = vars(self._owner)[self._name]
+        return member.__get__(instance, owner) if hasattr(member, "__get__") else member

@@ -6,8 +6,6 @@ import re
 from collections.abc import Mapping
 from typing import Any, Final
 
-import attrs
-
 from fileserver.model import admin, commands, queries
 from fileserver.model.buckets import BUCKET_SETTINGS_BYTES_MAX
 from fileserver.model.commands import DECLARATIONS, Proposal, RequestId
@@ -18,6 +16,7 @@ from fileserver.model.keeping.lifecycle import LIFECYCLE_BYTES_MAX
 from fileserver.model.puts import put_of
 from fileserver.model.settings import why_not_storable
 from fileserver.model.users import KEY_BYTES_MAX, SETTINGS_BYTES_MAX
+from fileserver.model.values import declared_fields
 from fileserver.protocol import requests
 from fileserver.protocol.details import JSON_BYTES_MAX
 from fileserver.protocol.fields import (
@@ -99,7 +98,7 @@ class Rule:
             fields: the attribute of ``kind`` for each placeholder, in order.
         """
         word, *placeholders = usage.split()
-        attributes = attrs.fields_dict(kind)
+        attributes = declared_fields(kind)
         assert len(placeholders) == len(fields), f"each placeholder needs a field: {usage}"
         self.word: Final = word.encode()
         self.usage: Final = usage
@@ -111,7 +110,7 @@ class Rule:
         self.fixed: Final = fixed or {}
         self._presets = {**self.fixed, **(defaults or {})}
         self.fields: Final = tuple(
-            (name, *field, self._presets.get(name, attributes[name].default)) for name, field in fields.items()
+            (name, *field, self._presets.get(name, attributes[name])) for name, field in fields.items()
         )
         """The attribute, parser, encoder and default of each."""
         self.required: Final = sum(not each.startswith("[") for each in placeholders)
