@@ -15,7 +15,8 @@ from collections.abc import Mapping, Sequence
 from itertools import accumulate
 from typing import Final
 
-from fileserver.model.blobs import BLOB_BYTES_MAX, BlobId, add_to_checksum
+from fileserver.model.blob_checksums import add_to_checksum
+from fileserver.model.blobs import BLOB_BYTES_MAX, BlobId
 
 _MAGIC: Final = b"QuintBl1"
 _HEAD: Final = struct.Struct("<8sQI")

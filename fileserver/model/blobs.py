@@ -9,12 +9,10 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Iterable, Mapping
-from functools import reduce
 from itertools import starmap
 from typing import Final, NamedTuple, TypeAlias
 
 import attrs
-from crc32c import crc32c
 
 from fileserver.model.values import value
 
@@ -59,16 +57,6 @@ class Location(NamedTuple):
 def is_blob(size: int, checksum: int) -> bool:
     """Return whether a blob can have this size and checksum."""
     return 0 < size <= BLOB_BYTES_MAX and 0 <= checksum < 1 << 32
-
-
-def checksum_of(blocks: Iterable[bytes]) -> int:
-    """Return the checksum for the id of a blob."""
-    return reduce(add_to_checksum, blocks, 0)
-
-
-def add_to_checksum(checksum: int, block: bytes | memoryview) -> int:
-    """Continue a checksum. This keeps the interpreter's lock, since getting it back takes longer than a block."""
-    return crc32c(block, checksum, gil_release_mode=0)
 
 
 def pack_ids(ids: Iterable[BlobId]) -> bytes:

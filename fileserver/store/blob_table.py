@@ -20,7 +20,8 @@ from typing import Final
 
 import attrs
 
-from fileserver.model.blobs import BLOB_BYTES_MAX, Blob, BlobId, Extent, as_blocks, checksum_of
+from fileserver.model.blob_checksums import checksum_of
+from fileserver.model.blobs import BLOB_BYTES_MAX, Blob, BlobId, Extent, as_blocks
 from fileserver.model.contents import PIECE_BYTES, Content, Piece, group_up_to, loaded_pieces, size_of
 
 ENCLOSED_BYTES_MAX: Final = 4096

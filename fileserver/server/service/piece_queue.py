@@ -6,7 +6,7 @@ from collections import deque
 from collections.abc import Sequence
 from typing import Final, NamedTuple, TypeAlias
 
-from fileserver.model.blobs import checksum_of
+from fileserver.model.blob_checksums import checksum_of
 from fileserver.model.commands import (
     Append,
     Cas,

@@ -9,7 +9,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from fileserver.model.blobs import BLOB_BYTES_MAX, BlobId, checksum_of
+from fileserver.model.blob_checksums import checksum_of
+from fileserver.model.blobs import BLOB_BYTES_MAX, BlobId
 from fileserver.model.commands import (
     AbortUpload,
     BeginUpload,
