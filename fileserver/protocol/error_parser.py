@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable
+from functools import cache
 from typing import Final
 
 from fileserver.model.errors import (
@@ -56,11 +57,16 @@ def _matcher(template: str) -> Callable[[str], re.Match[str] | None]:
 
 
 _PLAIN: Final = {reason.value: reason for reason in Reason if "{}" not in reason.value}
-_TEMPLATES: Final = [
-    (reason, _matcher(reason.value))
-    for reason in sorted(Reason, key=lambda each: -len(each.value))  # The most specific one first.
-    if "{}" in reason.value and reason is not Reason.OTHER
-]
+
+
+@cache
+def _templates() -> list[tuple[Reason, Callable[[str], re.Match[str] | None]]]:
+    """Return the reasons that have details, the most specific one first. Most programs never need to compile these."""
+    return [
+        (reason, _matcher(reason.value))
+        for reason in sorted(Reason, key=lambda each: -len(each.value))
+        if "{}" in reason.value and reason is not Reason.OTHER
+    ]
 
 
 def parse_error(line: bytes) -> Error | AbortedAt | None:
@@ -110,7 +116,7 @@ def _explained(word: bytes, retry_seconds: bytes | None, text: str) -> Error:
 def _explanation(text: str) -> _Explanation:
     if text in _PLAIN:
         return _PLAIN[text], ()
-    for reason, match_details in _TEMPLATES:
+    for reason, match_details in _templates():
         if match := match_details(text):
             return reason, tuple(int(each) if _is_number(each) else each for each in match.groups())
     return Reason.OTHER, (text,)

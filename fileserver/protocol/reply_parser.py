@@ -28,7 +28,7 @@ import json
 import re
 from collections.abc import Callable, Generator, Iterator
 from functools import partial
-from typing import Any, Final, NamedTuple, TypeAlias, TypeVar
+from typing import Any, Final, TypeAlias, TypeVar
 
 from fileserver.model.answers import (
     DONE,
@@ -252,34 +252,46 @@ def _error(line: bytes) -> Error | AbortedAt:
 # The forms of lines
 
 
-class _Form(NamedTuple):
-    """A kind of line."""
+class _Form:
+    """A kind of line, such as ``OK[ <n>]``. ``<size>`` is a number that announces content."""
 
-    pattern: re.Pattern[bytes]
-    build: Callable[..., Any]
-    """Gets the fields, and the content if there is any."""
-    size_at: int | None
-    """Which field is the size of the content that follows the line."""
-    is_file: bool
-    """Whether the content may be streamed."""
+    def __init__(self, usage: bytes, build: Callable[..., Any] = tuple, *, is_file: bool = False) -> None:
+        placeholders = _PLACEHOLDER.findall(usage)
+        self.build: Final = build
+        """Gets the fields, and the content if there is any."""
+        self.size_at: Final = placeholders.index(b"<size>") if b"<size>" in placeholders else None
+        """Which field is the size of the content that follows the line."""
+        self.is_file: Final = is_file
+        """Whether the content may be streamed."""
+        self._usage: Final = usage
+        self._pattern: re.Pattern[bytes] | None = None
+        """Compiled on first use, because a short program sees few kinds of lines."""
 
     def fields(self, line: bytes) -> tuple[bytes, ...]:
         """Return the fields of a line; those that are left out are empty."""
-        match = self.pattern.fullmatch(line)
+        match = (self._pattern or self._compile()).fullmatch(line)
         if match is None:
             raise malformed(line)
         return match.groups(b"")
 
     def with_line_end(self) -> re.Pattern[bytes]:
         """Return a pattern for finding the line in a buffer."""
-        return re.compile(self.pattern.pattern[1:-1] + rb"\r\n")
+        return re.compile(self._expression() + rb"\r\n")
 
     def rows(self, lines: bytes) -> list[Any]:
         """Return the fields of each of several lines."""
-        rows = self.pattern.findall(lines)
+        pattern = self._pattern or self._compile()
+        rows = pattern.findall(lines)
         if len(rows) != lines.count(b"\n") + 1:
-            raise malformed(next(line for line in lines.split(b"\n") if not self.pattern.fullmatch(line)))
+            raise malformed(next(line for line in lines.split(b"\n") if not pattern.fullmatch(line)))
         return rows
+
+    def _compile(self) -> re.Pattern[bytes]:
+        self._pattern = re.compile(b"^%b$" % self._expression(), re.MULTILINE)
+        return self._pattern
+
+    def _expression(self) -> bytes:
+        return re.sub(rb"<\w+>|\[|]", lambda match: _PLACEHOLDERS[match[0]], self._usage)
 
 
 _KINDS: Final = {word: kind for kind, word in EVENT_WORDS.items()}
@@ -294,14 +306,6 @@ _PLACEHOLDERS: Final = {
     b"]": b")?",
 }
 _PLACEHOLDER: Final = re.compile(rb"<\w+>")
-
-
-def _form(usage: bytes, build: Callable[..., Any] = tuple, *, is_file: bool = False) -> _Form:
-    """Return the form of lines such as ``OK[ <n>]``. ``<size>`` is a number that announces content."""
-    placeholders = _PLACEHOLDER.findall(usage)
-    pattern = re.sub(rb"<\w+>|\[|]", lambda match: _PLACEHOLDERS[match[0]], usage)
-    size_at = placeholders.index(b"<size>") if b"<size>" in placeholders else None
-    return _Form(re.compile(b"^%b$" % pattern, re.MULTILINE), build, size_at, is_file)
 
 
 def _contents(
@@ -412,29 +416,29 @@ def _user(name: bytes, rows: list[list[bytes]]) -> User:
 
 
 _FORMS: Final = {
-    b"OK": _form(b"OK[ <n>]", lambda version: int(version) if version else DONE),
-    b"QUEUED": _form(b"QUEUED", Queued),
-    b"CONTENTS": _form(b"CONTENTS <n> <size> <n>[ <n>][ @<n> <json>]", _contents, is_file=True),
-    b"STAT": _form(b"STAT <n> <n> <n>", _metadata),
-    b"INFO": _form(b"INFO <size>", lambda _size, line: Details(*parse_entry(line), 0, parse_renamed_us(line))),
-    b"VERSION": _form(b"VERSION <size>", lambda _size, line: FoundVersion(parse_version(line), 0)),
-    b"INSTANT": _form(b"INSTANT <n> @<n>", lambda *numbers: FoundInstant(Instant(*map(int, numbers)))),
-    b"ENTRY": _form(b"ENTRY <n> <kind> <size> <word>", _entry, is_file=True),
-    b"WATCH": _form(b"WATCH <n>", lambda after: Watching(int(after))),
-    b"PROGRESS": _form(b"PROGRESS <n>", lambda version: Progress(int(version))),
-    b"EVENT": _form(b"EVENT <n> <kind> <size> <n> <word> <word>", _watched_event, is_file=True),
-    b"CHANGE": _form(b"CHANGE <n> <kind> <word> <n> <n> <word> <n>", lambda *row: EventPage([_logged_event(*row)], 0)),
-    b"COMMIT": _form(b"COMMIT <n>", lambda version: EventPage([], 0, (int(version),))),
-    b"STATUS": _form(b"STATUS <size>", _status),
-    b"USERS": _form(b"USERS <size>", _users),
-    b"BLOBS": _form(b"BLOBS <size>", _locations),
-    b"KEY": _form(b"KEY <n> <word>", lambda credential, secret: Key(int(credential), secret)),
-    b"LINK": _form(b"LINK <size>", lambda _size, url: Link(url.decode())),
-    b"BUCKET": _form(b"BUCKET <size>", lambda _size, encoded: BucketSettings.parse(encoded)),
-    b"QUOTAS": _form(b"QUOTAS <size>", _quotas),
-    b"UPLOADS": _form(b"UPLOADS <size>", _uploads),
-    b"PARTS": _form(b"PARTS <size>", _parts),
-    b"HELP": _form(b"HELP <size>", lambda _size, text: HelpText(text)),
+    b"OK": _Form(b"OK[ <n>]", lambda version: int(version) if version else DONE),
+    b"QUEUED": _Form(b"QUEUED", Queued),
+    b"CONTENTS": _Form(b"CONTENTS <n> <size> <n>[ <n>][ @<n> <json>]", _contents, is_file=True),
+    b"STAT": _Form(b"STAT <n> <n> <n>", _metadata),
+    b"INFO": _Form(b"INFO <size>", lambda _size, line: Details(*parse_entry(line), 0, parse_renamed_us(line))),
+    b"VERSION": _Form(b"VERSION <size>", lambda _size, line: FoundVersion(parse_version(line), 0)),
+    b"INSTANT": _Form(b"INSTANT <n> @<n>", lambda *numbers: FoundInstant(Instant(*map(int, numbers)))),
+    b"ENTRY": _Form(b"ENTRY <n> <kind> <size> <word>", _entry, is_file=True),
+    b"WATCH": _Form(b"WATCH <n>", lambda after: Watching(int(after))),
+    b"PROGRESS": _Form(b"PROGRESS <n>", lambda version: Progress(int(version))),
+    b"EVENT": _Form(b"EVENT <n> <kind> <size> <n> <word> <word>", _watched_event, is_file=True),
+    b"CHANGE": _Form(b"CHANGE <n> <kind> <word> <n> <n> <word> <n>", lambda *row: EventPage([_logged_event(*row)], 0)),
+    b"COMMIT": _Form(b"COMMIT <n>", lambda version: EventPage([], 0, (int(version),))),
+    b"STATUS": _Form(b"STATUS <size>", _status),
+    b"USERS": _Form(b"USERS <size>", _users),
+    b"BLOBS": _Form(b"BLOBS <size>", _locations),
+    b"KEY": _Form(b"KEY <n> <word>", lambda credential, secret: Key(int(credential), secret)),
+    b"LINK": _Form(b"LINK <size>", lambda _size, url: Link(url.decode())),
+    b"BUCKET": _Form(b"BUCKET <size>", lambda _size, encoded: BucketSettings.parse(encoded)),
+    b"QUOTAS": _Form(b"QUOTAS <size>", _quotas),
+    b"UPLOADS": _Form(b"UPLOADS <size>", _uploads),
+    b"PARTS": _Form(b"PARTS <size>", _parts),
+    b"HELP": _Form(b"HELP <size>", lambda _size, text: HelpText(text)),
 }
 _LISTINGS: Final[dict[bytes, Callable[[bytes], StreamItem]]] = {
     b"LIST": _file_page,
@@ -443,20 +447,20 @@ _LISTINGS: Final[dict[bytes, Callable[[bytes], StreamItem]]] = {
     b"VERSIONS": lambda lines: VersionPage([*map(parse_version, lines.split(b"\n"))], 0),
     b"RULES": lambda lines: RulePage(RuleSet.parse(lines)),
 }
-_SIZED: Final = _form(rb"\w+ <size>")
-_DUMP: Final = _form(b"DUMP <n> <n>")
-_LOST: Final = _form(b"LOST <word>")
-_FILE: Final = _form(
+_SIZED: Final = _Form(rb"\w+ <size>")
+_DUMP: Final = _Form(b"DUMP <n> <n>")
+_LOST: Final = _Form(b"LOST <word>")
+_FILE: Final = _Form(
     b"FILE <n> <size> <n> <word>[ <n>][ @<n> <json>]",
     lambda *row: FilePage([_dumped_file(row[:-1], row[-1])], 0),
     is_file=True,
 )
 _CONTENTS_LINE: Final = _FORMS[b"CONTENTS"].with_line_end()
 _FILE_LINE: Final = _FILE.with_line_end()
-_LISTED_FILE: Final = _form(b"<word> <n> <n> <n>")
-_LOGGED_EVENT: Final = _form(b"<n> <kind> <word> <n> <n> <word>")
-_UPLOAD: Final = _form(b"<word> <word> <n> <n> <n> @<n>[ <json>]")
-_PART: Final = _form(b"<n> <n> <n> @<n> <json>")
-_LOCATION: Final = _form(b"<n> <n> <n> <n> <n> <n>")
-_QUOTA: Final = _form(b"<n> <n> <n> <n> <prefix>")
-_SETTING: Final = _form(b"<word> (?:(%b)[ <word>]|%b <n>|(%b)|%b)" % (b"|".join(LEVELS), REQUESTS, TOKEN, NO_SETTINGS))
+_LISTED_FILE: Final = _Form(b"<word> <n> <n> <n>")
+_LOGGED_EVENT: Final = _Form(b"<n> <kind> <word> <n> <n> <word>")
+_UPLOAD: Final = _Form(b"<word> <word> <n> <n> <n> @<n>[ <json>]")
+_PART: Final = _Form(b"<n> <n> <n> @<n> <json>")
+_LOCATION: Final = _Form(b"<n> <n> <n> <n> <n> <n>")
+_QUOTA: Final = _Form(b"<n> <n> <n> <n> <prefix>")
+_SETTING: Final = _Form(b"<word> (?:(%b)[ <word>]|%b <n>|(%b)|%b)" % (b"|".join(LEVELS), REQUESTS, TOKEN, NO_SETTINGS))
