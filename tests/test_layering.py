@@ -15,6 +15,7 @@ LAYERS = ("statemachine", "raftnode", "fileserver")
 FOLDERS = {
     "fileserver": (
         "build",
+        "lazy",
         "config",
         "model",
         "store",
@@ -32,6 +33,7 @@ FOLDERS = {
     ),
     "fileserver.config": (
         "addresses",
+        "text_files",
         "checks",
         "tls",
         "servers",

@@ -5,8 +5,9 @@ Both get their methods from :mod:`~fileserver.client.operations`, which sends th
 outside this package imports either.
 """
 
+from typing import TYPE_CHECKING
+
 from fileserver.client.arguments import name_of
-from fileserver.client.async_client import AsyncClient
 from fileserver.client.client import Client
 from fileserver.client.dump import AsyncDump, Dump
 from fileserver.client.errors import (
@@ -26,8 +27,6 @@ from fileserver.client.errors import (
     UnsupportedError,
     VersionError,
 )
-from fileserver.client.locks.async_lock import AsyncHeldLock, AsyncLeaderWatch, AsyncLock
-from fileserver.client.locks.lock import HeldLock, LeaderWatch, Lock
 from fileserver.client.options import DEFAULT_TIMEOUT_SECONDS
 from fileserver.client.results import (
     Change,
@@ -42,11 +41,27 @@ from fileserver.client.results import (
     Summary,
 )
 from fileserver.client.transactions import AsyncTransaction, Transaction
-from fileserver.client.watches.mirror import AsyncMirror, Mirror
-from fileserver.client.watches.snapshot import Snapshot
-from fileserver.client.watches.watch import AsyncWatch, Watch
 from fileserver.config import Address
+from fileserver.lazy import lazy_names
 from raftnode.network.tls.files import TlsFiles
+
+if TYPE_CHECKING:
+    from fileserver.client.async_client import AsyncClient
+    from fileserver.client.locks.async_lock import AsyncHeldLock, AsyncLeaderWatch, AsyncLock
+    from fileserver.client.locks.lock import HeldLock, LeaderWatch, Lock
+    from fileserver.client.watches.mirror import AsyncMirror, Mirror
+    from fileserver.client.watches.snapshot import Snapshot
+    from fileserver.client.watches.watch import AsyncWatch, Watch
+else:  # Loading these takes time, and a short program needs none of them.
+    __getattr__, __dir__ = lazy_names(
+        __name__,
+        "watches.snapshot",
+        "watches.watch",
+        "watches.mirror",
+        "locks.lock",
+        "locks.async_lock",
+        "async_client",
+    )
 
 __all__ = [
     "DEFAULT_TIMEOUT_SECONDS",

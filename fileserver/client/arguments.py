@@ -31,6 +31,7 @@ When: TypeAlias = int | datetime | timedelta
 """An instant of the past: a version, a date, or an age."""
 
 _SECOND: Final = timedelta(seconds=1)
+DEFAULT_LINK_SECONDS = 24 * 3600
 _is_plain = re.compile(rb"[!-~]{1,%d}" % PATH_BYTES_MAX).fullmatch
 
 

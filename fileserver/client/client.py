@@ -13,16 +13,20 @@ from functools import partial
 from itertools import chain
 from typing import TYPE_CHECKING, Any
 
-from fileserver.client.arguments import AnyPath, Content, Seconds, ServerList, When, encode_content
+from fileserver.client.arguments import (
+    DEFAULT_LINK_SECONDS,
+    AnyPath,
+    Content,
+    Seconds,
+    ServerList,
+    When,
+    encode_content,
+)
 from fileserver.client.core.driver import run
 from fileserver.client.core.servers import Auth
 from fileserver.client.dependents import Dependents
 from fileserver.client.dump import Dump
-from fileserver.client.links import DEFAULT_LINK_SECONDS
 from fileserver.client.local_file import Readable, Writable
-from fileserver.client.locks.contender import Contender, Terms, Waiters
-from fileserver.client.locks.election import Observer
-from fileserver.client.locks.lock import LeaderWatch, Lock
 from fileserver.client.operations import Operations, Scan
 from fileserver.client.options import DEFAULT_TIMEOUT_SECONDS, Options
 from fileserver.client.results import (
@@ -37,12 +41,14 @@ from fileserver.client.results import (
     Summary,
 )
 from fileserver.client.transactions import Transaction
-from fileserver.client.watches.mirror import Mirror
-from fileserver.client.watches.watch import Following, Watch, Watcher
 
 if TYPE_CHECKING:
     from fileserver.client.drivers.encryption import Tls
+    from fileserver.client.locks.contender import Waiters
+    from fileserver.client.locks.lock import LeaderWatch, Lock
     from fileserver.client.users import Users
+    from fileserver.client.watches.mirror import Mirror
+    from fileserver.client.watches.watch import Following, Watch
 
 
 # The methods are spelled out, because editors can't follow a decorator that turns async methods into blocking ones.
@@ -82,7 +88,7 @@ class Client:
         """The level below these methods: it takes the model's requests, and streams replies."""
         self._core = Operations(self.session)
         self._waiters: Waiters = {}
-        self._watches = Dependents[Following]()
+        self._watches: Dependents[Following] = Dependents()
 
     def __enter__(self) -> Client:
         return self
@@ -463,6 +469,8 @@ class Client:
         Each change holds its content in memory. To watch large files, turn ``with_content`` off; no files follow a
         ``reset`` then.
         """
+        from fileserver.client.watches.watch import Watch, Watcher  # noqa: PLC0415 - it takes time, and few need it
+
         watch = Watch(Watcher(self.session, prefix, after, with_content=with_content))
         self._watches.add(watch)
         return watch
@@ -473,6 +481,8 @@ class Client:
         It never shows half of a transaction, and can be read while the cluster is unreachable. Close it, or use it in a
         ``with`` statement.
         """
+        from fileserver.client.watches.mirror import Mirror  # noqa: PLC0415 - it takes time, and few need it
+
         return Mirror(self.session, prefix)
 
     def lock(self, name: bytes | str, *, lease_seconds: Seconds = 10, wait_seconds: Seconds | None = None) -> Lock:
@@ -485,8 +495,7 @@ class Client:
         Raises:
             LockLostError: at the end, the lock wasn't held any more.
         """
-        terms = Terms.checked(name, None, lease_seconds, wait_seconds)
-        return Lock(partial(Contender, self.session, terms, self._waiters))
+        return self._lock(name, None, lease_seconds, wait_seconds)
 
     def election(
         self, name: bytes | str, value: Content, *, lease_seconds: Seconds = 10, wait_seconds: Seconds | None = None
@@ -496,14 +505,22 @@ class Client:
         It is a `lock` whose file holds ``value``, such as the candidate's address. Anybody can get that from `leader`
         and `watch_leader`.
         """
-        terms = Terms.checked(name, encode_content(value), lease_seconds, wait_seconds)
-        return Lock(partial(Contender, self.session, terms, self._waiters))
+        return self._lock(name, encode_content(value), lease_seconds, wait_seconds)
 
     def watch_leader(self, name: bytes | str) -> LeaderWatch:
         """Return an iterator over the leaders of an `election`, beginning with the present one. None means nobody."""
+        from fileserver.client.locks.election import Observer  # noqa: PLC0415 - it takes time, and few need it
+        from fileserver.client.locks.lock import LeaderWatch  # noqa: PLC0415 - likewise
+
         watch = LeaderWatch(Observer(self.session, name))
         self._watches.add(watch)
         return watch
+
+    def _lock(self, name: bytes | str, value: bytes | None, lease: Seconds, wait: Seconds | None) -> Lock:
+        from fileserver.client.locks.contender import Contender, Terms  # noqa: PLC0415 - it takes time, and few need it
+        from fileserver.client.locks.lock import Lock  # noqa: PLC0415 - likewise
+
+        return Lock(partial(Contender, self.session, Terms.checked(name, value, lease, wait), self._waiters))
 
     def _current_options(self) -> Options:
         """Return the options with the servers that are known by now."""

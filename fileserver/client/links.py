@@ -16,7 +16,6 @@ from fileserver.model.links import Endpoint
 from fileserver.model.queries import GetStatus, Share
 from fileserver.protocol.requests import Request
 
-DEFAULT_LINK_SECONDS: Final = 24 * 3600
 _NO_ADDRESS: Final = (
     'links lead to the S3 port, and no server has one: give the servers an address "s3" in their configuration'
 )

@@ -10,6 +10,7 @@ from mmap import mmap
 from typing import Any, Final, TypeGuard, cast
 
 from fileserver.client.arguments import (
+    DEFAULT_LINK_SECONDS,
     Content,
     Seconds,
     When,
@@ -31,9 +32,7 @@ from fileserver.client.core.call import Call
 from fileserver.client.core.messages import expect, files_in, rule_set_in, versions_in
 from fileserver.client.core.session import Session
 from fileserver.client.errors import NoSuchFileError, UnsupportedError, VersionError
-from fileserver.client.links import DEFAULT_LINK_SECONDS, make_link
 from fileserver.client.local_file import Readable, Writable
-from fileserver.client.locks.election import read_leader
 from fileserver.client.past import explaining_gaps, find_instant, is_folder_name, version_at
 from fileserver.client.results import (
     File,
@@ -219,6 +218,8 @@ class Operations:
         self, name: bytes | str, *, expires_in_seconds: Seconds = DEFAULT_LINK_SECONDS, endpoint: str | None = None
     ) -> str:
         """Return a link to a file that works without signing in."""
+        from fileserver.client.links import make_link  # noqa: PLC0415 - it takes time, and few need it
+
         seconds, host = whole_seconds("expires_in_seconds", expires_in_seconds), self.session.servers.addresses[0].host
         return await make_link(self.session.call, encode_name(name), seconds, endpoint, host)
 
@@ -315,6 +316,8 @@ class Operations:
 
     async def leader(self, name: bytes | str) -> Leader | None:
         """Return who leads in the `election` of this name; None if nobody does."""
+        from fileserver.client.locks.election import read_leader  # noqa: PLC0415 - it takes time, and few need it
+
         return await read_leader(self.session.call, encode_name(name))
 
     async def status(self) -> dict[str, Any]:

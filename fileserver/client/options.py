@@ -10,7 +10,7 @@ from fileserver.client.arguments import Seconds, ServerList, check_timeout, enco
 from fileserver.client.session import Auth, BlockingDriver, PipeliningSession, Session, async_driver
 from fileserver.config import Address
 from fileserver.config.addresses import parse_hosts
-from fileserver.config.loading import read_text
+from fileserver.config.text_files import read_text
 from raftnode.network.tls.files import TlsFiles
 
 if TYPE_CHECKING:

@@ -17,22 +17,29 @@ peer port is the client port + 1000. ``#`` begins a comment.
 Times are milliseconds or seconds in the file, and microseconds in a :class:`ClusterConfig`.
 """
 
+from typing import TYPE_CHECKING
+
 from fileserver.config.addresses import LAST_PORT, PORTS, Address
-from fileserver.config.checks import ConfigError
-from fileserver.config.cluster import DEFAULT_CLUSTER_NAME, ClusterConfig, local_cluster
-from fileserver.config.json_format import LARGEST_CONTENT_BYTES, LONGEST_CLUSTER_NAME
-from fileserver.config.loading import load_config, parse_config
-from fileserver.config.servers import (
-    HTTP_PORT_OFFSET,
-    MEMCACHED_PORT_OFFSET,
-    PEER_PORT_OFFSET,
-    S3_PORT_OFFSET,
-    ServerConfig,
-    parse_servers,
-    server_at,
-    with_s3,
-)
-from fileserver.config.tls import TlsConfig
+from fileserver.config.checks import LARGEST_CONTENT_BYTES, ConfigError
+from fileserver.lazy import lazy_names
+
+if TYPE_CHECKING:
+    from fileserver.config.cluster import DEFAULT_CLUSTER_NAME, ClusterConfig, local_cluster
+    from fileserver.config.json_format import LONGEST_CLUSTER_NAME
+    from fileserver.config.loading import load_config, parse_config
+    from fileserver.config.servers import (
+        HTTP_PORT_OFFSET,
+        MEMCACHED_PORT_OFFSET,
+        PEER_PORT_OFFSET,
+        S3_PORT_OFFSET,
+        ServerConfig,
+        parse_servers,
+        server_at,
+        with_s3,
+    )
+    from fileserver.config.tls import TlsConfig
+else:  # Clients need only addresses.
+    __getattr__, __dir__ = lazy_names(__name__, "servers", "tls", "cluster", "json_format", "loading")
 
 __all__ = [
     "DEFAULT_CLUSTER_NAME",

@@ -24,10 +24,10 @@ def is_host(text: str) -> bool:
     try:
         if ":" in text:
             IPv6Address(text)
-            return True
-        if set(text) <= _DIGITS_AND_DOTS:
+        elif set(text) <= _DIGITS_AND_DOTS:
             IPv4Address(text)
-        text.encode("idna")
+        else:
+            text.encode("idna")
     except ValueError:  # UnicodeError, which the encoding raises, is a ValueError.
         return False
     return True

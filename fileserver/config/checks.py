@@ -7,6 +7,9 @@ from typing import Any
 
 from fileserver.config.addresses import Address
 
+LARGEST_CONTENT_BYTES = 16 << 30
+"""The upper limit of `max_file_bytes`."""
+
 
 class ConfigError(Exception):
     """An invalid configuration. The text is one line that names the key."""

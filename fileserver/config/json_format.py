@@ -9,14 +9,12 @@ from functools import partial
 from typing import Any
 
 from fileserver.config.addresses import is_host
-from fileserver.config.checks import ConfigError, check_keys, integer
+from fileserver.config.checks import LARGEST_CONTENT_BYTES, ConfigError, check_keys, integer
 from fileserver.config.cluster import ClusterConfig
 from fileserver.config.servers import parse_servers
 from fileserver.config.tls import check_tls
 
 LONGEST_CLUSTER_NAME = 200
-LARGEST_CONTENT_BYTES = 16 << 30
-"""The upper limit of `max_file_bytes`."""
 _DAY_SECONDS = 86_400
 COMMENT = re.compile(r"#.*|//.*|/\*[\s\S]*?\*/")
 """In any of the forms that people put into JSON, although it has no comments."""

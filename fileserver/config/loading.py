@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import codecs
 import re
 from pathlib import Path
 
@@ -12,6 +11,7 @@ from fileserver.config.checks import ConfigError
 from fileserver.config.cluster import ClusterConfig
 from fileserver.config.json_format import COMMENT, parse_json
 from fileserver.config.list_format import parse_list
+from fileserver.config.text_files import read_text
 
 _COMMENTS = re.compile(rf"(?:\s|{COMMENT.pattern})*")
 
@@ -32,18 +32,6 @@ def load_config(path: Path) -> ClusterConfig:
         return attrs.evolve(parse_config(text), directory=path.parent)
     except ConfigError as error:
         raise ConfigError(error.key, error.why, source=str(path)) from error
-
-
-def read_text(path: Path) -> str:
-    """Read a file as editors save it: in UTF-8, or in UTF-16 as Windows does, with any line endings.
-
-    Raises:
-        OSError: the file can't be read.
-        UnicodeDecodeError: the file has another encoding.
-    """
-    data = path.read_bytes()
-    is_utf16 = data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
-    return re.sub(r"\r\n?", "\n", data.decode("utf-16" if is_utf16 else "utf-8-sig"))
 
 
 def parse_config(text: str) -> ClusterConfig:

@@ -8,7 +8,7 @@ import threading
 import time
 from collections.abc import Awaitable, Callable
 from contextlib import AbstractContextManager, nullcontext
-from typing import Final, TypeVar
+from typing import Any, Final, TypeVar
 
 from fileserver.client.core.driver import Channel, Event, Task, run
 from fileserver.client.core.failures import NoConnectionError
@@ -47,8 +47,10 @@ class BlockingDriver(SystemDriver):
         return self._lookups.find(host, until)
 
     async def connect(self, server: Address, endpoint: Address, until: float) -> Channel:
+        # Given text, `socket` would load the codec for international names, which an IP address doesn't need.
+        host: Any = endpoint.host.encode() if endpoint.host.isascii() else endpoint.host
         try:
-            connected = socket.create_connection((endpoint.host, endpoint.port), timeout=_timeout(until - self.now()))
+            connected = socket.create_connection((host, endpoint.port), timeout=_timeout(until - self.now()))
             prepare(connected)
         except OSError as error:
             raise NoConnectionError(str(error.strerror or error)) from error

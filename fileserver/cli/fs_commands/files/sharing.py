@@ -14,7 +14,7 @@ from fileserver.cli.fs_commands.json_output import JSON, print_json
 from fileserver.cli.fs_commands.spelling import find_name, is_file, is_folder, shown
 from fileserver.cli.terminal import is_terminal
 from fileserver.cli.units import WholeDuration
-from fileserver.client.links import DEFAULT_LINK_SECONDS
+from fileserver.client.arguments import DEFAULT_LINK_SECONDS
 from fileserver.client.options import variable_for
 from fileserver.config.addresses import is_loopback
 from fileserver.model.links import Endpoint

@@ -8,7 +8,7 @@ from __future__ import annotations
 from typing import Any, Final, TypeAlias
 
 from fileserver import __version__
-from fileserver.client.links import DEFAULT_LINK_SECONDS
+from fileserver.client.arguments import DEFAULT_LINK_SECONDS
 from fileserver.gateway.rest.kept_attributes import MODE_PATTERN
 from fileserver.gateway.rest.routes.rules import DAYS_MAX, VERSIONS_MAX
 from fileserver.gateway.rest.routes.versions import LISTED_MAX
