@@ -9,6 +9,7 @@ from typing import Final
 from fileserver.backup.archive import ArchiveReader, BadBackup
 from fileserver.client import Client, NotAppliedError, ProtocolError
 from fileserver.client.dump import download_newest
+from fileserver.client.local_file import COLLECTED_BYTES_MAX
 from fileserver.client.session import Download, expect, run
 from fileserver.model import queries
 from fileserver.model.answers import DumpHead, FilePage, LostFile
@@ -20,9 +21,6 @@ from fileserver.model.values import replace
 from fileserver.protocol.reply_buffer import MalformedReplyError
 from fileserver.protocol.reply_parser import End, Item, ReplyParser, Streamed
 from fileserver.store.kept.dump_view import SEPARATOR
-
-COLLECTED_BYTES_MAX: Final = 64 << 20
-"""Content up to this size is held in memory, so that it can be sent again if a server fails."""
 
 
 class Interrupted(NotAppliedError):

@@ -7,7 +7,6 @@ import math
 import os
 import signal
 import sys
-import tempfile
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager
 from pathlib import Path
@@ -92,6 +91,12 @@ class Program(click.Command):
 class ProgramGroup(Program, click.Group):
     """A `Program` with subcommands."""
 
+    def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
+        """Return a subcommand; see click. Its help is adapted only now, because it may not have been loaded before."""
+        if (command := super().get_command(ctx, cmd_name)) is not None:
+            _name_programs(command)
+        return command
+
 
 def _name_programs(command: click.Command) -> None:
     """Let the help of a command and of its subcommands name programs as the user types them."""
@@ -99,7 +104,7 @@ def _name_programs(command: click.Command) -> None:
     for option in command.params:
         if isinstance(option, click.Option):
             option.help = as_typed(option.help or "")
-    if isinstance(command, click.Group):
+    if isinstance(command, click.Group) and not isinstance(command, ProgramGroup):
         for each in command.commands.values():
             _name_programs(each)
 
@@ -189,6 +194,8 @@ def check_writable(*files: Path | None) -> None:
 
 def check_directory(directory: Path | None, mode: int = 0o777, *, parents: bool = True) -> None:
     """Create the directory if it is missing, and end the program if no file can be created in it."""
+    import tempfile  # noqa: PLC0415 - it takes time, and few need it
+
     if directory is not None:
         try:
             directory.mkdir(mode=mode, parents=parents, exist_ok=True)

@@ -27,31 +27,16 @@ from fileserver.cli.common import (
     fail,
     warn,
 )
-from fileserver.cli.fs_commands.admin import status_table
-from fileserver.cli.fs_commands.admin.backup import backup, copy, restore
-from fileserver.cli.fs_commands.admin.certificates import certificates
-from fileserver.cli.fs_commands.admin.keeping import keep, purge
-from fileserver.cli.fs_commands.admin.leader import leader
-from fileserver.cli.fs_commands.admin.members import members
-from fileserver.cli.fs_commands.admin.stop import stop
-from fileserver.cli.fs_commands.admin.users import quota, users
-from fileserver.cli.fs_commands.admin.verify import verify
-from fileserver.cli.fs_commands.completion import complete, complete_name, completion
+from fileserver.cli.fs_commands.completion import complete_name
 from fileserver.cli.fs_commands.connection import connected, tls_for
 from fileserver.cli.fs_commands.errors import EXIT_STATUS, EXIT_UNWRITABLE
+from fileserver.cli.fs_commands.files.absence import explaining_absence
 from fileserver.cli.fs_commands.files.content import takes_content
 from fileserver.cli.fs_commands.files.file_command import FileCommand
-from fileserver.cli.fs_commands.files.history import explaining_absence, log, versions
-from fileserver.cli.fs_commands.files.listing import info, list_files, ls, stat
-from fileserver.cli.fs_commands.files.organizing import cp, mkdir, mv, rm
-from fileserver.cli.fs_commands.files.reverting import revert
-from fileserver.cli.fs_commands.files.sharing import share
-from fileserver.cli.fs_commands.files.sync import get, put
 from fileserver.cli.fs_commands.files.targets import warn_of_odd_name
 from fileserver.cli.fs_commands.files.text_output import NotText, TextOutput
-from fileserver.cli.fs_commands.files.usage import du
 from fileserver.cli.fs_commands.instants import AT, file_at
-from fileserver.cli.fs_commands.lock import lock
+from fileserver.cli.fs_commands.lazy_commands import LazyCommands
 from fileserver.cli.fs_commands.spelling import find_name, shown
 from fileserver.cli.terminal import is_terminal
 from fileserver.cli.units import Duration, WholeDuration
@@ -71,6 +56,26 @@ SECTIONS: Final = {
     "The shell": ("completion",),
 }
 """How the help groups the commands."""
+MODULES: Final = {
+    "admin.backup": ("backup", "copy", "restore"),
+    "admin.certificates": ("certificates",),
+    "admin.keeping": ("keep", "purge"),
+    "admin.leader": ("leader",),
+    "admin.members": ("members",),
+    "admin.stop": ("stop",),
+    "admin.users": ("quota", "users"),
+    "admin.verify": ("verify",),
+    "completion": ("complete", "completion"),
+    "files.history": ("log", "versions"),
+    "files.listing": ("info", "list", "ls", "stat"),
+    "files.organizing": ("cp", "mkdir", "mv", "rm"),
+    "files.reverting": ("revert",),
+    "files.sharing": ("share",),
+    "files.sync": ("get", "put"),
+    "files.usage": ("du",),
+    "lock": ("lock",),
+}
+"""Where in :mod:`fileserver.cli.fs_commands` the commands are that this module doesn't define."""
 
 
 class FileClient(ProgramGroup):
@@ -84,7 +89,7 @@ class FileClient(ProgramGroup):
         """List the commands in their sections; see click."""
         width = max(map(len, self.commands))
         for title, names in SECTIONS.items():
-            commands = {name: self.commands[name] for name in names}
+            commands = {name: each for name in names if (each := self.get_command(ctx, name))}
             limit = formatter.width - width - 6
             with formatter.section(title):
                 formatter.write_dl(
@@ -115,6 +120,7 @@ def _file_option(name: str, meaning: str) -> Callable[[Callable[..., Any]], Call
 
 @click.group(
     cls=FileClient,
+    commands=LazyCommands(MODULES),
     context_settings=CONTEXT_SETTINGS,
     epilog="Exit status: 0 success; 1 no such file; 2 wrong usage, a malformed request, or no permission; 3 the file "
     "has another version, another client has the lock, or the folder exists; 4 no server executed the request, and "
@@ -319,9 +325,12 @@ def status(context: click.Context, as_json: bool) -> None:
         with connected(context) as client:
             print(json.dumps(client.status(), indent=1))
         return
+    from rich.console import Console  # noqa: PLC0415 - it takes time, and few commands need it
+
+    from fileserver.cli.fs_commands.admin import status_table  # noqa: PLC0415 - likewise
+
     is_guess = context.find_root().get_parameter_source("servers") is ParameterSource.DEFAULT
     rows = status_table.ask_all(context.obj["servers"], is_guess=is_guess, tls=tls_for(context, context.obj["servers"]))
-    from rich.console import Console  # noqa: PLC0415 - it takes time, and few commands need it
 
     class TableOutput(Console):
         def on_broken_pipe(self) -> None:
@@ -335,29 +344,6 @@ def status(context: click.Context, as_json: bool) -> None:
     if not any(row.answers for row in rows):
         sys.exit(EXIT_STATUS[library.NotAppliedError])
 
-
-for command in (certificates, stop, members, leader, verify, log, revert, lock, backup, restore, copy, users, quota):
-    main.add_command(command)
-for command in (
-    ls,
-    list_files,
-    info,
-    stat,
-    put,
-    get,
-    mv,
-    cp,
-    rm,
-    mkdir,
-    du,
-    share,
-    versions,
-    keep,
-    purge,
-    completion,
-    complete,
-):
-    main.add_command(command)
 
 if __name__ == "__main__":
     main(prog_name="bin/fs")

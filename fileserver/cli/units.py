@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import math
 import re
-from fractions import Fraction
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 import click
 
 from fileserver.cli.common import FiniteRange, PlainNumber, fail
+
+if TYPE_CHECKING:
+    from fractions import Fraction
 
 _NUMBER: Final = r"[0-9]{1,20}(?:\.[0-9]{1,20})?"
 _MILLISECONDS: Final = {
@@ -24,19 +26,26 @@ _MILLISECONDS: Final = {
     }.items()
     for unit in units.split()
 }
-_TERM: Final = re.compile(rf"({_NUMBER}) ?(?!M(?![A-Za-z]))((?ai:{'|'.join(_MILLISECONDS)}))(?![A-Za-z]) ?")
+_TERM: Final = rf"({_NUMBER}) ?(?!M(?![A-Za-z]))((?ai:{'|'.join(_MILLISECONDS)}))(?![A-Za-z]) ?"
 """A number with its unit in any case, except for ``M``, which other programs take for a month."""
-_COUNT: Final = re.compile(rf"({_NUMBER})([kKM])")
-_SIZE: Final = re.compile(rf"({_NUMBER}) ?(?:([KMGTP])(iB?|B)?|B)?", re.IGNORECASE | re.ASCII)
+_COUNT: Final = rf"({_NUMBER})([kKM])"
+_SIZE: Final = rf"(?ai)({_NUMBER}) ?(?:([KMGTP])(iB?|B)?|B)?"
 _PREFIXES: Final = "KMGTP"
 _EXAMPLES: Final = "such as 90s, 15m, 1h30m or 7d"
 
 
+def _exactly(number: str | int) -> Fraction:
+    from fractions import Fraction  # noqa: PLC0415 - it takes time, and few need it
+
+    return Fraction(number)
+
+
 def seconds_in(text: str) -> Fraction | None:
     """Return a duration in seconds; None unless it has units."""
-    if not text or _TERM.sub("", text):
+    if not text or re.sub(_TERM, "", text):
         return None
-    return Fraction(sum(Fraction(number) * _MILLISECONDS[unit.lower()] for number, unit in _TERM.findall(text)), 1000)
+    terms = (_exactly(number) * _MILLISECONDS[unit.lower()] for number, unit in re.findall(_TERM, text))
+    return sum(terms, _exactly(0)) / 1000
 
 
 class Duration(FiniteRange):
@@ -71,8 +80,8 @@ class Count(PlainNumber):
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> int:
         """Return the number, rounded up; see click."""
-        if isinstance(value, str) and (match := _COUNT.fullmatch(value)):
-            value = math.ceil(Fraction(match[1]) * (1_000_000 if match[2] == "M" else 1000))
+        if isinstance(value, str) and (match := re.fullmatch(_COUNT, value)):
+            value = math.ceil(_exactly(match[1]) * (1_000_000 if match[2] == "M" else 1000))
         return super().convert(value, param, ctx)
 
 
@@ -85,12 +94,12 @@ class Size(click.ParamType[int]):
         """Return the bytes, rounded up; see click."""
         if isinstance(value, int):
             return value
-        if (match := _SIZE.fullmatch(value)) is None:
+        if (match := re.fullmatch(_SIZE, value)) is None:
             fail(f"{param.opts[0] if param else 'size'}: {value!r} isn't a size such as 500M, 10GiB or 1.5TB")
         number, prefix, suffix = match.groups("")
         base = 1000 if suffix.upper() == "B" else 1024
         unit_bytes: int = base ** (_PREFIXES.index(prefix.upper()) + 1) if prefix else 1
-        return math.ceil(Fraction(number) * unit_bytes)
+        return math.ceil(_exactly(number) * unit_bytes)
 
 
 def short_size(size_bytes: int) -> str:
@@ -98,7 +107,7 @@ def short_size(size_bytes: int) -> str:
     if size_bytes < 1024:
         return str(size_bytes)
     for power, prefix in enumerate(_PREFIXES, 1):
-        size = Fraction(size_bytes, 1024**power)
+        size = _exactly(size_bytes) / 1024**power
         if (tenths := math.ceil(10 * size)) < 100:
             return f"{tenths / 10}{prefix}"
         if size <= 1023:

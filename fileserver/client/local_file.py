@@ -15,6 +15,8 @@ from fileserver.client.core.driver import Driver, run
 from fileserver.client.core.messages import LONG_BYTES
 
 T = TypeVar("T")
+COLLECTED_BYTES_MAX: Final = 64 << 20
+"""Programs hold up to this much of a stream in memory, so that it can be sent again if a server fails."""
 _TEXT_FILES: Final[type] = io.TextIOBase
 _NO_DESCRIPTOR: Final = (AttributeError, OSError, ValueError)
 """What file objects without a descriptor raise when they are asked for one."""

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import re
-import shutil
 import signal
 import sys
 from pathlib import Path
@@ -57,6 +56,8 @@ def program(name: str, scripts: Path = _SCRIPTS) -> str:
 
     A checkout has the program in ``bin/``. An installed package has it next to Python, which may not be in ``PATH``.
     """
+    import shutil  # noqa: PLC0415 - it takes time, and few need it
+
     if (scripts / name).is_file():
         return str(scripts / name)
     installed = installed_name(name)

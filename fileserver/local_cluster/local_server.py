@@ -11,11 +11,9 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-import attrs
-
 from fileserver.config import Address, ConfigError
 from fileserver.config.addresses import is_loopback, resolve
-from fileserver.server.directory.durable_file import write_durably
+from fileserver.model.values import frozen
 from raftnode.network.tls.files import TlsFiles
 
 CONTACT_NAME: Final = "contact.json"
@@ -23,7 +21,7 @@ _LOOPBACK_OF: Final = {"*": "127.0.0.1", "0.0.0.0": "127.0.0.1", "::": "::1"}
 """Where to connect to a server that listens on all interfaces."""
 
 
-@attrs.frozen(slots=True)
+@frozen
 class LocalServer:
     """A server whose directory the caller can read."""
 
@@ -46,6 +44,8 @@ class LocalServer:
 
     def write(self) -> None:
         """Record the server in its directory. Raises OSError."""
+        from fileserver.server.directory.durable_file import write_durably  # noqa: PLC0415 - clients only read
+
         tls = self.tls and [each and str(each.absolute()) for each in (self.tls.cert, self.tls.key, self.tls.ca)]
         contact = {"configured": str(self.configured), "listening": str(self.listening), "tls": tls}
         write_durably(self.directory / CONTACT_NAME, json.dumps(contact) + "\n")

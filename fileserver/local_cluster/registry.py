@@ -20,10 +20,9 @@ from hashlib import sha256
 from pathlib import Path
 from typing import Any, Final
 
-from fileserver.config import Address, ConfigError, load_config
+from fileserver.config import Address, ConfigError
 from fileserver.local_cluster.local_server import LocalServer
 from fileserver.server.directory import pidfile
-from fileserver.server.directory.operator_token import read_operator_token
 from raftnode.network.tls.files import TlsFiles
 
 USUAL_SERVERS: Final = tuple(Address("127.0.0.1", port) for port in range(8080, 8085))
@@ -103,6 +102,8 @@ def tls_of(servers: Iterable[Address]) -> TlsFiles | None:
 
 def operator_token_of(address: Address) -> str | None:
     """Return the operator's token if the server runs on this machine, and the caller may read its files."""
+    from fileserver.server.directory.operator_token import read_operator_token  # noqa: PLC0415 - it takes time
+
     for server in (*_linked_servers(), *_services()):
         if server.is_at(address):
             return read_operator_token(server.directory)
@@ -133,6 +134,8 @@ def _services() -> Iterator[LocalServer]:
 
 def _configured_servers() -> tuple[Address, ...]:
     """Return the servers in a service's configuration, for users who may not read its directory."""
+    from fileserver.config import load_config  # noqa: PLC0415 - it takes time, and few need it
+
     if not os.environ.get(DIRECTORY_VARIABLE):
         with suppress(ConfigError):
             return tuple(server.client for server in load_config(SERVICE_CONFIG).servers)

@@ -5,7 +5,6 @@ from __future__ import annotations
 import re
 from datetime import UTC, datetime, timedelta, tzinfo
 from typing import Any, Final
-from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
 
 import click
 
@@ -15,11 +14,10 @@ from fileserver.client import Client, FileInfo, Instant, NoSuchFileError
 from fileserver.client.arguments import check_when
 from fileserver.model.files import MAX_EXPTIME_SECONDS
 
-_DATE: Final = re.compile(
+_DATE: Final = (
     r"(?P<day>\d{4}-\d\d-\d\d|\d{8})"
     r"(?:[Tt _](?P<time>\d\d(?::?\d\d(?::?\d\d(?:[.,]\d+)?)?)?) ?(?P<offset>[Zz]|[+-]\d\d(?::?[0-5]\d)?)?)?"
-    r"(?: ?(?P<zone>UTC|GMT|[A-Za-z]+/[\w/+-]+))?",
-    re.ASCII,
+    r"(?: ?(?P<zone>UTC|GMT|[A-Za-z]+/[\w/+-]+))?"
 )
 """Python alone would take any character after the day for a separator, and so an offset for the time."""
 _FORMS: Final = "a version, a date such as '2026-05-04 09:00' or 2026-05-04T07:00:00Z, or an age such as 90s, 2h or 7d"
@@ -31,7 +29,7 @@ def parse_when(text: str) -> int | datetime:
         return int(text)
     if (seconds := seconds_in(text.removesuffix(" ago"))) is not None:
         return check_when(timedelta(seconds=min(float(seconds), MAX_EXPTIME_SECONDS)))
-    if (match := _DATE.fullmatch(text)) is None:
+    if (match := re.fullmatch(_DATE, text, re.ASCII)) is None:
         raise ValueError(f"{text!r} is not {_FORMS}")
     time = re.sub(r"(?<=:59):60(?:[.,]\d+)?$", ":59.999999", match["time"] or "00")  # RFC 3339 has leap seconds.
     try:
@@ -52,6 +50,8 @@ def parse_when(text: str) -> int | datetime:
 
 def _zone(name: str | None) -> tzinfo | None:
     """Return a time zone; None for the local one. Raises ValueError."""
+    from zoneinfo import ZoneInfo, ZoneInfoNotFoundError  # noqa: PLC0415 - it takes time, and few need it
+
     if name is None:
         return None
     try:

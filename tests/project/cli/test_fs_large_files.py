@@ -28,6 +28,7 @@ LARGE = random.Random(1).randbytes(MIB) * 20 + b"end"
 @pytest.fixture(autouse=True)
 def small_limit(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(dumps, "COLLECTED_BYTES_MAX", MIB)
+    monkeypatch.setattr("fileserver.cli.fs_commands.files.content.COLLECTED_BYTES_MAX", MIB)
 
 
 @pytest.fixture(scope="module")

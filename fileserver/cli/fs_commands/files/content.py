@@ -14,10 +14,9 @@ from typing import Any, BinaryIO, Final
 
 import click
 
-from fileserver.backup import dumps
 from fileserver.cli.common import PathOption, fail, warn
 from fileserver.cli.terminal import is_terminal
-from fileserver.client.local_file import ChangeGuard, Readable
+from fileserver.client.local_file import COLLECTED_BYTES_MAX, ChangeGuard, Readable
 from fileserver.config import LARGEST_CONTENT_BYTES
 
 _READ_BYTES: Final = 1024 * 1024
@@ -78,7 +77,7 @@ def from_pieces(pieces: Iterator[bytes]) -> bytes | Readable:
     beginning = BytesIO()
     for piece in pieces:
         beginning.write(piece)
-        if beginning.tell() > dumps.COLLECTED_BYTES_MAX:
+        if beginning.tell() > COLLECTED_BYTES_MAX:
             beginning.seek(0)
             return _Pipe(beginning, pieces)
     return beginning.getvalue()

@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Iterator
-from contextlib import contextmanager, suppress
 
 import click
 
@@ -16,11 +14,8 @@ from fileserver.cli.fs_commands.files.listing import print_line
 from fileserver.cli.fs_commands.json_output import JSON, fields_of, json_date, print_json
 from fileserver.cli.fs_commands.spelling import find_name, shown
 from fileserver.cli.terminal import is_terminal, visible
-from fileserver.client import Client, GoneError, LoggedChange, NoSuchFileError, UnsupportedError
-from fileserver.client.arguments import encode_name
-from fileserver.client.past import has_rule
+from fileserver.client import LoggedChange
 from fileserver.client.results import local_date
-from fileserver.client.session import run
 
 _HEADINGS = f"{'version':>12}  {'seconds ago':>11}  {'change':<6}  {'bytes':>13}  {'client':<12}  name"
 _NOBODY = "-"
@@ -120,29 +115,3 @@ def versions(context: click.Context, name: str, as_json: bool) -> None:
             print_line(f"{each.version:>12}  {state:<7}  {each.size_bytes:>13,}  {date:<32}  {author}")
         else:
             print_line(f"{each.version} {state} {each.size_bytes} {date.replace(' ', 'T')} {author}")
-
-
-@contextmanager
-def explaining_absence(client: Client, name: bytes, version: int | None) -> Iterator[None]:
-    """Say why if the ``with`` block finds that a file didn't exist at a version."""
-    try:
-        yield
-    except GoneError:
-        with suppress(UnsupportedError):
-            if version is not None and run(has_rule(client.session, name)):
-                text = name.decode("utf-8", "replace")
-                raise NoSuchFileError(f"version {version} of {text} isn't kept; see versions {text}") from None
-        raise
-    except NoSuchFileError:
-        if version is None:
-            raise
-        raise NoSuchFileError(_explain(client, encode_name(name).decode("utf-8", "replace"), version)) from None
-
-
-def _explain(client: Client, name: str, version: int) -> str:
-    for change in client.log(since=version, until=version) if version else ():
-        if change.text_name == name:
-            verb = "was deleted" if change.what == "delete" else "expired"
-            return f"{name} doesn't exist at version {version}: it {verb} then"
-        return f"version {version} is a change of {change.text_name}; for those of {name}, see log --name {name}"
-    return f"there is no version {version} yet"

@@ -14,8 +14,8 @@ from fileserver.cli.common import PlainNumber, fail, warn
 from fileserver.cli.fs_commands.completion import complete_name
 from fileserver.cli.fs_commands.connection import connected
 from fileserver.cli.fs_commands.errors import EXIT_STATUS
+from fileserver.cli.fs_commands.files.absence import explaining_absence
 from fileserver.cli.fs_commands.files.content import from_pieces
-from fileserver.cli.fs_commands.files.history import explaining_absence
 from fileserver.cli.fs_commands.files.listing import describe, print_line
 from fileserver.cli.fs_commands.files.targets import command_line
 from fileserver.cli.fs_commands.instants import AT, absence, announce

@@ -1,0 +1,84 @@
+"""What the everyday commands of ``bin/fs`` and ``import fileserver.client`` load. That is most of their time."""
+
+import json
+import os
+import subprocess
+import sys
+from collections.abc import Iterator
+
+import pytest
+
+from fileserver import client, config
+from fileserver.client import Address, Client
+from tests.support.standalone import standalone_server
+
+COUNTING = """
+import atexit, json, re, sys
+import attrs, click
+
+counts = {"classes": 0, "patterns": 0}
+before = {*sys.modules}
+compile_pattern = re.compile
+
+def count_class(event, arguments):
+    counts["classes"] += event == "compile" and str(arguments[1]).startswith("<attrs generated methods fileserver")
+
+def count_pattern(*arguments):
+    counts["patterns"] += sys._getframe(1).f_globals["__name__"].startswith("fileserver")
+    return compile_pattern(*arguments)
+
+sys.addaudithook(count_class)
+re.compile = count_pattern
+atexit.register(lambda: print(json.dumps([counts, [*{*sys.modules} - before]]), file=sys.stderr))
+"""
+FS = "from fileserver.cli.__main__ import main; main()"
+OURS = {"fileserver", "raftnode", "statemachine"}
+SLOW = {"anyio", "asyncio", "crc32c", "fractions", "logging", "multiprocessing", "rich", "ssl", "tempfile", "zoneinfo"}
+"""Modules that each take several percent of a start. The number of all others depends on the version of Python."""
+
+
+@pytest.fixture(scope="module")
+def server() -> Iterator[Address]:
+    with standalone_server() as address:
+        with Client([address]) as writer:
+            for name in ("kept", "doomed"):
+                writer.write(name, "content")
+        yield address
+
+
+def check(code: str, arguments: list[str], environment: dict[str, str], modules_max: int) -> None:
+    command = [sys.executable, "-c", COUNTING + code, *arguments]
+    done = subprocess.run(command, env=os.environ | environment, capture_output=True, check=True, timeout=120)
+    counts, modules = json.loads(done.stderr)
+    assert SLOW.intersection(modules) == set()
+    ours = sorted(each for each in modules if each.partition(".")[0] in OURS)
+    assert len(ours) <= modules_max, " ".join(ours)
+    assert 0 < counts["classes"] <= 25, "attrs has generated the methods of too many classes"
+    assert 0 < counts["patterns"] <= 30, "too many regular expressions were compiled"
+
+
+@pytest.mark.parametrize(
+    ("line", "modules_max"),
+    [
+        ("read kept", 112),
+        ("write new content", 112),
+        ("cas first 0 content", 112),
+        ("delete doomed", 112),
+        ("stat kept", 115),
+        ("list", 115),
+    ],
+)
+def test_an_everyday_command_loads_little(server: Address, line: str, modules_max: int) -> None:
+    check(FS, ["fs", *line.split()], {"QUINTET_SERVERS": str(server)}, modules_max)
+
+
+def test_the_client_loads_little() -> None:
+    check("import fileserver.client", [], {}, 81)
+
+
+@pytest.mark.parametrize("package", [client, config])
+def test_a_package_has_the_names_that_it_loads_late(package: object) -> None:
+    names = vars(package)["__all__"]
+    assert {*names} <= {*dir(package)}
+    assert all(hasattr(package, name) for name in names)
+    assert not hasattr(package, "Watcher")
