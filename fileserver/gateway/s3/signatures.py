@@ -18,6 +18,7 @@ import attrs
 from fileserver.gateway.http.messages import Request
 from fileserver.gateway.s3.checksums import OF_EMPTY_CONTENT
 from fileserver.gateway.s3.errors import S3Error
+from fileserver.model.links import PATH_PARAMETER
 from fileserver.model.signing import (
     ALGORITHM,
     EXPIRES_SECONDS_MAX,
@@ -141,10 +142,12 @@ class SignatureV2:
         lines = [request.method, headers.get("content-md5", ""), headers.get("content-type", ""), self._date]
         # Without an argument, strip() would also remove 0x85 and 0xA0, with which letters can end in UTF-8.
         lines += [f"{name}:" + headers[name].strip(" \t") for name in sorted(headers) if name.startswith("x-amz-")]
+        # Unless the path in the query is signed, a signature for ListBuckets would open all of the user's files.
+        path_parameter = None if request.resource.strip(b"/") else PATH_PARAMETER
         signed = [
             f"{name}={value}" if value else name
             for name, value in sorted(query)
-            if _V2_SIGNED_PARAMETERS.fullmatch(name)
+            if name == path_parameter or _V2_SIGNED_PARAMETERS.fullmatch(name)
         ]
         path, suffix = request.resource.decode("latin-1"), f"?{'&'.join(signed)}" if signed else ""
         text = ""

@@ -136,6 +136,7 @@ def test_odd_paths(operator, user, fetch):
             client.delete(name_of(path))
             assert fetch(url)[0] == 404
     assert fetch("https://localhost/?file=b/a")[0] == 403
+    assert {fetch(f"https://localhost/?file=b/a&{each}")[0] for each in ("tagging", "if-match=x")} == {501}
 
 
 def test_refusals(user):

@@ -203,8 +203,8 @@ def _subresources(call: S3Call) -> list[str]:
     For a change, that includes unknown ones: otherwise a new kind of request could overwrite or delete the object.
     """
     if call.request.method in ("GET", "HEAD"):
-        if PATH_PARAMETER in call.query and not call.target.bucket:
-            return [PATH_PARAMETER]
         names = sorted(name for name in call.query if name in _SUBRESOURCES or name.lower() in CONDITION_HEADERS)
+        if PATH_PARAMETER in call.query and not call.target.bucket:
+            return [PATH_PARAMETER, *names]
         return names and names + [name for name in _ITEMS if name in call.query]
     return sorted((name for name in call.query if not _is_harmless(name)), key=lambda name: (name in _ITEMS, name))

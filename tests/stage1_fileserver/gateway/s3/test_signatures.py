@@ -83,6 +83,14 @@ def test_a_header_cannot_be_added(signer):
     assert error.code == "SignatureDoesNotMatch" if "v2" in signer else error.fields["HeadersNotSigned"]
 
 
+@EACH_SIGNER
+@pytest.mark.parametrize("name", [b"file", b"%66ile"])
+def test_a_signature_for_the_list_of_buckets_opens_no_file(signer, name):
+    request = signed(signer, "/")
+    request.raw_query += b"&" + name + b"=b/k"
+    assert refusal(request).code == "SignatureDoesNotMatch"
+
+
 def test_a_path_may_be_sent_in_another_spelling():
     request = signed("v4", "/b/a%3Db")
     request.raw_path = b"/b/a=b"
