@@ -282,6 +282,16 @@ class SetTags:
     """The value of `TAGS_ATTRIBUTE`."""
 
 
+@command(54, "check", since=3, needs_memory=False, needs_disk=False)
+class CheckTags:
+    """Refuse with `WrongVersion` if a current or kept version has other tags. `Check` can't see that they changed."""
+
+    name: Name
+    version: int
+    checksum: int
+    """See `tags_checksum`."""
+
+
 # Multipart uploads (:mod:`fileserver.model.multipart`)
 
 
@@ -601,6 +611,7 @@ TransactionCommand: TypeAlias = (
     | Touch
     | Check
     | CheckPrefix
+    | CheckTags
     | Copy
     | Rename
     | RenameAll

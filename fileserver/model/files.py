@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import zlib
 from itertools import chain
 from typing import Final, NamedTuple, TypeAlias
 
@@ -97,6 +98,11 @@ def with_tags(tags: str, attributes: Attributes) -> Attributes:
     """Return the attributes with the tags replaced; empty ones remove the attribute."""
     others = [pair for pair in attributes if pair[0] != TAGS_ATTRIBUTE]
     return tuple(sorted([*others, (TAGS_ATTRIBUTE, tags)]) if tags else others)
+
+
+def tags_checksum(attributes: Attributes) -> int:
+    """Return a number that changes with the tags among some attributes; 0 without tags."""
+    return zlib.crc32(dict(attributes).get(TAGS_ATTRIBUTE, "").encode())
 
 
 def after_edit(attributes: Attributes) -> Attributes:

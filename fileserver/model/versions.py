@@ -16,7 +16,7 @@ version  what is new
          the pieces of a file and the work of a proposal; renamed files have the date of the rename as well;
          snapshots have large files in columns; stagings have deadlines; `StageBlob`, and batches that name blobs;
          quotas count whole blobs; rules that keep versions, and lifecycle rules; the settings of buckets; `SetTags`;
-         `AddKey`; batches have puts in columns, and the history has them in rows of plain writes
+         `CheckTags`; `AddKey`; batches have puts in columns, and the history has them in rows of plain writes
 =======  ==========================================================================================================
 """
 

@@ -302,6 +302,7 @@ RULES: Final = {rule.word: rule for rule in (
          once=True),
     Rule("tag <name> <version> <numbytes>", commands.SetTags,
          name=NAME, version=VERSION_OR_ANY, content=NUMBYTES, content_bytes_max=PIECE_BYTES, once=True),
+    Rule("check-tags <name> <version> <checksum>", commands.CheckTags, name=NAME, version=VERSION, checksum=VERSION),
 
     Rule("salvage-all", queries.Dump,
          fixed={"prefix": b"", "with_settings": True, "with_details": True, "skips_lost": True, "with_kept": True}),

@@ -20,6 +20,7 @@ from fileserver.model.commands import (
     Check,
     Checkpoint,
     CheckPrefix,
+    CheckTags,
     Command,
     CompleteUpload,
     Copy,
@@ -74,6 +75,7 @@ from fileserver.model.files import (
     attributes_bytes,
     deadline_after,
     flags_of,
+    tags_checksum,
     with_flags,
     with_renamed_us,
     with_tags,
@@ -116,6 +118,8 @@ def handle(command: Command, changes: Changes) -> int | File:  # noqa: C901, PLR
             _require_version_or_absence(changes.read(command.name), command.if_version)
         case CheckPrefix():
             _require_version_or_absence(changes.any_file(command.name), ANY_VERSION if command.has_files else 0)
+        case CheckTags():
+            _check_tags(command, changes)
         case Copy():
             return _copy(command, changes)
         case Rename():
@@ -278,6 +282,12 @@ def _rename_all(command: RenameAll, changes: Changes) -> int:
             if name not in targets:
                 changes.delete(name)
     return len(files)
+
+
+def _check_tags(command: CheckTags, changes: Changes) -> None:
+    file = _require_version(changes.read_version(command.name, command.version), ANY_VERSION)
+    if tags_checksum(file.attributes) != command.checksum:
+        raise Refused(WrongVersion(file.version))
 
 
 def _set_tags(command: SetTags, changes: Changes) -> int:

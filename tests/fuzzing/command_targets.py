@@ -14,6 +14,7 @@ from fileserver.model.commands import (
     BeginUpload,
     Checkpoint,
     CheckPrefix,
+    CheckTags,
     CompleteUpload,
     Copy,
     CopyPart,
@@ -132,7 +133,7 @@ BATCHES: Final[tuple[tuple[Proposal, ...], ...]] = (
         propose(SetBucket(b"d/", 0, b'{"documents":{"cors":"x"},"public":[["get","d/a"]]}')),
         propose(SetBucket(b"d/", -1, b"")),
     ),
-    (_KEEP, write(b"a"), *map(propose, (SetTags(b"a", -1, b"k=v"), SetTags(b"a", 1, b"k=w")))),
+    (_KEEP, write(b"a"), *map(propose, (SetTags(b"a", -1, b"k=v"), CheckTags(b"a", 1, 0), SetTags(b"a", 1, b"k=w")))),
     (begin_import(b"backup", 9), propose(ImportVersion(b"old", b"x", 1, b"18,1,1,1,2,2,0,1,anna"))),
     (begin_import(b"backup", 9), import_file(b"old", 3, b"x", flags=1), end_import(b"backup", b"quota 1 2 a\n")),
 )

@@ -299,6 +299,15 @@ def test_the_two_directives_of_a_copy_are_independent(bucket, metadata, tagging)
     assert bucket.tags("c") == {}
 
 
+def test_replacing_metadata_does_not_undo_a_concurrent_change_of_tags(bucket):
+    with ThreadPoolExecutor(1) as thread:
+        for number in map(str, range(10)):
+            copying = thread.submit(bucket.copy, "pub/a", "pub/a", MetadataDirective="REPLACE", Metadata={"n": number})
+            bucket.put_object_tagging(Key="pub/a", Tagging={"TagSet": [{"Key": "n", "Value": number}]})
+            copying.result()
+            assert bucket.tags("pub/a") == {"n": number}
+
+
 def test_each_version_has_its_own_tags(bucket):
     bucket.keep_versions()
     first = bucket.put_object(Key="a")["VersionId"]

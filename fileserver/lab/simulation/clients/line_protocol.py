@@ -15,6 +15,7 @@ from fileserver.model.commands import (
     Cas,
     Check,
     CheckPrefix,
+    CheckTags,
     CompleteUpload,
     Copy,
     CopyVersion,
@@ -102,6 +103,8 @@ def _encode_request(what: Operation, once: bytes) -> bytes:  # noqa: C901 - one 
             return b"%b%b %b%b" % (once, type(what).__name__.lower().encode(), what.name, version)
         case CheckPrefix():
             return b"check-%b %b" % (b"some" if what.has_files else b"none", what.name)
+        case CheckTags():
+            return b"check-tags %b %d %d" % (what.name, what.version, what.checksum)
         case Touch():
             return b"%btouch %b %d" % (once, what.name, what.exptime)
         case RenameAll(merges=False):

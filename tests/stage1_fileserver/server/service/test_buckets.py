@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import zlib
 
 import pytest
 
@@ -181,6 +182,17 @@ def test_tags_change_nothing_else(root, version, number):
     ask(root, with_content(b"tag b/pub/a " + version, b""))
     assert versions() == expected
     assert restored(root.backend.store.snapshot()).state_hash() == root.backend.store.state_hash()
+
+
+@pytest.mark.parametrize("version", [1, 2])
+def test_a_check_notices_other_tags(root, version):
+    def check(tags):
+        return ask(root, b"check-tags b/pub/a %d %d" % (version, zlib.crc32(tags)))
+
+    ask(root, with_content(b"tag b/pub/a %d" % version, b"a=1"))
+    assert check(b"a=1").startswith(b"OK")
+    assert check(b"a=2") == check(b"") == b"ERR_VERSION %d\r\n" % version
+    assert ask(root, b"check-tags b/pub/a 3 0") == b"ERR_FILE_NOT_FOUND\r\n"
 
 
 def test_wrong_tags_are_refused(root):

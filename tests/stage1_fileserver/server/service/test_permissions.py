@@ -137,6 +137,7 @@ WITH_RULES = {
     b"lifecycle": b"lifecycle conf/ 0\r\n\r\n",
     b"bucket": b"bucket conf/",
     b"set-bucket": b"set-bucket conf/ * 0\r\n\r\n",
+    b"check-tags": b"check-tags other 1 0",
     b"tag": b"tag conf/a * 0\r\n\r\n",
     b"add-key": b"add-key root 16\r\n0123456789abcdef\r\n",
     b"purge": b"purge * 0 conf/b/c",
