@@ -8,6 +8,7 @@ from typing import get_args
 import pytest
 
 from fileserver.model import admin, answers, queries
+from fileserver.model.buckets import BucketSettings
 from fileserver.model.commands import Aborted, Delete, Flush, Proposal, Write, command
 from fileserver.model.errors import NOT_FOUND, Invalid, NotApplied, Reason, invalid
 from fileserver.model.files import File
@@ -41,7 +42,7 @@ def test_an_aborted_transaction_names_its_file_if_it_can() -> None:
 )
 def test_every_type_is_in_the_union_that_mypy_checks(module: ModuleType, union: object) -> None:
     declared = {each for each in vars(module).values() if isinstance(each, type) and each.__module__ == module.__name__}
-    assert declared == set(get_args(union))
+    assert declared == set(get_args(union)) - {BucketSettings}  # The store and the answers share this type.
 
 
 def test_a_tag_belongs_to_one_command() -> None:
