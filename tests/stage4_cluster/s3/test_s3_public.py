@@ -299,6 +299,18 @@ def test_the_two_directives_of_a_copy_are_independent(bucket, metadata, tagging)
     assert bucket.tags("c") == {}
 
 
+def test_a_copy_may_repeat_the_number_of_tags_as_s3cmd_does(bucket, s3):
+    def add_header(params, **_):
+        params["headers"]["x-amz-tagging-count"] = "1"
+
+    s3.meta.events.register("before-call.s3.CopyObject", add_header)
+    try:
+        bucket.copy("pub/a", "pub/a", MetadataDirective="REPLACE")
+    finally:
+        s3.meta.events.unregister("before-call.s3.CopyObject", add_header)
+    assert bucket.tags("pub/a") == {"k": "v"}
+
+
 def test_replacing_metadata_does_not_undo_a_concurrent_change_of_tags(bucket):
     with ThreadPoolExecutor(1) as thread:
         for number in map(str, range(10)):

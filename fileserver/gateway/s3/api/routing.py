@@ -118,8 +118,13 @@ _ITEMS: Final = ("id", "annotationName")
 """Parameters that select one item of a setting, and come last in a route. By themselves they mean nothing."""
 _is_harmless: Final = re.compile("(?i)x-|content-|(AWSAccessKeyId|Signature|Expires|versionId|cache-control)$").match
 _METHODS: Final = ("GET", "HEAD", "PUT", "POST", "DELETE")
-_STORED_HEADERS: Final = re.compile("x-amz-(grant-|object-lock-|object-ownership|storage-class|tagging|website-)")
-"""Headers that describe what is being created. Some clients send them with every request."""
+_STORED_HEADERS: Final = re.compile(
+    "x-amz-(grant-|object-lock-|object-ownership|storage-class|tagging(?!-count)|website-)"
+)
+"""Headers that describe what is being created. Some clients send them with every request.
+
+``s3cmd modify`` sends back the headers of a response, and the number of tags among them asks for nothing.
+"""
 _GUARDED_HEADERS: Final = re.compile(
     "if-|content-range|(content-|repr-)?digest|x-amz-(bucket-|copy-source-(if-|range)|if-|mfa|rename-|write-offset-bytes"
     "|(copy-source-)?server-side-encryption|(source-)?expected-bucket-owner)"
