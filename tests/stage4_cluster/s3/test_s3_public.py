@@ -146,6 +146,11 @@ def test_listing_can_be_limited_to_a_prefix(cluster, bucket, status):
     assert {status(""), status("?prefix=p"), status("?prefix=" + "x" * 2000), status("", "HEAD")} == {403}
 
 
+def test_whoever_may_only_list_learns_that_a_key_is_missing(bucket, status):
+    bucket.allow(listing(bucket.name, StringLike=["pub/*"]))
+    assert [status(each) for each in ("/pub/missing", "/pub/", "/pub/a", "/missing")] == [404, 404, 403, 403]
+
+
 def test_users_get_and_copy_public_objects_without_their_tags_and_versions(files, bucket, anna):
     bucket.keep_versions()
     bucket.allow(getting(bucket.name, "pub/"))

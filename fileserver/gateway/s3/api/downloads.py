@@ -22,7 +22,8 @@ from fileserver.model.contents import bytes_of
 from fileserver.model.files import MICROSECONDS, File
 from fileserver.model.keeping.kept import Version
 from fileserver.model.multipart import PARTS_MAX
-from fileserver.model.queries import ReadRange
+from fileserver.model.queries import ListFiles, ReadRange
+from fileserver.model.users import LIST
 
 _BEGINNING_BYTES: Final = 512 * 1024
 """How much is read on the connections that requests share."""
@@ -47,6 +48,10 @@ async def _read_beginning(call: S3Call, start: int, length: int) -> tuple[Excerp
         excerpt = expect(Excerpt, await session.call(ReadRange(target.name, start, length, None, True)))
     except NoSuchFileError:
         raise await versions.missing_object(call, target) from None
+    except DeniedError:
+        if await _is_publicly_missing(call):
+            raise target.no_such_key() from None
+        raise
     if not (await call.rules(target)).affect(target.name):
         return excerpt, None
     try:
@@ -56,6 +61,14 @@ async def _read_beginning(call: S3Call, start: int, length: int) -> tuple[Excerp
     if version is None and (await call.rules(target)).rule_for(target.name) is not None:
         raise NoSuchFileError  # The version was dropped meanwhile, so its id is unknown.
     return excerpt, version
+
+
+async def _is_publicly_missing(call: S3Call) -> bool:
+    """Return whether a listing shows everybody that the target is missing. Amazon then says so without GetObject."""
+    name = call.target.name
+    if not (call.target.bucket and (await call.settings()).allows(LIST, name)):
+        return False
+    return name not in dict(await call.files(ListFiles(name, limit=1)))
 
 
 async def _get(call: S3Call) -> Response:
