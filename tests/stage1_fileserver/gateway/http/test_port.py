@@ -315,6 +315,8 @@ LINK = ("Sec-Fetch-Site: cross-site", "Sec-Fetch-Mode: navigate")
         (head("DELETE /b/k", "Sec-Fetch-Site: same-origin"), 403),
     ],
 )
-def test_other_hosts_and_pages_are_recognized_except_for_presigned_links(port: Port, request_head: bytes, status: int) -> None:
+def test_other_hosts_and_pages_are_recognized_except_for_presigned_links(
+    port: Port, request_head: bytes, status: int
+) -> None:
     with port.connect(request_head) as client, response_on(client) as response:
         assert response.status == status
