@@ -10,18 +10,22 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence
+from contextlib import suppress
 from functools import partial
+from http import HTTPStatus
 from pathlib import Path
 from typing import Any, Final, NamedTuple, Self, TypeAlias, TypeVar
 
-from fileserver.client.errors import ClientError, NoSuchFileError
+from fileserver.client.errors import ClientError, DeniedError, NoSuchFileError
 from fileserver.client.session import Channel, Download, PipeliningSession, Reply, Retry, Session, Upload, expect
 from fileserver.config import Address, ClusterConfig
 from fileserver.gateway.asyncio_driver import AsyncioDriver
+from fileserver.host.problems import Problem
 from fileserver.model.answers import Details, Status
 from fileserver.model.commands import Command, Proposal
 from fileserver.model.files import Name
-from fileserver.model.queries import GetStatus, Info, Query, SignIn
+from fileserver.model.keeping.kept import LATEST_ID
+from fileserver.model.queries import FindVersion, GetStatus, Info, Query, Read, ReadRange, SignIn
 from fileserver.model.users import NOT_SIGNED_IN, Author
 from fileserver.protocol.requests import ActAs, Request
 
@@ -29,6 +33,8 @@ T = TypeVar("T")
 Connect: TypeAlias = Callable[[str, bytes], Awaitable[Channel]]
 """Opens a connection to the server for a client with this address and certified user. Raises OSError."""
 STATUS_SECONDS: Final = 2.0
+PUBLIC_DOWNLOADS_MAX: Final = 256
+"""For each port. Whoever can reach a public file can begin a download and leave it unread, which takes about 2 MiB."""
 _UNUSED_SECONDS: Final = 10.0
 _SENDERS_MAX: Final = 64
 
@@ -70,6 +76,7 @@ class _Sender:
             for is_counted in (True, False)
         )
         self.credential: Final = credential
+        self.is_anonymous: Final = identity == Identity(address)
         self.made_at: Final = time.monotonic()
         self.was_used = True
         self.is_retired = False
@@ -84,9 +91,10 @@ class _Sender:
 class RequestSession:
     """The client's `Session` as one HTTP request sees it. Its methods raise ClientError. Close it at the end."""
 
-    __slots__ = ("_download", "_next", "_sender", "author", "blob_directory")
+    __slots__ = ("_anonymous_readers", "_download", "_next", "_sender", "author", "blob_directory")
 
-    def __init__(self, sender: _Sender, blob_directory: Path | None) -> None:
+    def __init__(self, sender: _Sender, blob_directory: Path | None, anonymous_readers: set[RequestSession]) -> None:
+        self._anonymous_readers: Final = anonymous_readers
         self.blob_directory: Final = blob_directory
         self.author: Author | None = None
         """The author of the changes, if the sender has named one. The name of a user takes precedence."""
@@ -109,6 +117,7 @@ class RequestSession:
         """End the download, if there is one."""
         if self._download is not None:
             self._download.close()
+        self._anonymous_readers.discard(self)
         if self._sender.is_retired:
             self._sender.retire()
 
@@ -137,8 +146,22 @@ class RequestSession:
         """See `Session.download`. The result lasts until the next one, or until the response has been sent."""
         if self._download is not None:
             self._download.close()
+        if self._sender.is_anonymous and isinstance(query, Read | ReadRange):
+            await self._admit_anonymous_reader(query.name)
         self._download = await self._session().download(query)
         return self._download
+
+    async def _admit_anonymous_reader(self, name: Name) -> None:
+        """Raise Problem if there are too many such readers, unless this one needs no bucket policy for the file."""
+        self._anonymous_readers.discard(self)
+        if len(self._anonymous_readers) >= PUBLIC_DOWNLOADS_MAX:
+            try:
+                with suppress(NoSuchFileError):
+                    await self.call(FindVersion(name, LATEST_ID))  # No policy allows this query.
+            except DeniedError:
+                why = f"{PUBLIC_DOWNLOADS_MAX} large downloads without credentials are running; sign in, or try again"
+                raise Problem(HTTPStatus.SERVICE_UNAVAILABLE, why, {"Retry-After": "1"}) from None
+        self._anonymous_readers.add(self)
 
     def upload(self, commands: Sequence[Command], size: int | None, *, with_trailer: bool = False) -> Awaitable[Upload]:
         """See `Session.upload`."""
@@ -167,6 +190,8 @@ class Sessions:
         self._blob_directory: Final = blob_directory
         self._new_sender: Final = partial(_Sender, connect, timeout_seconds=timeout_seconds, retry=retry)
         self._senders: Final[dict[Identity, _Sender]] = {}
+        self._anonymous_readers: Final[set[RequestSession]] = set()
+        """The requests without credentials that are downloading a large file."""
         # The server must not close an idle connection at the moment when a request is sent on it.
         self._age_max: Final = config.idle_timeout_us / 2e6 or float("inf")
         self._timer: asyncio.TimerHandle | None = None
@@ -182,7 +207,7 @@ class Sessions:
         if len(self._senders) > _SENDERS_MAX:
             self._senders.pop(next(iter(self._senders))).retire()
         self._timer = self._timer or asyncio.get_running_loop().call_later(_UNUSED_SECONDS, self._retire_unused)
-        return RequestSession(sender, self._blob_directory)
+        return RequestSession(sender, self._blob_directory, self._anonymous_readers)
 
     async def status(self) -> dict[str, Any] | None:
         """Return the server's status; None if it doesn't send one soon."""

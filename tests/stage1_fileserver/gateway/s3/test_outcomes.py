@@ -15,6 +15,7 @@ from fileserver.gateway.s3.app import S3Api, s3_sessions
 from fileserver.gateway.s3.errors import translated
 from fileserver.gateway.sessions import Identity
 from fileserver.host.origins import Origins
+from fileserver.host.problems import Problem
 from fileserver.model.commands import Delete, Proposal
 
 ADDRESS = Address("127.0.0.1", 1)
@@ -133,6 +134,35 @@ def test_a_public_get_takes_one_request_although_the_rules_are_denied():
 
     assert asyncio.run(get_three_times()) == [b"x"] * 3
     assert [each for each in words if not each.endswith(b"-as")] == [b"fetch", b"rules", b"fetch", b"fetch"]
+
+
+@pytest.mark.parametrize(("is_only_public", "statuses"), [(True, [200, 200, 503, 200]), (False, [200] * 4)])
+def test_strangers_can_have_only_so_many_public_downloads(monkeypatch, is_only_public, statuses):
+    monkeypatch.setattr("fileserver.gateway.sessions.PUBLIC_DOWNLOADS_MAX", 2)
+    replies = {
+        b"fetch": b"CONTENTS 1 1 0 900000 @0 {}\r\nx\r\n",
+        b"range": b"CONTENTS 1 899999 0 900000\r\nx\n",
+        b"rules": DENIED,
+        b"version": DENIED if is_only_public else b"ERR_FILE_NOT_FOUND\r\n",
+    }
+
+    async def download_without_reading():
+        sessions = s3_sessions(CONFIG, connecting_to(lambda line: replies.get(line.split()[0], OK), []))
+        api, found = S3Api(CONFIG, sessions, Guard(Origins(CONFIG), sessions.status)), []
+        requests = [Request("GET", b"/bucket/key", b"", {}, None, has_arrived=True) for _ in statuses]
+        for request in requests:
+            if request is requests[-1]:
+                requests[0].cleanups.pop()()
+            try:
+                found.append((await api.handle(request)).status)
+            except Problem as error:
+                found.append(api.error_response(error, request).status)
+        for cleanup in chain.from_iterable(each.cleanups for each in requests):
+            cleanup()
+        sessions.close()
+        return found
+
+    assert asyncio.run(download_without_reading()) == statuses
 
 
 def test_a_download_fails_if_the_server_cannot_read_on():
