@@ -9,7 +9,10 @@ from pathlib import Path
 import pytest
 
 from fileserver.client import Client, DeniedError
+from fileserver.client.session import run
 from fileserver.config import Address
+from fileserver.model.buckets import BucketSettings
+from fileserver.model.commands import Proposal, SetBucket
 from tests.support.programs import Run, invoke, one_line
 from tests.support.standalone import standalone_server
 
@@ -67,6 +70,20 @@ def test_a_users_life(fs: Run, fs_as: Run, root: str, tmp_path: Path) -> None:
     assert fs_as("anna", new, "read", "conf/app").returncode == 2
     assert fs_as("root", root, "users", "remove", "anna").returncode == 0
     assert fs_as("anna", new, "read", "secret").returncode == 2
+
+
+def test_anyone_can_come_back_and_leaves_public_files(fs: Run, fs_as: Run, root: str, alone: Address) -> None:
+    def make_public(*permissions: tuple[bytes, bytes]) -> None:
+        with Client([alone], auth=("root", root)) as client:
+            run(client.session.call(Proposal((SetBucket(b"b/", -1, BucketSettings({}, permissions).encoded),))))
+
+    make_public((b"get", b"b/public/"))
+    done = fs_as("root", root, "users", "remove", "anyone")
+    make_public()
+    assert (done.returncode, b"b/public/ stays public" in done.stderr) == (0, True)
+    done = fs_as("root", root, "users", "add", "anyone", "--write", "inbox/")
+    assert (done.returncode, done.stdout) == (0, b"")
+    assert fs("write", "inbox/a", "1").returncode == 0
 
 
 def test_a_restored_cluster_is_as_protected_as_before(fs: Run, fs_as: Run, root: str, tmp_path: Path) -> None:

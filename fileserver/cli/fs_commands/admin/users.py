@@ -133,7 +133,7 @@ def add(context: click.Context, name: str, certificate: bool, permissions: dict[
         is_first = not client.users.list()
         if is_first and b"" not in permissions["admin"]:
             fail(as_typed(f"the first user has to be an admin of all files: bin/fs users add {name} --admin ''"))
-        token = client.users.add(name, has_token=not certificate, **permissions)
+        token = client.users.add(name, has_token=not certificate and name != _ANYONE.name, **permissions)
     if token:
         print(token)
     if is_first:
@@ -188,8 +188,18 @@ def remove(context: click.Context, name: str | None, all_users: bool) -> None:
     with connected(context) as client:
         if name is None:
             client.users.remove_all()
-        else:
-            client.users.remove(name)
+            return
+        if name == _ANYONE.name:
+            _warn_of_public_files(client)
+        client.users.remove(name)
+
+
+def _warn_of_public_files(client: Client) -> None:
+    """Say that some of the permissions that are listed for anyone aren't that user's, and so outlast it."""
+    with suppress(DeniedError):
+        if public := client.users.public():
+            prefix = shown_prefix(public[0][1])
+            warn(f"warning: {prefix} stays public until you delete its bucket's policy with an S3 client")
 
 
 @click.command()
