@@ -50,7 +50,7 @@ class CorsRule:
         return (
             method in self.methods
             and (origin is None or _matches(self.origins, origin))
-            and all(_matches(self.headers, each) for each in headers)
+            and ("*" in self.headers or all(_matches(self.headers, each) for each in {*headers}))
         )
 
     def element(self) -> str:
