@@ -241,6 +241,16 @@ def test_public_read_is_accepted_where_it_is_true(bucket):
     bucket.put_bucket_acl(ACL="public-read")
 
 
+def test_a_policy_that_has_outlasted_its_bucket_can_be_deleted(files, bucket, status):
+    bucket.allow(getting(bucket.name))
+    bucket.block(BlockPublicAcls=True)
+    files.delete_all(f"{bucket.name}/")
+    bucket.delete_bucket_policy()
+    assert error_of(bucket.list_objects) == error_of(bucket.delete_bucket_policy) == "NoSuchBucket"
+    files.write(f"{bucket.name}/secret", "1")
+    assert status("/secret") == 403
+
+
 def test_a_new_bucket_inherits_no_settings(files, bucket, anna, status):
     files.users.change("anna", write=[f"{bucket.name}/"])
     writer = Tagged(anna, bucket.name)

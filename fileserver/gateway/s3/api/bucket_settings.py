@@ -40,7 +40,7 @@ async def delete_document(
     """Answer a request such as DeleteBucketPolicy. If the document isn't set, it changes nothing and needs no admin."""
     await call.sender.session.call(MayWrite(call.target.marker))
     if name in (await call.settings()).documents:
-        await change_settings(call, partial(replaced, name, None))
+        await _replace_settings(call, partial(replaced, name, None))  # Also if it has outlasted the bucket's files.
     else:
         await call.require_bucket(call.target)
     return Response(204)
@@ -49,6 +49,10 @@ async def delete_document(
 async def change_settings(call: S3Call, changed: Callable[[BucketSettings], BucketSettings]) -> None:
     """Replace the settings of the target's bucket by what a function makes of them. Raises S3Error."""
     await call.require_bucket(call.target)
+    await _replace_settings(call, changed)
+
+
+async def _replace_settings(call: S3Call, changed: Callable[[BucketSettings], BucketSettings]) -> None:
     for _ in attempts():
         old = await call.settings()
         new = changed(old)
