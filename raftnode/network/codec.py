@@ -80,6 +80,7 @@ class _Layout:
 
     kind: int
     message_class: type[Any]
+    form: struct.Struct
     numbers_of: Callable[[Any], tuple[int, ...]]
     number_count: int
     required_count: int
@@ -92,6 +93,12 @@ class _Layout:
     has_many_strings: bool
 
 
+@lru_cache(maxsize=1000)
+def _numbers_struct(count: int) -> struct.Struct:
+    """Return the form of a message up to its strings. Signed, so numbers that are too large show as negative."""
+    return struct.Struct(f">BHqq{count}q")
+
+
 def _layout(kind: int, message_class: type[Any]) -> _Layout:
     fields = attrs.fields(message_class)
     numbers = [field for field in fields if "bytes" not in field.type]
@@ -101,6 +108,7 @@ def _layout(kind: int, message_class: type[Any]) -> _Layout:
     return _Layout(
         kind,
         message_class,
+        form=_numbers_struct(len(numbers)),
         numbers_of=get if len(numbers) > 1 else lambda message: (get(message),),
         number_count=len(numbers),
         required_count=sum(field.default is attrs.NOTHING for field in numbers),
@@ -132,14 +140,6 @@ _LAYOUT_OF_CLASS: Final[Mapping[type[Any], _Layout]] = {layout.message_class: la
 _LAYOUT_OF_KIND: Final[Mapping[int, _Layout]] = {layout.kind: layout for layout in _LAYOUTS}
 
 _LENGTH: Final = struct.Struct(">I")
-_COUNT_END: Final = 3
-"""Where the kind and the count end."""
-
-
-@lru_cache(maxsize=1000)
-def _numbers_struct(count: int) -> struct.Struct:
-    """Return the form of a message up to its strings. Signed, so numbers that are too large show as negative."""
-    return struct.Struct(f">BHqq{count}q")
 
 
 def encode(message: PeerMessage, clock_us: int, flags: int) -> bytes:
@@ -148,29 +148,41 @@ def encode(message: PeerMessage, clock_us: int, flags: int) -> bytes:
     Raises:
         BadMessage: A number is negative or too large, or there are too many proposals.
     """
+    strings: Sequence[bytes] = ()
     if isinstance(message, Proposals):
-        kind, numbers = _PROPOSALS, _numbers_of(message)
-        strings: Sequence[bytes] = [item.payload for item in message.items]
+        numbers, strings = _take_apart(message)
+        values = (_PROPOSALS, len(numbers), clock_us, flags, *numbers)
+        form = _numbers_struct(len(numbers))
     else:
         layout = _LAYOUT_OF_CLASS[type(message)]
-        kind, numbers = layout.kind, layout.numbers_of(message)
-        found = getattr(message, layout.strings_name) if layout.strings_name else ()
-        strings = (found,) if isinstance(found, bytes) else found
-    if min(clock_us, flags, *numbers) < 0:
+        values = (layout.kind, layout.number_count, clock_us, flags, *layout.numbers_of(message))
+        form = layout.form
+        if layout.strings_name:
+            found = getattr(message, layout.strings_name)
+            strings = found if layout.has_many_strings else (found,)
+    if min(values) < 0:
         raise BadMessage(f"{type(message).__name__} has a negative number")
     try:
-        parts = [_numbers_struct(len(numbers)).pack(kind, len(numbers), clock_us, flags, *numbers)]
+        head = form.pack(*values)
     except struct.error as error:
         raise BadMessage(f"{type(message).__name__} has a number that is too large: {error}") from error
+    if not strings:
+        return head
+    parts = [head]
     for string in strings:
         parts += (_LENGTH.pack(len(string)), string)
     return b"".join(parts)
 
 
-def _numbers_of(proposals: Proposals) -> tuple[int, ...]:
+def _take_apart(proposals: Proposals) -> tuple[list[int], list[bytes]]:
     if len(proposals.items) > PROPOSALS_COUNT_MAX:
         raise BadMessage(f"{len(proposals.items)} proposals in one message, more than {PROPOSALS_COUNT_MAX}")
-    return tuple(number for item in proposals.items for number in (item.session, item.sequence, item.acknowledged))
+    numbers: list[int] = []
+    payloads = []
+    for item in proposals.items:
+        numbers += item.session, item.sequence, item.acknowledged
+        payloads.append(item.payload)
+    return numbers, payloads
 
 
 def decode(data: Chunk) -> Envelope:
@@ -179,12 +191,13 @@ def decode(data: Chunk) -> Envelope:
     Raises:
         BadMessage: They aren't a message.
     """
-    if len(data) < _COUNT_END:
-        raise BadMessage("too short for a message")
-    form = _numbers_struct(data[1] << 8 | data[2])
-    if len(data) < form.size:
-        raise BadMessage("cut short in its numbers")
-    values = form.unpack_from(data)
+    try:
+        form = _numbers_struct(data[1] << 8 | data[2])
+        values = form.unpack_from(data)
+    except IndexError:
+        raise BadMessage("too short for a message") from None
+    except struct.error:
+        raise BadMessage("cut short in its numbers") from None
     if min(values) < 0:
         raise BadMessage("a number is too large")
     kind, _, clock_us, flags, *numbers = values
@@ -198,13 +211,13 @@ def decode(data: Chunk) -> Envelope:
 
 
 def _decode_strings(data: Chunk, offset: int) -> tuple[bytes, ...]:
-    strings = []
-    while offset < len(data):
+    strings, end = [], len(data)
+    while offset < end:
         start = offset + _LENGTH.size
-        if start > len(data):
+        if start > end:
             raise BadMessage("cut short before a string")
         offset = start + _LENGTH.unpack_from(data, offset)[0]
-        if offset > len(data):
+        if offset > end:
             raise BadMessage("cut short in a string")
         strings.append(bytes(data[start:offset]))
     return tuple(strings)

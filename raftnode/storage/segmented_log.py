@@ -220,14 +220,12 @@ class SegmentedLog:
 
         If that finds the disk full, the room that is left has to take the changes in flight, and then deletes.
         """
-        position = self._position
-        is_short = 2 * (position.capacity_bytes - position.offset) <= max(position.capacity_bytes, self._earlier_bytes)
-        return (
-            (self._no_room_to_prepare or (self._blank is None and is_short))
-            and not self._prepare_lock.locked()
-            and not self._closed
-            and self._health.failure is None
-        )
+        if not self._no_room_to_prepare:
+            capacity_bytes = self._position.capacity_bytes
+            room_bytes = capacity_bytes - self._position.offset
+            if self._blank is not None or 2 * room_bytes > max(capacity_bytes, self._earlier_bytes):
+                return False
+        return not self._prepare_lock.locked() and not self._closed and self._health.failure is None
 
     def save(
         self, hard_state: HardState | None, runs: Sequence[EntriesRun], reset: tuple[int, int] | None = None
@@ -241,6 +239,7 @@ class SegmentedLog:
         self._require_open()
         next_index, lowest_index = self._check_order(runs, reset)
         body = encode_body(hard_state, runs, reset)
+        frame_bytes = body.frame_bytes
         try:
             self._write(body)
         except DiskFull:
@@ -248,7 +247,7 @@ class SegmentedLog:
                 self._no_room_to_prepare = True
                 self._write_with_reserve(body)
         self._no_room_to_save = False
-        self._average_save_bytes += (body.frame_bytes - self._average_save_bytes) / _AVERAGED_SAVES
+        self._average_save_bytes += (frame_bytes - self._average_save_bytes) / _AVERAGED_SAVES
         if hard_state is not None:
             self._hard_state = hard_state
         with self._segments_lock:
@@ -259,7 +258,7 @@ class SegmentedLog:
                 self._first_index = lowest_index = reset[0] + 1
                 self._index.clear()
             if runs:
-                offset = self._position.offset - body.frame_bytes
+                offset = self._position.offset - frame_bytes
                 self._index.add(lowest_index, self._next_index, self._segments[-1].number, offset)
         self._next_index = next_index
 

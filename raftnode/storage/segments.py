@@ -114,7 +114,8 @@ def write_blank(filesystem: FileSystem, blank: Blank, buffers: Sequence[Chunk]) 
 
 def end_zeros(end: int, capacity_bytes: int) -> int:
     """Return how many zeros have to follow the log's end so that no old frame can be taken for the next one."""
-    return max(min(FRAME_HEAD_BYTES, capacity_bytes - end), 0)
+    room_bytes = capacity_bytes - end
+    return FRAME_HEAD_BYTES if room_bytes >= FRAME_HEAD_BYTES else max(room_bytes, 0)
 
 
 class SpareSegments:

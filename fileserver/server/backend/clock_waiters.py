@@ -12,32 +12,28 @@ from fileserver.server.service.backend import ClockCallback
 class ClockWaiters:
     """Callbacks by deadline on the cluster clock."""
 
-    __slots__ = ("_heap", "_numbers")
+    __slots__ = ("_numbers", "heap")
 
     def __init__(self) -> None:
-        self._heap: list[tuple[int, int, int, ClockCallback]] = []
+        self.heap: list[tuple[int, int, int, ClockCallback]] = []
         self._numbers = count()
         """Keep callbacks with the same deadline in order."""
 
-    def __len__(self) -> int:
-        """Count the callbacks."""
-        return len(self._heap)
-
     def add(self, deadline_us: int, callback: ClockCallback, give_up_at_us: int = 0) -> None:
         """Call back when the clock has reached the deadline. ``give_up_at_us`` is on the server's own clock."""
-        heappush(self._heap, (deadline_us, next(self._numbers), give_up_at_us, callback))
+        heappush(self.heap, (deadline_us, next(self._numbers), give_up_at_us, callback))
 
     def tell(self, clock_us: int) -> None:
         """Call back everyone whose deadline has come."""
-        heap = self._heap
+        heap = self.heap
         while heap and heap[0][0] <= clock_us:
             heappop(heap)[3](None)
 
     def give_up(self, now_us: int, error: Error) -> None:
         """Pass the error to callbacks that have waited too long."""
-        overdue = [waiter for waiter in self._heap if waiter[2] <= now_us]
+        overdue = [waiter for waiter in self.heap if waiter[2] <= now_us]
         if overdue:
-            self._heap = [waiter for waiter in self._heap if waiter[2] > now_us]
-            heapify(self._heap)
+            self.heap = [waiter for waiter in self.heap if waiter[2] > now_us]
+            heapify(self.heap)
             for _, _, _, callback in sorted(overdue):
                 callback(error)

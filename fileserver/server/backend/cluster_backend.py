@@ -95,7 +95,7 @@ class ClusterBackend:
         self.comparison.notice_checkpoint()
         if self._queries.undated or not self.store.first_date_us:
             self._date_older_files()
-        if self._clock_waiters:
+        if self._clock_waiters.heap:
             self._clock_waiters.tell(self.store.clock_us)
 
     def _date_older_files(self) -> None:
@@ -116,7 +116,7 @@ class ClusterBackend:
         """Fail the requests that have waited too long; return whether any request was waiting."""
         self._clock.check_availability()
         self._uploads.check()
-        if not (self._changes.gathering or self._changes.in_flight or self._queries.waiting or self._clock_waiters):
+        if not (self._changes.gathering or self._changes.in_flight or self._queries.waiting or self._clock_waiters.heap):
             return False
         self._changes.give_up_late()
         self._queries.give_up_late()
