@@ -283,6 +283,19 @@ def test_a_session_that_a_snapshot_tells_of() -> None:
     assert server.proposer.submissions.session == 7
 
 
+def test_nothing_is_sent_again_that_a_snapshot_has_applied() -> None:
+    server = follower()
+    server.submit(b"a")
+    server.propose()
+    server.take_sent()
+    restore(server, Session(server.proposer.submissions.session, 2, NONCE, sequence=1, results={1: 1}))
+    assert server.told == {b"a": 1}
+    server.raft.now_us += RESEND_US
+    server.propose()
+    assert server.sent == []
+    assert server.deadline_us() is None
+
+
 def test_a_session_of_an_earlier_run_in_a_snapshot() -> None:
     server = Server(2)
     restore(server, Session(7, 2, NONCE + 1))
