@@ -236,6 +236,22 @@ def test_a_gap_in_the_log_makes_its_sender_send_again() -> None:
     assert [item.sequence for item in server.take_sent()] == [1, 2]
 
 
+def test_a_leader_has_more_and_a_deadline_only_once_the_last_round_is_committed() -> None:
+    server = leader()
+    server.submit(b"in 1000 due")
+    server.propose()
+    server.apply(*server.raft.take())
+    server.submit(b"first")
+    server.propose()
+    server.submit(b"second, which is longer")
+    server.propose()
+    assert not server.proposer.has_more
+    assert server.deadline_us() == RESEND_US
+    server.raft.take()
+    assert server.proposer.has_more
+    assert server.deadline_us() == 1000
+
+
 def test_a_gap_of_another_server_is_its_own_matter() -> None:
     server = follower()
     server.submit(b"a")
