@@ -167,7 +167,7 @@ class MembersKeptAfterTruncation(BuggyServer):
     """A server goes on with members that were never agreed on."""
 
     conditions = "faults=members,partition fault-pause-us=300000 servers=5 think-us=100000"
-    first_seed = 2
+    first_seed = 6
 
     def start(self) -> None:
         """Let a truncated log leave the members as they are."""
