@@ -43,6 +43,7 @@ from fileserver.protocol.telnet import ESCAPE, match_sequences
 
 _CR: Final = b"\r"
 _CRLF: Final = b"\r\n"
+_ATTRIBUTES: Final = b"attributes "
 _LINE_BYTES_SEARCHED: Final = LINE_BYTES_MAX + len(_CRLF)
 _NO_CHANGE_FOLLOWS: Final = "attributes must be followed by write, cas or copy"
 _TakesAttributes: TypeAlias = (
@@ -116,19 +117,15 @@ class RequestParser(InputBuffer):
         return request if self._details is None else _with_details(request, self._details), self._content_bytes
 
     def lone_request(self, data: bytes) -> Read | Proposal | None:
-        """Return the request if nothing is unparsed, and new data is exactly one plain read or write.
+        """Return the request if nothing is unparsed, and new data is exactly one plain read, write or put.
 
         Otherwise return None, and leave the data for `feed`.
         """
-        if (
-            self._data
-            or self._rule
-            or self._line
-            or self._details
-            or self._stopped
-            or not (match := _match_plain(data))
-        ):
+        if self._data or self._rule or self._line or self._details or self._stopped:
             return None
+        if not (match := _match_plain(data)):
+            found = self._plain_put(data, 0) if data.startswith(_ATTRIBUTES) else None
+            return found[0] if found and found[1] == len(data) else None
         name, client, number, written, numbytes, exptime, _ = match.groups()
         start = match.end()
         if not written:
@@ -166,7 +163,7 @@ class RequestParser(InputBuffer):
                     requests.append(Proposal((write,), RequestId(client, int(number)) if client else None))
                     position = end + 2
                     continue
-            if self._rule is None and not (self._line or self._details) and (found := self._plain_put(data, position)):
+            if data.startswith(_ATTRIBUTES, position) and (found := self._plain_put(data, position)):
                 put, position = found
                 requests.append(put)
                 continue
@@ -187,7 +184,7 @@ class RequestParser(InputBuffer):
 
     def _plain_put(self, data: bytes, position: int) -> tuple[Proposal, int] | None:
         """Return a complete and valid put that has the form of `encode_put`, and where it ends; otherwise None."""
-        if not (match := _match_put(data, position)):
+        if self._rule or self._line or self._details or not (match := _match_put(data, position)):
             return None
         json_bytes, encoded, client, number, name, numbytes = match.groups()
         start = match.end()

@@ -14,6 +14,7 @@ from fileserver.model.commands import (
     BY_PREFIX_FILES_MAX,
     DECLARATIONS,
     Append,
+    CheckPrefix,
     Command,
     CompleteUpload,
     Copy,
@@ -219,7 +220,7 @@ class Service:
                     and len(each.name) <= SHORT_NAME_BYTES_MAX
                 ):
                     size += len(each.content)
-                else:
+                elif type(each) is not CheckPrefix or len(each.name) > SHORT_NAME_BYTES_MAX:
                     size += size_of(content_in(each))
                     metadata_bytes += metadata_bytes_in(each)
                     work += self._work_of(each)

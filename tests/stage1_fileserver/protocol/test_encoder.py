@@ -188,3 +188,11 @@ def test_what_the_server_would_misunderstand_is_refused(request_: Request, why: 
 def test_a_plain_file_of_a_backup() -> None:
     proposal = Proposal((commands.ImportFile(b"a", b"xy", 7),))
     assert encode_request(proposal) == [b"import-file a 7 2\r\nxy\r\n"]
+
+
+def test_a_put_that_arrives_alone_begins_at_once() -> None:
+    put = put_of(Write(b"a/b", b"x", 0, (("k", "v"),)), ONCE)
+    (data,) = encode_put(put.commands[1], ONCE)
+    assert RequestParser().lone_request(data) == put
+    assert [RequestParser().lone_request(each) for each in (data[:-1], data + b"r", data[:20])] == [None] * 3
+    assert RequestParser(max_file_bytes=0).lone_request(data) is None
