@@ -12,7 +12,7 @@ from typing import Any, Final
 from fileserver.model.commands import Command, ImportFile, Proposal, RequestId, Write
 from fileserver.model.contents import bytes_of, loaded_pieces
 from fileserver.model.files import VERSION_MAX, flags_of
-from fileserver.model.queries import ListAllVersions, ListFiles, ListVersions, Read
+from fileserver.model.queries import ListAllVersions, ListFiles, ListVersions, Read, ReadRange
 from fileserver.model.values import replace
 from fileserver.protocol.details import encode_attributes
 from fileserver.protocol.fields import NUMBYTES
@@ -36,6 +36,9 @@ def encode_request(request: Request) -> list[bytes]:
     # Plain reads and writes are most requests, and take a third of the time without their rules.
     if type(request) is Read and request.version is None and _is_plain(request.name):
         return [b"read %b\r\n" % request.name]
+    if type(request) is ReadRange and request.version is None and _is_plain(request.name):  # Each get of S3.
+        word = b"fetch" if request.with_details else b"range"
+        return [b"%b %b %d %d\r\n" % (word, request.name, request.start, request.length)]
     if type(request) is not Proposal:
         return _encode(request, request.once if type(request) is Commit else None)
     if not request.is_transaction:

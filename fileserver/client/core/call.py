@@ -19,6 +19,7 @@ class Call:
     """One request. After an attempt, it has either a `reply` or an `error`."""
 
     __slots__ = (
+        "content_bytes",
         "error",
         "is_change",
         "is_long",
@@ -42,7 +43,8 @@ class Call:
         self.is_urgent = is_urgent
         """Whether the request may be pipelined only with other urgent requests, and never beyond its timeout."""
         self.is_change = is_change(request)
-        self.is_long = is_long(request)
+        self.content_bytes = request.content_bytes if type(request) is Proposal else 0
+        self.is_long = is_long(request, self.content_bytes)
         """Whether the request can take the servers seconds, and would be expensive to repeat."""
         self.needs_identity = self.is_change
         """Whether the request may be sent again, so that the cluster has to recognise it."""

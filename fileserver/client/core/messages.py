@@ -67,14 +67,12 @@ def needs_disk(request: Request) -> bool:
     return any(DECLARATIONS[type(each)].needs_disk for each in commands)
 
 
-def is_long(request: Request) -> bool:
+def is_long(request: Request, content_bytes: int) -> bool:
     """Return whether a request can take the servers seconds, and would be expensive to repeat."""
     if type(request) is not Proposal:
         return type(request) is Dump or (type(request) is ListFiles and request.limit is None)
-    # The sum is faster to get, and rules out most proposals.
-    return request.content_bytes > LONG_BYTES and any(
-        size_of(content_in(each)) > LONG_BYTES for each in request.commands
-    )
+    # The sum of all content rules out most proposals.
+    return content_bytes > LONG_BYTES and any(size_of(content_in(each)) > LONG_BYTES for each in request.commands)
 
 
 def encode(request: Request) -> list[bytes]:

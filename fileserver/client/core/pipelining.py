@@ -27,6 +27,7 @@ CONNECTIONS: Final = 3
 """How many batches of one queue are in flight at a time."""
 BATCH_COMMANDS_MAX: Final = 64
 BATCH_BYTES_MAX: Final = 1 << 20
+_deadline_of: Final = attrgetter("retries.deadline")
 _QUEUED_TOO_LONG: Final = "earlier requests have waited for the servers all this time"
 
 
@@ -138,7 +139,7 @@ class _Queue:
             self._start_batch()
             if calls:
                 # No request may outlast its timeout. If that cuts the others short, they are sent again.
-                await self._session.attempt(calls, min((call.retries for call in calls), key=attrgetter("deadline")))
+                await self._session.attempt(calls, min(calls, key=_deadline_of).retries)
                 if not isinstance(calls[0].error, AttemptError):
                     self._progress_at = self._driver.now()
         except Exception as error:  # noqa: BLE001 - the callers raise it; for example, signing in has failed
@@ -166,8 +167,5 @@ class _Queue:
                 done.set()
                 continue
             batch.waiting[call] = done
-            if type(call.request) is Proposal:
-                commands += len(call.request.commands)
-                size_bytes += call.request.content_bytes
-            else:
-                commands += 1
+            commands += len(call.request.commands) if type(call.request) is Proposal else 1
+            size_bytes += call.content_bytes

@@ -54,13 +54,13 @@ class RuleCache:
     """Caches each user's view of a bucket's rules until their generation changes."""
 
     def __init__(self, generation: Callable[[], int]) -> None:
-        self._generation: Final = generation
+        self.generation: Final = generation
         self._entries: Final[dict[tuple[str, int, Name], BucketRules]] = {}
         self._cached_generation = self._size = 0
 
     async def get(self, sender: Sender, marker: Name) -> BucketRules:
         """Return the rules of a bucket as of the server's last reply, or later. Raises ClientError."""
-        if not (generation := self._generation()):
+        if not (generation := self.generation()):
             return NO_RULES
         if generation != self._cached_generation or self._size > _CACHED_MAX:
             self._entries.clear()

@@ -23,7 +23,6 @@ from fileserver.gateway.s3.integrity import BodyVerifier
 from fileserver.model.commands import Cas, Check, Command, Proposal, PutPart, Write
 from fileserver.model.files import Attributes, Name
 from fileserver.model.queries import MayWrite
-from fileserver.model.values import replace
 
 _INLINE_BYTES_MAX: Final = 64 * 1024
 """Hashing this much takes about as long as handing it to a thread."""
@@ -81,11 +80,12 @@ class Payload:
         return await self._verified()
 
     async def send(
-        self, command: Write | PutPart, describe: Callable[[], Attributes], checks: Sequence[Command] = ()
+        self, make: Callable[..., Write | PutPart], describe: Callable[[], Attributes], checks: Sequence[Command] = ()
     ) -> Reply:
         """Execute a command with this content, in a transaction after the checks. Raises ClientError.
 
-        ``describe`` returns the command's attributes, and is called when the content has been verified.
+        ``make`` takes the keywords ``content`` and ``attributes``, and returns the command. ``describe`` returns the
+        attributes, and is called when the content has been verified.
         """
         if self._is_streamed:
             why = "The object was changed during the upload. Nothing was changed by this request; try again."
@@ -93,10 +93,10 @@ class Payload:
         if self._content is None:
             await self._require_permission()
             if (self.verifier.stated_size or 0) > _COLLECTED_BYTES_MAX or not await self._collect(_COLLECTED_BYTES_MAX):
-                return await self._stream(command, describe, checks)
+                return await self._stream(make(content=b""), describe, checks)
             self._content = await self._verified()
-        complete = replace(command, content=self._content, attributes=describe())
-        return await self._session.call(Proposal((*checks, complete), is_transaction=bool(checks)))
+        command = make(content=self._content, attributes=describe())
+        return await self._session.call(Proposal((*checks, command), is_transaction=bool(checks)))
 
     async def _require_permission(self) -> None:
         """Raise DeniedError before the body takes memory, or is invited with 100 Continue."""

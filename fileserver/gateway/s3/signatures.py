@@ -9,6 +9,7 @@ from collections.abc import Mapping
 from contextlib import suppress
 from datetime import UTC, datetime
 from email.utils import mktime_tz, parsedate_tz
+from functools import lru_cache
 from hashlib import sha256
 from typing import Final, TypeAlias
 from urllib.parse import parse_qsl, quote, unquote_to_bytes
@@ -105,7 +106,7 @@ class SignatureV4:
                 why = "The request has headers that aren't signed."
                 raise S3Error("AccessDenied", why, HeadersNotSigned=", ".join(unsigned))
         lines = [
-            canonical_query([pair for pair in query if pair[0] != "X-Amz-Signature"]),
+            canonical_query([pair for pair in query if pair[0] != "X-Amz-Signature"]) if query else "",
             *[f"{name}:{_trimmed(headers.get(name, ''))}" for name in names],
             "",
             self._signed_headers,
@@ -253,7 +254,7 @@ def headers_in_query(request: Request) -> dict[str, str]:
 
 def _header_v4(request: Request, text: str, now: float) -> SignatureV4:
     code = "AuthorizationHeaderMalformed"
-    parts = dict(part.strip().partition("=")[::2] for part in text.split(","))
+    parts = dict([part.strip().partition("=")[::2] for part in text.split(",")])
     if parts.keys() != {"Credential", "SignedHeaders", "Signature"}:
         raise S3Error(code, "Authorization must have Credential, SignedHeaders and Signature, separated by commas.")
     timestamp = _checked_time(request, now)
@@ -335,6 +336,7 @@ def _checked_time(request: Request, now: float) -> str:
     return re.sub("[-:]", "", _iso(signed_at)) if exact is None else text
 
 
+@lru_cache(maxsize=16)
 def _parse_timestamp(text: str) -> float | None:
     try:
         return datetime.fromisoformat(text).timestamp() if _is_timestamp(text) else None

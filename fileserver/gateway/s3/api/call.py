@@ -116,6 +116,10 @@ class S3Call:
         """Return the rules of a bucket. They are up to date only if this request has had a reply from the server."""
         return self._rule_cache.get(self.sender, location.marker)
 
+    def has_rules(self) -> bool:
+        """Return whether the cluster has any rules. See `rules` for when to call this."""
+        return self._rule_cache.generation() != 0
+
     def settings(self) -> Awaitable[BucketSettings]:
         """Return the present settings of the target's bucket, whoever asks. Show them only to admins."""
         return self.sender.session.ask(GetBucket(self.target.marker, is_for_gateway=True), BucketSettings)

@@ -52,7 +52,7 @@ async def _read_beginning(call: S3Call, start: int, length: int) -> tuple[Excerp
         if await _is_publicly_missing(call):
             raise target.no_such_key() from None
         raise
-    if not (await call.rules(target)).affect(target.name):
+    if not call.has_rules() or not (await call.rules(target)).affect(target.name):
         return excerpt, None
     try:
         version = await versions.find_version(call, target.name, excerpt.file.version)

@@ -12,6 +12,7 @@ import secrets
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
+from functools import partial
 from itertools import pairwise
 from typing import Final, NamedTuple
 from xml.etree.ElementTree import Element
@@ -192,7 +193,7 @@ async def upload_part(call: S3Call) -> Response:
         scheme = scheme_of(upload)
         if scheme is not None and (algorithm := payload.verifier.ensure_checksum(scheme.algorithm)) != scheme.algorithm:
             raise _wrong_algorithm(scheme, algorithm)
-        part = PutPart(upload.name, upload.id, part_number, b"", size_max)
+        part = partial(PutPart, upload.name, upload.id, part_number, size_max=size_max)
         await payload.send(part, lambda: _part_attributes(payload.md5, payload.checksum))
     checksum = payload.checksum
     headers = {checksums.HEADER_PREFIX + checksum[0]: checksum[1]} if checksum else {}

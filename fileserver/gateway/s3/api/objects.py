@@ -52,9 +52,10 @@ async def put_object(call: S3Call) -> Response:
     with call.content() as payload:
         if algorithm := _requested_algorithm(call):
             payload.verifier.ensure_checksum(algorithm)
-        result = await write_conditionally(call, partial(payload.send, Write(call.target.name, b""), describe))
-    stored = dict([payload.checksum] if payload.checksum else ())
-    headers = {"ETag": f'"{payload.md5.hex()}"', **metadata.checksum_headers(stored)}
+        result = await write_conditionally(call, partial(payload.send, partial(Write, call.target.name), describe))
+    headers = {"ETag": f'"{payload.md5.hex()}"'}
+    if payload.checksum:
+        headers |= metadata.checksum_headers(dict([payload.checksum]))
     return Response(200, headers | await versions.written_headers(call, result))
 
 

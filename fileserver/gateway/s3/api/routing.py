@@ -130,6 +130,7 @@ _GUARDED_HEADERS: Final = re.compile(
     "|(copy-source-)?server-side-encryption|(source-)?expected-bucket-owner)"
 )
 """The beginnings of the other headers that ask for a condition, a protection or a feature."""
+_is_guarded_or_stored: Final = re.compile(f"{_GUARDED_HEADERS.pattern}|{_STORED_HEADERS.pattern}").match
 _DEFAULTS: Final = {
     "x-amz-expected-bucket-owner": (OWNER_ID,),
     "x-amz-grant-full-control": (f"id={OWNER_ID}", f'id="{OWNER_ID}"'),
@@ -168,8 +169,9 @@ def handler_for(call: S3Call) -> Handler:
     ):
         raise invalid_argument("versionId", call.query["versionId"], "This operation doesn't accept a version id.")
     is_storing = request.method in ("PUT", "POST")
-    for name, value in request.headers.items():
-        if (_GUARDED_HEADERS.match(name) or (is_storing and _STORED_HEADERS.match(name))) and name not in route.headers:
+    for name in filter(_is_guarded_or_stored if is_storing else _GUARDED_HEADERS.match, request.headers):
+        if name not in route.headers:
+            value = request.headers[name]
             is_default = value.lower() in _DEFAULTS.get(name, ()) or (not value and "if-" not in name)
             if not is_default:
                 raise S3Error("NotImplemented", f"The header {name} isn't supported in this request.", Header=name)

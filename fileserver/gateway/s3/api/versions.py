@@ -176,6 +176,8 @@ async def version_headers(call: S3Call, version: Version) -> dict[str, str]:
 
 async def written_headers(call: S3Call, result: Reply) -> dict[str, str]:
     """Return the headers for the version that a change has just given the target. As at Amazon, null isn't named."""
+    if not call.has_rules():
+        return {}
     name, headers = call.target.name, {}
     with suppress(ClientError):  # The change has been made, so the request must not fail any more.
         if (rules := await call.rules(call.target)).affect(name):

@@ -29,14 +29,14 @@ BUSY = b"ERR_BUSY 60 too many changes\r\n"
 DENIED = b"ERR_DENIED sign in first\r\n"
 
 
-def connecting_to(reply_to, servers):
+def connecting_to(reply_to, servers, status=b"{}"):
     """Return a function that connects to a script. A reply that doesn't end its line is the last on its connection."""
 
     async def serve(sock):
         reader, writer = await asyncio.open_connection(sock=sock)
         try:
             async for line in reader:
-                reply = b"STATUS 2\r\n{}\r\n" if line.startswith(b"status") else reply_to(line)
+                reply = b"STATUS %d\r\n%b\r\n" % (len(status), status) if line.startswith(b"status") else reply_to(line)
                 writer.write(reply or b"")
                 if reply is not None and not reply.endswith(b"\n"):
                     break
@@ -163,6 +163,33 @@ def test_strangers_can_have_only_so_many_public_downloads(monkeypatch, is_only_p
         return found
 
     assert asyncio.run(download_without_reading()) == statuses
+
+
+@pytest.mark.parametrize(
+    ("cluster_version", "expected"), [(2, [b"begin", b"check-some", b"write", b"commit"]), (3, [b"put-object"])]
+)
+def test_a_small_put_is_one_request_if_the_server_knows_it(cluster_version, expected):
+    words = []
+
+    def reply_to(line):
+        found = [word for word in line.split() if word in (*expected, b"act-as")]
+        words.extend(found)
+        return b"OK 1\r\n" if found else None
+
+    async def put():
+        status = b'{"cluster_version": %d}' % cluster_version
+        sessions, pieces = s3_sessions(CONFIG, connecting_to(reply_to, [], status)), iter([b"x", b""])
+        api = S3Api(CONFIG, sessions, Guard(Origins(CONFIG), sessions.status))
+
+        async def receive():
+            return next(pieces)
+
+        response = await api.handle(Request("PUT", b"/b/k", b"", {"content-length": "1"}, receive, has_arrived=True))
+        sessions.close()
+        return response.status
+
+    assert asyncio.run(put()) == 200
+    assert words == [b"act-as", *expected]
 
 
 def test_a_download_fails_if_the_server_cannot_read_on():
