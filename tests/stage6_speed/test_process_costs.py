@@ -91,8 +91,8 @@ CASES = {
     "64 reads through a follower": Case(
         read, 64, Limits(4_450, 3, 3, 66, 66, 0), Limits(640, 3, 3, 3, 3, 0), at_follower=True
     ),
-    "one S3 put": Case(s3_put, 1, Limits(1_100, 3, 3, 3, 3, 1), Limits(480, 1, 1, 1, 1, 1)),
-    "64 S3 puts": Case(s3_put, 64, Limits(20_000, 3, 3, 66, 66, 1), Limits(4_300, 1, 1, 1, 1, 1)),
+    "one S3 put": Case(s3_put, 1, Limits(1_000, 3, 3, 3, 3, 1), Limits(440, 1, 1, 1, 1, 1)),
+    "64 S3 puts": Case(s3_put, 64, Limits(10_200, 3, 3, 66, 66, 1), Limits(2_200, 1, 1, 1, 1, 1)),
     "64 named writes": Case(named_write, 64, Limits(5_900, 3, 3, 66, 66, 1), Limits(950, 1, 1, 1, 1, 1)),
     "64 named writes of a user": Case(
         named_write, 64, Limits(6_000, 3, 3, 66, 66, 1), Limits(1_000, 1, 1, 1, 1, 1), is_signed_in=True
