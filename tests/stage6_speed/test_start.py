@@ -72,6 +72,12 @@ def test_an_everyday_command_loads_little(server: Address, line: str, modules_ma
     check(FS, ["fs", *line.split()], {"QUINTET_SERVERS": str(server)}, modules_max)
 
 
+def test_finding_the_cluster_of_a_local_server_does_not_load_the_server() -> None:
+    code = "import sys, fileserver.server.directory.members_file; print(*sys.modules)"
+    modules = subprocess.check_output([sys.executable, "-c", code], text=True, timeout=120).split()
+    assert {"raftnode.node", "statemachine.raft", *SLOW}.intersection(modules) == set()
+
+
 def test_the_client_loads_little() -> None:
     check("import fileserver.client", [], {}, 81)
 

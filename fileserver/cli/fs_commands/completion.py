@@ -15,7 +15,6 @@ from typing import Final
 
 import click
 from click.core import ParameterSource
-from click.shell_completion import ShellComplete, split_arg_string
 
 from fileserver.cli.fs_commands.connection import connected
 from fileserver.cli.fs_commands.spelling import with_spaces
@@ -103,6 +102,8 @@ def completion(shell: str) -> None:
 @click.pass_context
 def complete(context: click.Context, line: str, bash_word: str | None) -> None:
     """Print "local" or "words", and then the candidates for the last word of a command line."""
+    from click.shell_completion import ShellComplete  # noqa: PLC0415 - it takes time, and few need it
+
     *words, incomplete = _split(line)
     program = context.find_root()
     arguments = [os.path.expanduser(each) for each in words[1:]]
@@ -115,6 +116,8 @@ def complete(context: click.Context, line: str, bash_word: str | None) -> None:
 
 
 def _split(line: str) -> list[str]:
+    from click.shell_completion import split_arg_string  # noqa: PLC0415 - it takes time, and few need it
+
     *words, last = split_arg_string(line + _CURSOR)
     return [*words, last.removesuffix(_CURSOR)]
 

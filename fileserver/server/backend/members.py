@@ -16,9 +16,7 @@ from typing import Any
 
 import attrs
 
-from fileserver.config import ClusterConfig, ConfigError, ServerConfig, parse_servers
-from raftnode.node.node import Node
-from raftnode.node.peer_status import PeerStatus
+from fileserver.config import ConfigError, ServerConfig, parse_servers
 from statemachine.interface.configuration import Configuration
 
 
@@ -82,24 +80,3 @@ def _list(key: str, value: object) -> list[object]:
     if not isinstance(value, list):
         raise ConfigError(key, "must be a list of servers")
     return value
-
-
-def status_of_members(node: Node, config: ClusterConfig) -> list[dict[str, object]]:
-    """Return what the status of this server says about each member."""
-    raft = node.raft
-    present = raft.configuration
-    return [
-        {
-            "id": server.server_id,
-            "client": str(server.client),
-            "peer": str(server.peer),
-            "http": str(server.http),
-            "memcached": None if server.memcached is None else str(server.memcached),
-            "s3": None if server.s3 is None else str(server.s3),
-            "voter": server.server_id in present.electors,
-            "wanted": server.server_id in present.wanted,
-            "supported_version": node.supported_version(server.server_id),
-            **attrs.asdict(PeerStatus.as_seen_by(raft, server.server_id)),
-        }
-        for server in map(config.completed, members_of(present).values())
-    ]

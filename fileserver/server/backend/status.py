@@ -5,11 +5,13 @@ from __future__ import annotations
 import math
 from collections.abc import Mapping, Sequence
 
+import attrs
+
 from fileserver import __version__
 from fileserver.build import build_id
 from fileserver.config import ClusterConfig
 from fileserver.model.errors import IMPORTING, Explained, NotApplied, Reason
-from fileserver.server.backend.members import status_of_members
+from fileserver.server.backend.members import members_of
 from fileserver.server.backend.unavailability import election_obstacle
 from fileserver.server.blobs.blob_store import BlobStore
 from fileserver.server.resources.disk_usage import DiskUsage
@@ -18,6 +20,7 @@ from fileserver.server.service.answer_times import AnswerTimes
 from fileserver.store.store import Store
 from raftnode.histogram import Histogram
 from raftnode.node.node import Node
+from raftnode.node.peer_status import PeerStatus
 from statemachine.raft import Raft
 from statemachine.roles.role import Role
 
@@ -33,7 +36,7 @@ def status_of(
 ) -> Mapping[str, object]:
     """Return the values, ready for JSON. ``clock_us`` is the cluster clock as this server extrapolates it."""
     raft = node.raft
-    failure, servers = _failure(node, store, blobs), status_of_members(node, config)
+    failure, servers = _failure(node, store, blobs), _status_of_members(node, config)
     return {
         "id": raft.server_id,
         "cluster": config.cluster,
@@ -140,3 +143,24 @@ def _role(raft: Raft) -> str:
     if raft.server_id not in raft.configuration.electors:
         return "learner"
     return "candidate" if raft.role is Role.PRE_CANDIDATE else raft.role.value
+
+
+def _status_of_members(node: Node, config: ClusterConfig) -> list[dict[str, object]]:
+    """Return what the status of this server says about each member."""
+    raft = node.raft
+    present = raft.configuration
+    return [
+        {
+            "id": server.server_id,
+            "client": str(server.client),
+            "peer": str(server.peer),
+            "http": str(server.http),
+            "memcached": None if server.memcached is None else str(server.memcached),
+            "s3": None if server.s3 is None else str(server.s3),
+            "voter": server.server_id in present.electors,
+            "wanted": server.server_id in present.wanted,
+            "supported_version": node.supported_version(server.server_id),
+            **attrs.asdict(PeerStatus.as_seen_by(raft, server.server_id)),
+        }
+        for server in map(config.completed, members_of(present).values())
+    ]
