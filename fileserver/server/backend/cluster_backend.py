@@ -116,9 +116,10 @@ class ClusterBackend:
         """Fail the requests that have waited too long; return whether any request was waiting."""
         self._clock.check_availability()
         self._uploads.check()
-        if not (self._changes.gathering or self._changes.in_flight or self._queries.waiting or self._clock_waiters.heap):
+        changes = self._changes
+        if not (changes.gathering or changes.in_flight or self._queries.waiting or self._clock_waiters.heap):
             return False
-        self._changes.give_up_late()
+        changes.give_up_late()
         self._queries.give_up_late()
         self._clock_waiters.give_up(self._clock.now_us(), self._clock.timed_out())
         return True
