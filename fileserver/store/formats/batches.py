@@ -351,11 +351,15 @@ def _decode_rows(encoded: bytes, read: _Read, cluster_version: int) -> list[Prop
             None if once is None else RequestId(*once),
             is_transaction is True,
             None if author is None else Author(*author),
-            None if staged is None else Staged(staged[0], tuple(staged[1])),
+            None if staged is None else _decode_staged(*staged),
         )
         check_proposal(proposal, cluster_version)
         proposals.append(proposal)
     return proposals
+
+
+def _decode_staged(number: Any, sizes: Any) -> Staged:
+    return Staged(number, tuple(sizes))
 
 
 def _decode_command(row: Any, read: _Read) -> Command:
