@@ -13,12 +13,10 @@ from fileserver.lab.simulation.checks.requests import unescaped
 from fileserver.lab.simulation.clients.keeping_client import KeepingClient
 from fileserver.lab.simulation.clients.line_client import described
 from fileserver.lab.simulation.clients.scripted_client import Script
-from fileserver.lab.simulation.cluster.server import AnyConnection, SimulatedServer
-from fileserver.model.users import WITHOUT_USERS
+from fileserver.lab.simulation.cluster.server import STRANGER, AnyConnection, SimulatedServer
 
 WEIGHTS = {"set-bucket": 2, "tag": 2, "get-bucket": 1, "info": 4, "list": 2, "earlier": 2}
-_AS_STRANGER = b"act-as stranger %d\r\n" % WITHOUT_USERS
-"""All other simulated clients may read everything. This credential has no permissions once there are users."""
+_AS_STRANGER = b"act-as %b %d\r\n" % (STRANGER.name, STRANGER.credential)
 
 
 class PublishingClient(KeepingClient):

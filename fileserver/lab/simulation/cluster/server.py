@@ -27,7 +27,7 @@ from fileserver.lab.simulation.cluster.simulated_time import Action, WallClock
 from fileserver.lab.simulation.environment import Cluster, Environment, config_of
 from fileserver.lab.simulation.options import RunOptions
 from fileserver.model.commands import Proposal, Result
-from fileserver.model.users import ANONYMOUS
+from fileserver.model.users import ANONYMOUS, NO_RIGHTS, WITHOUT_USERS, Author, Rights
 from fileserver.server.backend.cluster_backend import ClusterBackend
 from fileserver.server.backend.machine import EARLIER, SUPPORTED, StoreMachine
 from fileserver.server.backend.members import configuration_of
@@ -42,6 +42,7 @@ from fileserver.server.resources.pruner import pruner_for
 from fileserver.server.resources.reclaimer import Reclaimer
 from fileserver.server.service.access import AccessControl
 from fileserver.server.service.batches import ChangeBatch
+from fileserver.server.service.caller import Caller
 from fileserver.server.service.service import Service
 from fileserver.store.files.history import History
 from fileserver.store.formats.batches import Payload, blobs_in
@@ -75,11 +76,21 @@ REPLY_LATENCY_US = 200
 RESULT_BYTES_MAX = 200
 """The size of a result in a snapshot, however large the files are."""
 OPERATOR_TOKEN = b"operators-token"
+STRANGER = Author(b"stranger", WITHOUT_USERS)
 AS_OPERATOR = b"auth operator %b\r\n" % OPERATOR_TOKEN
 TICK_US = 1_000_000
 STARVED_TICKS = 5
 """A scheduler that stays busy for longer is starving a client: no simulated workload takes this long."""
 AnyConnection: TypeAlias = Conversation[Any]
+
+
+class _AccessWithStranger(AccessControl):
+    """Knows a client that ``anyone`` doesn't stand for, since simulated clusters let that user read everything."""
+
+    def rights(self, caller: Caller) -> Rights:
+        """Give the stranger no permissions once there are users, without taking its credential for a revoked one."""
+        rights = super().rights(caller)
+        return Rights.of(()) if rights is NO_RIGHTS and caller.author == STRANGER else rights
 
 
 class _StrictLine(LineConversation):
@@ -602,7 +613,7 @@ class SimulatedServer:
         self._updated.clear()
         self._clients.clear()
         self._busy_ticks = 0
-        access = AccessControl(self.store, OPERATOR_TOKEN)
+        access = _AccessWithStranger(self.store, OPERATOR_TOKEN)
         self.service = Service(
             self.backend,
             self.runtime.now_us,
