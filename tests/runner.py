@@ -51,6 +51,7 @@ QUICK = (
 )
 """A single server with all its protocols, Raft, and a cluster of real processes that are killed."""
 COVERED = (
+    "tests/stage1_fileserver/server/service/test_buckets.py",
     "tests/stage1_fileserver/server/service/test_dumps.py",
     "tests/stage1_fileserver/server/service/test_folders.py",
     "tests/stage1_fileserver/server/service/test_multipart.py",
@@ -63,6 +64,7 @@ COVERED = (
     "tests/stage1_fileserver/server/blobs",
     "tests/stage1_fileserver/server/frontends/memcached",
     "tests/stage1_fileserver/server/frontends/test_output.py",
+    "tests/stage1_fileserver/gateway/s3/test_forms.py",
     "tests/stage1_fileserver/gateway/s3/test_integrity.py",
     "tests/stage1_fileserver/gateway/s3/test_signatures.py",
     "tests/stage1_fileserver/model",
