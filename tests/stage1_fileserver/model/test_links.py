@@ -7,7 +7,7 @@ from datetime import UTC, datetime
 from urllib.parse import parse_qs, urlsplit
 
 import pytest
-from hypothesis import given
+from hypothesis import example, given
 from hypothesis import strategies as st
 
 from fileserver.model.files import Attributes
@@ -42,6 +42,7 @@ def test_what_is_no_endpoint(url: str) -> None:
 
 
 @given(st.text("aZ09.:[]-_/ß²٣\n", max_size=12))
+@example("²")
 def test_any_text_is_refused_or_has_one_spelling(rest: str) -> None:
     endpoints = []
     with suppress(ValueError):
