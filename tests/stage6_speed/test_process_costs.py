@@ -5,7 +5,7 @@ is suspended while its clients send, so their requests form one batch however bu
 can only add to the counts, so the cheapest of several measurements is compared with the limits.
 
 The limits for calls are about a fifth above today's counts. Lower them after a gain. Raise them only for a feature that
-is worth slowing down every request.
+is worth slowing down every request, and give the reason in the commit.
 """
 
 from __future__ import annotations
@@ -81,21 +81,21 @@ class Case:
 
 CASES = {
     # The limits are for calls, turns, polls, receives, sends and flushes.
-    "one write": Case(write, 1, Limits(1_000, 3, 3, 3, 3, 1), Limits(430, 1, 1, 1, 1, 1)),
-    "one read": Case(read, 1, Limits(680, 3, 3, 3, 3, 0), Limits(200, 1, 1, 1, 1, 0)),
-    "64 writes": Case(write, 64, Limits(5_700, 3, 3, 66, 66, 1), Limits(600, 1, 1, 1, 1, 1)),
-    "64 reads": Case(read, 64, Limits(4_450, 3, 3, 66, 66, 0), Limits(200, 1, 1, 1, 1, 0)),
+    "one write": Case(write, 1, Limits(800, 3, 3, 3, 3, 1), Limits(360, 1, 1, 1, 1, 1)),
+    "one read": Case(read, 1, Limits(490, 3, 3, 3, 3, 0), Limits(145, 1, 1, 1, 1, 0)),
+    "64 writes": Case(write, 64, Limits(4_600, 3, 3, 66, 66, 1), Limits(530, 1, 1, 1, 1, 1)),
+    "64 reads": Case(read, 64, Limits(3_200, 3, 3, 66, 66, 0), Limits(145, 1, 1, 1, 1, 0)),
     "64 writes through a follower": Case(
-        write, 64, Limits(5_600, 3, 3, 66, 66, 1), Limits(1_150, 3, 3, 3, 3, 1), at_follower=True
+        write, 64, Limits(4_550, 3, 3, 66, 66, 1), Limits(950, 3, 3, 3, 3, 1), at_follower=True
     ),
     "64 reads through a follower": Case(
-        read, 64, Limits(4_450, 3, 3, 66, 66, 0), Limits(640, 3, 3, 3, 3, 0), at_follower=True
+        read, 64, Limits(3_200, 3, 3, 66, 66, 0), Limits(440, 3, 3, 3, 3, 0), at_follower=True
     ),
-    "one S3 put": Case(s3_put, 1, Limits(1_000, 3, 3, 3, 3, 1), Limits(440, 1, 1, 1, 1, 1)),
+    "one S3 put": Case(s3_put, 1, Limits(940, 3, 3, 3, 3, 1), Limits(420, 1, 1, 1, 1, 1)),
     "64 S3 puts": Case(s3_put, 64, Limits(10_200, 3, 3, 66, 66, 1), Limits(2_200, 1, 1, 1, 1, 1)),
-    "64 named writes": Case(named_write, 64, Limits(5_900, 3, 3, 66, 66, 1), Limits(950, 1, 1, 1, 1, 1)),
+    "64 named writes": Case(named_write, 64, Limits(4_900, 3, 3, 66, 66, 1), Limits(840, 1, 1, 1, 1, 1)),
     "64 named writes of a user": Case(
-        named_write, 64, Limits(6_000, 3, 3, 66, 66, 1), Limits(1_000, 1, 1, 1, 1, 1), is_signed_in=True
+        named_write, 64, Limits(5_000, 3, 3, 66, 66, 1), Limits(930, 1, 1, 1, 1, 1), is_signed_in=True
     ),
 }
 
