@@ -13,6 +13,7 @@ from random import Random
 from types import SimpleNamespace
 from typing import IO
 
+import attrs
 import pytest
 from hypothesis import settings
 
@@ -55,6 +56,14 @@ def pytest_collection() -> Iterator[None]:
         gc.freeze()
         gc.set_threshold(10_000)  # Simulations make many objects that live for a short time.
         gc.enable()
+
+
+def pytest_collection_finish() -> None:
+    """Generate the model's methods now. Otherwise counts of lines and memory would depend on the order of the tests."""
+    for name, module in [*sys.modules.items()]:
+        for member in [*vars(module).values()] if name.startswith("fileserver.") else ():
+            if isinstance(member, type):
+                attrs.has(member)
 
 
 def _wait_for_the_first_worker(lock: IO[str]) -> None:
