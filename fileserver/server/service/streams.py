@@ -51,8 +51,8 @@ COLLECTED_MAX: Final = 4
 DUMPS_MAX: Final = 4
 SAVED_BYTES_MAX: Final = 1 << 30
 """How much memory all dumps together may take for old content."""
-_LOG_PAGE_ITEMS: Final = PAGE_ITEMS // 2
-"""An event takes about twice as long as a file."""
+_HALF_PAGE_ITEMS: Final = PAGE_ITEMS // 2
+"""An event, or a file with its content, takes about twice as long as a listed file."""
 _DETAILS_COST: Final = 4
 """How many times as long a file takes in JSON."""
 _METADATA_BYTES_PER_COST: Final = 100
@@ -190,8 +190,8 @@ class Streams:
             return Gone(oldest)
         start, end = query.first or oldest, min(query.last or store.version, store.version) + 1
         # A log of several pages needs a copy, since the history moves on. Most of the copy is shared.
-        events = (store.history if end - start < _LOG_PAGE_ITEMS else store.history.copy()).changes(start, end)
-        while page := [*islice(events, _LOG_PAGE_ITEMS)]:
+        events = (store.history if end - start < _HALF_PAGE_ITEMS else store.history.copy()).changes(start, end)
+        while page := [*islice(events, _HALF_PAGE_ITEMS)]:
             caller.account.cost += 2 * ITEM_COST * len(page)
             yield EventPage([event for event in page if event.name.startswith(prefixes)], clock_us)
         return None
@@ -210,9 +210,9 @@ class Streams:
             count = sum(map(store.count, prefixes)) + settings.rows
             yield DumpHead(store.version, count, settings.encode() if query.with_settings else b"")
             while view in self._dumps and (
-                files := view.next_slice(PAGE_ITEMS, PAGE_BYTES) or kept.next_slice(PAGE_ITEMS // 2, PAGE_BYTES)
+                files := view.next_slice(_HALF_PAGE_ITEMS, PAGE_BYTES) or kept.next_slice(_HALF_PAGE_ITEMS, PAGE_BYTES)
             ):
-                caller.account.cost += ITEM_COST * len(files)
+                caller.account.cost += 2 * ITEM_COST * len(files)
                 readable = (yield from self._without_lost(caller, files)) if query.skips_lost else files
                 yield from self._pages(caller, query, FilePage(readable, clock_us))
             if view not in self._dumps:
