@@ -45,6 +45,10 @@ class Scenario:
     """Code that uses what the example has defined."""
 
 
+WITH_BUCKET = """import boto3
+keys = {"aws_access_key_id": "any", "aws_secret_access_key": "any"}
+s3 = boto3.client("s3", "us-east-1", endpoint_url=client.status()["s3_url"], **keys)
+s3.create_bucket(Bucket="site")"""
 SCENARIOS = {
     ("README.md", '"greeting"'): Scenario(before={"greeting": "good day"}, prints="b'good day'"),
     ("client.md", '"counter"'): Scenario(before={"counter": "4"}, prints="b'5'"),
@@ -77,6 +81,14 @@ SCENARIOS = {
         given="await client.write('scheduler', 'host-a', expires_in_seconds=600)",
         prints="send the jobs to host-a",
         is_endless=True,
+    ),
+    ("s3-web.md", "put_bucket_cors"): Scenario(
+        given=WITH_BUCKET, then="print(s3.get_bucket_cors(Bucket='site')['CORSRules'])", prints="https://app.example"
+    ),
+    ("s3-web.md", "generate_presigned_post"): Scenario(
+        given=WITH_BUCKET,
+        then="import urllib3; urllib3.request('POST', form['url'], fields=form['fields'] | {'file': ('a.txt', 'hi')})",
+        after={"site/uploads/a.txt": "hi"},
     ),
     ("security.md", "TlsFiles"): Scenario(then="print(client.write('a', 'x'))", prints="1"),
     ("transactions.md", "def move"): Scenario(
@@ -142,7 +154,9 @@ def test_example(page, code, request, tmp_path):
     (tmp_path / "example.py").write_text(program_of(code, scenario, cluster))
     module = ["pytest", "-p", "fileserver.pytest_plugin", "example.py"] if "def test_" in code else ["example"]
     # Only a new process shows that an example imports every submodule that it uses.
-    environment = os.environ | {"PYTHONUNBUFFERED": "1"} | effort(FORKED, thorough={})
+    environment = (
+        os.environ | {"PYTHONUNBUFFERED": "1", "AWS_EC2_METADATA_DISABLED": "true"} | effort(FORKED, thorough={})
+    )
     with Client(cluster.servers, tls=cluster.tls) as client:
         for file in client.list():
             client.delete(file.name)
