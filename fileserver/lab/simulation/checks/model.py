@@ -301,11 +301,12 @@ class FilesModel:
         return Applied(index, proposal, outcome, client, is_repetition=known is not None)
 
     def _denial(self, credential: int, proposal: Proposal) -> Outcome | None:
-        """Return the outcome if the client lacks a permission. All may read, and only the operator administers."""
+        """Return the outcome if the client lacks a permission. Valid clients may read; the operator administers."""
         for position, command in enumerate(proposal.commands):
             needs_admin = isinstance(command, c.SetRule | c.Purge | c.DeleteVersion | c.SetBucket)
             may_write = all(self.users.may_write(self._client, credential, name) for name in _written_by(command))
-            if not may_write or (needs_admin and not self.users.may_administer(credential)):
+            may_check = not isinstance(command, c.CheckPrefix) or self.users.is_known(self._client, credential)
+            if not (may_write and may_check) or (needs_admin and not self.users.may_administer(credential)):
                 return Aborted(DENIED, position) if proposal.is_transaction else DENIED
         return None
 
