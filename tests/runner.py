@@ -13,7 +13,7 @@ import sys
 import time
 import tomllib
 from collections.abc import Iterable
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import ThreadPoolExecutor, wait
 from contextlib import ExitStack
 from functools import partial
 from pathlib import Path
@@ -109,7 +109,9 @@ class Step(NamedTuple):
     """A module and its arguments."""
     is_thorough: bool = False
     is_in_background: bool = False
-    """Whether the next steps run meanwhile, because this one uses only one processor."""
+    """Whether the other steps run meanwhile. This one has a low priority, and uses the time in which they wait."""
+    is_alone: bool = False
+    """Whether it waits for the steps in the background, because it measures time."""
 
 
 def main(arguments: list[str] | None = None) -> int:
@@ -173,8 +175,8 @@ def evidence_steps(workers: int, pytest_options: list[str]) -> list[Step]:
     simulation = ["fileserver.cli", "simulate", "--seeds", str(SEEDS), "--jobs", str(workers)]
     return [
         Step("pytest: evidence", pytest(workers, *files, *ignored(ALONE), *pytest_options), is_thorough=True),
-        Step("measurements", pytest(1, *ALONE, *pytest_options), is_thorough=True),
-        Step(f"simulation of {SEEDS} seeds", simulation),
+        Step("measurements", pytest(1, *ALONE, *pytest_options), is_thorough=True, is_alone=True),
+        Step(f"simulation of {SEEDS} seeds", simulation, is_in_background=True),
     ]
 
 
@@ -236,17 +238,18 @@ def run_all(steps: list[Step], seconds_max: float) -> int:
         started_at = time.monotonic()
         with NamedTemporaryFile() as report:
             reporting = [f"--junit-xml={report.name}"] if step.command[0] == "pytest" else []
-            command = [sys.executable, "-m", *step.command, *reporting]
+            command = [*["nice"] * step.is_in_background, sys.executable, "-m", *step.command, *reporting]
             status = run_with_limit(command, seconds_max, env=environment, stdout=output, stderr=output)
             return step.title, status, time.monotonic() - started_at, failures_in(report.read())
 
     outcomes, background = [], []
     with ExitStack() as files, ThreadPoolExecutor() as threads:
-        for step in steps:
+        for step in sorted(steps, key=lambda step: not step.is_in_background):
             if step.is_in_background:
                 output = files.enter_context(TemporaryFile("w+"))
                 background.append((step, output, threads.submit(run, step, output)))
             else:
+                wait([outcome for _, _, outcome in background if step.is_alone])
                 print(f"\n=== {step.title}", flush=True)
                 outcomes.append(run(step))
         for step, output, outcome in background:

@@ -48,7 +48,7 @@ class DeposedLeaderObeyed(BuggyServer):
     """A leader that was cut off overwrites changes that its successor acknowledged."""
 
     conditions = "faults=partition fault-pause-us=1000000 think-us=100000"
-    first_seed = 8
+    first_seed = 12
 
     def receives(self, message: PeerMessage) -> Iterable[PeerMessage]:
         """Take entries of every earlier term for those of the present one."""
