@@ -22,11 +22,11 @@ from fileserver.client.errors import (
 from fileserver.client.session import expect, versions_in
 from fileserver.gateway.http.messages import Response
 from fileserver.gateway.s3 import tags, xml
-from fileserver.gateway.s3.api import acls, tagging
 from fileserver.gateway.s3.api.call import OWNER, S3Call, number, xml_response
 from fileserver.gateway.s3.api.conditions import attempts
 from fileserver.gateway.s3.api.listings import key_in_token, list_page, token_for
 from fileserver.gateway.s3.api.metadata import xml_date
+from fileserver.gateway.s3.api.subresources import acls, tagging
 from fileserver.gateway.s3.bucket_rules import BucketRules
 from fileserver.gateway.s3.errors import S3Error
 from fileserver.model.answers import UploadList

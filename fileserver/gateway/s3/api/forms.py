@@ -14,10 +14,10 @@ import attrs
 
 from fileserver.gateway.http.messages import Response
 from fileserver.gateway.s3 import checksums, tags, xml
-from fileserver.gateway.s3.api import acls
 from fileserver.gateway.s3.api.call import Location, S3Call, invalid_argument
 from fileserver.gateway.s3.api.metadata import CONTENT_HEADERS
 from fileserver.gateway.s3.api.routing import handler_for
+from fileserver.gateway.s3.api.subresources import acls
 from fileserver.gateway.s3.errors import S3Error
 from fileserver.gateway.s3.form_data import OVERHEAD_BYTES_MAX, Form
 from fileserver.gateway.s3.form_policy import FormPolicy

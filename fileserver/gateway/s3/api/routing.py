@@ -11,26 +11,20 @@ from fileserver.gateway.http.conditions import HEADERS as CONDITION_HEADERS
 from fileserver.gateway.http.messages import Request, Response
 from fileserver.gateway.s3 import tags
 from fileserver.gateway.s3.api import (
-    acls,
     buckets,
-    cors,
     deletions,
     downloads,
-    lifecycle,
     links,
     listings,
     multipart,
     multipart_listings,
     objects,
-    public_access,
-    settings,
-    tagging,
     version_listings,
-    versioning,
     versions,
 )
 from fileserver.gateway.s3.api.call import OWNER_ID, Location, S3Call, invalid_argument
 from fileserver.gateway.s3.api.conditions import COPY_SOURCE
+from fileserver.gateway.s3.api.subresources import acls, cors, lifecycle, public_access, settings, tagging, versioning
 from fileserver.gateway.s3.errors import S3Error
 from fileserver.model.keeping.kept import NULL_ID
 from fileserver.model.links import PATH_PARAMETER

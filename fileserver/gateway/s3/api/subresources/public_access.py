@@ -10,8 +10,13 @@ import attrs
 from fileserver.client.errors import DeniedError
 from fileserver.gateway.http.messages import Response
 from fileserver.gateway.s3 import policies, xml
-from fileserver.gateway.s3.api.bucket_settings import change_settings, delete_document, read_document, with_document
 from fileserver.gateway.s3.api.call import S3Call, xml_response
+from fileserver.gateway.s3.api.subresources.bucket_settings import (
+    change_settings,
+    delete_document,
+    read_document,
+    with_document,
+)
 from fileserver.gateway.s3.errors import S3Error
 from fileserver.model.buckets import BucketSettings
 

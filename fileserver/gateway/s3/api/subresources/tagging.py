@@ -11,10 +11,15 @@ from fileserver.client.session import expect
 from fileserver.gateway.http.messages import Response
 from fileserver.gateway.s3 import tags
 from fileserver.gateway.s3.api import versions
-from fileserver.gateway.s3.api.bucket_settings import change_settings, delete_document, read_document, with_document
 from fileserver.gateway.s3.api.call import S3Call, xml_response
 from fileserver.gateway.s3.api.conditions import attempts
 from fileserver.gateway.s3.api.metadata import tags_of
+from fileserver.gateway.s3.api.subresources.bucket_settings import (
+    change_settings,
+    delete_document,
+    read_document,
+    with_document,
+)
 from fileserver.model.commands import ANY_VERSION, SetTags
 from fileserver.model.files import File
 from fileserver.model.keeping.kept import Version

@@ -5,8 +5,13 @@ from __future__ import annotations
 from functools import partial
 
 from fileserver.gateway.http.messages import Response
-from fileserver.gateway.s3.api.bucket_settings import change_settings, delete_document, read_document, with_document
 from fileserver.gateway.s3.api.call import S3Call
+from fileserver.gateway.s3.api.subresources.bucket_settings import (
+    change_settings,
+    delete_document,
+    read_document,
+    with_document,
+)
 from fileserver.gateway.s3.cors_rules import NAME, ROOT, document_for
 
 

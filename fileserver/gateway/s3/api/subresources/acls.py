@@ -12,10 +12,15 @@ from xml.etree.ElementTree import Element
 
 from fileserver.gateway.http.messages import Response
 from fileserver.gateway.s3 import xml
-from fileserver.gateway.s3.api.bucket_settings import change_settings, delete_document, read_document, with_document
 from fileserver.gateway.s3.api.call import OWNER, OWNER_ID, S3Call, xml_response
-from fileserver.gateway.s3.api.public_access import BLOCK_ACLS, IGNORE_ACLS, flags_in
-from fileserver.gateway.s3.api.settings import confirm, require_target
+from fileserver.gateway.s3.api.subresources.bucket_settings import (
+    change_settings,
+    delete_document,
+    read_document,
+    with_document,
+)
+from fileserver.gateway.s3.api.subresources.public_access import BLOCK_ACLS, IGNORE_ACLS, flags_in
+from fileserver.gateway.s3.api.subresources.settings import confirm, require_target
 from fileserver.gateway.s3.errors import S3Error
 from fileserver.model.buckets import BucketSettings
 from fileserver.model.queries import MayWrite

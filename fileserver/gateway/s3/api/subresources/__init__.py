@@ -1,0 +1,1 @@
+"""The settings of buckets and objects, which S3 addresses with a parameter such as ``?cors``."""
