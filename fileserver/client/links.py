@@ -12,8 +12,8 @@ from fileserver.model.answers import Link, Status
 from fileserver.model.commands import AddKey, Proposal
 from fileserver.model.errors import Invalid, Reason
 from fileserver.model.files import Name
-from fileserver.model.links import Endpoint
 from fileserver.model.queries import GetStatus, Share
+from fileserver.model.s3.links import Endpoint
 from fileserver.protocol.requests import Request
 
 _NO_ADDRESS: Final = (

@@ -12,7 +12,6 @@ from typing import Final, TypeAlias
 import attrs
 
 from fileserver.model.blobs import Location
-from fileserver.model.buckets import BucketSettings
 from fileserver.model.contents import Content
 from fileserver.model.events import Event
 from fileserver.model.files import DATE_US_MAX, File, Name
@@ -20,6 +19,7 @@ from fileserver.model.keeping.kept import Instant, Version
 from fileserver.model.multipart import MultipartUpload
 from fileserver.model.quotas import Quota
 from fileserver.model.rule_set import RuleSet
+from fileserver.model.s3.buckets import BucketSettings
 from fileserver.model.users import User
 from fileserver.model.values import value
 

@@ -268,7 +268,7 @@ class SetBucket:
     if_checksum: int
     """That of the present settings, or `ANY_VERSION`. Another one causes `WrongVersion`."""
     content: Content
-    """:attr:`fileserver.model.buckets.BucketSettings.encoded`."""
+    """:attr:`fileserver.model.s3.buckets.BucketSettings.encoded`."""
 
 
 @command(52, "tag", since=3)

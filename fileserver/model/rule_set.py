@@ -16,10 +16,10 @@ from typing import Final
 
 import attrs
 
-from fileserver.model.buckets import BucketSettings
 from fileserver.model.files import NAME_BYTES_MAX, VERSION_MAX, Name
 from fileserver.model.keeping.kept import Gap, Instant, KeepRule, RuleState
 from fileserver.model.keeping.lifecycle import LifecycleRule, encode_lifecycle, parse_lifecycle
+from fileserver.model.s3.buckets import BucketSettings
 from fileserver.model.values import frozen
 
 RULE_SET_WORDS: Final = (b"keep", b"lifecycle", b"bucket", b"gap", b"gaps")

@@ -7,13 +7,13 @@ from collections.abc import Mapping
 from typing import Any, Final
 
 from fileserver.model import admin, commands, queries
-from fileserver.model.buckets import BUCKET_SETTINGS_BYTES_MAX
 from fileserver.model.commands import DECLARATIONS, Proposal, RequestId
 from fileserver.model.contents import PIECE_BYTES, Content, bytes_of
 from fileserver.model.errors import Reason
 from fileserver.model.files import with_flags
 from fileserver.model.keeping.lifecycle import LIFECYCLE_BYTES_MAX
-from fileserver.model.puts import put_of
+from fileserver.model.s3.buckets import BUCKET_SETTINGS_BYTES_MAX
+from fileserver.model.s3.puts import put_of
 from fileserver.model.settings import why_not_storable
 from fileserver.model.users import KEY_BYTES_MAX, SETTINGS_BYTES_MAX
 from fileserver.model.values import declared_fields
@@ -91,7 +91,7 @@ class Rule:
             summary: what `help` says about it. Requests without one are meant for programs, and aren't listed.
             once: whether `ONCE_PREFIX` may precede it.
             flags: whether `FLAGS_PREFIX` may precede it.
-            is_put: whether the request stands for the put of its command (:mod:`fileserver.model.puts`).
+            is_put: whether the request stands for the put of its command (:mod:`fileserver.model.s3.puts`).
             content_bytes_max: the limit of its content, if that isn't a file.
             fixed: attributes of ``kind`` that the first word implies.
             defaults: the values of optional fields for which ``kind`` has no default.

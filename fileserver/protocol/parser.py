@@ -30,8 +30,8 @@ from fileserver.model.commands import (
 )
 from fileserver.model.contents import PIECE_BYTES, bytes_of
 from fileserver.model.files import MAX_FILE_BYTES_DEFAULT, flags_of, with_flags
-from fileserver.model.puts import put_of
 from fileserver.model.queries import Read
+from fileserver.model.s3.puts import put_of
 from fileserver.model.values import replace
 from fileserver.protocol import byte_counts
 from fileserver.protocol.details import parse_attributes

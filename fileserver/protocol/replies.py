@@ -39,7 +39,6 @@ from fileserver.model.answers import (
     VersionPage,
     Watching,
 )
-from fileserver.model.buckets import BucketSettings
 from fileserver.model.commands import Aborted, DeleteAll, Proposal, Purge, RenameAll, Result, RevertAll
 from fileserver.model.contents import Content, Piece, pieces_of, size_of
 from fileserver.model.errors import (
@@ -62,6 +61,7 @@ from fileserver.model.events import Event, EventKind
 from fileserver.model.files import MICROSECONDS, File, Name, flags_of, remaining_seconds
 from fileserver.model.multipart import MultipartUpload
 from fileserver.model.queries import Dump, ListAllVersions, ListFiles, ListRules, ListVersions, Log, StreamQuery
+from fileserver.model.s3.buckets import BucketSettings
 from fileserver.model.users import TOKEN, User
 from fileserver.protocol.details import encode_attributes, encode_entry, encode_version
 from fileserver.protocol.help import help_text

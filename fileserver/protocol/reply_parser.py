@@ -59,7 +59,6 @@ from fileserver.model.answers import (
     Watching,
 )
 from fileserver.model.blobs import BlobId, Location
-from fileserver.model.buckets import BucketSettings
 from fileserver.model.contents import PIECE_BYTES
 from fileserver.model.errors import Error
 from fileserver.model.events import Event
@@ -68,6 +67,7 @@ from fileserver.model.keeping.kept import Instant
 from fileserver.model.multipart import MultipartUpload, UploadedPart
 from fileserver.model.quotas import Quota
 from fileserver.model.rule_set import RuleSet
+from fileserver.model.s3.buckets import BucketSettings
 from fileserver.model.users import LEVELS, REQUESTS, TOKEN, User
 from fileserver.model.values import value
 from fileserver.protocol.details import parse_attributes, parse_entry, parse_renamed_us, parse_version

@@ -18,11 +18,11 @@ from bisect import bisect_right
 from collections.abc import Iterator, Sequence
 from itertools import accumulate, repeat
 
-from fileserver.model.buckets import bucket_of
 from fileserver.model.commands import Aborted, Command, Proposal, Result, Staged
 from fileserver.model.contents import Content, pieces_of, size_of, slice_of
 from fileserver.model.errors import DENIED, IMPORTING, OVERLOADED, STAGING_LOST
 from fileserver.model.files import File, Name, deadline_after
+from fileserver.model.s3.buckets import bucket_of
 from fileserver.model.users import ANONYMOUS, NO_RIGHTS, NOT_SIGNED_IN, Author, Rights
 from fileserver.model.values import replace
 from fileserver.model.versions import EMPTY_TRANSACTIONS_CHECKED_SINCE, TYPED_BATCHES_SINCE

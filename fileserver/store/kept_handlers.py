@@ -5,7 +5,6 @@ from __future__ import annotations
 from itertools import islice
 from typing import Final, TypeAlias, assert_never
 
-from fileserver.model.buckets import is_bucket
 from fileserver.model.commands import (
     ANY_VERSION,
     BY_PREFIX_FILES_MAX,
@@ -26,6 +25,7 @@ from fileserver.model.errors import NOT_FOUND, Invalid, Reason, WrongVersion
 from fileserver.model.files import File, Name
 from fileserver.model.keeping.kept import AGE_US_MAX, PURGED_AT_ONCE, RULES_MAX, Gap, Instant, KeepRule, RuleState
 from fileserver.model.keeping.lifecycle import parse_lifecycle
+from fileserver.model.s3.buckets import is_bucket
 from fileserver.store.changes import Changes
 from fileserver.store.kept.due import Due
 from fileserver.store.kept.dump_view import is_complete, row_from

@@ -1,7 +1,7 @@
 """Runs of plain writes, which are encoded and executed by column.
 
 Most proposals consist of one small `Write` or `Cas`, and every server executes every one of them. Without an
-object for each, that takes a fraction of the time. Small puts (:mod:`fileserver.model.puts`) make runs too.
+object for each, that takes a fraction of the time. Small puts (:mod:`fileserver.model.s3.puts`) make runs too.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ import attrs
 from fileserver.model.commands import Cas, Proposal, RequestId, Write
 from fileserver.model.contents import PIECE_BYTES
 from fileserver.model.files import FLAGS_ATTRIBUTE, SHORT_NAME_BYTES_MAX, Attributes, Exptime, Name
-from fileserver.model.puts import put_of, small_put_in
+from fileserver.model.s3.puts import put_of, small_put_in
 from fileserver.model.users import Author
 from fileserver.store.files.file_table import FEW_ATTRIBUTES
 

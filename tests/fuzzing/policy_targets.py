@@ -9,8 +9,8 @@ from itertools import product
 
 from fileserver.gateway.s3 import policies, tags, xml
 from fileserver.gateway.s3.errors import S3Error
-from fileserver.model.buckets import BucketSettings
 from fileserver.model.names import name_of, path_of
+from fileserver.model.s3.buckets import BucketSettings
 from fileserver.model.users import GET
 from tests.fuzzing.target import Target
 from tests.support.policies import ARN, getting, listing, policy, statement

@@ -42,8 +42,8 @@ from fileserver.client.errors import (
 from fileserver.config import Address
 from fileserver.model.answers import DumpHead, EventPage, FilePage, RulePage, Status, VersionPage
 from fileserver.model.commands import Proposal
-from fileserver.model.puts import small_put_in
 from fileserver.model.queries import GetStatus
+from fileserver.model.s3.puts import small_put_in
 from fileserver.model.versions import PUTS_SINCE
 from fileserver.protocol.encoder import encode_line, encode_put
 from fileserver.protocol.reply_buffer import MalformedReplyError

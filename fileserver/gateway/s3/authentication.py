@@ -28,8 +28,8 @@ from fileserver.gateway.s3.signatures import (
 )
 from fileserver.gateway.sessions import Identity, RequestSession, Sessions
 from fileserver.model.answers import Done, Key
-from fileserver.model.links import SECRET_OF_ANYONE
 from fileserver.model.queries import GetKey
+from fileserver.model.s3.links import SECRET_OF_ANYONE
 from fileserver.model.users import ANYONE, WITHOUT_USERS
 from fileserver.protocol.fields import CLIENT, LineError
 from fileserver.protocol.requests import ReportSignature

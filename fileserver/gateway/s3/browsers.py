@@ -12,8 +12,8 @@ from fileserver.gateway.s3 import cors_rules
 from fileserver.gateway.s3.api.call import Location
 from fileserver.gateway.s3.errors import S3Error
 from fileserver.gateway.sessions import Identity, Sessions
-from fileserver.model.buckets import BucketSettings
 from fileserver.model.queries import GetBucket
+from fileserver.model.s3.buckets import BucketSettings
 
 _REMEMBERED_MAX: Final = 100
 _UNAVAILABLE: Final = (HTTPStatus.INTERNAL_SERVER_ERROR, HTTPStatus.SERVICE_UNAVAILABLE)

@@ -12,7 +12,7 @@ from fileserver.gateway.s3.aws_chunked import ChunkDecoder
 from fileserver.gateway.s3.errors import S3Error
 from fileserver.gateway.s3.signatures import CONTENT_SHA256, ChunkVerifier
 from fileserver.model.checksums import ALGORITHMS, Hash
-from fileserver.model.signing import UNSIGNED_PAYLOAD
+from fileserver.model.s3.signing import UNSIGNED_PAYLOAD
 
 _SIGNED_CHUNKS: Final = ("STREAMING-AWS4-HMAC-SHA256-PAYLOAD", "STREAMING-AWS4-HMAC-SHA256-PAYLOAD-TRAILER")
 _UNSIGNED_CHUNKS: Final = "STREAMING-UNSIGNED-PAYLOAD-TRAILER"

@@ -19,8 +19,8 @@ import attrs
 from fileserver.gateway.http.messages import Request
 from fileserver.gateway.s3.checksums import OF_EMPTY_CONTENT
 from fileserver.gateway.s3.errors import S3Error
-from fileserver.model.links import PATH_PARAMETER
-from fileserver.model.signing import (
+from fileserver.model.s3.links import PATH_PARAMETER
+from fileserver.model.s3.signing import (
     ALGORITHM,
     EXPIRES_SECONDS_MAX,
     UNSIGNED_PAYLOAD,

@@ -10,13 +10,13 @@ from typing import Final, TypeAlias
 import attrs
 
 from fileserver.model.answers import FilePage, FoundInstant, RulePage, StreamItem, VersionPage
-from fileserver.model.buckets import BucketSettings
 from fileserver.model.errors import NOT_FOUND, Error, Gone, Invalid, Reason
 from fileserver.model.files import VERSION_MAX, Name
 from fileserver.model.keeping.kept import BEGINNING, Instant, KeepRule, Version, VersionKind
 from fileserver.model.names import path_of
 from fileserver.model.queries import FindInstant, ListAllVersions, ListFiles, ListVersions
 from fileserver.model.rule_set import RuleSet
+from fileserver.model.s3.buckets import BucketSettings
 from fileserver.server.service.metadata import metadata_bytes
 from fileserver.server.service.scheduler import ITEM_COST, Account
 from fileserver.store.kept.listings import all_versions, readable_versions

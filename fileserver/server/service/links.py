@@ -9,9 +9,9 @@ from fileserver.host.origins import Origins
 from fileserver.model.answers import Link
 from fileserver.model.errors import Invalid, Reason, invalid
 from fileserver.model.files import File, Name
-from fileserver.model.links import SECRET_OF_ANYONE, Endpoint, link_to
 from fileserver.model.queries import Share
-from fileserver.model.signing import EXPIRES_SECONDS_MAX
+from fileserver.model.s3.links import SECRET_OF_ANYONE, Endpoint, link_to
+from fileserver.model.s3.signing import EXPIRES_SECONDS_MAX
 from fileserver.model.users import ANYONE, GET, OPERATOR
 from fileserver.server.service.backend import Backend
 

@@ -28,7 +28,6 @@ from fileserver.model.answers import (
     Users,
 )
 from fileserver.model.blobs import Extent, Location
-from fileserver.model.buckets import BucketSettings, is_bucket
 from fileserver.model.contents import pieces_of, slice_of
 from fileserver.model.errors import IMPORTING, NO_UPLOAD, NOT_FOUND, Error, Gone, Invalid, Reason
 from fileserver.model.events import Event
@@ -56,6 +55,7 @@ from fileserver.model.queries import (
     SimpleQuery,
     Stat,
 )
+from fileserver.model.s3.buckets import BucketSettings, is_bucket
 from fileserver.model.users import GET
 from fileserver.server.service.access import AccessControl
 from fileserver.server.service.backend import Backend

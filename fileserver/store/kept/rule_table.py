@@ -17,11 +17,11 @@ from typing import Final
 import attrs
 from sortedcontainers import SortedList
 
-from fileserver.model.buckets import bucket_of
 from fileserver.model.files import Name
 from fileserver.model.keeping.kept import BEGINNING, Gap, Instant, KeepRule, RuleState, rule_in_force
 from fileserver.model.keeping.lifecycle import LifecycleRule
 from fileserver.model.rule_set import RuleSet
+from fileserver.model.s3.buckets import bucket_of
 
 NAMES_WITH_GAPS_MAX: Final = 1000
 GAPS_MAX: Final = 8

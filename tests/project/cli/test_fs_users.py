@@ -11,8 +11,8 @@ import pytest
 from fileserver.client import Client, DeniedError
 from fileserver.client.session import run
 from fileserver.config import Address
-from fileserver.model.buckets import BucketSettings
 from fileserver.model.commands import Proposal, SetBucket
+from fileserver.model.s3.buckets import BucketSettings
 from tests.support.programs import Run, invoke, one_line
 from tests.support.standalone import standalone_server
 

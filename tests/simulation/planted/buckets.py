@@ -5,7 +5,7 @@ from __future__ import annotations
 from contextlib import AbstractContextManager
 from unittest.mock import patch
 
-from fileserver.model.buckets import BucketSettings
+from fileserver.model.s3.buckets import BucketSettings
 from fileserver.store.bucket_table import BucketTable
 from fileserver.store.state import State
 from tests.simulation.planted.buggy_server import BuggyServer

@@ -11,7 +11,7 @@ from hypothesis import example, given
 from hypothesis import strategies as st
 
 from fileserver.model.files import Attributes
-from fileserver.model.links import Endpoint, link_to
+from fileserver.model.s3.links import Endpoint, link_to
 
 NOW = datetime(2013, 5, 24, tzinfo=UTC).timestamp()
 

@@ -8,11 +8,11 @@ from typing import get_args
 import pytest
 
 from fileserver.model import admin, answers, queries
-from fileserver.model.buckets import BucketSettings
 from fileserver.model.commands import Aborted, Delete, Flush, Proposal, Write, command
 from fileserver.model.errors import NOT_FOUND, Invalid, NotApplied, Reason, invalid
 from fileserver.model.files import File
 from fileserver.model.names import stored_name
+from fileserver.model.s3.buckets import BucketSettings
 
 
 def test_messages_contain_their_details() -> None:

@@ -21,8 +21,8 @@ from fileserver.model.files import (
     with_flags,
 )
 from fileserver.model.keeping.kept import LATEST_ID, At
-from fileserver.model.puts import put_of, small_put_in
 from fileserver.model.queries import ListFiles, Read
+from fileserver.model.s3.puts import put_of, small_put_in
 from fileserver.protocol import fields
 from fileserver.protocol.encoder import encode_line, encode_put, encode_request
 from fileserver.protocol.grammar import RULES, Rule

@@ -29,7 +29,7 @@ from fileserver.model.commands import (
 )
 from fileserver.model.contents import PIECE_BYTES, cut
 from fileserver.model.files import FLAGS_ATTRIBUTE, FLAGS_MAX, MAX_EXPTIME_SECONDS, NAME_BYTES_MAX, with_flags
-from fileserver.model.puts import put_of
+from fileserver.model.s3.puts import put_of
 from fileserver.model.users import Author
 from fileserver.store.formats.batches import BadBatch, Writes, decode_batch
 from tests.stage1_fileserver.store.store_commands import (

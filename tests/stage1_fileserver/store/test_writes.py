@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 
 from fileserver.model.commands import Aborted, Cas, Proposal, RemoveUser, SetRule, SetUser, Write
 from fileserver.model.errors import NOT_FOUND, WrongVersion
-from fileserver.model.puts import put_of
+from fileserver.model.s3.puts import put_of
 from fileserver.model.users import BY_CERTIFICATE, BY_SERVER, Author
 from fileserver.store.executor import execute
 from fileserver.store.store import Store

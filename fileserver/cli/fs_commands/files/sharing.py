@@ -17,8 +17,8 @@ from fileserver.cli.units import WholeDuration
 from fileserver.client.arguments import DEFAULT_LINK_SECONDS
 from fileserver.client.options import variable_for
 from fileserver.config.addresses import is_loopback
-from fileserver.model.links import Endpoint
 from fileserver.model.names import path_of
+from fileserver.model.s3.links import Endpoint
 
 
 @click.command(cls=FileCommand)

@@ -10,7 +10,7 @@ from fileserver.gateway.http.messages import Request, Response
 from fileserver.gateway.rest.arguments import author, expires_in, file_and_parameters, refuse_body
 from fileserver.gateway.rest.responses import json_response
 from fileserver.gateway.sessions import RequestSession
-from fileserver.model.links import Endpoint
+from fileserver.model.s3.links import Endpoint
 
 
 async def share(request: Request, session: RequestSession) -> Response:

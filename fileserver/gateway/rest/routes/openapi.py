@@ -13,7 +13,7 @@ from fileserver.gateway.rest.kept_attributes import MODE_PATTERN
 from fileserver.gateway.rest.routes.rules import DAYS_MAX, VERSIONS_MAX
 from fileserver.gateway.rest.routes.versions import LISTED_MAX
 from fileserver.model.files import MAX_EXPTIME_SECONDS, PATH_BYTES_MAX
-from fileserver.model.signing import EXPIRES_SECONDS_MAX
+from fileserver.model.s3.signing import EXPIRES_SECONDS_MAX
 from fileserver.model.users import USER_BYTES_MAX
 
 Json: TypeAlias = dict[str, Any]

@@ -30,7 +30,6 @@ from fileserver.gateway.s3.api.subresources import acls, tagging
 from fileserver.gateway.s3.bucket_rules import BucketRules
 from fileserver.gateway.s3.errors import S3Error
 from fileserver.model.answers import UploadList
-from fileserver.model.buckets import NO_SETTINGS, BucketSettings
 from fileserver.model.commands import (
     AbortUpload,
     Cas,
@@ -48,6 +47,7 @@ from fileserver.model.keeping.lifecycle import encode_lifecycle
 from fileserver.model.multipart import LISTED_MAX
 from fileserver.model.names import name_of, path_of
 from fileserver.model.queries import GetBucket, ListFiles, ListUploads, ListVersions, MayWrite
+from fileserver.model.s3.buckets import NO_SETTINGS, BucketSettings
 
 REGION: Final = "us-east-1"
 OWNERSHIP_HEADER: Final = "x-amz-object-ownership"

@@ -19,11 +19,11 @@ from fileserver.gateway.s3.authentication import Sender
 from fileserver.gateway.s3.bucket_rules import BucketRules, RuleCache
 from fileserver.gateway.s3.errors import S3Error
 from fileserver.gateway.s3.payload import Payload
-from fileserver.model.buckets import BucketSettings, bucket_of
 from fileserver.model.commands import Cas, CheckPrefix, Command, Proposal
 from fileserver.model.files import PATH_BYTES_MAX, File, Name
 from fileserver.model.names import name_of
 from fileserver.model.queries import GetBucket, ListAllVersions, ListFiles, ListUploads, MayWrite, Stat
+from fileserver.model.s3.buckets import BucketSettings, bucket_of
 
 OWNER_ID: Final = "quintet"
 """Files have no owners, so everything belongs to the cluster."""

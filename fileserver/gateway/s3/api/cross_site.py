@@ -15,7 +15,7 @@ from fileserver.gateway.s3 import cors_rules
 from fileserver.gateway.s3.api.call import Location, S3Call
 from fileserver.gateway.s3.api.conditions import COPY_SOURCE, parse_copy_source
 from fileserver.gateway.s3.errors import S3Error
-from fileserver.model.buckets import NO_SETTINGS, BucketSettings
+from fileserver.model.s3.buckets import NO_SETTINGS, BucketSettings
 from fileserver.model.users import GET
 
 _REFUSAL: Final = (

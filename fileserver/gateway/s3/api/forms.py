@@ -23,7 +23,7 @@ from fileserver.gateway.s3.form_data import OVERHEAD_BYTES_MAX, Form
 from fileserver.gateway.s3.form_policy import FormPolicy
 from fileserver.gateway.s3.integrity import check_size
 from fileserver.gateway.s3.signatures import CONTENT_SHA256, is_header_name
-from fileserver.model.signing import UNSIGNED_PAYLOAD
+from fileserver.model.s3.signing import UNSIGNED_PAYLOAD
 
 _is_header: Final = re.compile("x-amz-|if-|content-md5").match
 _changes_the_body: Final = re.compile("x-amz-(copy-source|content-sha256|decoded-content-length|trailer)").match

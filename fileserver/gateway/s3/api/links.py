@@ -8,8 +8,8 @@ from fileserver.gateway.http.messages import Response
 from fileserver.gateway.s3.api.call import Location, S3Call, invalid_argument
 from fileserver.gateway.s3.api.downloads import get_object
 from fileserver.model.files import PATH_BYTES_MAX
-from fileserver.model.links import PATH_PARAMETER
 from fileserver.model.names import name_of
+from fileserver.model.s3.links import PATH_PARAMETER
 
 
 async def get_file(call: S3Call) -> Response:

@@ -27,7 +27,7 @@ from fileserver.gateway.s3.api.conditions import COPY_SOURCE
 from fileserver.gateway.s3.api.subresources import acls, cors, lifecycle, public_access, settings, tagging, versioning
 from fileserver.gateway.s3.errors import S3Error
 from fileserver.model.keeping.kept import NULL_ID
-from fileserver.model.links import PATH_PARAMETER
+from fileserver.model.s3.links import PATH_PARAMETER
 
 Handler: TypeAlias = Callable[[S3Call], Awaitable[Response]]
 

@@ -7,8 +7,8 @@ import zlib
 
 import pytest
 
-from fileserver.model.buckets import BUCKET_SETTINGS_BYTES_MAX, NO_SETTINGS, BucketSettings
 from fileserver.model.rule_set import RuleSet
+from fileserver.model.s3.buckets import BUCKET_SETTINGS_BYTES_MAX, NO_SETTINGS, BucketSettings
 from fileserver.model.settings import ClusterSettings
 from fileserver.model.users import GET, LIST
 from fileserver.protocol.reply_parser import ReplyParser

@@ -22,8 +22,8 @@ from fileserver.gateway.s3.api.subresources.bucket_settings import (
 from fileserver.gateway.s3.api.subresources.public_access import BLOCK_ACLS, IGNORE_ACLS, flags_in
 from fileserver.gateway.s3.api.subresources.settings import confirm, require_target
 from fileserver.gateway.s3.errors import S3Error
-from fileserver.model.buckets import BucketSettings
 from fileserver.model.queries import MayWrite
+from fileserver.model.s3.buckets import BucketSettings
 from fileserver.model.users import GET, LIST
 
 HEADER: Final = "x-amz-acl"

@@ -13,9 +13,9 @@ from fileserver.gateway.http.messages import Response
 from fileserver.gateway.s3.api.call import S3Call
 from fileserver.gateway.s3.api.conditions import attempts
 from fileserver.gateway.s3.errors import S3Error
-from fileserver.model.buckets import BUCKET_SETTINGS_BYTES_MAX, BucketSettings
 from fileserver.model.commands import SetBucket
 from fileserver.model.queries import GetBucket, MayWrite
+from fileserver.model.s3.buckets import BUCKET_SETTINGS_BYTES_MAX, BucketSettings
 
 
 async def read_document(call: S3Call, name: str, missing_code: str) -> str:

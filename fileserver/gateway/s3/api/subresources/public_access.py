@@ -18,7 +18,7 @@ from fileserver.gateway.s3.api.subresources.bucket_settings import (
     with_document,
 )
 from fileserver.gateway.s3.errors import S3Error
-from fileserver.model.buckets import BucketSettings
+from fileserver.model.s3.buckets import BucketSettings
 
 BLOCK_ACLS: Final = "BlockPublicAcls"
 IGNORE_ACLS: Final = "IgnorePublicAcls"

@@ -11,7 +11,7 @@ from urllib.parse import quote
 from fileserver.config.addresses import ALL_INTERFACES, Address, ip_of
 from fileserver.model.files import Attributes, Name
 from fileserver.model.names import path_of
-from fileserver.model.signing import ALGORITHM, UNSIGNED_PAYLOAD, canonical_query, sign, signing_key, string_to_sign
+from fileserver.model.s3.signing import ALGORITHM, UNSIGNED_PAYLOAD, canonical_query, sign, signing_key, string_to_sign
 
 PATH_PARAMETER: Final = "file"
 """``GET /?file=<path>`` reads a file that has no bucket and key, or whose URL a browser or proxy would change."""

@@ -6,9 +6,9 @@ protocol, and columns in the log (:mod:`fileserver.store.writes`).
 
 from __future__ import annotations
 
-from fileserver.model.buckets import bucket_of
 from fileserver.model.commands import CheckPrefix, Proposal, RequestId, Write
 from fileserver.model.contents import PIECE_BYTES
+from fileserver.model.s3.buckets import bucket_of
 
 
 def put_of(write: Write, once: RequestId | None) -> Proposal:
