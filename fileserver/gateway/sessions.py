@@ -34,7 +34,7 @@ Connect: TypeAlias = Callable[[str, bytes], Awaitable[Channel]]
 """Opens a connection to the server for a client with this address and certified user. Raises OSError."""
 STATUS_SECONDS: Final = 2.0
 PUBLIC_DOWNLOADS_MAX: Final = 256
-"""For each port. Whoever can reach a public file can begin a download and leave it unread, which takes about 2 MiB."""
+"""For each port. Any client can begin to download a public file and leave it unread, which takes about 2 MiB."""
 _UNUSED_SECONDS: Final = 10.0
 _SENDERS_MAX: Final = 64
 
@@ -104,7 +104,7 @@ class RequestSession:
 
     @property
     def credential(self) -> int:
-        """That of the sender's `Identity`."""
+        """The credential of the sender's `Identity`."""
         return self._sender.credential
 
     def __enter__(self) -> Self:

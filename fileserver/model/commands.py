@@ -266,7 +266,7 @@ class SetBucket:
 
     name: Name
     if_checksum: int
-    """That of the present settings, or `ANY_VERSION`. Another one causes `WrongVersion`."""
+    """The checksum of the present settings, or `ANY_VERSION`. Another one causes `WrongVersion`."""
     content: Content
     """:attr:`fileserver.model.s3.buckets.BucketSettings.encoded`."""
 

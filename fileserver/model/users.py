@@ -4,8 +4,8 @@ A permission has a level and a prefix, and holds for all names that begin with t
 files and their history, `WRITE` also for changing them, and `ADMIN` also for giving such permissions to others. What
 `ANYONE` may do is allowed to all clients, signed in or not.
 
-A bucket's settings can give all clients two weaker permissions (:mod:`fileserver.model.s3.buckets`): `GET` for reading the
-current version of a file by its name, and `LIST` for listing. Neither includes watches, the log or earlier versions.
+A bucket's settings can give all clients two weaker permissions (:mod:`fileserver.model.s3.buckets`): `GET` for reading
+a file's current version by name, and `LIST` for listing. Neither includes watches, the log or earlier versions.
 
 Tokens are random and long, so a single round of a fast hash is enough to protect them. S3's signatures can only be
 checked with the secret itself, so keys are stored as they are, and are no part of the settings that backups have.

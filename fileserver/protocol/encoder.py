@@ -51,7 +51,7 @@ def encode_request(request: Request) -> list[bytes]:
 
 
 def encode_put(write: Write, once: RequestId | None) -> list[bytes] | None:
-    """Return a small put (:mod:`fileserver.model.s3.puts`) as one request; None if it has to be sent as a transaction."""
+    """Return a small put (`model.s3.puts`) as one request; None if it has to be sent as a transaction."""
     name, content, attributes = write.name, bytes_of(write.content), write.attributes
     if write.exptime or flags_of(attributes) or not _is_word(name) or (once is not None and not _is_word(once.client)):
         return None

@@ -155,7 +155,7 @@ def _write_all(state: State, writes: Writes) -> range | None:
         return None
     if writes.if_versions and not state.table.has_versions(names, writes.if_versions):
         return None
-    # Whoever may write a file may look for its bucket, and no put makes a bucket disappear.
+    # The permission to write a file includes looking for its bucket, and no put makes a bucket disappear.
     if writes.attributes and not all(map(state.table.has_prefix, {*map(bucket_of, names)})):
         return None
     if state.users.by_name or state.table.quotas.by_prefix:

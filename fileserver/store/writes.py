@@ -40,7 +40,7 @@ def run_type(proposal: Proposal) -> type[Write | Cas] | None:
 
 
 def put_keys(proposal: Proposal) -> tuple[str, ...] | None:
-    """Return the keys of the attributes in the run of puts that a proposal can be part of; None if there is none."""
+    """Return the attribute keys of the run of puts that a proposal can join; None if it can join no run."""
     write = small_put_in(proposal)
     if write is None or len(write.name) > SHORT_NAME_BYTES_MAX or (proposal.once and not proposal.once.number):
         return None

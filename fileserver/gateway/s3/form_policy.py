@@ -17,7 +17,7 @@ from fileserver.gateway.s3.errors import S3Error
 _needs_no_condition: Final = re.compile(
     rf"x-ignore-|{checksums.HEADER_PREFIX}|(policy|x-amz-signature|signature|awsaccesskeyid)\Z"
 ).match
-"""A checksum can only make an upload fail, and whoever signs a policy seldom knows the file."""
+"""A checksum can only make an upload fail, and the signer of a policy seldom knows the file."""
 _is_date: Final = re.compile(r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(\.\d{1,9})?(Z|[-+]\d\d:\d\d)", re.ASCII).fullmatch
 _is_size: Final = re.compile(r"[0-9]{1,20}").fullmatch
 _STRING_OR_LAST_COMMA: Final = re.compile(r'("(?:\\.|[^\\"])*"?)|,(?=\s*[]}])', re.DOTALL)

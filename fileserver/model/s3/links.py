@@ -34,7 +34,7 @@ class Endpoint(NamedTuple):
         if (match := _match_endpoint(url.lower())) is None:
             raise ValueError(f"{url!r} isn't a URL without a path")
         scheme, host, port = match.groups()
-        host = host if host.isascii() else host.encode("idna").decode()  # That may turn a name into a number.
+        host = host if host.isascii() else host.encode("idna").decode()  # IDNA may turn a name into a number.
         return cls(scheme, Address.parse(f"{host}:{port or _DEFAULT_PORTS[scheme]}"))
 
     def __str__(self) -> str:

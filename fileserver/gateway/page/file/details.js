@@ -67,7 +67,7 @@ export class Details {
   }
 }
 
-/** Return the URL of the S3 port of the server that the page talks to, or of another one; null if there is none. */
+/** Return the URL of the S3 port of the server that the page talks to, or else of another server; else null. */
 export function s3Url({ state }) {
   const url = state?.servers.find(({ id }) => id === state.id)?.status?.s3_url;
   // Such a server listens on all interfaces.

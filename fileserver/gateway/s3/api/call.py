@@ -121,7 +121,7 @@ class S3Call:
         return self._rule_cache.generation() != 0
 
     def settings(self) -> Awaitable[BucketSettings]:
-        """Return the present settings of the target's bucket, whoever asks. Show them only to admins."""
+        """Return the present settings of the target's bucket, whatever the sender may do. Show them only to admins."""
         return self.sender.session.ask(GetBucket(self.target.marker, is_for_gateway=True), BucketSettings)
 
     def target_url(self) -> str:

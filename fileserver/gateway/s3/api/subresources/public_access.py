@@ -103,7 +103,7 @@ async def delete_block(call: S3Call) -> Response:
 
 
 async def get_location(call: S3Call) -> Response:
-    """Answer GetBucketLocation, to readers and to those whom the policy allows it."""
+    """Answer GetBucketLocation, for readers, and for everybody if the policy allows it."""
     try:
         await call.require_readable_bucket()
     except DeniedError:
