@@ -63,11 +63,16 @@ class Server:
                 self._serve(connection)
 
 
+def receive_request(connection: socket.socket, size: int, received: bytes = b"", pause: float = 0.0) -> None:
+    """Receive a write of this size up to its last line end. A reply before that would violate the protocol."""
+    count, tail = len(received), received[-2:]
+    while (count < size or tail != b"\r\n") and (piece := connection.recv(1 << 17)):
+        count, tail = count + len(piece), (tail + piece)[-2:]
+        time.sleep(pause)
+
+
 def receive_slowly(connection: socket.socket) -> None:
-    left = len(LARGE)
-    while left > 0:
-        left -= len(connection.recv(1 << 17))
-        time.sleep(0.05)
+    receive_request(connection, len(LARGE), pause=0.05)
     connection.sendall(b"OK 8\r\n")
     connection.recv(1)
 
@@ -132,9 +137,7 @@ def test_a_server_that_freezes_before_it_replies_is_left() -> None:
     is_over = threading.Event()
 
     def freeze(connection: socket.socket) -> None:
-        left = len(LARGE)
-        while left > 0:
-            left -= len(connection.recv(1 << 17))
+        receive_request(connection, len(LARGE))
         frozen.is_frozen = True
         is_over.wait()
 
@@ -156,11 +159,10 @@ def test_a_busy_server_that_answers_other_connections_may_pause_reading(copies: 
     attempts = []
 
     def pause(connection: socket.socket) -> None:
-        if received := len(connection.recv(1 << 17)):  # Otherwise this connection was only for the status.
+        if received := connection.recv(1 << 17):  # Otherwise this connection was only for the status.
             attempts.append(received)
             time.sleep(1.5)
-            while received < copies * len(LARGE) and (piece := connection.recv(1 << 20)):
-                received += len(piece)
+            receive_request(connection, copies * len(LARGE), received)
             connection.sendall(b"OK 8\r\n")
             connection.recv(1 << 20)
 
