@@ -22,6 +22,7 @@ FOLDERS = {
         "protocol",
         "client",
         "backup",
+        "mount",
         "host",
         "gateway",
         "server",
