@@ -33,6 +33,8 @@ FLUSHED_AT_ONCE: Final = 1000
 TRANSACTION_COMMANDS_MAX: Final = 1000
 BY_PREFIX_FILES_MAX: Final = 5000
 """The most files that one proposal can rename or delete by prefix. The server does nothing else meanwhile."""
+ZEROS_MAX: Final = 16 << 30
+"""The most zeros that one proposal can add to files. That is enough for the largest file."""
 PREFIXES_MAX: Final = 10
 """The most commands of one proposal that work on a prefix."""
 STEPS_MAX: Final = 500_000
@@ -112,6 +114,29 @@ class Append:
     content: Content
     size_max: int
     exptime: Exptime = KEEP_EXPTIME
+
+
+@command(55, "patch", since=3)
+class Patch:
+    """Replace some bytes of a file, and extend it if needed. A gap is filled with zeros. The result is its version."""
+
+    name: Name
+    offset: int
+    content: Content
+    size_max: int
+    attributes: Attributes = ()
+    """Merged into those that are still true after the change."""
+
+
+@command(56, "truncate", since=3)
+class Truncate:
+    """Shorten a file, or extend it with zeros. The result is its version."""
+
+    name: Name
+    size: int
+    size_max: int
+    attributes: Attributes = ()
+    """As for `Patch`."""
 
 
 @command(5, "touch", needs_memory=False, needs_disk=False)
@@ -608,6 +633,8 @@ TransactionCommand: TypeAlias = (
     | Cas
     | Delete
     | Append
+    | Patch
+    | Truncate
     | Touch
     | Check
     | CheckPrefix

@@ -23,9 +23,11 @@ from fileserver.model.commands import (
     CopyVersion,
     ImportFile,
     ImportVersion,
+    Patch,
     Proposal,
     PutPart,
     RequestId,
+    Truncate,
     Write,
 )
 from fileserver.model.contents import PIECE_BYTES, bytes_of
@@ -47,7 +49,18 @@ _ATTRIBUTES: Final = b"attributes "
 _LINE_BYTES_SEARCHED: Final = LINE_BYTES_MAX + len(_CRLF)
 _NO_CHANGE_FOLLOWS: Final = "attributes must be followed by write, cas or copy"
 _TakesAttributes: TypeAlias = (
-    Write | Cas | Copy | CopyVersion | ImportFile | ImportVersion | BeginUpload | PutPart | CopyPart | CompleteUpload
+    Write
+    | Cas
+    | Patch
+    | Truncate
+    | Copy
+    | CopyVersion
+    | ImportFile
+    | ImportVersion
+    | BeginUpload
+    | PutPart
+    | CopyPart
+    | CompleteUpload
 )
 _match_plain: Final = re.compile(
     rb"""(?:

@@ -16,9 +16,18 @@ from heapq import merge
 from itertools import islice
 from typing import Final, TypeAlias
 
-from fileserver.model.blobs import is_blob
-from fileserver.model.commands import BY_PREFIX_FILES_MAX, PREFIXES_MAX, STEPS_MAX, StageBlob
-from fileserver.model.contents import Content, join_contents, pieces_of, size_of, unused_bytes
+from fileserver.model.blobs import BLOB_BYTES_MAX, is_blob
+from fileserver.model.commands import BY_PREFIX_FILES_MAX, PREFIXES_MAX, STEPS_MAX, ZEROS_MAX, StageBlob
+from fileserver.model.contents import (
+    Content,
+    as_content,
+    join_all,
+    join_contents,
+    pieces_of,
+    size_of,
+    slice_of,
+    unused_bytes,
+)
 from fileserver.model.errors import (
     DENIED,
     IMPORTING,
@@ -202,6 +211,19 @@ class Changes:
         new = File(self._version + 1, deadline_us, size, whole, after_edit(attributes), self._state.date_us)
         self._add(_APPEND, name, old, new)
         return new
+
+    def edit(self, name: Name, offset: int, content: Content, size: int, attributes: Attributes) -> File:
+        """Put content at an offset of a file, which must exist, and give the file a size. A gap gets zeros."""
+        old = self.open(name)
+        assert old is not None, "the handler has checked this"
+        gap = max(offset - old.size, 0)
+        if gap > ZEROS_MAX:
+            raise Refused(Invalid(Reason.TOO_MUCH_WORK))
+        count, rest = divmod(gap, BLOB_BYTES_MAX)
+        zeros = (*self._state.sealer.seal_all([bytes(BLOB_BYTES_MAX)]),) * count if count else b""
+        before, after = slice_of(old.content, 0, offset), slice_of(old.content, offset + size_of(content), size)
+        whole = join_all((before, zeros, as_content(bytes(rest)), content, after))
+        return self.write(name, whole, old.deadline_us, attributes)
 
     def update(self, name: Name, deadline_us: int, attributes: Attributes) -> None:
         """Change the deadline and attributes of a file, which must exist. It keeps its version."""

@@ -37,6 +37,7 @@ from fileserver.model.commands import (
     ForgetDeleted,
     ImportFile,
     Increment,
+    Patch,
     Prepend,
     PutPart,
     RefuseOverQuota,
@@ -53,6 +54,7 @@ from fileserver.model.commands import (
     StageBlob,
     StagePiece,
     Touch,
+    Truncate,
     Write,
 )
 from fileserver.model.contents import Content, bytes_of, is_loose, join_all, join_contents, size_of, slice_of
@@ -72,6 +74,7 @@ from fileserver.model.files import (
     Attributes,
     Exptime,
     File,
+    after_edit,
     attributes_bytes,
     deadline_after,
     flags_of,
@@ -110,6 +113,8 @@ def handle(command: Command, changes: Changes) -> int | File:  # noqa: C901, PLR
             changes.delete(command.name)
         case Append():
             return _append(command, changes)
+        case Patch() | Truncate():
+            return _edit(command, changes)
         case Touch():
             file = _require_version(changes.open(command.name), ANY_VERSION)
             changes.update(command.name, changes.deadline_us(command.exptime), file.attributes)
@@ -245,6 +250,21 @@ def _append(command: Append, changes: Changes) -> int:
     _require_room(file, command.content, command.size_max)
     deadline_us = _new_deadline_us(file, command.exptime, changes)
     return changes.append(command.name, command.content, deadline_us, file.attributes if file else ()).version
+
+
+def _edit(command: Patch | Truncate, changes: Changes) -> int:
+    file = _require_version(changes.open(command.name), ANY_VERSION)
+    if isinstance(command, Patch):
+        offset, content = command.offset, command.content
+        size = max(file.size, offset + size_of(content))
+    else:
+        offset, content, size = command.size, b"", command.size
+    if offset < 0 or size > max(command.size_max, file.size):
+        raise Refused(TOO_LARGE)
+    attributes = after_edit(file.attributes)
+    if command.attributes:
+        attributes = tuple(sorted(pair for pair in dict(attributes + command.attributes).items() if pair[1]))
+    return changes.edit(command.name, offset, content, size, attributes).version
 
 
 def _copy(command: Copy, changes: Changes) -> int:

@@ -17,9 +17,9 @@ from tests.support.fake_backend import Client
 def test_the_example():
     client, attributes = Client(), b'{"checksum-md5": "00", "content-type": "text/plain"}'
     client.sends(b"attributes %d\r\n%b\r\nwrite a 5\r\nhello\r\n" % (len(attributes), attributes))
-    client.sends(b"truncate a 2\r\nread a\r\ninfo a\r\n")
+    client.sends(b"behead a 2\r\nread a\r\ninfo a\r\n")
     replies = client.takes_all()
-    assert replies.startswith(b"OK 1\r\nOK 2\r\nCONTENTS 2 2 0\r\nhe\r\n")
+    assert replies.startswith(b"OK 1\r\nOK 2\r\nCONTENTS 2 3 0\r\nllo\r\n")
     assert replies.endswith(b'"attributes": {"content-type": "text/plain"}}\r\n')
 """
 PERMISSIONS = "tests/stage1_fileserver/server/service/test_permissions.py"
@@ -41,14 +41,14 @@ def test_the_example_of_a_command(tmp_path: Path) -> None:
     shutil.copy(ROOT / "pyproject.toml", tmp_path)
     source = tmp_path / "fileserver"
     insert(source / "model/commands.py", "TransactionCommand: TypeAlias", declaration)
-    insert(source / "model/commands.py", "    | CopyPart", "| Truncate")
-    insert(source / "store/handlers.py", "    Write,", "Truncate,")
+    insert(source / "model/commands.py", "    | CopyPart", "| Behead")
+    insert(source / "store/handlers.py", "    Write,", "Behead,")
     insert(source / "store/handlers.py", "        case Touch():", handler)
     insert(source / "protocol/grammar.py", '    Rule("touch ', rule)
     insert(tmp_path / PERMISSIONS, '    b"copy"', request)
     (tmp_path / "tests/test_example.py").write_text(CHECK)
     command = [sys.executable, "-m", "pytest", "-q", "-x", "tests/test_example.py", PERMISSIONS]
-    command += ["-k", "example or truncate or every"]
+    command += ["-k", "example or behead or every"]
     environment = program_environment(tmp_path)
     done = subprocess.run(command, cwd=tmp_path, env=environment, capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stdout + done.stderr

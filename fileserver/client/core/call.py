@@ -7,7 +7,7 @@ from typing import Any, TypeAlias
 
 from fileserver.client.core.messages import Reply, is_change, is_long
 from fileserver.client.core.retries import Retries
-from fileserver.model.commands import Append, Cas, Proposal, PutPart, Write
+from fileserver.model.commands import Append, Cas, Patch, Proposal, PutPart, Write
 from fileserver.model.contents import size_of
 from fileserver.protocol.requests import Request
 
@@ -61,4 +61,5 @@ class Call:
     def file_bytes(self) -> int:
         """The size of the content to which a server's `max_file_bytes` applies."""
         commands = self.request.commands if type(self.request) is Proposal else ()
-        return sum(size_of(each.content) for each in commands if isinstance(each, Write | Cas | Append | PutPart))
+        with_files = (each for each in commands if isinstance(each, Write | Cas | Append | Patch | PutPart))
+        return sum(size_of(each.content) for each in with_files)

@@ -14,6 +14,7 @@ from fileserver.model.commands import (
     Append,
     Cas,
     Command,
+    Patch,
     Proposal,
     PutPart,
     RequestId,
@@ -119,8 +120,8 @@ class Transaction:
 
     def _add_content(self, more: More, announced_bytes: int) -> Error | None:
         command, size = self._commands[-1] if self._commands else None, size_of(more.content)
-        if not isinstance(command, Write | Cas | Append | PutPart):
-            return self._refuse("more must follow write, cas, append or upload-part")
+        if not isinstance(command, Write | Cas | Append | Patch | PutPart):
+            return self._refuse("more must follow write, cas, append, patch or upload-part")
         is_held = self._staging is None and size_of(command.content) + size + announced_bytes <= PIECE_BYTES
         if error := self._count_content(
             size + announced_bytes, needs_memory=is_held, is_alone=len(self._commands) == 1

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 
-from fileserver.model.commands import Cas, ImportFile, ImportVersion, PutPart, Write
+from fileserver.model.commands import Cas, ImportFile, ImportVersion, Patch, PutPart, Write
 from fileserver.model.files import Name
 from fileserver.model.users import Author
 from fileserver.server.service.piece_queue import FileCommand
@@ -67,6 +67,9 @@ def _replaced_bytes(store: Store, command: FileCommand) -> int:
     if isinstance(command, PutPart):
         upload = store.multipart.get(command.name, command.upload)
         return upload.parts[command.number].size if upload and command.number in upload.parts else 0
+    if isinstance(command, Patch):
+        file = store.lookup(command.name)
+        return max(file.size - command.offset, 0) if file else 0
     return _freed_bytes(store, command.name) if isinstance(command, Write | Cas) else 0
 
 

@@ -14,6 +14,7 @@ from fileserver.model.commands import (
     Extend,
     ImportFile,
     ImportVersion,
+    Patch,
     Prepend,
     Proposal,
     PutPart,
@@ -27,7 +28,7 @@ from fileserver.model.contents import PIECE_BYTES, loaded_pieces
 from fileserver.model.values import replace
 from fileserver.server.service.staging_memory import StagingMemory
 
-FileCommand: TypeAlias = Write | Cas | Append | Extend | Prepend | PutPart | ImportFile | ImportVersion
+FileCommand: TypeAlias = Write | Cas | Append | Patch | Extend | Prepend | PutPart | ImportFile | ImportVersion
 """The commands whose content becomes part of a file. The store has to read that of the others."""
 _SHORT_CHUNK_BYTES: Final = 4096
 """Shorter chunks are joined at once: a list of single bytes would take many times their size."""

@@ -22,12 +22,14 @@ from fileserver.model.commands import (
     Delete,
     DeleteAll,
     MarkDeleted,
+    Patch,
     PutPart,
     Rename,
     RenameAll,
     Revert,
     Touch,
     TransactionCommand,
+    Truncate,
     Write,
 )
 from fileserver.model.contents import PIECE_BYTES
@@ -98,6 +100,10 @@ def _encode_request(what: Operation, once: bytes) -> bytes:  # noqa: C901 - one 
             version = b" %d" % what.if_version if isinstance(what, Cas) else b""
             exptime = b"" if what.exptime == KEEP_EXPTIME else b" %d" % what.exptime
             return b"%b %b%b %d%b\r\n%b" % (start, what.name, version, len(content), exptime, content)
+        case Patch():
+            return b"%bpatch %b %d %d\r\n%b" % (once, what.name, what.offset, len(bytes_in(what)), bytes_in(what))
+        case Truncate():
+            return b"%btruncate %b %d" % (once, what.name, what.size)
         case Delete() | Check():
             version = b"" if what.if_version == ANY_VERSION else b" %d" % what.if_version
             return b"%b%b %b%b" % (once, type(what).__name__.lower().encode(), what.name, version)

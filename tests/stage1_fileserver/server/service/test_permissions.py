@@ -115,6 +115,8 @@ REQUESTS = {
 
 SINCE_VERSION_2 = {
     b"copy": b"copy other conf/b/x",
+    b"patch": b"patch other 0 1\r\ny\r\n",
+    b"truncate": b"truncate other 0",
     b"rename": b"rename conf/b/c other",
     b"rename-all": b"rename-all conf/ conf/b/x/",
     b"rename-all-new": b"rename-all-new conf/ new/",
