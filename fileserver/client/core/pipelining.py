@@ -4,8 +4,8 @@ Requests wait in a queue. A background task takes those that have gathered, send
 hands out the replies. The tasks that made the requests never touch a connection, so cancelling one can't disturb
 another: its request leaves the queue, or its reply is dropped. A batch that nobody waits for any more is cancelled.
 
-Queries and changes have separate queues. A server runs the requests of a connection in order, so they would wait for
-each other; and a batch with large requests and large replies could fill the buffers in both directions.
+Queries, changes and long requests have separate queues. A server runs the requests of a connection in order, so they
+would wait for each other; and a batch with large requests and large replies could fill the buffers in both directions.
 """
 
 from __future__ import annotations

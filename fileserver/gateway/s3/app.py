@@ -1,4 +1,19 @@
-"""The S3 API: authenticates a request, runs its handler, and turns every failure into an error document."""
+"""The S3 API: authenticates a request, runs its handler, and turns every failure into an error document.
+
+This is what happens to ``PUT /shop/a``:
+
+1. ``http.connection`` turns the head into a `Request`. The body waits until it is asked for.
+2. This module checks the guard and the signature, and takes a session with the sender's permissions from ``sessions``.
+3. ``api.routing`` chooses the handler, and refuses whatever that handler would ignore.
+4. ``api.conditions`` begins a transaction with a check that the bucket has a file. A condition adds a check of the
+   file's version; if that check fails, the put starts over.
+5. ``payload`` receives and hashes the body. The ETag, checksums and headers become attributes of the `Write`. Up to 1
+   MiB goes to `Session.call`, and more to `Session.upload`, which commits only after the checksums are verified.
+6. ``private_connections`` carries the transaction to the server process, together with the sender's other requests. A
+   small put without a condition is a single request, and is logged by column like a plain write
+   (:mod:`fileserver.model.s3.puts`).
+7. In the server, transactions that arrive together join one batch, like any other writes.
+"""
 
 from __future__ import annotations
 
