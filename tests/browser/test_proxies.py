@@ -1,4 +1,4 @@
-"""The page and the API behind nginx and HAProxy, configured as in docs/http.md and in the simplest way."""
+"""The page and the API behind nginx and HAProxy, configured as in deploy/proxy and in the simplest way."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from fileserver.client import Client
 from fileserver.server.directory.operator_token import read_operator_token
 from tests.support.clusters import Cluster, eventually
 from tests.support.effort import first
-from tests.support.proxies import from_manual, running_proxy
+from tests.support.proxies import configuration_of, running_proxy
 
 PROXIES = ("nginx", "haproxy")
 StartProxy = Callable[[str, str], int]
@@ -58,7 +58,7 @@ def edit_and_follow(page: Page, client: Client, name: str) -> None:
 @pytest.mark.parametrize("name", PROXIES)
 def test_the_api(cluster: Cluster, start_proxy: StartProxy, certificates: Path, name: str) -> None:
     context = ssl.create_default_context(cafile=certificates / "ca.pem")
-    port = start_proxy(name, from_manual(name))
+    port = start_proxy(name, configuration_of(name))
 
     def send(method: str, path: str, body: bytes | None = None, **headers: str) -> tuple[int, str, bytes]:
         fields = {key.replace("_", "-"): value for key, value in headers.items()}
@@ -87,7 +87,7 @@ def test_the_api(cluster: Cluster, start_proxy: StartProxy, certificates: Path, 
 @pytest.mark.parametrize("name", PROXIES)
 def test_the_page_with_users(browser: Browser, cluster: Cluster, start_proxy: StartProxy, name: str) -> None:
     """The proxy has its own sign-in, and passes its header on."""
-    text = from_manual(name)
+    text = configuration_of(name)
     text = text.replace("proxy_http_version", 'proxy_set_header Authorization "Basic YmVuOnB3"; proxy_http_version')
     text = text.replace("retries 3", 'retries 3\n    http-request set-header Authorization "Basic YmVuOnB3"')
     port = start_proxy(name, text)

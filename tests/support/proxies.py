@@ -1,9 +1,8 @@
-"""Runs the proxies whose configurations the manual has."""
+"""Runs the proxies whose configurations are in deploy/proxy."""
 
 from __future__ import annotations
 
 import os
-import re
 import shutil
 import socket
 import subprocess
@@ -18,11 +17,10 @@ from tests.support.clusters import ROOT, eventually
 from tests.support.processes import Process
 
 
-def from_manual(name: str, page: str = "http.md") -> str:
-    """Return the configuration of a proxy on a page."""
-    found = re.search(rf"```{name}\n(.*?)```", (ROOT / "docs" / page).read_text(), re.DOTALL)
-    assert found is not None
-    return found[1]
+def configuration_of(name: str, api: str = "http") -> str:
+    """Return the configuration of a proxy for the HTTP or S3 port."""
+    (path,) = (ROOT / "deploy" / "proxy").glob(f"{api}-{name}.*")
+    return path.read_text()
 
 
 @contextmanager

@@ -1,4 +1,4 @@
-"""S3 behind the proxies of docs/minio.md, where they are installed. Only the addresses are replaced."""
+"""S3 behind the proxies of deploy/proxy, where they are installed. Only the addresses are replaced."""
 
 import gzip
 from contextlib import ExitStack, closing
@@ -13,7 +13,7 @@ from fileserver.client import Client, name_of
 from fileserver.testing import cluster
 from tests.support import ports
 from tests.support.clusters import noise
-from tests.support.proxies import from_manual, running_proxy
+from tests.support.proxies import configuration_of, running_proxy
 
 
 @pytest.fixture(scope="module")
@@ -34,7 +34,7 @@ def endpoint(request, site, tmp_path):
         reserved = ports.reserve()
         stack.callback(reserved.release)
         name, port = request.param, reserved.first
-        text = from_manual(name, "minio.md").replace("10.0.0.1:8380", f"127.0.0.1:{port + 1}")
+        text = configuration_of(name, "s3").replace("10.0.0.1:8380", f"127.0.0.1:{port + 1}")
         text = text.replace("10.0.0.2:8380", site[0]).replace("10.0.0.3:8380", site[0])
         text = text.replace(
             " 9000" if name == "nginx" else ":9000", f" {'' if name == 'caddy' else '127.0.0.1'}:{port}"
