@@ -5,6 +5,10 @@
 # Once all pods are ready, set "new_cluster": false below and apply the file again. Otherwise pods that lose their volumes can
 # found a second, empty cluster.
 #
+# Add a server before you scale up, and remove the last one before you scale down:
+#   kubectl exec quintet-1 -- quintet-fs members add 6 quintet-6.quintet:8080
+#   kubectl scale statefulset quintet --replicas 6
+#
 # http_hosts has the names of the services in the namespace "default" and the domain "cluster.local". Change them to yours.
 # If the HTTP port has TLS, add `scheme: HTTPS` to the three probes. They have no client certificate, so it mustn't require one.
 

@@ -1,4 +1,19 @@
-"""The grammar of request lines. To add a request, add a `Rule` to `RULES`: parser, encoder and help follow from it."""
+"""The grammar of request lines. To add a request, add a `Rule` to `RULES`: parser, encoder and help follow from it.
+
+docs/protocol.md describes the requests, except for these, which are only for ``bin/fs`` and the gateway:
+
+* ``backup`` and ``export-all`` put users and quotas in front of a ``dump`` or ``export``, and ``import``,
+  ``import-file`` and ``import-end`` load them.
+* ``salvage [<settings> [<prefix>]]`` is an ``export`` that says ``CHECKING`` while it verifies a large file, and
+  ``LOST <name>`` for an unreadable one. If ``<settings>`` is 1, it includes users and quotas.
+* ``salvage-all`` adds rules and kept versions, and ``import-version`` loads these.
+* ``version``, ``all-versions``, ``mark-deleted``, ``delete-version`` and ``lifecycle`` serve S3's versioning.
+* ``bucket`` and ``set-bucket`` read and replace a bucket's settings.
+* ``tag`` and ``check-tags`` replace and check the tags of a version.
+* ``set-key`` replaces a user's secret key, and ``add-key`` sets one only for a user without a key.
+* ``locate``, ``get-key``, ``get-bucket``, ``act-as``, ``continue-as`` and ``wrong-signature`` get ``ERR_DENIED`` on
+  every port.
+"""
 
 from __future__ import annotations
 
@@ -10,6 +25,7 @@ from fileserver.model import admin, commands, queries
 from fileserver.model.commands import DECLARATIONS, Proposal, RequestId
 from fileserver.model.contents import PIECE_BYTES, Content, bytes_of
 from fileserver.model.errors import Reason
+from fileserver.model.file_locks import SPANS_BYTES_MAX
 from fileserver.model.files import with_flags
 from fileserver.model.keeping.lifecycle import LIFECYCLE_BYTES_MAX
 from fileserver.model.s3.buckets import BUCKET_SETTINGS_BYTES_MAX
@@ -27,6 +43,8 @@ from fileserver.protocol.fields import (
     EXPTIME,
     FLAGS,
     ID_OR_LATEST,
+    IDENTITY,
+    LEASE,
     LIMIT_OR_SAME,
     NAME,
     NUMBYTES,
@@ -182,7 +200,11 @@ RULES: Final = {rule.word: rule for rule in (
     Rule("range <name> <first> <count> [<version>]", queries.ReadRange, "read some bytes; the first is 0",
          name=NAME, start=COUNT, length=COUNT, version=VERSION_OR_INSTANT, fixed={"with_details": False}),
     Rule("fetch <name> <first> <count> [<version>]", queries.ReadRange,
-         name=NAME, start=COUNT, length=COUNT, version=VERSION_OR_INSTANT, fixed={"with_details": True}),
+         name=NAME, start=COUNT, length=COUNT, version=VERSION_OR_INSTANT,
+         fixed={"with_details": True, "with_identity": False}),
+    Rule("excerpt <name> <first> <count> [<version>]", queries.ReadRange,
+         name=NAME, start=COUNT, length=COUNT, version=VERSION_OR_INSTANT,
+         fixed={"with_details": True, "with_identity": True}),
     Rule("write <name> <numbytes> [<exptime>]", commands.Write, "create or replace a file",
          name=NAME, content=NUMBYTES, exptime=EXPTIME, once=True, flags=True),
     Rule("put-object <name> <numbytes> [<exptime>]", commands.Write,
@@ -309,6 +331,16 @@ RULES: Final = {rule.word: rule for rule in (
     Rule("tag <name> <version> <numbytes>", commands.SetTags,
          name=NAME, version=VERSION_OR_ANY, content=NUMBYTES, content_bytes_max=PIECE_BYTES, once=True),
     Rule("check-tags <name> <version> <checksum>", commands.CheckTags, name=NAME, version=VERSION, checksum=VERSION),
+
+    Rule("set-attributes <name>", commands.SetAttributes, name=NAME, once=True),
+    Rule("check-identity <name> <identity>", commands.CheckIdentity, name=NAME, identity=IDENTITY),
+    Rule("find <identity>", queries.FindFile, identity=IDENTITY),
+    Rule("lease <lease> <seconds> <is-new> [<prefix>]", commands.SetLease,
+         lease=LEASE, seconds=SECONDS, is_new=BOOLEAN, name=NAME, defaults={"name": b""}, once=True),
+    Rule("check-lease <lease>", commands.CheckLease, lease=LEASE),
+    Rule("set-locks <name> <identity> <lease> <numbytes>", commands.SetLocks,
+         name=NAME, identity=IDENTITY, lease=LEASE, content=NUMBYTES, content_bytes_max=SPANS_BYTES_MAX, once=True),
+    Rule("locks <lease> <identity>", queries.ListLocks, lease=LEASE, identity=IDENTITY),
 
     Rule("salvage-all", queries.Dump,
          fixed={"prefix": b"", "with_settings": True, "with_details": True, "skips_lost": True, "with_kept": True}),

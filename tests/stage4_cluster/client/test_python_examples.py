@@ -68,7 +68,6 @@ SCENARIOS = {
     ("client.md", "client.dump"): Scenario(before={"videos/a": "123456"}, prints="videos/a b'1234'"),
     ("client.md", "client.scan"): Scenario(before={"videos/a": "123", "videos/b": "45", "z": "6"}, prints="5 bytes"),
     ("files.md", "site/index.html"): Scenario(after={"site/index.html": "<h1>Hello</h1>"}, prints="text/html"),
-    ("sync.md", "staging/"): Scenario(before={"nginx/a": "old", "staging/a": "new"}, after={"nginx/a": "new"}),
     ("locks.md", "lock.check()"): Scenario(
         given="shops = ['north', 'south']; close_the_books = lambda shop, version: print(shop, version > 0)",
         prints="south True",

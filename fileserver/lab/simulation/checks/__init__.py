@@ -1,1 +1,20 @@
-"""Checks that what a simulated cluster does is right: a second, simpler store, and comparisons with it."""
+"""Checks that what a simulated cluster does is right: a second, simpler store, and comparisons with it.
+
+Throughout a run, the simulator checks that:
+
+* Raft's safety properties hold after every step.
+* Every applied change and every reply, also over memcached, agrees with a second, simpler store. That includes the
+  history, attributes, permissions, quotas and multipart uploads.
+* With the option ``keepers``, which a quarter of the seeds have, all servers keep exactly the model's versions, and
+  remove each one when it is due. The past is shown exactly, or refused because part of it is gone.
+* With the option ``publishers``, tags and the settings of buckets are the same everywhere, and an unauthenticated
+  client gets exactly what is public at one instant.
+* Each batch decodes to what clients sent, in a form that the cluster version allows.
+* Throttled clients get their turn, and no request raises an exception.
+* Blobs are equal on all servers, durable before an entry, a snapshot or an answer relies on them, counted by quotas,
+  and never removed while in use. In the end, all damage is repaired and nothing has leaked.
+* ``verify`` finds any flipped bit, and never stops a healthy server.
+* The client makes each change once, and never after ``NotAppliedError``, while its tasks stall and are cancelled.
+* A lock has one holder at a time, its fencing tokens rise, and no waiter is overtaken or starved.
+* Watches have no gaps or repeats, and mirrors show only states between transactions.
+"""
