@@ -70,6 +70,8 @@ class FileInfo(_Named):
     modified: datetime | None
     """When the content was last changed, in UTC. None for a folder, and until all servers run 0.3.0 or later."""
     attributes: Mapping[str, str] = attrs.field(hash=False)
+    identity: int = attrs.field(default=0, eq=False, kw_only=True)
+    """The version that made the file, which renames and edits keep. 0 for a folder."""
 
     @property
     def is_folder(self) -> bool:
@@ -179,7 +181,8 @@ class Summary:
 def described(name: bytes, file: files.File) -> FileInfo:
     """Return the result for a file or folder in a reply with details."""
     seconds = file.deadline_us // MICROSECONDS
-    return FileInfo(name, file.version, file.size, seconds, date_of(file.modified_us), dict(file.attributes))
+    attributes, identity = dict(files.without_origin(file.attributes)), files.identity_of(file)
+    return FileInfo(name, file.version, file.size, seconds, date_of(file.modified_us), attributes, identity=identity)
 
 
 def watched(event: Event, *, ends_transaction: bool) -> Change:

@@ -14,6 +14,7 @@ import attrs
 from fileserver.model.blobs import Location
 from fileserver.model.contents import Content
 from fileserver.model.events import Event
+from fileserver.model.file_locks import Claim
 from fileserver.model.files import DATE_US_MAX, File, Name
 from fileserver.model.keeping.kept import Instant, Version
 from fileserver.model.multipart import MultipartUpload
@@ -48,6 +49,7 @@ class Excerpt:
     clock_us: int
     content: Content
     with_details: bool = False
+    with_identity: bool = False
 
 
 @value
@@ -79,6 +81,13 @@ class FoundVersion:
 
     version: Version
     clock_us: int
+
+
+@value
+class Locks:
+    """The claims of living leases on a file, in order of lease."""
+
+    claims: Sequence[Claim]
 
 
 @value
@@ -176,6 +185,7 @@ Answer: TypeAlias = (
     | Metadata
     | Details
     | FoundVersion
+    | Locks
     | Files
     | Entry
     | UploadList

@@ -202,6 +202,61 @@ class DeleteAll:
     name: Name
 
 
+@command(57, "check", since=3, needs_memory=False, needs_disk=False)
+class CheckIdentity:
+    """Abort the transaction unless a name has the file with this identity (`identity_of`)."""
+
+    name: Name
+    identity: int
+
+
+@command(58, "set-attributes", since=3)
+class SetAttributes:
+    """Change some attributes of a file, and nothing else (`merged_attributes`). The result is its new version."""
+
+    name: Name
+    attributes: Attributes = ()
+
+
+# Locks on ranges of files (:mod:`fileserver.model.file_locks`)
+
+
+@command(59, "lease", since=3, needs_memory=False, needs_disk=False)
+class SetLease:
+    """Begin or renew a lease; with 0 seconds, end it. The result is the store's version.
+
+    The author must be allowed to read some name with the prefix `name`.
+    """
+
+    name: Name
+    lease: bytes
+    seconds: int
+    is_new: bool
+
+
+@command(60, "check", since=3, needs_memory=False, needs_disk=False)
+class CheckLease:
+    """Abort the transaction unless the author has this lease."""
+
+    lease: bytes
+
+
+@command(70, "lock", since=3, needs_memory=False, needs_disk=False)
+class SetLocks:
+    """Replace what a lease has locked of a file. The result is the store's version.
+
+    If other claims are in the way, they become wanted, and the result is `LOCKED`. New shared spans need permission to
+    read the file, and others to change it. If no file has the identity, the permission for `name` counts. Since that
+    name may be false, such a claim doesn't obstruct those on a file that exists.
+    """
+
+    name: Name
+    identity: int
+    lease: bytes
+    content: Content
+    """As `encode_spans` returns them."""
+
+
 # Kept versions (:mod:`fileserver.model.keeping.kept`)
 
 
@@ -639,6 +694,9 @@ TransactionCommand: TypeAlias = (
     | Check
     | CheckPrefix
     | CheckTags
+    | CheckIdentity
+    | CheckLease
+    | SetAttributes
     | Copy
     | Rename
     | RenameAll
@@ -653,6 +711,8 @@ TransactionCommand: TypeAlias = (
 """The commands that clients can combine in a transaction."""
 Command: TypeAlias = (
     TransactionCommand
+    | SetLease
+    | SetLocks
     | SetRule
     | SetLifecycle
     | SetBucket

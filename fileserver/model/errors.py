@@ -8,6 +8,7 @@ from __future__ import annotations
 from enum import Enum, unique
 from typing import Final, TypeAlias
 
+from fileserver.model.files import ATTRIBUTES_BYTES_MAX
 from fileserver.model.values import value
 
 
@@ -56,6 +57,12 @@ class Reason(Enum):
     BAD_BUCKET_SETTINGS = "these aren't valid settings, or they are too large, or the prefix isn't that of their bucket"
     TOO_MANY_BUCKET_SETTINGS = "the settings of all buckets can have {} bytes together: remove those of unused buckets"
     BAD_TAGS = "tags must be UTF-8, and can have {} bytes together with the file's other attributes"
+    TOO_MANY_ATTRIBUTES = f"the file's attributes would have more than {ATTRIBUTES_BYTES_MAX} bytes: remove some"
+    LEASE_LOST = "the lease has ended, and its locks with it: begin a new one"
+    LOCKED = "another lease has locked this part of the file"
+    BAD_LEASE = "a lease is a word of up to 64 ASCII characters, and lasts at most {} seconds"
+    BAD_SPANS = "list at most {} ranges that aren't empty, such as s0-10,x20-21"
+    TOO_MANY_LOCKS = "this user or the cluster has too many leases or locks: release some"
     BAD_VERSION = "this isn't a kept version as a backup has it"
     IS_CURRENT = "this is the current version, which can't be purged: replace or delete the file first"
     TOO_MANY_CHANGED = "more than {} files have changed since then: revert in parts, as bin/fs revert -r does"
@@ -229,6 +236,8 @@ TOO_LARGE: Final = Invalid(Reason.TOO_LARGE)
 OVER_QUOTA: Final = Invalid(Reason.OVER_QUOTA)
 OVER_QUOTA_KEPT: Final = Invalid(Reason.OVER_QUOTA_KEPT)
 NO_UPLOAD: Final = Invalid(Reason.NO_UPLOAD)
+LEASE_LOST: Final = Invalid(Reason.LEASE_LOST)
+LOCKED: Final = Invalid(Reason.LOCKED)
 STAGING_LOST: Final = NotApplied(Reason.STAGING_LOST)
 OVERLOADED: Final = Busy(Reason.OVERLOADED)
 IMPORTING: Final = Busy(Reason.IMPORTING, retry_seconds=5)

@@ -25,7 +25,7 @@ SHORT_NAME_BYTES_MAX: Final = 250
 """The longest name in cluster version 1, and the longest key of memcached."""
 QUOTA_PREFIX_BYTES_MAX: Final = 255
 ATTRIBUTES_BYTES_MAX: Final = 8 * 1024
-"""The most that a command can set, counting keys and values in UTF-8, without memcached's flags."""
+"""The most that a command can set, counting keys and values in UTF-8, without those that servers set."""
 MAX_FILE_BYTES_DEFAULT: Final = 1 << 30
 MAX_EXPTIME_SECONDS: Final = 10**12
 """The highest exptime. Deadlines in microseconds fit into 63 bits with it."""
@@ -47,8 +47,12 @@ TAGS_ATTRIBUTE: Final = "x-amz-tagging"
 """S3's tags, written like the query of a URL."""
 MTIME_ATTRIBUTE: Final = "mtime"
 """When the local file that was uploaded had been modified, in seconds since 1970. It is removed like a checksum."""
-RENAMED_ATTRIBUTE: Final = ""
-"""When a file got its name by a rename, in microseconds since 1970. Clients can neither set nor see this key."""
+ORIGIN_ATTRIBUTE: Final = ""
+"""What a file has from before its version, as two numbers with a space between. Clients can neither set nor see it.
+
+The first is when the file got its name by a rename, in microseconds since 1970, and the second is its identity. Either
+is 0 if it doesn't apply, and a file that has just been written lacks the attribute.
+"""
 
 
 class File(NamedTuple):
@@ -107,19 +111,43 @@ def tags_checksum(attributes: Attributes) -> int:
 
 def after_edit(attributes: Attributes) -> Attributes:
     """Return the attributes that are still true after a change to part of the content."""
-    outdated = MTIME_ATTRIBUTE, RENAMED_ATTRIBUTE
+    outdated = MTIME_ATTRIBUTE, ORIGIN_ATTRIBUTE
     return tuple(pair for pair in attributes if not pair[0].startswith(CHECKSUM_PREFIX) and pair[0] not in outdated)
 
 
 def renamed_us_of(attributes: Attributes) -> int:
     """Return when a file was renamed; 0 if it hasn't been since its content was written."""
-    return int(attributes[0][1]) if attributes and attributes[0][0] == RENAMED_ATTRIBUTE else 0
+    return int(attributes[0][1].partition(" ")[0]) if attributes and attributes[0][0] == ORIGIN_ATTRIBUTE else 0
 
 
-def with_renamed_us(renamed_us: int, attributes: Attributes) -> Attributes:
-    """Return the attributes with the date of the rename replaced; 0 removes it."""
-    others = attributes[1:] if attributes and attributes[0][0] == RENAMED_ATTRIBUTE else attributes
-    return ((RENAMED_ATTRIBUTE, str(renamed_us)), *others) if renamed_us else others
+def identity_in(attributes: Attributes) -> int:
+    """Return the identity of a file with these attributes; 0 if that is its version."""
+    return int(attributes[0][1].partition(" ")[2]) if attributes and attributes[0][0] == ORIGIN_ATTRIBUTE else 0
+
+
+def identity_of(file: File) -> int:
+    """Return the version that made a file. Renames and edits keep this number, and no other file ever has it."""
+    return identity_in(file.attributes) or file.version
+
+
+def without_origin(attributes: Attributes) -> Attributes:
+    """Return the attributes that a copy gets."""
+    return attributes[1:] if attributes and attributes[0][0] == ORIGIN_ATTRIBUTE else attributes
+
+
+def with_origin(attributes: Attributes, *, identity: int = 0, renamed_us: int = 0) -> Attributes:
+    """Return the attributes with the identity and the date of the rename replaced."""
+    others = without_origin(attributes)
+    return ((ORIGIN_ATTRIBUTE, f"{renamed_us} {identity}"), *others) if identity or renamed_us else others
+
+
+def merged_attributes(old: Attributes, changes: Attributes) -> Attributes:
+    """Return attributes with some keys set. An empty value among the changes removes its key."""
+    merged = dict(old + changes)
+    for key, text in changes:
+        if not text:
+            del merged[key]
+    return tuple(sorted(merged.items()))
 
 
 def is_changed_since(seconds: int, modified_us: int, renamed_us: int) -> bool:
@@ -133,4 +161,5 @@ def is_changed_since(seconds: int, modified_us: int, renamed_us: int) -> bool:
 def attributes_bytes(attributes: Attributes) -> int:
     """Return how much attributes count against `ATTRIBUTES_BYTES_MAX`. Raises UnicodeError for a lone surrogate."""
     flags = dict(attributes).get(FLAGS_ATTRIBUTE)
-    return len("".join(chain(*attributes)).encode()) - (0 if flags is None else len(FLAGS_ATTRIBUTE + flags))
+    size_bytes = len("".join(chain(*without_origin(attributes))).encode())
+    return size_bytes - (0 if flags is None else len(FLAGS_ATTRIBUTE + flags))

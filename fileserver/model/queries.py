@@ -30,6 +30,8 @@ class ReadRange:
     version: int | At | None = None
     with_details: bool = False
     """Whether the answer has the date and the attributes."""
+    with_identity: bool = False
+    """Whether it also has the identity, which servers before release 0.4.0 can't be asked for."""
 
 
 @value
@@ -57,6 +59,21 @@ class Info:
     is_replaced: bool = False
     """Whether to describe the version that the history keeps only because a change has replaced it."""
     version: int | At | None = None
+
+
+@value
+class FindFile:
+    """Ask for the `Details` of the file with an identity. It is found only once it has been renamed or edited."""
+
+    identity: int
+
+
+@value
+class ListLocks:
+    """Ask for the `Locks` on the file with an identity. The client must have the lease."""
+
+    lease: bytes
+    identity: int
 
 
 @value
@@ -273,6 +290,8 @@ SimpleQuery: TypeAlias = (
     | ReadRange
     | Stat
     | Info
+    | FindFile
+    | ListLocks
     | FindVersion
     | ReadMany
     | ReadEntry

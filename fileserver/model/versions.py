@@ -16,7 +16,8 @@ version  what is new
          the pieces of a file and the work of a proposal; renamed files have the date of the rename as well;
          snapshots have large files in columns; stagings have deadlines; `StageBlob`, and batches that name blobs;
          quotas count whole blobs; rules that keep versions, and lifecycle rules; the settings of buckets; `SetTags`;
-         `CheckTags`; `AddKey`; batches have puts in columns, and the history has them in rows of plain writes
+         `CheckTags`; `AddKey`; batches have puts in columns, and the history has them in rows of plain writes;
+         files have identities; `CheckIdentity`; `SetAttributes`; leases and locks
 =======  ==========================================================================================================
 """
 
@@ -40,7 +41,8 @@ RECENT_IMPORTS_SINCE: Final = 2
 SEPARATE_LARGE_SINCE: Final = 3
 """Large content doesn't displace small content from the history, and copies and renames aren't charged for theirs."""
 BOUNDED_WORK_SINCE: Final = 3
-RENAME_DATES_SINCE: Final = 3
+ORIGINS_SINCE: Final = 3
+"""Files keep their identities, and have the dates of their renames."""
 BLOB_COLUMNS_SINCE: Final = 3
 STAGING_DEADLINES_SINCE: Final = 3
 BLOBS_BESIDE_LOG_SINCE: Final = 3

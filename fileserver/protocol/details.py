@@ -15,18 +15,20 @@ from fileserver.model.files import (
     FLAGS_ATTRIBUTE,
     FOLDER,
     MICROSECONDS,
-    RENAMED_ATTRIBUTE,
+    ORIGIN_ATTRIBUTE,
     Attributes,
     File,
     Name,
     attributes_bytes,
+    identity_in,
+    with_origin,
 )
 from fileserver.model.keeping.kept import Version, VersionKind
 from fileserver.model.names import path_of
 
 JSON_BYTES_MAX: Final = 100_000
 """Enough for the longest name and the most attributes, with all their escapes."""
-_HIDDEN: Final = frozenset((FLAGS_ATTRIBUTE, RENAMED_ATTRIBUTE))
+_HIDDEN: Final = frozenset((FLAGS_ATTRIBUTE, ORIGIN_ATTRIBUTE))
 _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 _MICROSECOND: Final = timedelta(microseconds=1)
 _MALFORMED: Final = (KeyError, TypeError, AttributeError, OverflowError, RecursionError)
@@ -107,10 +109,11 @@ def encode_entry(name: Name, file: File, clock_us: int, renamed_us: int = 0) -> 
         return f'{{"name": {names[0]}, "path": {names[1]}, "folder": true}}'.encode()
     modified = format_date(file.modified_us)
     renamed = f'"renamed": "{format_date(renamed_us)}", ' if renamed_us else ""
+    identity = f'"identity": {number}, ' if (number := identity_in(file.attributes)) else ""
     return (
         f'{{"name": {names[0]}, "path": {names[1]}, "version": {file.version}, "size": {file.size}, '
         f'"expires_in": {file.exptime(clock_us) or "null"}, "modified": {_to_json(modified) if modified else "null"}, '
-        f'{renamed}"attributes": '
+        f'{identity}{renamed}"attributes": '
     ).encode() + b"%b}" % encode_attributes(file.attributes)
 
 
@@ -129,6 +132,8 @@ def _entry_in(values: Any) -> tuple[Name, File]:
     modified_us = _microseconds(values["modified"]) if values["modified"] else 0
     deadline_us = int(values["expires_in"] or 0) * MICROSECONDS
     attributes = attributes_of(values["attributes"]) if values["attributes"] else ()
+    if "identity" in values:
+        attributes = with_origin(attributes, identity=int(values["identity"]))
     return name, File(int(values["version"]), deadline_us, int(values["size"]), b"", attributes, modified_us)
 
 

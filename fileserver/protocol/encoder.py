@@ -37,7 +37,7 @@ def encode_request(request: Request) -> list[bytes]:
     if type(request) is Read and request.version is None and _is_plain(request.name):
         return [b"read %b\r\n" % request.name]
     if type(request) is ReadRange and request.version is None and _is_plain(request.name):  # Each get of S3.
-        word = b"fetch" if request.with_details else b"range"
+        word = (b"excerpt" if request.with_identity else b"fetch") if request.with_details else b"range"
         return [b"%b %b %d %d\r\n" % (word, request.name, request.start, request.length)]
     if type(request) is not Proposal:
         return _encode(request, request.once if type(request) is Commit else None)

@@ -7,6 +7,7 @@ from collections.abc import Callable
 from typing import Any, Final, NamedTuple
 
 from fileserver.model.commands import ANY_VERSION, SAME_LIMIT
+from fileserver.model.file_locks import is_lease
 from fileserver.model.files import (
     DATE_US_MAX,
     FLAGS_MAX,
@@ -69,6 +70,12 @@ def _client_name(word: bytes) -> bytes:
 def _upload_id(word: bytes) -> bytes:
     if not is_upload_id(word):
         raise LineError("the id of an upload has up to 64 letters, digits, hyphens and underscores")
+    return word
+
+
+def _lease(word: bytes) -> bytes:
+    if not is_lease(word):
+        raise LineError("a lease has up to 64 printable ASCII characters")
     return word
 
 
@@ -144,6 +151,8 @@ OFFSET: Final = _number("the offset")
 SIZE: Final = _number("the size")
 SECONDS: Final = _number("the number of seconds")
 UPLOAD: Final = Field(_upload_id, _same)
+IDENTITY: Final = _number("the identity")
+LEASE: Final = Field(_lease, _same)
 PART: Final = _number("the number of the part")
 REVISION: Final = _number("the revision")
 SERVER_ID: Final = _number("the id of the server")

@@ -27,6 +27,7 @@ from fileserver.model.commands import (
     Proposal,
     PutPart,
     RequestId,
+    SetAttributes,
     Truncate,
     Write,
 )
@@ -53,6 +54,7 @@ _TakesAttributes: TypeAlias = (
     | Cas
     | Patch
     | Truncate
+    | SetAttributes
     | Copy
     | CopyVersion
     | ImportFile

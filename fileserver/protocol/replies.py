@@ -26,6 +26,7 @@ from fileserver.model.answers import (
     Key,
     Link,
     Locations,
+    Locks,
     LostFile,
     Metadata,
     PartList,
@@ -39,7 +40,17 @@ from fileserver.model.answers import (
     VersionPage,
     Watching,
 )
-from fileserver.model.commands import Aborted, DeleteAll, Proposal, Purge, RenameAll, Result, RevertAll
+from fileserver.model.commands import (
+    Aborted,
+    DeleteAll,
+    Proposal,
+    Purge,
+    RenameAll,
+    Result,
+    RevertAll,
+    SetLease,
+    SetLocks,
+)
 from fileserver.model.contents import Content, Piece, pieces_of, size_of
 from fileserver.model.errors import (
     OVER_QUOTA,
@@ -58,7 +69,8 @@ from fileserver.model.errors import (
     invalid,
 )
 from fileserver.model.events import Event, EventKind
-from fileserver.model.files import MICROSECONDS, File, Name, flags_of, remaining_seconds
+from fileserver.model.file_locks import encode_spans
+from fileserver.model.files import MICROSECONDS, File, Name, flags_of, identity_of, remaining_seconds
 from fileserver.model.multipart import MultipartUpload
 from fileserver.model.queries import Dump, ListAllVersions, ListFiles, ListRules, ListVersions, Log, StreamQuery
 from fileserver.model.s3.buckets import BucketSettings
@@ -79,8 +91,8 @@ NO_SETTINGS: Final = b"none"
 """The placeholder line for a user without any settings."""
 JOINED_BYTES_MAX: Final = 16 * 1024
 """Content up to this size is copied into the reply, which is cheaper than sending pieces."""
-_COUNTING: Final = (RenameAll, DeleteAll, RevertAll, Purge)
-"""The commands whose result is a count, which may be 0."""
+_COUNTING: Final = (RenameAll, DeleteAll, RevertAll, Purge, SetLease, SetLocks)
+"""The commands whose result is a count or the store's version, which may be 0."""
 _WORDS: Final = {Log: b"LOG", ListVersions: b"VERSIONS", ListAllVersions: b"VERSIONS", ListRules: b"RULES"}
 _WATCH_RETRY_SECONDS: Final = 1
 _COMMIT: Final = b"COMMIT %d\r\n"
@@ -156,10 +168,14 @@ def encode_answer(answer: Answer) -> bytes | Sequence[Piece]:  # noqa: C901 - on
             return b"".join(_sized(b"INFO", [encode_entry(name, file, clock_us, renamed_us)]))
         case FoundVersion(version, clock_us):
             return b"".join(_sized(b"VERSION", [encode_version(version, clock_us)]))
-        case Excerpt(file, clock_us, content, with_details):
+        case Excerpt(file, clock_us, content, with_details, with_identity):
             numbers = file.version, size_of(content), file.exptime(clock_us), file.size
             details = _details(file) if with_details else b""
+            if with_identity:
+                details = b" #%d%b" % (identity_of(file), details)
             return _with_content(b"CONTENTS %d %d %d %d%b\r\n" % (*numbers, details), content)
+        case Locks(claims):
+            return _sized(b"LOCKS", [b"%b %d %b\n" % (it.lease, it.is_wanted, encode_spans(it.spans)) for it in claims])
         case Done():
             return OK
         case Entry(event):

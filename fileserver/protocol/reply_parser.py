@@ -45,6 +45,7 @@ from fileserver.model.answers import (
     Key,
     Link,
     Locations,
+    Locks,
     LostFile,
     Metadata,
     PartList,
@@ -62,7 +63,8 @@ from fileserver.model.blobs import BlobId, Location
 from fileserver.model.contents import PIECE_BYTES
 from fileserver.model.errors import Error
 from fileserver.model.events import Event
-from fileserver.model.files import MICROSECONDS, File, Name, with_flags
+from fileserver.model.file_locks import Claim, parse_spans
+from fileserver.model.files import MICROSECONDS, File, Name, with_flags, with_origin
 from fileserver.model.keeping.kept import Instant
 from fileserver.model.multipart import MultipartUpload, UploadedPart
 from fileserver.model.quotas import Quota
@@ -147,8 +149,8 @@ def _items(buffer: ReplyBuffer) -> Iterator[Item | None]:
     """Yield the items of all replies. The functions for single replies return their last item instead."""
     while True:
         if record := buffer.record(_CONTENTS_LINE):  # A shortcut for the most frequent reply with content.
-            (version, size, exptime, file_size, date, encoded), content = record
-            yield _contents(version, size, exptime, file_size, date, encoded, content)
+            (version, size, exptime, file_size, identity, date, encoded), content = record
+            yield _contents(version, size, exptime, file_size, identity, date, encoded, content)
             continue
         if (line := buffer.line()) is None:
             yield None
@@ -309,12 +311,21 @@ _PLACEHOLDER: Final = re.compile(rb"<\w+>")
 
 
 def _contents(
-    version: bytes, size: bytes, exptime: bytes, file_size: bytes, date: bytes, encoded: bytes, content: bytes
+    version: bytes,
+    size: bytes,
+    exptime: bytes,
+    file_size: bytes,
+    identity: bytes,
+    date: bytes,
+    encoded: bytes,
+    content: bytes,
 ) -> Contents | Excerpt:
     if file_size:
         attributes = parse_attributes(encoded) if encoded else ()
+        if identity and identity != version:
+            attributes = with_origin(attributes, identity=int(identity))
         file = File(int(version), int(exptime) * MICROSECONDS, int(file_size), b"", attributes, int(date or 0))
-        return Excerpt(file, 0, content, bool(date))
+        return Excerpt(file, 0, content, bool(date), bool(identity))
     return Contents(_file((int(version), int(exptime) * MICROSECONDS, int(size), content, (), 0)), 0)
 
 
@@ -377,6 +388,11 @@ def _locations(_size: bytes, content: bytes) -> Locations:
     return Locations([Location(offset, BlobId(*blob), start, end) for offset, *blob, start, end in rows])
 
 
+def _locks(_size: bytes, content: bytes) -> Locks:
+    rows = _CLAIM.rows(content.removesuffix(b"\n")) if content else []
+    return Locks([Claim(lease, parse_spans(spans), is_wanted == b"1") for lease, is_wanted, spans in rows])
+
+
 def _quotas(_size: bytes, content: bytes) -> Quotas:
     rows = _QUOTA.rows(content.removesuffix(b"\n")) if content else []
     return Quotas([Quota(prefix, *map(int, numbers)) for *numbers, prefix in rows])
@@ -418,7 +434,7 @@ def _user(name: bytes, rows: list[list[bytes]]) -> User:
 _FORMS: Final = {
     b"OK": _Form(b"OK[ <n>]", lambda version: int(version) if version else DONE),
     b"QUEUED": _Form(b"QUEUED", Queued),
-    b"CONTENTS": _Form(b"CONTENTS <n> <size> <n>[ <n>][ @<n> <json>]", _contents, is_file=True),
+    b"CONTENTS": _Form(b"CONTENTS <n> <size> <n>[ <n>][ #<n>][ @<n> <json>]", _contents, is_file=True),
     b"STAT": _Form(b"STAT <n> <n> <n>", _metadata),
     b"INFO": _Form(b"INFO <size>", lambda _size, line: Details(*parse_entry(line), 0, parse_renamed_us(line))),
     b"VERSION": _Form(b"VERSION <size>", lambda _size, line: FoundVersion(parse_version(line), 0)),
@@ -435,6 +451,7 @@ _FORMS: Final = {
     b"KEY": _Form(b"KEY <n> <word>", lambda credential, secret: Key(int(credential), secret)),
     b"LINK": _Form(b"LINK <size>", lambda _size, url: Link(url.decode())),
     b"BUCKET": _Form(b"BUCKET <size>", lambda _size, encoded: BucketSettings.parse(encoded)),
+    b"LOCKS": _Form(b"LOCKS <size>", _locks),
     b"QUOTAS": _Form(b"QUOTAS <size>", _quotas),
     b"UPLOADS": _Form(b"UPLOADS <size>", _uploads),
     b"PARTS": _Form(b"PARTS <size>", _parts),
@@ -462,5 +479,6 @@ _LOGGED_EVENT: Final = _Form(b"<n> <kind> <word> <n> <n> <word>")
 _UPLOAD: Final = _Form(b"<word> <word> <n> <n> <n> @<n>[ <json>]")
 _PART: Final = _Form(b"<n> <n> <n> @<n> <json>")
 _LOCATION: Final = _Form(b"<n> <n> <n> <n> <n> <n>")
+_CLAIM: Final = _Form(b"<word> <n> <prefix>")
 _QUOTA: Final = _Form(b"<n> <n> <n> <n> <prefix>")
 _SETTING: Final = _Form(b"<word> (?:(%b)[ <word>]|%b <n>|(%b)|%b)" % (b"|".join(LEVELS), REQUESTS, TOKEN, NO_SETTINGS))

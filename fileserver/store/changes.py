@@ -40,11 +40,22 @@ from fileserver.model.errors import (
     Reason,
 )
 from fileserver.model.events import EventKind
-from fileserver.model.files import Attributes, Exptime, File, Name, after_edit, deadline_after, with_renamed_us
+from fileserver.model.files import (
+    Attributes,
+    Exptime,
+    File,
+    Name,
+    after_edit,
+    deadline_after,
+    identity_of,
+    renamed_us_of,
+    with_origin,
+    without_origin,
+)
 from fileserver.model.keeping.kept import RuleState
 from fileserver.model.multipart import ABANDONED_SECONDS, MultipartUpload, UploadedPart, pieces_max
-from fileserver.model.users import GET, Rights
-from fileserver.model.versions import BOUNDED_WORK_SINCE, RENAME_DATES_SINCE
+from fileserver.model.users import GET, NO_RIGHTS, Rights
+from fileserver.model.versions import BOUNDED_WORK_SINCE, ORIGINS_SINCE
 from fileserver.store.checkpoint import CheckpointState
 from fileserver.store.files.file_table import FEW_ATTRIBUTES
 from fileserver.store.files.stored_file import as_file
@@ -138,7 +149,7 @@ class Changes:
         first = self._state.table.get(prefix)  # Such as a folder's marker, which saves the search.
         if first is not None and prefix not in overlay:
             return first
-        self._spend(_STEPS_PER_NAME * len(overlay))  # The search may skip each deleted file, and look at each new one.
+        self.spend(_STEPS_PER_NAME * len(overlay))  # The search may skip each deleted file, and look at each new one.
         for name in self._state.table.names_with(prefix):
             if file := self._lookup(name):
                 return file
@@ -162,7 +173,7 @@ class Changes:
         """Create or replace a file, and return it. The attributes must be those that came with this content."""
         old = self.open(name)
         if type(content) is tuple:
-            self._spend(len(content))
+            self.spend(len(content))
             content = self._state.sealer.seal(content)
             self._unused[self._version + 1] = unused_bytes(pieces_of(content))
         new = File(self._version + 1, deadline_us, size_of(content), content, attributes, self._state.date_us)
@@ -171,14 +182,26 @@ class Changes:
 
     def put(self, name: Name, content: Content, deadline_us: int, attributes: Attributes) -> File:
         """Give a file edited content, and return it. Attributes that described the old content are dropped."""
-        return self.write(name, content, deadline_us, after_edit(attributes))
+        return self.write(name, content, deadline_us, self.edited(self.open(name), attributes))
+
+    def edited(self, old: File | None, attributes: Attributes) -> Attributes:
+        """Return the attributes that are still true after an edit of a file, together with its identity."""
+        if old is None or self._state.cluster_version < ORIGINS_SINCE:
+            return after_edit(attributes)
+        return with_origin(after_edit(attributes), identity=identity_of(old))
+
+    def set_attributes(self, name: Name, file: File, attributes: Attributes) -> File:
+        """Give a file other attributes and a new version, and return it."""
+        attributes = with_origin(attributes, identity=identity_of(file), renamed_us=renamed_us_of(file.attributes))
+        new = file._replace(version=self._version + 1, attributes=attributes)
+        return self._link(name, file, name, new, is_moved=True)
 
     def copy(self, name: Name, file: File, target: Name, attributes: Attributes) -> File:
         """Create or replace a file with the content of another, and return it. It never expires."""
-        copy = File(self._version + 1, 0, file.size, file.content, with_renamed_us(0, attributes), self._state.date_us)
+        copy = File(self._version + 1, 0, file.size, file.content, without_origin(attributes), self._state.date_us)
         old = self.open(target)
         if old is not None and old.size == file.size:
-            self._spend(0 if target == name else len(pieces_of(file.content)))
+            self.spend(0 if target == name else len(pieces_of(file.content)))
             if old.content == file.content:  # The target keeps its content, which may also be its own.
                 return self._link(target, old, target, copy._replace(content=old.content), is_moved=True)
         return self._link(name, file, target, copy, is_moved=False)
@@ -186,9 +209,9 @@ class Changes:
     def move(self, name: Name, file: File, target: Name) -> File:
         """Give a file another name, and return it. The command has to delete or replace the file under its old name."""
         state = self._state
-        renamed_us = state.date_us if state.cluster_version >= RENAME_DATES_SINCE else 0
         _, deadline_us, size, content, attributes, modified_us = file
-        attributes = with_renamed_us(renamed_us, attributes)
+        if state.cluster_version >= ORIGINS_SINCE:
+            attributes = with_origin(attributes, identity=identity_of(file), renamed_us=state.date_us)
         moved = as_file((self._version + 1, deadline_us, size, content, attributes, modified_us))
         return self._link(name, file, target, moved, is_moved=True)
 
@@ -203,12 +226,12 @@ class Changes:
     def append(self, name: Name, content: Content, deadline_us: int, attributes: Attributes) -> File:
         """Add content to the end of a file, or create it, and return it. Attributes are dropped as by `put`."""
         old = self.open(name)
-        self._spend(len(pieces_of(old.content)) if old else 0)
+        self.spend(len(pieces_of(old.content)) if old else 0)
         whole = self._state.sealer.seal(join_contents(old.content if old else b"", content))
         if type(whole) is tuple and (type(content) is tuple or self._unused_in(name, old)):
             self._unused[self._version + 1] = unused_bytes(whole)
         size = (old.size if old else 0) + size_of(content)
-        new = File(self._version + 1, deadline_us, size, whole, after_edit(attributes), self._state.date_us)
+        new = File(self._version + 1, deadline_us, size, whole, self.edited(old, attributes), self._state.date_us)
         self._add(_APPEND, name, old, new)
         return new
 
@@ -271,11 +294,11 @@ class Changes:
 
     def copy_version(self, name: Name, file: File, target: Name, attributes: Attributes, deadline_us: int = 0) -> File:
         """Create or replace a file with the content of a current or kept version, and return it."""
-        attributes = with_renamed_us(0, attributes)
+        attributes = without_origin(attributes)
         new = as_file((self._version + 1, deadline_us, file.size, file.content, attributes, self._state.date_us))
         self._link(name, file, target, new, is_moved=False)
         if type(new.content) is tuple:
-            self._spend(len(new.content))
+            self.spend(len(new.content))
             self._unused[new.version] = unused_bytes(new.content)
         return new
 
@@ -295,13 +318,14 @@ class Changes:
     def replace_unkept(self, name: Name, file: File | None) -> int:
         """Replace or delete a file at once, without any row, and return the version. Call `administer_prefix` first.
 
-        The file keeps its date. Conditions on dates have to notice the change all the same, as after a rename.
+        The file keeps its date. Conditions on dates have to notice the change all the same, as after a rename. The
+        file gets a new identity, since a rename may have taken the old one elsewhere.
         """
         state = self._state
         if file is None:
             self._record((_DELETE, name, state.table.get(name), None))
         else:
-            attributes = with_renamed_us(state.date_us, file.attributes)
+            attributes = with_origin(file.attributes, renamed_us=state.date_us)
             new = file._replace(version=state.version + 1, attributes=attributes)
             self._unused[new.version] = unused_bytes(pieces_of(new.content))
             self._record((_WRITE, name, state.table.get(name), new), 0, 0)
@@ -343,13 +367,13 @@ class Changes:
 
     def _add(self, kind: EventKind | None, name: Name, old: File | None, new: File | None) -> None:
         if new is not None and len(new.attributes) > FEW_ATTRIBUTES:
-            self._spend(_STEPS_PER_ATTRIBUTE * len(new.attributes))
+            self.spend(_STEPS_PER_ATTRIBUTE * len(new.attributes))
         self._effects.append((kind, name, old, new))
         self._overlay[name] = new
         if kind is not None:
             self._version += 1
 
-    def _spend(self, steps: int) -> None:
+    def spend(self, steps: int) -> None:
         """Count names, pieces or attributes that a command is about to go through. Any one file is allowed."""
         state = self._state
         self._steps += steps
@@ -524,6 +548,18 @@ class Changes:
         """Return the whole state to an admin of a prefix, for changing only rules and kept versions within it."""
         self._authorize(prefix, self.rights.admin)
         return self._state
+
+    def for_locks(self) -> State:
+        """Return the whole state to an author who has any permission, for changing only leases and locks."""
+        if self.rights == NO_RIGHTS:
+            raise Refused(DENIED)
+        self.check_available()
+        return self._state
+
+    @property
+    def user(self) -> Name:
+        """The user that the author has signed in as; empty if none."""
+        return self._client if self._state.users.by_name else b""
 
     def note_new_permissions(self) -> None:
         """Invalidate cached rules, since the permissions decide which of them a user sees."""

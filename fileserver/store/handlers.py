@@ -18,6 +18,8 @@ from fileserver.model.commands import (
     BeginUpload,
     Cas,
     Check,
+    CheckIdentity,
+    CheckLease,
     Checkpoint,
     CheckPrefix,
     CheckTags,
@@ -46,8 +48,11 @@ from fileserver.model.commands import (
     RenameAll,
     ReportDigest,
     SealStaging,
+    SetAttributes,
     SetBucket,
     SetKey,
+    SetLease,
+    SetLocks,
     SetQuota,
     SetTags,
     SetUser,
@@ -74,13 +79,13 @@ from fileserver.model.files import (
     Attributes,
     Exptime,
     File,
-    after_edit,
     attributes_bytes,
     deadline_after,
     flags_of,
+    identity_of,
+    merged_attributes,
     tags_checksum,
     with_flags,
-    with_renamed_us,
     with_tags,
 )
 from fileserver.model.multipart import PART_ATTRIBUTES_BYTES_MAX, PARTS_MAX, MultipartUpload
@@ -92,6 +97,7 @@ from fileserver.store.checkpoint import CheckpointState
 from fileserver.store.imports import IMPORTED_VERSION_MAX, SKIPPED_VERSIONS, Import
 from fileserver.store.kept.dump_view import DumpView
 from fileserver.store.kept_handlers import handle_kept
+from fileserver.store.lock_handlers import check_lease, set_lease, set_locks
 from fileserver.store.refused import Refused
 from fileserver.store.state import State
 
@@ -125,6 +131,19 @@ def handle(command: Command, changes: Changes) -> int | File:  # noqa: C901, PLR
             _require_version_or_absence(changes.any_file(command.name), ANY_VERSION if command.has_files else 0)
         case CheckTags():
             _check_tags(command, changes)
+        case CheckIdentity():
+            file = _require_version(changes.read(command.name), ANY_VERSION)
+            if identity_of(file) != command.identity:
+                raise Refused(WrongVersion(file.version))
+        case SetAttributes():
+            file = _require_version(changes.open(command.name), ANY_VERSION)
+            return changes.set_attributes(command.name, file, _merged(file.attributes, command.attributes)).version
+        case SetLease():
+            return set_lease(command, changes)
+        case CheckLease():
+            check_lease(command, changes)
+        case SetLocks():
+            return set_locks(command, changes)
         case Copy():
             return _copy(command, changes)
         case Rename():
@@ -261,10 +280,17 @@ def _edit(command: Patch | Truncate, changes: Changes) -> int:
         offset, content, size = command.size, b"", command.size
     if offset < 0 or size > max(command.size_max, file.size):
         raise Refused(TOO_LARGE)
-    attributes = after_edit(file.attributes)
-    if command.attributes:
-        attributes = tuple(sorted(pair for pair in dict(attributes + command.attributes).items() if pair[1]))
+    attributes = _merged(changes.edited(file, file.attributes), command.attributes)
     return changes.edit(command.name, offset, content, size, attributes).version
+
+
+def _merged(old: Attributes, changes: Attributes) -> Attributes:
+    if not changes:
+        return old
+    merged = merged_attributes(old, changes)
+    if attributes_bytes(merged) > ATTRIBUTES_BYTES_MAX:
+        raise Refused(Invalid(Reason.TOO_MANY_ATTRIBUTES))
+    return merged
 
 
 def _copy(command: Copy, changes: Changes) -> int:
@@ -319,7 +345,7 @@ def _set_tags(command: SetTags, changes: Changes) -> int:
         attributes = with_tags(_parameters(command.content).decode(), file.attributes)
     except UnicodeError as error:
         raise Refused(Invalid(Reason.BAD_TAGS, (ATTRIBUTES_BYTES_MAX,))) from error
-    if attributes_bytes(with_renamed_us(0, attributes)) > ATTRIBUTES_BYTES_MAX:
+    if attributes_bytes(attributes) > ATTRIBUTES_BYTES_MAX:
         raise Refused(Invalid(Reason.BAD_TAGS, (ATTRIBUTES_BYTES_MAX,)))
     changes.update_version(command.name, file.version, attributes)
     return file.version

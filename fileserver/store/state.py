@@ -18,6 +18,7 @@ from fileserver.store.files.file_table import FileTable
 from fileserver.store.files.history import History
 from fileserver.store.imports import Import
 from fileserver.store.kept.version_table import VersionTable
+from fileserver.store.lock_table import LockTable
 from fileserver.store.multipart_table import MultipartTable, UploadChange, growth_of, unused_growth_of
 from fileserver.store.staging_table import StagingTable
 from fileserver.store.users import UserTable
@@ -50,6 +51,7 @@ class State:
     clients: ClientTable = attrs.field(factory=ClientTable, init=False, repr=False)
     users: UserTable = attrs.field(factory=UserTable, init=False, repr=False)
     buckets: BucketTable = attrs.field(factory=BucketTable, init=False, repr=False)
+    locks: LockTable = attrs.field(factory=LockTable, init=False, repr=False)
     unfinished_import: Import | None = attrs.field(default=None, init=False)
     """Set while the store loads a backup. It makes no other changes then."""
     cluster_version: int = attrs.field(default=1, init=False)

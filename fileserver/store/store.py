@@ -18,7 +18,7 @@ Theory of operation
     :class:`~fileserver.store.files.history.History`. A :class:`~fileserver.store.users.UserTable` says who may do what,
     and a :class:`~fileserver.store.multipart_table.MultipartTable` has the parts of files that clients are still
     uploading. Large content is in blobs (:mod:`fileserver.store.blob_table`). The versions that rules keep are in
-    :mod:`fileserver.store.kept`.
+    :mod:`fileserver.store.kept`, and the locks of mounts in :mod:`fileserver.store.lock_table`.
 
 Invariants
     Each write, cas, append, delete and expiry takes the next version, without gaps; nothing else takes one. No file has
@@ -271,6 +271,8 @@ class Store(State):
             text += f" {self.users.last_credential} {self.users.digest}"
         if self.buckets.by_prefix:
             text += f" {self.buckets.digest:x}"
+        if self.locks.leases:
+            text += f" {self.locks.digest:x}"
         if self.quotas:
             text += f" {sorted(self.table.limits())}"
         return blake2b(text.encode(), digest_size=16).hexdigest()

@@ -20,6 +20,7 @@ from fileserver.model.answers import (
     Key,
     Link,
     Locations,
+    Locks,
     Metadata,
     PartList,
     Quotas,
@@ -29,17 +30,19 @@ from fileserver.model.answers import (
 )
 from fileserver.model.blobs import Extent, Location
 from fileserver.model.contents import pieces_of, slice_of
-from fileserver.model.errors import IMPORTING, NO_UPLOAD, NOT_FOUND, Error, Gone, Invalid, Reason
+from fileserver.model.errors import IMPORTING, LEASE_LOST, NO_UPLOAD, NOT_FOUND, Error, Gone, Invalid, Reason
 from fileserver.model.events import Event
 from fileserver.model.files import File, Name, renamed_us_of
 from fileserver.model.keeping.kept import At
 from fileserver.model.multipart import LISTED_MAX
 from fileserver.model.queries import (
+    FindFile,
     FindVersion,
     GetBucket,
     GetKey,
     GetStatus,
     Info,
+    ListLocks,
     ListParts,
     ListQuotas,
     ListUploads,
@@ -63,6 +66,7 @@ from fileserver.server.service.caller import Caller, guarded
 from fileserver.server.service.links import LinkSigner
 from fileserver.store.kept.listings import find_version
 from fileserver.store.kept.past import Past
+from fileserver.store.lock_handlers import visible_claims
 
 _TITLES: Final = {Stop: "stop", ChangeMembers: "members", MoveLeader: "leader", Compare: "compare"}
 _NAMES_SEARCHED_PER_COST: Final = 12
@@ -100,6 +104,10 @@ class Reader:
                 if query.is_replaced:
                     return self._describe_replaced(caller, query.name)
                 return self._describe(caller, query.name, query.version)
+            case FindFile():
+                return self._find_file(caller, query.identity)
+            case ListLocks():
+                return self._list_locks(caller, query)
             case FindVersion():
                 return self._find_version(caller, query)
             case ReadMany():
@@ -109,7 +117,8 @@ class Reader:
                 if not isinstance(found, Contents):
                     return found
                 content = slice_of(found.file.content, query.start, query.start + query.length)
-                return Excerpt(self._dated(query.name, found.file), found.clock_us, content, query.with_details)
+                file = self._dated(query.name, found.file)
+                return Excerpt(file, found.clock_us, content, query.with_details, query.with_identity)
             case Locate():
                 return self._locate(caller, query)
             case ReadEntry():
@@ -191,6 +200,21 @@ class Reader:
         if not isinstance(found, Contents):
             return found
         return Details(name, self._dated(name, found.file), found.clock_us, renamed_us_of(found.file.attributes))
+
+    def _find_file(self, caller: Caller, identity: int) -> Details | Error | None:
+        name = self._store.table.name_of(identity)
+        if name is None or not name.startswith(self._access.rights(caller).read):
+            return NOT_FOUND  # A denial would reveal that there is such a file.
+        return self._describe(caller, name, None)
+
+    def _list_locks(self, caller: Caller, query: ListLocks) -> Locks | Error:
+        store, readable = self._store, self._access.rights(caller).read
+        if not readable:
+            return self._access.deny(caller, "locks")
+        user = self._access.user_of(caller) if store.users.by_name else b""
+        if not store.locks.is_alive(query.lease, user, store.clock_us):
+            return LEASE_LOST
+        return Locks(visible_claims(store, query.lease, query.identity, readable))
 
     def _share(self, caller: Caller, query: Share) -> Link | Error | None:
         found = self.read(caller, query.name, None, "share")

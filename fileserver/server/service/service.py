@@ -28,6 +28,7 @@ from fileserver.model.commands import (
     RenameAll,
     Result,
     RevertAll,
+    SetAttributes,
     SetBucket,
     SetLifecycle,
     SetRule,
@@ -63,7 +64,7 @@ _MEMORY_REASONS: Final = (Reason.MEMORY_FULL, Reason.MEMORY_FULL_ELSEWHERE)
 _BY_PREFIX: Final = (RenameAll, DeleteAll)
 _SLOW: Final = (*_BY_PREFIX, CopyPart, CompleteUpload, RevertAll, Purge, SetRule, SetLifecycle, SetBucket)
 """How many files or pieces these commands touch is only known when they are applied."""
-_BUILD_ON_FILE: Final = (Append, Extend, Prepend, CopyPart, Copy, Rename)
+_BUILD_ON_FILE: Final = (Append, Extend, Prepend, CopyPart, Copy, Rename, SetAttributes)
 _PIECES_PER_COST: Final = 5
 
 
@@ -198,7 +199,7 @@ class Service:
         if isinstance(command, _BY_PREFIX):
             return CHANGE_COST * min(self.store.count(command.name), BY_PREFIX_FILES_MAX)
         if isinstance(command, _BUILD_ON_FILE) and (file := self.store.lookup(command.name)):
-            pieces = 0 if isinstance(command, Copy | Rename) else len(pieces_of(file.content))
+            pieces = 0 if isinstance(command, Copy | Rename | SetAttributes) else len(pieces_of(file.content))
             return pieces // _PIECES_PER_COST + len(file.attributes)
         return 0
 

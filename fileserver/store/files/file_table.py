@@ -21,7 +21,16 @@ import attrs
 from sortedcontainers import SortedList
 
 from fileserver.model.contents import PIECE_BYTES, Content, memory_of, pieces_of, unused_bytes
-from fileserver.model.files import FLAGS_ATTRIBUTE, FLAGS_MAX, NAME_BYTES_MAX, Attributes, File, Name
+from fileserver.model.files import (
+    FLAGS_ATTRIBUTE,
+    FLAGS_MAX,
+    NAME_BYTES_MAX,
+    Attributes,
+    File,
+    Name,
+    identity_in,
+    identity_of,
+)
 from fileserver.model.quotas import Quota
 from fileserver.store.files.path_index import PathIndex
 from fileserver.store.files.quota_table import QuotaTable
@@ -94,6 +103,8 @@ class FileTable:
     unused: dict[Name, int] = attrs.field(factory=dict, init=False)
     """The :func:`~fileserver.model.contents.unused_bytes` of the few files that have any."""
     digest: int = attrs.field(default=0, init=False)
+    _by_identity: dict[int, Name] = attrs.field(factory=dict, init=False)
+    """The files whose identity isn't their version. Files that are only ever written cost no entry."""
     _totals: dict[Name, int] = attrs.field(factory=dict, init=False)
     """The `_total_of` of each file with many attributes."""
 
@@ -105,6 +116,11 @@ class FileTable:
         """Return a file, or None if it doesn't exist."""
         stored = self.files.get(name)
         return None if stored is None else as_file(stored)
+
+    def name_of(self, identity: int, *guesses: Name) -> Name | None:
+        """Return the name of the file with an identity, if that has been renamed or edited, or is among the guesses."""
+        found = (name for name in guesses if (file := self.get(name)) and identity_of(file) == identity)
+        return self._by_identity.get(identity) or next(found, None)
 
     def view(self, prefixes: tuple[Name, ...], start: Name) -> StoreView:
         """Open a view of the files whose names start with one of the prefixes, from the name ``start`` on."""
@@ -181,7 +197,11 @@ class FileTable:
         self.quotas.add_unused(name, growth)
 
     def _replace_attributes(self, name: Name, old: Attributes, new: Attributes) -> Attributes:
-        """Update the digest, and return the new attributes in the form to store. Many old ones take no time."""
+        """Update the digest and the index, and return the new attributes in the form to store."""
+        if self._by_identity.get(identity := identity_in(old)) == name:  # A rename has added the new name already.
+            del self._by_identity[identity]
+        if identity := identity_in(new):
+            self._by_identity[identity] = name
         old_total = self._totals.pop(name) if len(old) > FEW_ATTRIBUTES else _total_of(old) if old else 0
         total = _total_of(new) if new else 0
         self.digest += (crc32(name) + 1) * (total - old_total) << 160

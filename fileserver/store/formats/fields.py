@@ -20,7 +20,7 @@ from fileserver.model.files import (
     FLAGS_MAX,
     MAX_EXPTIME_SECONDS,
     NAME_BYTES_MAX,
-    RENAMED_ATTRIBUTE,
+    ORIGIN_ATTRIBUTE,
     attributes_bytes,
 )
 
@@ -28,7 +28,7 @@ _INT_LIMIT: Final = 1 << 63
 _IN_TRANSACTIONS: Final = frozenset(get_args(TransactionCommand))
 _TAKE_STAGINGS: Final = {cls for cls in DECLARATIONS if "content" in attrs.fields_dict(cls)} - {SetUser, StagePiece}
 _match_flags: Final = re.compile("[1-9][0-9]{0,10}").fullmatch
-_match_date: Final = re.compile("[1-9][0-9]{0,17}").fullmatch
+_match_origin: Final = re.compile("[0-9]{1,18} [0-9]{1,19}").fullmatch
 
 
 def _is_int(field: Any) -> bool:
@@ -54,7 +54,7 @@ def are_attributes(field: Any) -> bool:
     keys, texts = zip(*field, strict=True)
     if {*map(type, keys + texts)} != {str} or not all(map(lt, keys, keys[1:])):
         return False
-    if keys[0] == RENAMED_ATTRIBUTE and not _match_date(texts[0]):
+    if keys[0] == ORIGIN_ATTRIBUTE and not _match_origin(texts[0]):
         return False
     flags = texts[keys.index(FLAGS_ATTRIBUTE)] if FLAGS_ATTRIBUTE in keys else "1"
     return _match_flags(flags) is not None and int(flags) <= FLAGS_MAX
@@ -63,9 +63,7 @@ def are_attributes(field: Any) -> bool:
 def _are_new_attributes(field: Any) -> bool:
     if field == ():
         return True
-    return (
-        are_attributes(field) and field[0][0] != RENAMED_ATTRIBUTE and attributes_bytes(field) <= ATTRIBUTES_BYTES_MAX
-    )
+    return are_attributes(field) and field[0][0] != ORIGIN_ATTRIBUTE and attributes_bytes(field) <= ATTRIBUTES_BYTES_MAX
 
 
 _CHECKS: Final[Mapping[object, Callable[[Any], bool]]] = {

@@ -2,9 +2,9 @@
 
 Theory of operation
     :mod:`fileserver.store.formats.snapshot_chunks` describes the chunks. The header comes first, then the unfinished
-    stagings by session and number, the multipart uploads, the clients, the users, the quotas, the files in order of
-    name with their attributes, the rules and kept versions (:mod:`fileserver.store.formats.kept_chunks`), the history
-    (:mod:`fileserver.store.formats.history_chunks`), and the end. Blobs are only named;
+    stagings by session and number, the multipart uploads, the clients, the users, the quotas, the locks, the files in
+    order of name with their attributes, the rules and kept versions (:mod:`fileserver.store.formats.kept_chunks`), the
+    history (:mod:`fileserver.store.formats.history_chunks`), and the end. Blobs are only named;
     :mod:`fileserver.server.blobs` has their bytes.
 
     A chunk has at most :data:`CHUNK_BYTES_MAX` bytes and takes 2 ms at most, so a server can save, send or restore a
@@ -44,11 +44,13 @@ from fileserver.store.formats.history_chunks import (
     load_spans,
 )
 from fileserver.store.formats.kept_chunks import KeptReader, KeptSnapshot
+from fileserver.store.formats.lock_chunks import load_claims, load_leases, lock_chunks
 from fileserver.store.formats.shared_content import PieceReader, PieceWriter, encode_plain
 from fileserver.store.formats.snapshot_chunks import (
     ATTRIBUTES,
     BLOBS,
     CHANGES,
+    CLAIMS,
     CLIENTS,
     CURRENT_RUNS,
     DATE,
@@ -62,6 +64,7 @@ from fileserver.store.formats.snapshot_chunks import (
     IN_PIECES,
     IN_PLAIN,
     IN_RUNS,
+    LEASES,
     MULTIPART,
     PART,
     PIECES,
@@ -127,6 +130,7 @@ class StoreSnapshot:
         self._multipart = state.multipart.copy()
         self._clients = state.clients.copy()
         self._users = state.users.copy()
+        self._lock_chunks = lock_chunks(state.locks)
         self._limits = state.table.limits()
         self._view = state.table.view((b"",), b"")
         self._history = state.history.copy()
@@ -169,6 +173,7 @@ class StoreSnapshot:
             yield encode_clients(some)
         yield from user_chunks(self._users)
         yield from quota_chunks(self._limits)
+        yield from self._lock_chunks
         current_versions: set[int] = set()
         while files := self._view.next_slice(FILES_PER_CHUNK):
             yield from _file_chunks(files, self._writer)
@@ -374,6 +379,12 @@ class StoreRestore:
                 raise BadSnapshot("the prefix of a quota is not a byte string")
             self._quotas.append((prefix, bytes_max, files_max))
 
+    def _read_leases(self, fields: list[Any]) -> None:
+        load_leases(self._state.locks, fields)
+
+    def _read_claims(self, fields: list[Any]) -> None:
+        load_claims(self._state.locks, fields)
+
     def _read_files(self, fields: list[Any]) -> None:
         names, versions, deadlines, contents, dates = decode_files(fields, self._reader)
         if self._last_name is not None and names[0] <= self._last_name:
@@ -488,6 +499,8 @@ class StoreRestore:
         CLIENTS: _read_clients,
         USERS: _read_users,
         QUOTAS: _read_quotas,
+        LEASES: _read_leases,
+        CLAIMS: _read_claims,
         FILES: _read_files,
         FLAGGED: _read_flags,
         ATTRIBUTES: _read_attributes,

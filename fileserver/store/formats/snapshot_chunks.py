@@ -29,6 +29,9 @@ Theory of operation
     ``FLAGGED``     names of earlier files whose only attribute is memcached's flags (array), flags (column)
     ``ATTRIBUTES``  for each earlier file with other attributes an array of its name and ``[key, value]`` pairs; since
                     cluster version 2
+    ``LEASES``      for each lease an array of its word, user and deadline; since cluster version 3
+    ``CLAIMS``      for each claim of these leases an array of identity, lease, name, encoded spans, and whether it is
+                    an orphan and wanted
     ``END``         nothing; a snapshot without this chunk is incomplete
     ==============  ==================================================================================================
 
@@ -83,6 +86,8 @@ RESERVED: Final = 25
 RULES: Final = 26
 ROWS: Final = 27
 PURGED: Final = 28
+LEASES: Final = 40
+CLAIMS: Final = 41
 IN_PIECES: Final = -1
 """Replaces the first content of a chunk if that is in the pieces before it."""
 IN_PLAIN: Final = -2

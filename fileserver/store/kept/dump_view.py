@@ -10,7 +10,7 @@ from __future__ import annotations
 from typing import Final
 
 from fileserver.model.contents import pieces_of, size_of, unused_bytes
-from fileserver.model.files import VERSION_MAX, File, Name, with_renamed_us
+from fileserver.model.files import VERSION_MAX, File, Name, without_origin
 from fileserver.model.keeping.kept import BEGINNING, Gap
 from fileserver.model.users import USER_BYTES_MAX
 from fileserver.store.kept.row import BARE, CURRENT, HAS_CONTENT, KEPT, MARKER, NULL, Row
@@ -67,7 +67,7 @@ class DumpView:
             numbers = row.flags, row.id, row.since, row.since_us, row.until, row.until_us, age_us, row.size
             name = row.name + SEPARATOR + b"%d," * _NUMBERS % numbers + row.client
             size = row.size if row.flags & HAS_CONTENT else 0
-            attributes = with_renamed_us(0, row.attributes)
+            attributes = without_origin(row.attributes)
             files.append((name, File(row.version, 0, size, row.content, attributes, row.modified_us)))
             limit_bytes -= size
             if len(files) == limit or limit_bytes <= 0:

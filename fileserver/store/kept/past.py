@@ -11,7 +11,7 @@ from typing import Final
 import attrs
 
 from fileserver.model.errors import Gone
-from fileserver.model.files import FOLDER, File, Name, with_renamed_us
+from fileserver.model.files import FOLDER, File, Name, without_origin
 from fileserver.model.keeping.kept import Gap, Instant
 from fileserver.model.names import path_of, path_ranges
 from fileserver.store.kept.row import CURRENT, KEPT, MARKER, Row
@@ -155,5 +155,5 @@ def is_same(left: File | None, right: File | None) -> bool:
     """Return whether two files have the same content and attributes, as far as that shows without reading blobs."""
     if left is None or right is None:
         return left is right
-    same_attributes = with_renamed_us(0, left.attributes) == with_renamed_us(0, right.attributes)
+    same_attributes = without_origin(left.attributes) == without_origin(right.attributes)
     return same_attributes and left.size == right.size and left.content == right.content

@@ -66,7 +66,7 @@ from fileserver.model.commands import (
     name_in,
 )
 from fileserver.model.errors import DENIED, STAGING_LOST, TOO_LARGE, Error
-from fileserver.model.files import Attributes, File, with_flags, with_renamed_us
+from fileserver.model.files import Attributes, File
 from fileserver.model.queries import Info, ReadRange
 from fileserver.model.values import replace
 from fileserver.store.store import Store
@@ -465,12 +465,13 @@ class ConsistencyChecker:
             record = store.lookup(name)
             if record is None or (record.version, record.deadline_us) != (state.version, state.deadline_us):
                 raise Violation(f"server {server_id} has {record} for {name!r}, and it should be {state}")
-            if record.attributes != with_renamed_us(state.renamed_us, with_flags(state.flags, state.attributes)):
+            if record.attributes != state.stored_attributes:
                 raise Violation(f"server {server_id} has other flags or attributes for {name!r}: {record.attributes}")
             if store.dated(record).modified_us != (state.modified_us or self.model.first_date_us):
                 raise Violation(f"server {server_id} has another date for {name!r}: {record.modified_us}")
             if self.blob_bytes.of(record.content) != state.content:
                 raise Violation(f"server {server_id} has another content of {name!r}")
+        self.model.leases.check_store(server_id, store)
         check_rules(server_id, store, self.model.kept)
         check_rows(server_id, store, self.model.kept, self.blob_bytes)
         self.past.check_contents(server_id, store.history, self.blob_bytes)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import attrs
 
-from fileserver.model.files import Attributes
+from fileserver.model.files import Attributes, with_flags, with_origin
 
 
 @attrs.frozen(slots=True)
@@ -23,6 +23,19 @@ class FileState:
     modified_us: int = 0
     """0 if no batch has had a date until then."""
     renamed_us: int = 0
+    made_by: int = 0
+    """The version that made the file, if it has been renamed or edited since."""
+
+    @property
+    def identity(self) -> int:
+        """What tells the file from all others."""
+        return self.made_by or self.version
+
+    @property
+    def stored_attributes(self) -> Attributes:
+        """The attributes together with those that servers set."""
+        attributes = with_flags(self.flags, self.attributes)
+        return with_origin(attributes, identity=self.made_by, renamed_us=self.renamed_us)
 
     @property
     def seconds_left(self) -> int:

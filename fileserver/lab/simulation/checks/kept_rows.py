@@ -8,7 +8,6 @@ from itertools import zip_longest
 from fileserver.lab.simulation.checks.blobs import BlobBytes
 from fileserver.lab.simulation.checks.kept import Entry, KeptModel, Rule
 from fileserver.lab.simulation.checks.requests import Violation
-from fileserver.model.files import with_flags, with_renamed_us
 from fileserver.model.keeping.kept import VersionKind
 from fileserver.store.kept.row import BARE, KEPT, MARKER, NULL, Row
 from fileserver.store.store import Store
@@ -62,5 +61,4 @@ def _expected(name: bytes, entry: Entry) -> tuple[object, ...]:
     head, file = (name, *entry[: Entry._fields.index("file")]), entry.file
     if file is None:
         return head
-    attributes = with_renamed_us(file.renamed_us, with_flags(file.flags, file.attributes))
-    return *head, file.modified_us, attributes, file.content
+    return *head, file.modified_us, file.stored_attributes, file.content

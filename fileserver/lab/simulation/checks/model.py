@@ -20,6 +20,7 @@ import attrs
 
 from fileserver.lab.simulation.checks.file_state import FileState
 from fileserver.lab.simulation.checks.kept import Effect, KeptModel
+from fileserver.lab.simulation.checks.leases import LeasesModel
 from fileserver.lab.simulation.checks.requests import (
     CACHED,
     KeptCommand,
@@ -48,7 +49,8 @@ from fileserver.model.errors import (
     WrongVersion,
 )
 from fileserver.model.events import EventKind
-from fileserver.model.files import flags_of
+from fileserver.model.file_locks import Mode, parse_spans
+from fileserver.model.files import Attributes, flags_of
 from fileserver.model.keeping.kept import PURGED_AT_ONCE, RuleState, VersionKind
 from fileserver.model.users import ANONYMOUS
 from fileserver.model.values import replace
@@ -58,6 +60,7 @@ from fileserver.store.formats.batches import decode_batch
 Outcome: TypeAlias = int | Error | Aborted
 """A result, with a version in place of a file."""
 _Change: TypeAlias = c.Write | c.Cas | c.Delete | c.Append | c.Touch | c.Extend | c.Prepend | c.Increment | c.Fetch
+_Locking: TypeAlias = c.SetLease | c.CheckLease | c.SetLocks
 TAGS = "x-amz-tagging"
 PATH_TOO_LONG = Invalid(Reason.PATH_TOO_LONG, (1024,))
 
@@ -168,6 +171,7 @@ class FilesModel:
         self.steps: defaultdict[bytes, list[Step]] = defaultdict(list)
         """All commands for each of memcached's keys, also the refused ones."""
         self.users = UsersModel()
+        self.leases = LeasesModel()
         self.uploads: Uploads = {}
         self._past_uploads: list[tuple[int, Uploads]] = [(0, self.uploads)]
         """What they were from each index on."""
@@ -212,6 +216,7 @@ class FilesModel:
     def advance(self, index: int, clock_us: int) -> None:
         """Advance the time, and let files expire. Time never goes back."""
         self.clock_us = max(self.clock_us, clock_us)
+        self.leases.advance(self.clock_us)
         for key in [*self._staged]:
             if self.cluster_version < 3:
                 self._staged_at_us[key] = self.clock_us
@@ -305,7 +310,11 @@ class FilesModel:
         for position, command in enumerate(proposal.commands):
             needs_admin = isinstance(command, c.SetRule | c.Purge | c.DeleteVersion | c.SetBucket)
             may_write = all(self.users.may_write(self._client, credential, name) for name in _written_by(command))
-            may_check = not isinstance(command, c.CheckPrefix) or self.users.is_known(self._client, credential)
+            if isinstance(command, c.SetLocks) and self._locks_for_writing(command):
+                may_write = self.users.may_write(self._client, credential, self._locked_file(command) or command.name)
+            may_check = not isinstance(command, c.CheckPrefix | c.CheckIdentity | _Locking) or self.users.is_known(
+                self._client, credential
+            )
             if not (may_write and may_check) or (needs_admin and not self.users.may_administer(credential)):
                 return Aborted(DENIED, position) if proposal.is_transaction else DENIED
         return None
@@ -422,7 +431,11 @@ class FilesModel:
             return self._change_upload(index, command)
         if isinstance(command, KeptCommand | c.RemoveDue):
             return self._run_kept(index, command)
+        if isinstance(command, _Locking):
+            return self._run_locking(command)
         match command:
+            case c.CheckIdentity() | c.SetAttributes():
+                return self._use_identity(index, command)
             case c.CheckPrefix():
                 return self._check_prefix(command)
             case c.Check():
@@ -483,7 +496,38 @@ class FilesModel:
                 content = b"%d" % (max(int(old.content) + int(command.amount), 0) % (1 << 64))
         appends = isinstance(command, (c.Append, c.Extend))
         new = FileState(0, 0, old.content + content if appends else content, deadline_us, 0, flags, kept, self._date_us)
+        if not isinstance(command, c.Write | c.Cas):
+            new = attrs.evolve(new, made_by=self._lasting_identity(old))
         return self._record(index, EventKind.APPEND if appends else EventKind.WRITE, name, new, content)
+
+    def _lasting_identity(self, file: FileState) -> int:
+        return file.identity if self.cluster_version >= 3 else 0
+
+    def _use_identity(self, index: int, command: c.CheckIdentity | c.SetAttributes) -> int | Error:
+        file = self.past[command.name][-1]
+        if not file.version:
+            return NOT_FOUND
+        if isinstance(command, c.CheckIdentity):
+            return 0 if file.identity == command.identity else WrongVersion(file.version)
+        new = attrs.evolve(file, attributes=_merged(file.attributes, command.attributes), made_by=file.identity)
+        return self._link(index, command.name, new, is_moved=True)
+
+    def _run_locking(self, command: _Locking) -> int | Error:
+        user = self._client if self.users.credentials else b""
+        if isinstance(command, c.CheckLease):
+            return self.leases.refusal(command.lease, user) or 0
+        if isinstance(command, c.SetLease):
+            return self.leases.set_lease(command, user, self.clock_us) or self.version
+        return self.leases.set_locks(command, user, exists=bool(self._locked_file(command))) or self.version
+
+    def _locked_file(self, command: c.SetLocks) -> bytes:
+        """Return the name of the file that a command leads to; empty if there is none."""
+        files = (name for name, it in self.present().items() if it.made_by or name == command.name)
+        return next((name for name in files if self.past[name][-1].identity == command.identity), b"")
+
+    def _locks_for_writing(self, command: c.SetLocks) -> bool:
+        is_shared = all(span.mode is Mode.SHARED for span in parse_spans(bytes_in(command)))
+        return not is_shared and self.leases.adds_locks(command)
 
     def _set_bucket(self, command: c.SetBucket) -> int | Error:
         checksum = zlib.crc32(self.buckets.get(command.name, b""))
@@ -525,7 +569,7 @@ class FilesModel:
             return self.past[command.target][-1].version
         if not command.keeps_attributes:
             file = attrs.evolve(file, flags=flags_of(command.attributes), attributes=attributes_in(command))
-        copy = attrs.evolve(file, deadline_us=0, modified_us=self._date_us, renamed_us=0)
+        copy = attrs.evolve(file, deadline_us=0, modified_us=self._date_us, renamed_us=0, made_by=0)
         old = self.past[command.target][-1]
         if old.version and old.content == file.content:
             version = self._link(index, command.target, attrs.evolve(copy, version=old.version), is_moved=True)
@@ -622,11 +666,11 @@ class FilesModel:
             return NOT_FOUND
         if isinstance(command, c.Revert):
             return self._revert(index, name, file, self.past[name][-1].deadline_us)
-        copy = attrs.evolve(file, deadline_us=0, modified_us=self._date_us, renamed_us=0)
+        copy = attrs.evolve(file, deadline_us=0, modified_us=self._date_us, renamed_us=0, made_by=0)
         return self._link(index, command.target, copy, is_moved=False)
 
     def _revert(self, index: int, name: bytes, file: FileState, deadline_us: int) -> int:
-        new = attrs.evolve(file, deadline_us=deadline_us, modified_us=self._date_us, renamed_us=0)
+        new = attrs.evolve(file, deadline_us=deadline_us, modified_us=self._date_us, renamed_us=0, made_by=0)
         version = self._link(index, name, new, is_moved=False)
         self._exempt.append(self._effects[-1])
         return version
@@ -673,7 +717,8 @@ class FilesModel:
         elif not 0 < file.version == command.id:
             return NOT_FOUND
         if kept.of(name) and (previous := kept.of(name)[-1].file):
-            self._link(index, name, attrs.evolve(previous, deadline_us=0, renamed_us=self._date_us), is_moved=False)
+            restored = attrs.evolve(previous, deadline_us=0, renamed_us=self._date_us, made_by=0)
+            self._link(index, name, restored, is_moved=False)
         elif file.version:
             self._record(index, EventKind.DELETE, name, NEVER_WAS, b"")
         self._exempt, self._effects = self._effects, []  # The point of this change is that nothing is kept of it.
@@ -692,7 +737,8 @@ class FilesModel:
         arriving = {new: self.past[old][-1] for old, new in moves.items() if new not in (old, b"")}
         for name, file in arriving.items():
             renamed_us = self._date_us if self.cluster_version >= 3 else 0
-            self._link(index, name, attrs.evolve(file, renamed_us=renamed_us), is_moved=True)
+            moved = attrs.evolve(file, renamed_us=renamed_us, made_by=self._lasting_identity(file))
+            self._link(index, name, moved, is_moved=True)
         for old, new in moves.items():
             if old != new and old not in arriving:
                 self._record(index, EventKind.DELETE, old, NEVER_WAS, b"")
@@ -705,7 +751,7 @@ class FilesModel:
         self._undo.setdefault(name, (len(past), past[-1]))
         if past[-1].index == index:
             past.pop()  # States within an entry are invisible.
-        details = like.flags, like.attributes, like.modified_us, like.renamed_us
+        details = like.flags, like.attributes, like.modified_us, like.renamed_us, like.made_by
         past.append(FileState(index, version, like.content, like.deadline_us, self.clock_us, *details))
         if like.deadline_us:
             self._expiring.add(name)
@@ -727,10 +773,17 @@ def _staged_bytes(steps: tuple[c.StagePiece | c.StageBlob, ...]) -> int:
     return sum(step.size if isinstance(step, c.StageBlob) else len(bytes_in(step)) for step in steps)
 
 
+def _merged(old: Attributes, changes: Attributes) -> Attributes:
+    unchanged = [pair for pair in old if pair[0] not in dict(changes)]
+    return tuple(sorted(unchanged + [pair for pair in changes if pair[1]]))
+
+
 def _written_by(command: Command) -> tuple[bytes, ...]:
     """Return the names and prefixes that a command needs permission to write."""
     if isinstance(command, (c.Rename, c.RenameAll)):
         return command.name, command.target
+    if isinstance(command, c.SetAttributes):
+        return (command.name,)
     if isinstance(command, c.Copy | c.CopyPart | c.CopyVersion):
         return (command.target,)
     return (

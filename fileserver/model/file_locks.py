@@ -1,0 +1,106 @@
+"""Locks on ranges of files, as mounts take them for ``flock`` and ``fcntl``.
+
+A *lease* is a random word that its mount has to renew. Its *claim* on a file is all the ranges that it has locked
+there. Claims name files by identity, so they follow renames. They are advisory, and end with their lease.
+"""
+
+from __future__ import annotations
+
+import re
+from bisect import bisect_left, bisect_right
+from collections.abc import Iterable
+from enum import Enum
+from typing import Final, NamedTuple
+
+END_MAX: Final = 1 << 64
+SPANS_MAX: Final = 1000
+"""The most spans of one lease on one file."""
+SPANS_BYTES_MAX: Final = SPANS_MAX * len(b"x%d-%d," % (END_MAX, END_MAX))
+LEASE_SECONDS_MAX: Final = 60
+is_lease: Final = re.compile(rb"[!-~]{1,64}").fullmatch
+_match_span: Final = re.compile(rb"([sxc])([0-9]{1,20})-([0-9]{1,20})").fullmatch
+
+
+class Mode(Enum):
+    """How a range is locked."""
+
+    SHARED = b"s"
+    EXCLUSIVE = b"x"
+    CACHED = b"c"
+    """Exclusive, but no process uses the lock: its mount gives it up when another one wants it."""
+
+
+class Span(NamedTuple):
+    """A locked range. The spans of one claim may overlap."""
+
+    start: int
+    end: int
+    """Exclusive, and at most `END_MAX`."""
+    mode: Mode
+
+
+class Claim(NamedTuple):
+    """What one lease has locked of one file."""
+
+    lease: bytes
+    spans: tuple[Span, ...]
+    is_wanted: bool
+    """Whether these spans have obstructed another lease since they were set."""
+
+
+def conflict(a: Span, b: Span) -> bool:
+    """Return whether two owners can't have these spans at the same time."""
+    return a.start < b.end and b.start < a.end and not (a.mode is b.mode is Mode.SHARED)
+
+
+def encode_spans(spans: Iterable[Span]) -> bytes:
+    """Return spans as one word, such as ``s0-10,x20-21``."""
+    return b",".join([b"%b%d-%d" % (mode.value, start, end) for start, end, mode in spans])
+
+
+def parse_spans(encoded: bytes) -> tuple[Span, ...]:
+    """Return what `encode_spans` was given. Raises ValueError, also for an empty span or too many."""
+    spans = []
+    for word in encoded.split(b",", SPANS_MAX - 1) if encoded else ():
+        match = _match_span(word)
+        if match is None or not int(match[2]) < int(match[3]) <= END_MAX:
+            raise ValueError(f"not a span: {word!r:.50}")
+        spans.append(Span(int(match[2]), int(match[3]), Mode(match[1])))
+    return tuple(spans)
+
+
+class _Ranges:
+    """The union of some spans."""
+
+    def __init__(self, spans: Iterable[Span]) -> None:
+        self._edges: list[int] = []
+        """The start and the end of each range, ascending. So an odd number of them precedes a locked byte."""
+        for start, end in sorted(span[:2] for span in spans):
+            if self._edges and start <= self._edges[-1]:
+                self._edges[-1] = max(self._edges[-1], end)
+            else:
+                self._edges += start, end
+
+    def overlap(self, span: Span) -> bool:
+        before = bisect_right(self._edges, span.start)
+        return before % 2 == 1 or before < bisect_left(self._edges, span.end)
+
+    def contain(self, span: Span) -> bool:
+        before = bisect_right(self._edges, span.start)
+        return before % 2 == 1 and span.end <= self._edges[before]
+
+
+class Coverage:
+    """Compares a span with many others at once."""
+
+    def __init__(self, spans: tuple[Span, ...]) -> None:
+        self._all: Final = _Ranges(spans)
+        self._exclusive: Final = _Ranges(span for span in spans if span.mode is not Mode.SHARED)
+
+    def conflicts_with(self, span: Span) -> bool:
+        """Return whether a span has a `conflict` with any of the others."""
+        return (self._exclusive if span.mode is Mode.SHARED else self._all).overlap(span)
+
+    def includes(self, span: Span) -> bool:
+        """Return whether the others lock all bytes of a span, and at least as strongly."""
+        return (self._all if span.mode is Mode.SHARED else self._exclusive).contain(span)

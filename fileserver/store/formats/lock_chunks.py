@@ -1,0 +1,54 @@
+"""The chunks of a snapshot that have the leases and their claims (:mod:`fileserver.store.formats.snapshot_chunks`)."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Any, Final
+
+import cbor2
+
+from fileserver.model.file_locks import SPANS_MAX, encode_spans, parse_spans
+from fileserver.store.formats.snapshot_chunks import CLAIMS, LEASES, BadSnapshot
+from fileserver.store.lock_table import Held, Lease, LockTable
+
+_LEASES_PER_CHUNK: Final = 256
+_CLAIMS_PER_CHUNK: Final = 32
+"""Each may have a name of 3 KiB."""
+
+
+def lock_chunks(locks: LockTable) -> Iterator[bytes]:
+    """Return the chunks of a table as it is now, however it changes while they are read."""
+    return _chunks({**locks.leases}, {identity: {**claims} for identity, claims in locks.claims.items()})
+
+
+def _chunks(leases: dict[bytes, Lease], claims: dict[int, dict[bytes, Held]]) -> Iterator[bytes]:
+    rows: list[tuple[object, ...]] = [(word, *lease) for word, lease in sorted(leases.items())]
+    for start in range(0, len(rows), _LEASES_PER_CHUNK):
+        yield cbor2.dumps((LEASES, *rows[start : start + _LEASES_PER_CHUNK]))
+    rows, spans = [], 0
+    for identity in sorted(claims):
+        for lease, held in sorted(claims[identity].items()):
+            if len(rows) == _CLAIMS_PER_CHUNK or spans + len(held.spans) > SPANS_MAX:
+                yield cbor2.dumps((CLAIMS, *rows))
+                rows, spans = [], 0
+            rows.append((identity, lease, held.name, encode_spans(held.spans), held.is_orphan, held.is_wanted))
+            spans += len(held.spans)
+    if rows:
+        yield cbor2.dumps((CLAIMS, *rows))
+
+
+def load_leases(locks: LockTable, rows: list[Any]) -> None:
+    """Add the leases of a chunk. Raises BadSnapshot or TypeError."""
+    for row in rows:
+        if [*map(type, row)] != [bytes, bytes, int] or row[0] in locks.leases:
+            raise BadSnapshot("a lease is invalid, or is there twice")
+        locks.put_lease(row[0], Lease(*row[1:]))
+
+
+def load_claims(locks: LockTable, rows: list[Any]) -> None:
+    """Add the claims of a chunk. Raises BadSnapshot, TypeError or ValueError."""
+    for row in rows:
+        identity, lease, name, encoded, is_orphan, is_wanted = row
+        if [*map(type, row)] != [int, bytes, bytes, bytes, bool, bool] or not encoded or lease not in locks.leases:
+            raise BadSnapshot("a claim is invalid, or lacks its lease")
+        locks.put_claim(identity, lease, Held(name, parse_spans(encoded), is_orphan, is_wanted))
