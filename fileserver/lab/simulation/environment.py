@@ -20,6 +20,7 @@ from fileserver.lab.simulation.checks.durability import DurabilityChecker
 from fileserver.lab.simulation.checks.history import HistoryLimits
 from fileserver.lab.simulation.checks.locks import LockChecker
 from fileserver.lab.simulation.checks.lost_majority import Log
+from fileserver.lab.simulation.checks.mounts import MountChecker
 from fileserver.lab.simulation.checks.requests import Request
 from fileserver.lab.simulation.cluster.network import Deliver, SimulatedNetwork
 from fileserver.lab.simulation.cluster.simulated_time import Clocks, Loop
@@ -85,6 +86,7 @@ class Environment:
         )
         self.consistency.max_file_bytes.add(options.max_file_bytes)
         self.locks = LockChecker(self.consistency)
+        self.mounts = MountChecker(self.consistency)
         self.initial_names: Iterator[bytes] = (b"file-%d" % number for number in range(load.initial_files))
         """Files that a client has yet to write when the run begins."""
         is_reliable = not (options.link_quality.loss or options.link_quality.long_delays or options.old_servers)

@@ -86,6 +86,8 @@ class Load:
     """The number of clients that make rules for keeping versions, bring versions back, and read the past."""
     publishers: int = 0
     """The number of clients that change tags and the settings of buckets, and read public files as strangers."""
+    mounts: int = 0
+    """The number of machines that mount a folder, and are paused and killed."""
 
     @property
     def has_large_state(self) -> bool:

@@ -42,6 +42,7 @@ from fileserver.lab.simulation.checks.requests import (
     ANY_IDENTITY,
     CACHED,
     LOCK,
+    MOUNTED,
     FolderCommand,
     KeptCommand,
     Request,
@@ -59,6 +60,7 @@ from fileserver.model.commands import (
     RequestId,
     Result,
     SetBucket,
+    SetLease,
     SetTags,
     StageBlob,
     Touch,
@@ -133,6 +135,8 @@ class ConsistencyChecker:
         """The content of refused changes."""
         self._token_of: dict[bytes, Request] = {}
         self._asked: list[Request] = []
+        self._lessees: dict[bytes, str] = {}
+        """The name of the mount that has asked for each lease."""
 
     # Called as servers apply entries
 
@@ -232,6 +236,10 @@ class ConsistencyChecker:
         self.model.skip_versions(index, last)
         self.past.restart(index)
 
+    def lessees(self) -> set[str]:
+        """Return the names of the mounts that have a living lease."""
+        return {name for lease, name in self._lessees.items() if lease in self.model.leases.leases}
+
     def distrust_clocks(self) -> None:
         """Allow files to expire early from now on: a server's clock is wrong."""
         self.clocks_are_true = False
@@ -251,7 +259,11 @@ class ConsistencyChecker:
         proposal, commands = applied.proposal, applied.proposal.commands
         if applied.outcome == STAGING_LOST:
             raise Violation(f"a change was proposed without all pieces of its content: {applied}")
+        if isinstance(commands[0], SetLease) and proposal.author:
+            self._lessees[commands[0].lease] = proposal.author.name.decode()
         if applied.is_repetition or name_in(commands[0]).startswith((LOCK, CACHED)):
+            return
+        if any(name_in(command).startswith(MOUNTED) for command in commands):
             return
         if isinstance(commands[-1], UploadCommand | KeptCommand | SetBucket | SetTags):
             if self.scripted_changes.setdefault(proposal.once, applied) is not applied:

@@ -60,7 +60,7 @@ class SimulatedDriver:
         self.addresses: Final = self.rng.sample([*self._servers], len(servers))
         self._rate: Final = self.rng.choice(CLOCK_RATES)
         self._booted_us: Final = -self.rng.randrange(1_000_000_000)
-        self._suspended_us = self._stalled_until_us = 0
+        self._suspended_us = self._stalled_us = self._stalled_until_us = 0
 
     def heal(self) -> None:
         """Cause no more faults."""
@@ -77,13 +77,23 @@ class SimulatedDriver:
     def run_when_awake(self, action: Action, *, may_stall: bool = True) -> None:
         """Perform an action now, or after a stall."""
         if may_stall and self.loop.now_us >= self._stalled_until_us and self.rng.random() < self.stalls:
-            stall_us = self.rng.randrange(STALL_US_MAX)
-            self._stalled_until_us = self.loop.now_us + stall_us
-            self._suspended_us += self.rng.choice((0, stall_us))  # The whole computer may be asleep.
+            self.stall(self.rng.randrange(STALL_US_MAX))
         if self.loop.now_us < self._stalled_until_us:
             self.loop.at(self._stalled_until_us, partial(self.run_when_awake, action, may_stall=False))
         else:
             action()
+
+    def stall(self, stall_us: int) -> None:
+        """Run no task for a while, unless the process is stalled already."""
+        if self.loop.now_us >= self._stalled_until_us:
+            self._stalled_until_us = self.loop.now_us + stall_us
+            self._stalled_us += stall_us
+            self._suspended_us += self.rng.choice((0, stall_us))  # The whole computer may be asleep.
+
+    @property
+    def awake_us(self) -> int:
+        """The true time without all stalls."""
+        return max(self.loop.now_us, self._stalled_until_us) - self._stalled_us
 
     def true_us(self, seconds: float) -> int:
         """Return how long it takes until the clocks have advanced by more than this."""

@@ -243,6 +243,7 @@ SETTINGS: Mapping[str, Setting] = {
         Setting("uploaders", _Part.LOAD, "uploaders", _Whole(0, 1_000)),
         Setting("keepers", _Part.LOAD, "keepers", _Whole(0, 1_000)),
         Setting("publishers", _Part.LOAD, "publishers", _Whole(0, 1_000)),
+        Setting("mounts", _Part.LOAD, "mounts", _Whole(0, 1_000)),
         Setting("verifiers", _Part.LOAD, "verifiers", _Whole(0, 1_000)),
     )
 }

@@ -38,6 +38,7 @@ CALM: Mapping[str, Value] = {
     "uploaders": 0,
     "keepers": 0,
     "publishers": 0,
+    "mounts": 0,
     "old-servers": 0.0,
     "files": 1,
     "snapshot-log-bytes": 64 << 20,
