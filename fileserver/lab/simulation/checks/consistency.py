@@ -261,9 +261,8 @@ class ConsistencyChecker:
             raise Violation(f"a change was proposed without all pieces of its content: {applied}")
         if isinstance(commands[0], SetLease) and proposal.author:
             self._lessees[commands[0].lease] = proposal.author.name.decode()
-        if applied.is_repetition or name_in(commands[0]).startswith((LOCK, CACHED)):
-            return
-        if any(name_in(command).startswith(MOUNTED) for command in commands):
+        is_mounted = any(name_in(command).startswith(MOUNTED) for command in commands)
+        if applied.is_repetition or is_mounted or name_in(commands[0]).startswith((LOCK, CACHED)):
             return
         if isinstance(commands[-1], UploadCommand | KeptCommand | SetBucket | SetTags):
             if self.scripted_changes.setdefault(proposal.once, applied) is not applied:
