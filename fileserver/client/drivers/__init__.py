@@ -1,1 +1,4 @@
-"""Sockets, clocks and tasks for the core: ``blocking`` with threads, ``asynchronous`` for Trio and asyncio."""
+"""Sockets, clocks and tasks for the core.
+
+``blocking`` has threads, ``asynchronous`` serves Trio and asyncio, and ``plain_asyncio`` is for our own programs.
+"""

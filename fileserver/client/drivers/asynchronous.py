@@ -6,11 +6,9 @@ import asyncio
 import math
 import os
 import socket
-import ssl
 import threading
 from collections.abc import Awaitable, Callable
 from contextlib import AbstractContextManager
-from functools import partial
 from typing import Final, TypeVar
 
 import anyio
@@ -18,16 +16,13 @@ import anyio.lowlevel
 import anyio.to_thread
 import sniffio
 
-from fileserver.client.core.driver import Channel, Event, Task
-from fileserver.client.core.failures import NoConnectionError
+from fileserver.client.core.driver import Event, Task
 from fileserver.client.drivers.encryption import Encryption
 from fileserver.client.drivers.lookups import is_ip_address
-from fileserver.client.drivers.system import RECEIVE_BYTES, SocketChannel, SystemDriver, prepare
+from fileserver.client.drivers.nonblocking import NonBlockingChannel, NonBlockingDriver
 from fileserver.config import Address
 
 T = TypeVar("T")
-_OPERATIONS_PER_TURN: Final = 16
-"""After this number of operations on a socket that didn't have to wait, other tasks get a turn."""
 _BLOCKED_SECONDS = 1.0
 """How long a cancellation waits for a call in a thread, which uses the caller's file. A pipe may block forever."""
 _POLL_SECONDS: Final = 0.002
@@ -35,10 +30,8 @@ _asyncio_tasks: Final[set[asyncio.Task[None]]] = set()
 """The event loop keeps only weak references to them."""
 
 
-class AnyioDriver(SystemDriver):
+class AnyioDriver(NonBlockingDriver):
     """A `Driver` for the event loop that is running."""
-
-    is_blocking = False
 
     def home(self) -> object:
         if sniffio.current_async_library() == "trio":
@@ -82,103 +75,33 @@ class AnyioDriver(SystemDriver):
             return (host,)
         return await anyio.to_thread.run_sync(self._lookups.find, host, until, abandon_on_cancel=True)
 
-    async def connect(self, server: Address, endpoint: Address, until: float) -> Channel:
-        try:
-            connected = await _connect(endpoint, until - self.now())
-        except OSError as error:
-            raise NoConnectionError(str(error.strerror or error)) from error
-        if self._encryption is None:
-            return _Channel(connected, server, None)
-        encrypted = self._encryption.wrap(connected, server)
-        channel = _Channel(encrypted, server, self._encryption)
-        with self._encryption.handshake(encrypted, server):
-            await channel.when_ready(encrypted.do_handshake, until - self.now())
-        return channel
+    def _channel(self, subject: socket.socket, server: Address, encryption: Encryption | None) -> NonBlockingChannel:
+        return _Channel(subject, server, encryption)
 
 
-async def _connect(endpoint: Address, seconds: float) -> socket.socket:
-    ((family, kind, _, _, address), *_) = socket.getaddrinfo(
-        endpoint.host, endpoint.port, type=socket.SOCK_STREAM, flags=socket.AI_NUMERICHOST
-    )
-    connected = socket.socket(family, kind)
-    try:
-        connected.setblocking(False)
-        try:
-            connected.connect(address)
-        except BlockingIOError:
-            await _wait(anyio.wait_writable, connected, seconds)
-            if number := connected.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR):
-                raise OSError(number, os.strerror(number)) from None
-        prepare(connected)
-    except BaseException:
-        connected.close()
-        raise
-    return connected
+class _Channel(NonBlockingChannel):
+    """Unlike anyio's streams, this survives a timeout in the middle of sending."""
 
-
-async def _wait(
-    until_ready: Callable[[socket.socket], Awaitable[None]], subject: socket.socket, seconds: float
-) -> None:
-    with anyio.move_on_after(max(seconds, 0.001)):
-        try:
-            return await until_ready(subject)
-        except anyio.ClosedResourceError:
-            raise ConnectionAbortedError("the connection was closed") from None
-    raise TimeoutError("timed out")
-
-
-class _Channel(SocketChannel):
-    """A socket that doesn't block. Unlike anyio's streams, it survives a timeout in the middle of sending."""
-
-    def __init__(self, connected: socket.socket, server: Address, encryption: Encryption | None) -> None:
-        super().__init__(connected, server, encryption)
-        self._waiting = 0
-        self._operations = 0
-
-    async def send(self, data: bytes | memoryview, seconds: float) -> int:
-        return await self.when_ready(partial(self._socket.send, data), seconds, is_sending=True)
-
-    async def receive(self, seconds: float) -> bytes:
-        if self._unread:
-            data, self._unread = self._unread, b""
-            return data
-        try:
-            return await self.when_ready(partial(self._socket.recv, RECEIVE_BYTES), seconds)
-        except OSError as error:
-            self._raise_refusal(error)
-            raise
+    _waiting = 0
 
     def close(self) -> None:
         if self._waiting and self._socket.fileno() >= 0:
             anyio.notify_closing(self._socket)
         super().close()
 
-    async def when_ready(self, operation: Callable[[], T], seconds: float, *, is_sending: bool = False) -> T:
-        """Return the result of an operation on the socket, as soon as it doesn't block."""
-        self._operations += 1
-        if self._operations >= _OPERATIONS_PER_TURN:
-            self._operations = 0
-            await anyio.lowlevel.checkpoint()
-        late: TimeoutError | None = None
-        while True:
-            try:
-                return operation()
-            except BlockingIOError:
-                until_ready = anyio.wait_writable if is_sending else anyio.wait_readable
-            except ssl.SSLWantReadError:
-                until_ready = anyio.wait_readable
-            except ssl.SSLWantWriteError:
-                until_ready = anyio.wait_writable
-            if late is not None:
-                raise late
-            self._waiting += 1
-            self._operations = 0
-            try:
-                await _wait(until_ready, self._socket, seconds)
-            except TimeoutError as error:
-                late = error  # Try once more: another task may have held up the loop while the reply arrived.
-            finally:
-                self._waiting -= 1
+    async def wait(self, seconds: float, *, is_sending: bool) -> None:
+        self._waiting += 1
+        try:
+            with anyio.move_on_after(max(seconds, 0.001)):
+                return await (anyio.wait_writable if is_sending else anyio.wait_readable)(self._socket)
+        except anyio.ClosedResourceError:
+            raise ConnectionAbortedError("the connection was closed") from None
+        finally:
+            self._waiting -= 1
+        raise TimeoutError("timed out")
+
+    async def _give_way(self) -> None:
+        await anyio.lowlevel.checkpoint()
 
 
 class _Event:

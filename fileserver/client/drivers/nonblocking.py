@@ -1,0 +1,114 @@
+"""Connections for the drivers that have an event loop. Those drivers only add how to wait for a socket."""
+
+from __future__ import annotations
+
+import os
+import socket
+import ssl
+from abc import ABC, abstractmethod
+from collections.abc import Callable
+from functools import partial
+from typing import Final, TypeVar
+
+from fileserver.client.core.driver import Channel
+from fileserver.client.core.failures import NoConnectionError
+from fileserver.client.drivers.encryption import Encryption
+from fileserver.client.drivers.system import RECEIVE_BYTES, SocketChannel, SystemDriver, prepare
+from fileserver.config import Address
+
+T = TypeVar("T")
+_OPERATIONS_PER_TURN: Final = 16
+"""After this number of operations on a socket that didn't have to wait, other tasks get a turn."""
+
+
+class NonBlockingChannel(SocketChannel, ABC):
+    """A socket that doesn't block. `Channel` explains the methods."""
+
+    _operations = 0
+
+    async def send(self, data: bytes | memoryview, seconds: float) -> int:
+        return await self.when_ready(partial(self._socket.send, data), seconds, is_sending=True)
+
+    async def receive(self, seconds: float) -> bytes:
+        if self._unread:
+            data, self._unread = self._unread, b""
+            return data
+        try:
+            return await self.when_ready(partial(self._socket.recv, RECEIVE_BYTES), seconds)
+        except OSError as error:
+            self._raise_refusal(error)
+            raise
+
+    async def when_ready(self, operation: Callable[[], T], seconds: float, *, is_sending: bool = False) -> T:
+        """Return the result of an operation on the socket, as soon as it doesn't block."""
+        self._operations += 1
+        if self._operations >= _OPERATIONS_PER_TURN:
+            self._operations = 0
+            await self._give_way()
+        late: TimeoutError | None = None
+        while True:
+            try:
+                return operation()
+            except BlockingIOError:
+                needs_room = is_sending
+            except ssl.SSLWantReadError:
+                needs_room = False
+            except ssl.SSLWantWriteError:
+                needs_room = True
+            if late is not None:
+                raise late
+            self._operations = 0
+            try:
+                await self.wait(seconds, is_sending=needs_room)
+            except TimeoutError as error:
+                late = error  # Try once more: another task may have held up the loop while the reply arrived.
+
+    @abstractmethod
+    async def wait(self, seconds: float, *, is_sending: bool) -> None:
+        """Wait until the socket is ready. Raises TimeoutError, and ConnectionAbortedError if it is closed meanwhile."""
+
+    @abstractmethod
+    async def _give_way(self) -> None:
+        """Let other tasks run."""
+
+
+class NonBlockingDriver(SystemDriver, ABC):
+    """Makes connections. `Driver` explains the methods."""
+
+    is_blocking = False
+
+    async def connect(self, server: Address, endpoint: Address, until: float) -> Channel:
+        try:
+            connected = await self._connect(endpoint, until - self.now())
+        except OSError as error:
+            raise NoConnectionError(str(error.strerror or error)) from error
+        if self._encryption is None:
+            return self._channel(connected, server, None)
+        encrypted = self._encryption.wrap(connected, server)
+        channel = self._channel(encrypted, server, self._encryption)
+        with self._encryption.handshake(encrypted, server):
+            await channel.when_ready(encrypted.do_handshake, until - self.now())
+        return channel
+
+    async def _connect(self, endpoint: Address, seconds: float) -> socket.socket:
+        ((family, kind, _, _, address), *_) = socket.getaddrinfo(
+            endpoint.host, endpoint.port, type=socket.SOCK_STREAM, flags=socket.AI_NUMERICHOST
+        )
+        connected = socket.socket(family, kind)
+        try:
+            connected.setblocking(False)
+            try:
+                connected.connect(address)
+            except BlockingIOError:
+                await self._channel(connected, endpoint, None).wait(seconds, is_sending=True)
+                if number := connected.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR):
+                    raise OSError(number, os.strerror(number)) from None
+            prepare(connected)
+        except BaseException:
+            connected.close()
+            raise
+        return connected
+
+    @abstractmethod
+    def _channel(self, subject: socket.socket, server: Address, encryption: Encryption | None) -> NonBlockingChannel:
+        """Return a channel for this driver's event loop."""
