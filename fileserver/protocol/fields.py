@@ -1,4 +1,4 @@
-"""The fields of request lines: what each may contain, and why a line is refused if it contains something else."""
+"""The fields of lines: what each may contain, and why a request is refused if a field contains something else."""
 
 from __future__ import annotations
 
@@ -7,6 +7,7 @@ from collections.abc import Callable
 from typing import Any, Final, NamedTuple
 
 from fileserver.model.commands import ANY_VERSION, SAME_LIMIT
+from fileserver.model.events import EventKind
 from fileserver.model.file_locks import is_lease
 from fileserver.model.files import (
     DATE_US_MAX,
@@ -19,6 +20,12 @@ from fileserver.model.files import (
 from fileserver.model.keeping.kept import LATEST_ID, At, RuleState
 from fileserver.model.names import is_forbidden, is_too_long
 from fileserver.model.users import USER_BYTES_MAX
+
+EVENT_WORDS: Final = {kind: kind.name.lower().encode() for kind in EventKind}
+NOBODY: Final = b"-"
+"""Stands for the client of an event if that is unknown."""
+NO_SETTINGS: Final = b"none"
+"""The placeholder line for a user without any settings."""
 
 _DIGITS_MAX: Final = 30
 _ANY: Final = b"*"

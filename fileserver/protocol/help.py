@@ -49,7 +49,7 @@ Replies:
 """
 
 
-def help_text() -> bytes:
+def _help_text() -> bytes:
     """Return the usage and summary of each request, the everyday ones first, followed by explanations."""
     everyday = [RULES[word] for word in EVERYDAY]
     others = [rule for rule in RULES.values() if rule.summary and rule not in everyday]
@@ -57,3 +57,7 @@ def help_text() -> bytes:
     rows.insert(len(everyday), "")
     text = "\n".join(rows) + _EXPLANATIONS
     return text.replace("\n", "\r\n").encode()
+
+
+_TEXT: Final = _help_text()
+HELP_REPLY: Final = b"HELP %d\r\n%b\r\n" % (len(_TEXT), _TEXT)

@@ -68,7 +68,7 @@ from fileserver.model.errors import (
     WrongVersion,
     invalid,
 )
-from fileserver.model.events import Event, EventKind
+from fileserver.model.events import Event
 from fileserver.model.file_locks import encode_spans
 from fileserver.model.files import MICROSECONDS, File, Name, flags_of, identity_of, remaining_seconds
 from fileserver.model.multipart import MultipartUpload
@@ -76,7 +76,7 @@ from fileserver.model.queries import Dump, ListAllVersions, ListFiles, ListRules
 from fileserver.model.s3.buckets import BucketSettings
 from fileserver.model.users import TOKEN, User
 from fileserver.protocol.details import encode_attributes, encode_entry, encode_version
-from fileserver.protocol.help import help_text
+from fileserver.protocol.fields import EVENT_WORDS, NO_SETTINGS, NOBODY
 
 DIR_BYTES_MAX: Final = 512 << 20
 """A listing is collected in memory, where its JSON can take many times as much as the files do."""
@@ -84,11 +84,6 @@ OK: Final = b"OK\r\n"
 CHECKING: Final = b"CHECKING\r\n"
 END: Final = b"END\r\n"
 QUEUED: Final = b"QUEUED\r\n"
-EVENT_WORDS: Final = {kind: kind.name.lower().encode() for kind in EventKind}
-NOBODY: Final = b"-"
-"""Stands for the client of an event if that is unknown."""
-NO_SETTINGS: Final = b"none"
-"""The placeholder line for a user without any settings."""
 JOINED_BYTES_MAX: Final = 16 * 1024
 """Content up to this size is copied into the reply, which is cheaper than sending pieces."""
 _COUNTING: Final = (RenameAll, DeleteAll, RevertAll, Purge, SetLease, SetLocks)
@@ -363,6 +358,3 @@ def _with_content(line: bytes, content: Content | None) -> Sequence[Piece]:
 def _sized(word: bytes, pieces: Sequence[bytes]) -> list[bytes]:
     """Return a reply that consists of a word, a size and content."""
     return [b"%b %d\r\n" % (word, sum(map(len, pieces))), *pieces, b"\r\n"]
-
-
-HELP_REPLY: Final = b"".join(_sized(b"HELP", [help_text()]))

@@ -74,7 +74,7 @@ from fileserver.model.users import LEVELS, REQUESTS, TOKEN, User
 from fileserver.model.values import value
 from fileserver.protocol.details import parse_attributes, parse_entry, parse_renamed_us, parse_version
 from fileserver.protocol.error_parser import AbortedAt, parse_error
-from fileserver.protocol.replies import EVENT_WORDS, NO_SETTINGS, NOBODY
+from fileserver.protocol.fields import EVENT_WORDS, NO_SETTINGS, NOBODY
 from fileserver.protocol.reply_buffer import LINE_BYTES_MAX, MalformedReplyError, ReplyBuffer, malformed
 
 T = TypeVar("T")

@@ -37,9 +37,9 @@ from fileserver.model.queries import (
     Watch,
 )
 from fileserver.model.users import Author
+from fileserver.protocol.help import HELP_REPLY
 from fileserver.protocol.parser import RequestParser
 from fileserver.protocol.replies import (
-    HELP_REPLY,
     OK,
     QUEUED,
     encode_answer,

@@ -15,8 +15,8 @@ from fileserver.model.queries import Dump, ListFiles, Log
 from fileserver.model.quotas import Quota
 from fileserver.model.users import User
 from fileserver.protocol.grammar import RULES
+from fileserver.protocol.help import HELP_REPLY
 from fileserver.protocol.replies import (
-    HELP_REPLY,
     JOINED_BYTES_MAX,
     encode_answer,
     encode_error,

@@ -33,8 +33,8 @@ from fileserver.model.queries import Dump, ListFiles, Log, StreamQuery
 from fileserver.model.quotas import Quota
 from fileserver.model.users import LEVELS, User
 from fileserver.protocol.error_parser import AbortedAt, parse_failure
+from fileserver.protocol.help import HELP_REPLY
 from fileserver.protocol.replies import (
-    HELP_REPLY,
     QUEUED,
     encode_answer,
     encode_error,
