@@ -130,6 +130,11 @@ def identity_of(file: File) -> int:
     return identity_in(file.attributes) or file.version
 
 
+def is_edited(attributes: Attributes) -> bool:
+    """Return whether a file's origin is what an edit leaves: an identity, and no date of a rename."""
+    return bool(attributes) and attributes[0][0] == ORIGIN_ATTRIBUTE and attributes[0][1][0] == "0"
+
+
 def without_origin(attributes: Attributes) -> Attributes:
     """Return the attributes that a copy gets."""
     return attributes[1:] if attributes and attributes[0][0] == ORIGIN_ATTRIBUTE else attributes

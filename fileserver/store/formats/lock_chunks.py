@@ -51,4 +51,6 @@ def load_claims(locks: LockTable, rows: list[Any]) -> None:
         identity, lease, name, encoded, is_orphan, is_wanted = row
         if [*map(type, row)] != [int, bytes, bytes, bytes, bool, bool] or not encoded or lease not in locks.leases:
             raise BadSnapshot("a claim is invalid, or lacks its lease")
+        if lease in locks.claims.get(identity, ()):
+            raise BadSnapshot("a claim is there twice")
         locks.put_claim(identity, lease, Held(name, parse_spans(encoded), is_orphan, is_wanted))

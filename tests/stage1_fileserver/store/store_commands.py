@@ -35,7 +35,7 @@ from fileserver.model.commands import (
     content_in,
 )
 from fileserver.model.contents import Content, bytes_of, size_of
-from fileserver.model.files import with_flags
+from fileserver.model.files import Attributes, with_flags, with_origin
 from fileserver.model.users import Author
 from fileserver.model.values import replace
 from fileserver.model.versions import SUPPORTED_VERSION
@@ -175,6 +175,11 @@ def restored(chunks: Iterable[bytes], cluster_version: int = SUPPORTED_VERSION) 
         restore.feed(chunk)
     restore.finish()
     return store
+
+
+def made_by(version: int, attributes: Attributes = ()) -> Attributes:
+    """Return the attributes of a file that has been edited since this version made it."""
+    return with_origin(attributes, identity=version)
 
 
 def joined(content: Content) -> bytes:
