@@ -9,7 +9,8 @@ from fileserver.backup.saving import save
 from fileserver.client import Client
 from fileserver.client.session import rule_set_in, run, versions_in
 from fileserver.model.commands import Proposal, SetRule
-from fileserver.model.keeping.kept import At
+from fileserver.model.files import without_origin
+from fileserver.model.keeping.kept import At, Version
 from fileserver.model.queries import ListAllVersions, ListRules, Read
 from tests.stage1_fileserver.backup.test_restoring import backup
 from tests.stage1_fileserver.backup.test_saving import Count
@@ -20,6 +21,12 @@ def everything(client: Client) -> tuple:
     versions = versions_in(run(client.session.call(ListAllVersions(100))))
     contents = [client.read(it.name, version=it.file.version) for it in versions if not it.is_deletion]
     return versions, contents, rule_set_in(run(client.session.call(ListRules())))
+
+
+def as_restored(version: Version) -> Version:
+    """Drop what a backup doesn't have: the identity, and the date of a rename."""
+    file = version.file._replace(attributes=without_origin(version.file.attributes))
+    return version._replace(file=file, renamed_us=0)
 
 
 def test_a_restored_cluster_has_the_same_versions():
@@ -38,7 +45,7 @@ def test_a_restored_cluster_has_the_same_versions():
     with standalone_server() as address, Client([address]) as client:
         assert restore(client, file, Count()).files == 0
         found = everything(client)
-        assert [each._replace(renamed_us=0) for each in expected[0]] == found[0]
+        assert [*map(as_restored, expected[0])] == found[0]
         assert expected[1:] == found[1:]
         assert run(client.session.call(Read(b"s/a", At(2)))).file.size == 300_000
 

@@ -75,8 +75,8 @@ def test_after_the_first_use_the_methods_are_plain_functions() -> None:
 
 
 def test_results_can_be_pickled_and_weakly_referenced() -> None:
-    arguments: list[Any] = [None] * len(attrs.fields(FileVersion))
-    version = FileVersion(*arguments)
+    arguments: dict[str, Any] = dict.fromkeys(attrs.fields_dict(FileVersion))
+    version = FileVersion(**arguments)
     assert pickle.loads(pickle.dumps(version)) == version
     assert weakref.ref(version)() is version
 

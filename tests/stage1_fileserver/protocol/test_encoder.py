@@ -36,7 +36,9 @@ _ATTRIBUTES = st.dictionaries(st.text(min_size=1, max_size=3), st.text(max_size=
 _VALUES: dict[fields.Field, st.SearchStrategy[Any]] = {
     **dict.fromkeys((fields.NAME, fields.CLIENT, fields.WORD, fields.QUOTA_PREFIX), _NAMES),
     **dict.fromkeys((fields.VERSION, fields.COUNT, fields.SERVER_ID, fields.PART, fields.REVISION), _NUMBERS),
-    fields.SECONDS: _NUMBERS,
+    **dict.fromkeys((fields.SECONDS, fields.OFFSET, fields.SIZE), _NUMBERS),
+    fields.IDENTITY: _NUMBERS,
+    fields.LEASE: st.sampled_from([b"!", b"~" * 64]),
     fields.UPLOAD: st.sampled_from([b"a", b"0-_Z", b"x" * 64]),
     **dict.fromkeys((fields.EXPTIME, fields.QUOTA_LIMIT), st.integers(0, MAX_EXPTIME_SECONDS)),
     fields.USER_OR_ALL: _NAMES | st.just(b""),
@@ -61,7 +63,7 @@ def requests(draw: st.DrawFn, rule: Rule) -> Request:
     once = draw(st.none() | st.builds(RequestId, _NAMES, st.integers(1, VERSION_MAX))) if rule.once else None
     if rule.flags and once is None:
         values["attributes"] = with_flags(draw(st.integers(0, FLAGS_MAX)))
-    if rule.kind in (Write, Cas, commands.ImportFile, commands.Copy) and draw(st.booleans()):
+    if rule.kind in (Write, Cas, commands.ImportFile, commands.Copy, commands.SetAttributes) and draw(st.booleans()):
         values["attributes"] = tuple(sorted((*values.get("attributes", ()), *draw(_ATTRIBUTES).items())))
         if rule.kind is commands.Copy:
             values["keeps_attributes"] = False
@@ -80,7 +82,7 @@ def requests(draw: st.DrawFn, rule: Rule) -> Request:
 def parsed(pieces: list[bytes]) -> list[Request]:
     parser = RequestParser()
     parser.feed(b"".join(pieces))
-    found = parser.next_requests(100)
+    found = parser.next_requests(1000)
     assert not parser.in_request
     return found
 

@@ -149,9 +149,11 @@ def test_copies_share_their_attributes_and_extents_after_a_snapshot() -> None:
     numbers = b" ".join(b"%d" % each for each in range(1, 101))
     run(store, write(b"seed", LARGE), propose(BeginUpload(b"a", b"u", MANY)), *parts)
     run(store, propose(CompleteUpload(b"a", b"u", 100, numbers, MAX_FILE_BYTES)), copy(b"a", b"b"), append(b"b", b"x"))
+    run(store, copy(b"a", b"c"))
     again = restored(store.snapshot())
     original, appended = again.lookup(b"a"), again.lookup(b"b")
-    assert original.attributes is appended.attributes
+    assert original.attributes is again.lookup(b"c").attributes
+    assert original.attributes[-1] is appended.attributes[-1]  # Only their identities differ.
     assert original.content[99] is appended.content[99]
     assert again.state_hash() == store.state_hash()
     assert [joined(again.history.content(version)) for version in (3, 4)] == [bytes(100), bytes(100) + b"x"]

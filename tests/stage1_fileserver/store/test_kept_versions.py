@@ -41,7 +41,7 @@ from fileserver.model.errors import (
     Reason,
     WrongVersion,
 )
-from fileserver.model.files import FOLDER, VERSION_MAX, File
+from fileserver.model.files import FOLDER, VERSION_MAX, File, without_origin
 from fileserver.model.keeping.kept import DAY_US, LATEST_ID, NULL_ID, PURGED_AT_ONCE, RuleState, VersionKind
 from fileserver.model.keeping.lifecycle import LifecycleRule, encode_lifecycle
 from fileserver.model.names import path_of
@@ -598,7 +598,7 @@ def test_a_damaged_snapshot_is_refused(store, kind, damage):
 
 def test_a_backup_has_the_versions_and_the_past(varied):
     new = from_backup(varied)
-    assert rows_of(new) == rows_of(varied)
+    assert rows_of(new) == [row._replace(attributes=without_origin(row.attributes)) for row in rows_of(varied)]
     assert [state_at(new, b"s/", at) for at in (0, 1, 7)] == [state_at(varied, b"s/", at) for at in (0, 1, 7)]
 
 

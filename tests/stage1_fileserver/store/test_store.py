@@ -32,6 +32,7 @@ from tests.stage1_fileserver.store.store_commands import (
     delete,
     drop,
     encode,
+    made_by,
     new_store,
     once,
     part,
@@ -152,7 +153,7 @@ class TestDelete:
 class TestAppend:
     def test_creates_and_adds(self, store: Store) -> None:
         assert run(store, append(b"x", b"one"), append(b"x", b"two"), append(b"x", b"")) == [1, 2, 3]
-        assert store.lookup(b"x") == file_x(3, 0, b"onetwo")
+        assert store.lookup(b"x") == File(3, 0, 6, b"onetwo", made_by(1))
         assert store.bytes == 6
 
     def test_up_to_the_limit_and_not_beyond(self, store: Store) -> None:
@@ -258,7 +259,7 @@ class TestTransactions:
     def test_commands_see_the_changes_before_them(self, store: Store) -> None:
         commands = write(b"x", b"1"), check(b"x", 1), append(b"x", b"2"), touch(b"x", 5), cas(b"y", 0), delete(b"y", 3)
         assert run(store, together(*commands, check(b"y", 0))) == [4]
-        assert store.view().next_slice(9) == [(b"x", File(2, 5 * SECOND_US, 2, b"12"))]
+        assert store.view().next_slice(9) == [(b"x", File(2, 5 * SECOND_US, 2, b"12", made_by(1)))]
         assert [event.kind.name for event in store.history.changes(1, 5)] == ["WRITE", "APPEND", "WRITE", "DELETE"]
 
     def test_the_first_refusal_is_the_result_and_nothing_changes(self, store: Store) -> None:

@@ -33,7 +33,7 @@ def test_a_rollback_by_rename_is_a_change() -> None:
         before = json.loads(ask(line, b"info app/previous\r\n")[1])
         client.rename("app/previous", "app/current")
         after = json.loads(ask(line, b"info app/current\r\n")[1])
-        assert after == before | {key: after[key] for key in ("name", "path", "version")}
+        assert after == before | {key: after[key] for key in ("name", "path", "version")} | {"identity": 1}
 
         for web, path in (Web(http, line), "/files/app/current"), (Web(s3, line), "/app/current"):
             assert web("GET", path).headers["last-modified"] == EARLIER

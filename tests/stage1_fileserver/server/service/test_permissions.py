@@ -70,6 +70,7 @@ REQUESTS = {
     b"stat": b"stat other",
     b"range": b"range other 0 1",
     b"fetch": b"fetch other 0 1",
+    b"excerpt": b"excerpt other 0 1",
     b"info": b"info other",
     b"info-replaced": b"info-replaced other",
     b"dir": b"dir other",
@@ -151,6 +152,13 @@ WITH_RULES = {
     b"import-version": b"import-version x 1 0 0\r\n\r\n",
 }
 
+FOR_MOUNTS = {
+    b"set-attributes": b"set-attributes conf/a",
+    b"check-identity": b"check-identity other 5",
+    b"lease": b"lease word 10 1 other",
+    b"set-locks": b"set-locks conf/a 2 word 4\r\nx0-1\r\n",
+}
+
 FOR_THE_GATEWAY = {
     b"get-key": b"get-key root",
     b"get-bucket": b"get-bucket conf/",
@@ -171,6 +179,7 @@ def test_not_even_admins_can_do_what_the_gateway_does(root: Client, command: byt
 
 def test_the_requests_below_are_all_there_are() -> None:
     others = b"check", b"more", b"trailer", b"stop", b"members", b"quotas", b"put-object"
+    others += (*FOR_MOUNTS, b"find", b"check-lease", b"locks")  # test_file_locks.py has the last three.
     assert {*REQUESTS, *SINCE_VERSION_2, *WITH_UPLOAD, *WITH_RULES, *OPEN_TO_ALL, *FOR_THE_GATEWAY, *others} == {*RULES}
 
 
@@ -222,6 +231,18 @@ def test_kept_versions_need_their_permissions(anna: Client, root: Client, comman
     assert ask(anna, WITH_RULES[command]) == DENIED
     assert root.backend.store.state_hash() == before
     assert DENIED not in ask(root, WITH_RULES[command])
+
+
+@pytest.mark.parametrize("root", [3], indirect=True)
+@pytest.mark.parametrize("command", FOR_MOUNTS)
+def test_what_mounts_do_needs_permissions(
+    anna: Client, root: Client, command: bytes, events: list[tuple[str, dict[str, str]]]
+) -> None:
+    before = root.backend.store.state_hash()
+    assert ask(anna, FOR_MOUNTS[command]) == ask(Client(root.server), FOR_MOUNTS[command]) == DENIED
+    assert root.backend.store.state_hash() == before
+    assert [each["user"] for event, each in events if event == "denied"] == ["anna", ""]
+    assert DENIED not in ask(root, FOR_MOUNTS[command])
 
 
 @pytest.mark.parametrize("root", [3], indirect=True)
