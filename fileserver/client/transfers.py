@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from functools import partial
-from typing import Final
+from typing import Final, Protocol
 
 from fileserver.client.core.call import Call
 from fileserver.client.core.connection import Connection
@@ -20,7 +20,7 @@ from fileserver.client.errors import (
 )
 from fileserver.client.local_file import FileReader, FileWriter, Readable, Writable
 from fileserver.model.answers import Contents, Excerpt
-from fileserver.model.commands import Append, Cas, Proposal, Write
+from fileserver.model.commands import Append, Cas, Patch, Proposal, Write
 from fileserver.model.files import File
 from fileserver.model.queries import Read, ReadRange
 from fileserver.model.values import replace
@@ -29,21 +29,23 @@ _FILE_IO_BYTES: Final = 1 << 20
 """How much to read or write at a time. An `AsyncClient` needs a thread for each access to an ordinary file."""
 
 
-async def upload(session: Session, command: Write | Cas | Append, file: Readable) -> Reply:
+class Source(Protocol):
+    """Content that can be read again."""
+
+    size_bytes: int
+
+    async def read(self, offset: int) -> bytes:
+        """Return the piece at an offset: at least one byte, and none beyond the size. Raises OSError."""
+
+
+async def upload(session: Session, command: Write | Cas | Append | Patch, file: Readable) -> Reply:
     """Send a command with the content of a file, from its position to its end."""
     reader = FileReader(session.driver, file)
     piece = await reader.read_next(LONG_BYTES)
     if len(piece) < LONG_BYTES:
         return await session.call(Proposal((replace(command, content=piece),)))
     if await reader.measure(len(piece)):
-        call = Call(Proposal((command,)))
-        call.transfer, call.is_long = partial(_send_file, call, reader), True
-        try:
-            return await session.perform(call)
-        except OSError as error:
-            if call.retries.maybe_applied:
-                raise OutcomeUnknownError(f"the change got no reply, and can't be sent again: {error}") from error
-            raise
+        return await upload_from(session, Proposal((command,)), reader)
     try:
         with await session.upload((command,), None) as only_attempt:
             while piece:
@@ -55,7 +57,19 @@ async def upload(session: Session, command: Write | Cas | Append, file: Readable
         raise name_file(error, Proposal((command,))) from error.__cause__
 
 
-async def _send_file(call: Call, reader: FileReader, connection: Connection) -> Reply:
+async def upload_from(session: Session, proposal: Proposal, source: Source) -> Reply:
+    """Send a proposal whose last command gets its content from a source."""
+    call = Call(proposal)
+    call.transfer, call.is_long = partial(_send_file, call, source), True
+    try:
+        return await session.perform(call)
+    except OSError as error:
+        if call.retries.maybe_applied:
+            raise OutcomeUnknownError(f"the change got no reply, and can't be sent again: {error}") from error
+        raise
+
+
+async def _send_file(call: Call, reader: Source, connection: Connection) -> Reply:
     """Make one attempt at a change whose content can be read again."""
     with Upload(connection, call, reader.size_bytes, call.retries.silence_seconds, pass_on) as attempt:
         await attempt.begin()

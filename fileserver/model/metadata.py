@@ -33,17 +33,14 @@ _NEWER_TYPES: Final = {
 }
 """Common media types that Python 3.11 doesn't know."""
 _NANOSECONDS: Final = 10**9
+_SECONDS_MAX: Final = 10**12 - 1
 _TIME: Final = re.compile(r"(-?)([0-9]{1,12})(?:\.([0-9]{1,9})[0-9]*)?")
 _is_number: Final = re.compile(r"[0-9]{1,7}").fullmatch
 
 
 def attributes_for(path: bytes, mtime_ns: int, mode: int) -> dict[str, str]:
     """Return the attributes that describe a local file, except for its checksums."""
-    seconds, fraction = divmod(abs(mtime_ns), _NANOSECONDS)
-    attributes = {
-        MTIME_ATTRIBUTE: f"{'-' if mtime_ns < 0 else ''}{seconds}.{fraction:09}",
-        MODE_ATTRIBUTE: format_mode(mode),
-    }
+    attributes = {MTIME_ATTRIBUTE: format_time(mtime_ns), MODE_ATTRIBUTE: format_mode(mode)}
     if stat.S_ISREG(mode) and (media_type := _media_types().get(splitext(path)[1].decode().lower())):
         attributes[_TYPE_ATTRIBUTE] = media_type
     return attributes
@@ -58,6 +55,12 @@ def _media_types() -> Mapping[str, str]:
 def permissions_of(mode: int) -> int:
     """Return the bits of a mode that are restored."""
     return mode & (DIRECTORY_PERMISSIONS if stat.S_ISDIR(mode) else PERMISSIONS)
+
+
+def format_time(date_ns: int) -> str:
+    """Return a date as decimal seconds, or the nearest one that `parse_mtime` reads."""
+    seconds, fraction = divmod(abs(date_ns), _NANOSECONDS)
+    return f"{'-' if date_ns < 0 else ''}{min(seconds, _SECONDS_MAX)}.{fraction:09}"
 
 
 def parse_mtime(text: str) -> int | None:

@@ -1,0 +1,123 @@
+"""Modes, owners and times as the attributes of a file. ``put``, rclone and s3fs use the same keys."""
+
+from __future__ import annotations
+
+import re
+import stat
+from collections.abc import Mapping
+from typing import Final, NamedTuple
+
+from fileserver.model.files import MTIME_ATTRIBUTE, Attributes
+from fileserver.model.metadata import (
+    MODE_ATTRIBUTE,
+    USUAL_DIRECTORY_PERMISSIONS,
+    attributes_for,
+    format_mode,
+    format_time,
+    mode_in,
+    parse_mtime,
+)
+from fileserver.mount.interface import Process, Stat, StatChange
+from fileserver.mount.options import Options
+
+_ATIME: Final = "atime"
+_CTIME: Final = "ctime"
+_UID: Final = "uid"
+_GID: Final = "gid"
+_DEVICE: Final = "rdev"
+_USUAL_FILE_MODE: Final = stat.S_IFREG | 0o644
+_FILE_TYPES: Final = (stat.S_IFREG, stat.S_IFLNK, stat.S_IFIFO, stat.S_IFSOCK, stat.S_IFCHR, stat.S_IFBLK)
+_ID_MAX: Final = 2**32 - 2
+_is_exact_mode: Final = re.compile(r"0[0-7]{5,6}").fullmatch
+_is_number: Final = re.compile(r"[0-9]{1,10}").fullmatch
+
+
+class Metadata(NamedTuple):
+    """What the attributes and the date of a file say, in the order of `Stat`."""
+
+    mode: int
+    uid: int
+    gid: int
+    device: int
+    atime_ns: int
+    mtime_ns: int
+    ctime_ns: int
+
+
+def metadata_in(attributes: Mapping[str, str], date_ns: int, options: Options, *, is_directory: bool) -> Metadata:
+    """Return the metadata of a file whose content has this date. Malformed attributes count as missing."""
+    mtime_ns, ctime_ns, atime_ns = (_time(attributes, key) for key in (MTIME_ATTRIBUTE, _CTIME, _ATIME))
+    if mtime_ns is None:  # An append or another protocol has changed the content, perhaps after the ctime was stored.
+        mtime_ns, ctime_ns = date_ns, max(date_ns, ctime_ns or 0)
+    return Metadata(
+        _mode(attributes, is_directory=is_directory),
+        _number(attributes, _UID, options.uid),
+        _number(attributes, _GID, options.gid),
+        _number(attributes, _DEVICE, 0),
+        mtime_ns if atime_ns is None else atime_ns,
+        mtime_ns,
+        mtime_ns if ctime_ns is None else ctime_ns,
+    )
+
+
+def _mode(attributes: Mapping[str, str], *, is_directory: bool) -> int:
+    # Unlike `get`, a mount can show special bits and devices, because the kernel ignores them there.
+    if _is_exact_mode(text := attributes.get(MODE_ATTRIBUTE, "")):
+        mode = int(text, 8)
+        if mode & ~0o7777 in ((stat.S_IFDIR,) if is_directory else _FILE_TYPES):
+            return mode
+    usual = stat.S_IFDIR | USUAL_DIRECTORY_PERMISSIONS if is_directory else _USUAL_FILE_MODE
+    return mode_in(attributes, is_folder=is_directory) or usual
+
+
+def _time(attributes: Mapping[str, str], key: str) -> int | None:
+    return parse_mtime(attributes[key]) if key in attributes else None
+
+
+def _number(attributes: Mapping[str, str], key: str, default: int) -> int:
+    text = attributes.get(key)
+    return int(text) if text and _is_number(text) and int(text) <= _ID_MAX else default
+
+
+def for_new_file(
+    path: bytes, mode: int, device: int, creator: Process, parent: Metadata, options: Options
+) -> Attributes:
+    """Return the attributes of a new file or directory.
+
+    The mount's own user isn't stored as the owner, so that users with different numbers can share their files.
+    """
+    gid = creator.gid
+    if parent.mode & stat.S_ISGID:
+        gid, mode = parent.gid, mode | (stat.S_ISGID if stat.S_ISDIR(mode) else 0)
+    attributes = attributes_for(path, options.date_ns(), mode)
+    for key, number, usual in ((_UID, creator.uid, options.uid), (_GID, gid, options.gid), (_DEVICE, device, 0)):
+        if number != usual:
+            attributes[key] = str(number)
+    return tuple(sorted(attributes.items()))
+
+
+def for_marker(directory: Stat) -> Attributes:
+    """Return the attributes with which a directory that had no marker looks as before."""
+    return tuple(sorted(attributes_for(b"", directory.mtime_ns, directory.mode).items()))
+
+
+def for_write(date_ns: int) -> dict[str, str]:
+    """Return the changes of attributes that go with a change of the content."""
+    return {MTIME_ATTRIBUTE: format_time(date_ns), _CTIME: ""}
+
+
+def for_change(change: StatChange, old: Metadata, date_ns: int) -> dict[str, str]:
+    """Return the changes of attributes for ``chmod``, ``chown`` or ``utimensat``; none for a mere ``truncate``."""
+    if change._replace(size=None) == StatChange():
+        return {}
+    attributes = {_CTIME: format_time(date_ns)}
+    if change.mode is not None:
+        attributes[MODE_ATTRIBUTE] = format_mode(stat.S_IFMT(old.mode) | stat.S_IMODE(change.mode))
+    for key, number, present in ((_UID, change.uid, old.uid), (_GID, change.gid, old.gid)):
+        if number not in (None, present):
+            attributes[key] = str(number)
+    if change.mtime_ns is not None:
+        attributes[MTIME_ATTRIBUTE] = format_time(change.mtime_ns)
+    if change.mtime_ns is not None or change.atime_ns is not None:  # A missing atime would follow the mtime.
+        attributes[_ATIME] = format_time(old.atime_ns if change.atime_ns is None else change.atime_ns)
+    return attributes

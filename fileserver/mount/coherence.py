@@ -1,0 +1,143 @@
+"""Keeps the nodes in step with the cluster: by a watch, and by asking about those that are stale."""
+
+from __future__ import annotations
+
+import errno
+from typing import Final
+
+from fileserver.client.errors import ClientError, GoneError
+from fileserver.client.session import expect
+from fileserver.client.watches.watch import Watcher
+from fileserver.model.answers import EventPage
+from fileserver.model.events import EventKind
+from fileserver.model.files import FOLDER, File, Name, identity_of
+from fileserver.model.queries import Log
+from fileserver.mount.interface import KernelCache, Process
+from fileserver.mount.nodes import Node, NodeTable
+from fileserver.mount.remote import Remote, RequestError, failure
+
+_CONFIRM_SECONDS: Final = 1.0
+"""How often the watch proves that it has missed nothing."""
+_TRUST_SECONDS: Final = 5.0
+"""How long caches are used without such a proof. An election takes less."""
+
+
+class Coherence:
+    """Brings the changes of other machines to the nodes."""
+
+    def __init__(self, remote: Remote, nodes: NodeTable, kernel: KernelCache) -> None:
+        self._remote: Final = remote
+        self._nodes: Final = nodes
+        self._kernel: Final = kernel
+        self._watcher: Final = Watcher(
+            remote.session, nodes.root.name, None, confirm_seconds=_CONFIRM_SECONDS, with_content=False
+        )
+        self._noticed = 0
+        """The nodes have had all events up to this version."""
+        self._settled = 0
+        """The kernel has dropped what the events up to this version have outdated."""
+
+    # Events
+
+    async def start(self) -> None:
+        """Begin to watch. Raises ClientError."""
+        await self._watcher.start()
+        self._noticed = self._watcher.feed.position or 0
+
+    def close(self) -> None:
+        """End the watch."""
+        self._watcher.close()
+
+    async def follow(self) -> None:
+        """Pass on events until cancelled. Caches aren't used while the watch can't prove that it works."""
+        driver, nodes = self._remote.driver, self._nodes
+        started_at = driver.lease_time()
+        while True:
+            try:
+                await self._watcher.receive(driver.now() + _CONFIRM_SECONDS)
+            except ClientError:  # The user may have lost a permission, which every other request reports as well.
+                await driver.sleep(_CONFIRM_SECONDS)
+            self._take_events()
+            was_trusted = nodes.is_trusted
+            nodes.is_trusted = driver.lease_time() < max(self._watcher.feed.confirmed_at, started_at) + _TRUST_SECONDS
+            if was_trusted and not nodes.is_trusted:
+                nodes.doubt_all()
+
+    def _take_events(self) -> None:
+        feed = self._watcher.feed
+        while feed.changes:
+            change = feed.take()
+            if change.what == "reset":
+                self._nodes.doubt_all()
+                self._noticed = self._settled = 0  # This may be another cluster, with lower versions.
+            else:
+                self._nodes.notice(change.name, change.version, is_removal=change.what in ("delete", "expire"))
+        self._noticed = max(self._noticed, feed.boundary)
+
+    async def catch_up(self, version: int) -> None:
+        """Wait until no cache has anything that was outdated at a version."""
+        if version <= self._settled:
+            return
+        self._take_events()
+        if version > self._noticed:  # The watch says nothing if the missing versions belong to other folders.
+            await self._read_log(version)
+            self._noticed = max(self._noticed, version)
+        for node in self._nodes.changing:
+            if node.is_stale:
+                self._nodes.invalidate(node)
+        await self._kernel.settle()
+        self._settled = max(self._settled, version)
+
+    async def _read_log(self, version: int) -> None:
+        try:
+            pages = await self._remote.call(Log(self._noticed + 1, version, self._nodes.root.name))
+        except RequestError as error:
+            if not isinstance(error.__cause__, GoneError):
+                raise
+            self._nodes.doubt_all()
+            return
+        for page in expect(list, pages):
+            for event in expect(EventPage, page).events:
+                is_removal = event.kind in (EventKind.DELETE, EventKind.EXPIRE)
+                self._nodes.notice(event.name, event.version, is_removal=is_removal)
+
+    # Questions
+
+    async def enter(self, process: Process, node: Node) -> None:
+        """Make sure that a node which a process has named is where the kernel thinks. Raises ESTALE and ENOENT."""
+        if node.is_stale:
+            await self.refresh(node)
+        if self._nodes.is_news(node, process.pid):
+            raise failure(errno.ESTALE)
+        if node.is_gone:
+            raise failure(errno.ENOENT)
+
+    async def refresh(self, node: Node) -> None:
+        """Ask where a node is now, and what it is like. It may turn out to be gone."""
+        nodes = self._nodes
+        generation, name, identity = nodes.generation, node.name, node.identity
+        file = await self._remote.describe(name) if name and name.startswith(nodes.root.name) else None
+        if node is nodes.root:
+            nodes.update(node, name, file or FOLDER, generation)
+        elif identity and file is not None and identity_of(file) == identity:
+            nodes.update(node, name, file, generation)
+        elif identity and (found := await self._remote.find(identity)) and self._may_become(node, found.name):
+            nodes.update(node, found.name, found.file, generation)
+        elif node.is_directory and (marker := file or await self._marker_if_any_file(name)):
+            # Other programs replace and remove markers without meaning to end the directory.
+            if nodes.named(name) in (node, None):
+                nodes.update(node, name, marker, generation)
+            else:
+                nodes.lose(node)
+        else:
+            nodes.lose(node)
+
+    def _may_become(self, node: Node, name: Name) -> bool:
+        """Return whether a node can follow its file. The watch doesn't reach beyond the mounted folder."""
+        root = self._nodes.root.name
+        return name.startswith(root) and name != root and name.endswith(b"/") == node.is_directory
+
+    async def _marker_if_any_file(self, name: Name) -> File | None:
+        for first, file in await self._remote.list(name, 1):
+            return file if first == name else FOLDER
+        return None

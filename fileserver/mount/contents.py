@@ -1,0 +1,354 @@
+"""Reads and changes the content and the attributes of files.
+
+Writes gather in a node's `Edits` until a close, an fsync, an unlock or a pause, and are then saved as patches. An
+append goes to the cluster at once, since only the cluster knows where the file ends.
+
+A failed save discards the edits, as Linux does: retrying them later could overwrite what another machine has written
+since. The handles that were open for writing get the error at their next ``close`` or ``fsync``. That is too late
+for a database that has already told its other connections about the data. So if such a save fails while locks are held,
+the file can't be used until all programs have closed it.
+"""
+
+from __future__ import annotations
+
+import errno
+import math
+from collections.abc import AsyncIterator, Callable, Iterator
+from contextlib import asynccontextmanager
+from typing import Final, TypeAlias
+
+from fileserver.model.commands import (
+    TRANSACTION_COMMANDS_MAX,
+    Append,
+    Check,
+    CheckIdentity,
+    Patch,
+    SetAttributes,
+    Truncate,
+)
+from fileserver.model.contents import as_content, size_of
+from fileserver.model.files import MAX_FILE_BYTES_DEFAULT, File, after_edit, identity_of, merged_attributes, with_origin
+from fileserver.model.names import path_of
+from fileserver.model.values import replace
+from fileserver.mount.attributes import for_change, for_write
+from fileserver.mount.coherence import Coherence
+from fileserver.mount.edits import Edits, Spools, WrittenRange
+from fileserver.mount.interface import StatChange
+from fileserver.mount.lease import Lease
+from fileserver.mount.nodes import Node, NodeTable
+from fileserver.mount.options import Options
+from fileserver.mount.remote import CONDITION_FAILED, Remote, failure
+
+PAUSE_SECONDS: Final = 0.5
+"""Edits are saved once a file hasn't been written for this long."""
+UNSAVED_SECONDS_MAX: Final = 10.0
+_RANGES_MAX: Final = 20_000
+_BATCH_BYTES: Final = 1 << 20
+"""Smaller ranges are sent from memory, up to this much in a transaction. Larger ones are streamed."""
+_BATCH_COMMANDS: Final = TRANSACTION_COMMANDS_MAX - 10
+
+_Edit: TypeAlias = Patch | Truncate | Append | SetAttributes
+_Step: TypeAlias = tuple[list[_Edit], WrittenRange | None]
+"""The commands of a transaction, which lack the file's name, and the content of the last one if that is streamed."""
+
+
+class Contents:
+    """The content of all nodes. The methods raise OSError."""
+
+    def __init__(
+        self,
+        remote: Remote,
+        nodes: NodeTable,
+        coherence: Coherence,
+        lease: Lease,
+        options: Options,
+        on_failure: Callable[[Node, OSError], None],
+    ) -> None:
+        """``on_failure`` is called when writes that had been accepted are lost."""
+        self.size_max = MAX_FILE_BYTES_DEFAULT
+        self.spools: Final = Spools(options.spool_directory)
+        self._remote: Final = remote
+        self._nodes: Final = nodes
+        self._coherence: Final = coherence
+        self._lease: Final = lease
+        self._options: Final = options
+        self._on_failure: Final = on_failure
+        self._unsaved: Final[dict[Node, None]] = {}
+        """The nodes with edits that a program believes to be made. Those of a node that is gone are never saved."""
+
+    # Reading
+
+    async def read(self, node: Node, offset: int, size: int) -> bytes:
+        """Return a range of a file, with its edits."""
+        _check_usable(node)
+        node.has_pages = True
+        if node.edits is None:
+            return await self._fetch(node, offset, size)
+        async with node.mutex:
+            return await self._read_edited(node, offset, size)
+
+    async def _read_edited(self, node: Node, offset: int, size: int) -> bytes:
+        edits, end = node.edits, offset + size
+        if edits is None:
+            return await self._fetch(node, offset, size)
+        is_hidden = edits.hides(offset, end if node.is_stale else min(end, node.file.size))
+        return edits.applied_to(b"" if is_hidden else await self._fetch(node, offset, size), offset, end)
+
+    async def _fetch(self, node: Node, offset: int, size: int) -> bytes:
+        while not node.is_gone:
+            generation, name = self._nodes.generation, node.name
+            found = await self._remote.read(name, offset, size)
+            if found is not None and identity_of(found[0]) == node.identity:
+                self._nodes.update(node, name, found[0], generation)
+                return found[1]
+            await self._coherence.refresh(node)
+        # The history usually still has a file that was replaced or deleted a moment ago.
+        found = await self._remote.read(node.name, offset, size, node.file.version)
+        if found is None:
+            raise failure(errno.ESTALE)
+        return found[1]
+
+    # Editing
+
+    async def write(self, node: Node, offset: int, data: bytes) -> None:
+        """Accept a write."""
+        async with node.mutex:
+            self._check_edit(node, offset + len(data))
+            node.has_pages = True
+            try:
+                self._write(node, offset, data)
+            except OSError:  # Saving makes room on the local disk.
+                await self._save(node)
+                self._write(node, offset, data)
+            if node.edits is not None and node.edits.range_count > _RANGES_MAX:
+                await self._save(node)
+
+    def _write(self, node: Node, offset: int, data: bytes) -> None:
+        edits = self._edits_of(node)
+        self._defer(node)
+        edits.write(offset, data)
+        edits.attributes.update(for_write(self._options.date_ns()))
+
+    async def append(self, node: Node, data: bytes) -> None:
+        """Add to the end of a file, wherever that is by now."""
+        async with node.mutex:
+            if node.is_private and node.edits is not None:
+                self._check_edit(node, node.edits.end + len(data))
+                self._write(node, node.edits.size(node.file.size), data)
+                return
+            await self._save(node)
+            self._check_edit(node, len(data))
+            try:
+                await self._commit(node, [Append(b"", as_content(data), self.size_max)])
+            finally:  # The kernel has only guessed the offset, and only the cluster knows the new date.
+                self._nodes.doubt_content(node)
+
+    async def change(self, node: Node, change: StatChange, *, may_defer: bool, may_follow: bool = True) -> None:
+        """Set the size, mode, owner or times of a file.
+
+        With ``may_defer``, they wait for the next save. Without ``may_follow``, a file that has moved causes ESTALE.
+        """
+        async with node.mutex:
+            self._check_edit(node, change.size or 0)
+            old, date_ns = self._nodes.metadata(node), self._options.date_ns()
+            edits = self._edits_of(node)
+            if change.size is not None:
+                edits.truncate(change.size)
+                edits.attributes.update(for_write(date_ns))
+            edits.attributes.update(for_change(change, old, date_ns))
+            if may_defer:
+                self._defer(node)
+            else:
+                await self._save(node, may_follow=may_follow or node in self._unsaved)
+
+    def _check_edit(self, node: Node, size: int) -> None:
+        self._lease.check_writable()
+        _check_usable(node)
+        if node.is_gone and not node.is_private:
+            raise failure(errno.ESTALE)
+        if size > self.size_max:
+            raise failure(errno.EFBIG)
+
+    def _edits_of(self, node: Node) -> Edits:
+        now = self._remote.driver.now()
+        if node.edits is None:
+            node.edits = Edits(self.spools, now)
+        node.edits.last_at = now
+        return node.edits
+
+    def _defer(self, node: Node) -> None:
+        if not node.is_private:
+            self._unsaved[node] = None
+
+    @asynccontextmanager
+    async def removing(self, node: Node) -> AsyncIterator[None]:
+        """Keep an open file usable although the block removes it, by making a private copy first."""
+        async with node.mutex:
+            copy = Edits(self.spools, math.inf)
+            try:
+                is_complete = await self._copy(node, copy)
+                yield
+            except BaseException:
+                copy.close()
+                raise
+            if is_complete:
+                copy.attributes.update(node.edits.attributes if node.edits else {})
+                self.discard(node)
+                node.edits, node.is_private = copy, True
+            else:
+                copy.close()
+
+    async def _copy(self, node: Node, copy: Edits) -> bool:
+        copy.truncate(0)
+        try:
+            while piece := await self._read_edited(node, copy.end, _BATCH_BYTES):
+                copy.write(copy.end, piece)
+                if len(piece) < _BATCH_BYTES:
+                    break
+        except OSError:  # A full local disk mustn't prevent a deletion. The file's readers may get ESTALE.
+            return False
+        return True
+
+    async def forget(self, node: Node) -> None:
+        """Drop what was kept only for the programs that had a file open."""
+        async with node.mutex:
+            if not node.handles:
+                node.failure = None
+                if node.edits is not None and node not in self._unsaved:
+                    self.discard(node)
+                    node.is_private = False
+                    self._nodes.doubt_content(node)
+
+    def discard(self, node: Node) -> None:
+        """Drop the edits of a node."""
+        self._unsaved.pop(node, None)
+        if node.edits is not None:
+            node.edits.close()
+            node.edits = None
+
+    # Saving
+
+    async def save(self, node: Node) -> None:
+        """Save the edits of a node."""
+        if node in self._unsaved:
+            async with node.mutex:
+                await self._save(node)
+        _check_usable(node)
+
+    async def save_all(self) -> None:
+        """Save all edits that have been accepted so far. Failures only go to ``on_failure``."""
+        for node in [*self._unsaved]:
+            await self._save_unasked(node)
+
+    async def _save_unasked(self, node: Node) -> None:
+        try:
+            await self.save(node)
+        except OSError as error:
+            if self._lease.holders and node.handles and not node.is_taken:
+                node.failure = error
+
+    async def save_after_pauses(self) -> None:
+        """Save the edits that nobody asks to save, until cancelled."""
+        driver = self._remote.driver
+        while True:
+            await driver.sleep(PAUSE_SECONDS / 2)
+            for node in [*self._unsaved]:
+                edits, now = node.edits, driver.now()
+                if edits and (now >= edits.last_at + PAUSE_SECONDS or now >= edits.first_at + UNSAVED_SECONDS_MAX):
+                    await self._save_unasked(node)
+
+    async def _save(self, node: Node, *, may_follow: bool = True) -> None:
+        if node.edits is None or node.is_private:
+            return
+        try:
+            for commands, streamed in self._steps(node.edits):
+                await self._commit(node, commands, streamed, may_follow=may_follow)
+        except OSError as error:
+            if node in self._unsaved:
+                del self._unsaved[node]
+                self._options.report(f"{path_of(node.name).decode()}: changes were not saved: {error.strerror}")
+                self._on_failure(node, error)
+            if not node.is_taken:  # SQLite's shared memory must never go back, and no other machine writes to it.
+                self.discard(node)
+                self._nodes.doubt(node)
+            raise
+        self.discard(node)
+
+    def _steps(self, edits: Edits) -> Iterator[_Step]:
+        """Yield the transactions that save edits. Most saves take one, so that nobody sees a part of them."""
+        attributes = tuple(sorted(edits.attributes.items()))
+        batch: list[_Edit] = [] if edits.cut is None else [Truncate(b"", edits.cut, self.size_max)]
+        batch_bytes, size = 0, edits.cut or 0
+        for start, size in edits.ranges():
+            is_streamed = size - start > _BATCH_BYTES
+            content = b"" if is_streamed else edits.written(start, size)
+            if len(batch) >= _BATCH_COMMANDS or batch_bytes + len(content) > _BATCH_BYTES:
+                yield _with_attributes(batch, attributes), None
+                batch, batch_bytes = [], 0
+            batch.append(Patch(b"", start, as_content(content), self.size_max))
+            batch_bytes += len(content)
+            if is_streamed:
+                yield _with_attributes(batch, attributes), WrittenRange(edits, start, size)
+                batch, batch_bytes = [], 0
+        if edits.end > max(size, edits.cut or 0):  # Unlike truncating, this keeps what another machine has added.
+            batch.append(Patch(b"", edits.end, b"", self.size_max))
+        if batch:
+            yield _with_attributes(batch, attributes), None
+        elif attributes and not edits.has_content:
+            yield [SetAttributes(b"", attributes)], None
+
+    async def _commit(
+        self, node: Node, commands: list[_Edit], streamed: WrittenRange | None = None, *, may_follow: bool = True
+    ) -> None:
+        """Make commands on the file of a node, wherever that is by now."""
+        nodes, first_name = self._nodes, node.name
+        nodes.changing[node] = None
+        try:
+            while not node.is_gone and (may_follow or node.name == first_name):
+                # A check of the version proves that the caches stay valid. Large content isn't worth a second attempt.
+                name, file, is_exact = node.name, node.file, not node.is_stale and streamed is None
+                check = Check(name, file.version) if is_exact else CheckIdentity(name, node.identity)
+                try:
+                    version = await self._lease.commit([check, *(replace(it, name=name) for it in commands)], streamed)
+                except CONDITION_FAILED:
+                    nodes.doubt(node)
+                    if not is_exact:
+                        await self._coherence.refresh(node)
+                    continue
+                nodes.edited(node, _after(file, commands, streamed, version, self._options.date_ns()))
+                if not is_exact:
+                    nodes.doubt_content(node)
+                return
+            raise failure(errno.ESTALE)
+        finally:
+            del nodes.changing[node]
+            if node.heard > node.file.version:
+                nodes.invalidate(node)
+
+
+def _check_usable(node: Node) -> None:
+    if node.failure is not None:
+        raise OSError(node.failure.errno, node.failure.strerror)
+
+
+def _with_attributes(batch: list[_Edit], attributes: tuple[tuple[str, str], ...]) -> list[_Edit]:
+    return [*batch[:-1], replace(batch[-1], attributes=attributes)]
+
+
+def _after(file: File, commands: list[_Edit], streamed: WrittenRange | None, version: int, date_ns: int) -> File:
+    """Return what commands make of a file."""
+    size, attributes, modified_us = file.size, file.attributes, file.modified_us
+    for command in commands:
+        match command:
+            case Patch():
+                size = max(size, command.offset + size_of(command.content))
+            case Truncate():
+                size = command.size
+            case Append():
+                size += size_of(command.content)
+        if not isinstance(command, SetAttributes):
+            attributes, modified_us = after_edit(attributes), date_ns // 1000
+        if not isinstance(command, Append):
+            attributes = merged_attributes(attributes, command.attributes)
+    size = max(size, streamed.end if streamed else 0)
+    return File(version, file.deadline_us, size, b"", with_origin(attributes, identity=identity_of(file)), modified_us)

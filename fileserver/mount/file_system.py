@@ -1,0 +1,348 @@
+"""All operations of a mount, free of any kernel.
+
+This module keeps the handles, and passes the rest on:
+
+* :mod:`~fileserver.mount.nodes` has what the mount believes, and :mod:`~fileserver.mount.coherence` keeps that true.
+* :mod:`~fileserver.mount.tree` changes names, and :mod:`~fileserver.mount.listings` lists them.
+* :mod:`~fileserver.mount.contents` reads and writes.
+* :mod:`~fileserver.mount.locks` locks, and :mod:`~fileserver.mount.lease` fences.
+
+What a kernel has to do
+    It checks modes, writes through its cache of pages, and never caches a missing name. If a call by path fails with
+    ESTALE, it looks up all names again and retries once, as Linux does. It may run any number of calls at once, starts
+    them in order, and cancels none.
+"""
+
+from __future__ import annotations
+
+import errno
+import os
+import stat
+from collections.abc import Callable
+from contextlib import suppress
+from itertools import count
+from typing import Final
+
+import attrs
+
+from fileserver.client.past import find_instant
+from fileserver.client.session import Session, Task, expect
+from fileserver.model.answers import Status
+from fileserver.model.commands import DECLARATIONS, Proposal, SetLease
+from fileserver.model.keeping.kept import At
+from fileserver.model.names import name_of
+from fileserver.model.queries import GetStatus, ListFiles
+from fileserver.mount.coherence import Coherence
+from fileserver.mount.contents import Contents
+from fileserver.mount.interface import Entry, FileLock, KernelCache, Opened, Process, Space, Stat, StatChange
+from fileserver.mount.lease import Lease
+from fileserver.mount.listings import Listing
+from fileserver.mount.locks import Locks
+from fileserver.mount.nodes import Node, NodeTable
+from fileserver.mount.options import Options
+from fileserver.mount.remote import Remote, failure
+from fileserver.mount.space import space_for
+from fileserver.mount.tree import Tree
+
+_SHARED_MEMORY_SUFFIX: Final = b"-shm"
+_LINK_BYTES_MAX: Final = 4095
+_RETRY_SECONDS: Final = 2.0
+_RETRIES_MAX: Final = 1000
+
+
+@attrs.define(eq=False)
+class _OpenFile:
+    node: Node
+    pid: int
+    is_writable: bool
+    drops: int
+    """The node's count when the file was opened. Opening completes these drops."""
+    error: OSError | None = None
+    """Why writes that had been accepted were lost."""
+
+
+class FileSystem:
+    """One mount. Its operations raise OSError. Each `Stat` with a node that they find or make counts as a lookup."""
+
+    def __init__(self, session: Session, kernel: KernelCache, options: Options) -> None:
+        folder = name_of(options.folder)
+        self._options: Final = options
+        self._remote: Final = Remote(session, options.report)
+        self._nodes: Final = NodeTable(folder, session.driver, kernel, options)
+        self._coherence: Final = Coherence(self._remote, self._nodes, kernel)
+        self._lease: Final = Lease(self._remote, folder, options)
+        self._contents: Final = Contents(
+            self._remote, self._nodes, self._coherence, self._lease, options, self._note_failure
+        )
+        self._tree: Final = Tree(self._remote, self._nodes, self._coherence, self._lease, self._contents, options)
+        self._locks: Final = Locks(self._remote, self._coherence, self._lease, self._contents)
+        self._handles: Final = count(1)
+        self._files: Final[dict[int, _OpenFile]] = {}
+        self._listings: Final[dict[int, Listing]] = {}
+        self._retries: Final[dict[int, tuple[float, Node | None]]] = {}
+        """By pid: when an open failed with ESTALE, and what the process has looked up since."""
+        self._tasks: Final[list[Task]] = []
+
+    async def start(self) -> None:
+        """Check that the folder can be mounted, and start the background tasks. Raises ClientError."""
+        session, folder = self._remote.session, self._nodes.root.name
+        await session.call(ListFiles(folder, limit=1))
+        status = expect(Status, await session.call(GetStatus())).values
+        if isinstance(size_max := status.get("max_file_bytes"), int):
+            self._contents.size_max = size_max
+        if not isinstance(version := status.get("cluster_version"), int) or version < DECLARATIONS[SetLease].since:
+            await session.call(Proposal((SetLease(folder, b"-", 0, False),)))  # The refusal names the old servers.
+        if self._options.at is not None:
+            self._remote.at = At((await find_instant(session, folder, self._options.at, is_prefix=True)).version)
+            return
+        await self._coherence.start()
+        self._tasks.append(session.driver.spawn(self._coherence.follow, "follow changes"))
+        self._tasks.append(session.driver.spawn(self._contents.save_after_pauses, "save edits"))
+        self._tasks.append(session.driver.spawn(lambda: self._lease.keep(lambda: self._locks.needs_lease), "renew"))
+
+    async def close(self) -> None:
+        """Save all edits, release the locks, and end the background tasks."""
+        await self._contents.save_all()
+        for task in self._tasks:
+            task.cancel()
+        for task in self._tasks:
+            await task.join()
+        await self._locks.close()
+        await self._lease.close()
+        self._coherence.close()
+        for file in self._files.values():
+            self._contents.discard(file.node)
+        self._contents.spools.close()
+
+    async def space(self) -> Space:
+        """Return what ``df`` shows."""
+        return await space_for(self._nodes.root.name, self._remote)
+
+    # Names
+
+    async def lookup(self, process: Process, parent: int, leaf: bytes) -> Stat:
+        """Return an entry of a directory, as the cluster has it now."""
+        retry = self._retries.pop(process.pid, None)
+        node = await self._tree.find(process, self._nodes[parent], leaf)
+        if retry is not None:
+            self._retries[process.pid] = retry[0], node
+        return self._nodes.looked_up(node, process.pid)
+
+    def forget(self, node: int, count: int) -> None:
+        """Undo lookups."""
+        self._nodes.forget(node, count)
+
+    async def make(
+        self, process: Process, parent: int, leaf: bytes, mode: int, *, device: int = 0, target: bytes = b""
+    ) -> Stat:
+        """Make a directory, a link to ``target``, or any other type of file. The mode has the type."""
+        node = await self._tree.make(process, self._nodes[parent], leaf, mode, device=device, content=target)
+        return self._nodes.looked_up(node, process.pid)
+
+    async def unlink(self, process: Process, parent: int, leaf: bytes) -> None:
+        """Remove a file."""
+        await self._tree.unlink(process, self._nodes[parent], leaf)
+
+    async def remove_directory(self, process: Process, parent: int, leaf: bytes) -> None:
+        """Remove an empty directory."""
+        await self._tree.remove_directory(process, self._nodes[parent], leaf)
+
+    async def rename(
+        self, process: Process, parent: int, leaf: bytes, new_parent: int, new_leaf: bytes, *, may_replace: bool = True
+    ) -> None:
+        """Move a file or a directory."""
+        nodes = self._nodes
+        await self._tree.rename(process, nodes[parent], leaf, nodes[new_parent], new_leaf, may_replace=may_replace)
+
+    # Nodes
+
+    async def stat(self, node: int) -> Stat:
+        """Return what is known about a node. A file that is gone has no links, since it may still be open."""
+        subject = self._nodes[node]
+        if subject.is_stale and subject.is_directory:
+            async with self._tree.mutex:
+                name = subject.name
+                await self._coherence.refresh(subject)
+                if subject.is_gone or subject.name != name:  # The caller has probably come by the old name.
+                    raise failure(errno.ESTALE)
+        elif subject.is_stale:
+            await self._coherence.refresh(subject)
+        return self._nodes.stat(subject)
+
+    async def set_stat(self, process: Process, node: int, change: StatChange, handle: int | None) -> Stat:
+        """Change the size, mode, owner or times of a node. ``handle`` is given for ``ftruncate`` only."""
+        subject = self._nodes[node]
+        if subject.is_directory:
+            await self._change_directory(process, subject, change)
+        elif subject.handles:
+            # A program that writes a file and then sets its times closes it next, and one save is enough for both.
+            is_writer = subject.edits is not None and any(
+                each.node is subject and each.pid == process.pid and each.is_writable for each in self._files.values()
+            )
+            await self._contents.change(subject, change, may_defer=is_writer or handle is not None)
+        else:
+            await self._coherence.enter(process, subject)
+            await self._contents.change(subject, change, may_defer=False, may_follow=False)
+        return self._nodes.stat(subject)
+
+    async def _change_directory(self, process: Process, directory: Node, change: StatChange) -> None:
+        async with self._tree.mutex:
+            await self._coherence.enter(process, directory)
+            version = directory.entries_changed[0]
+            if change.mtime_ns is None and version > directory.file.version:
+                change = change._replace(mtime_ns=self._nodes.stat(directory).mtime_ns)
+            await self._tree.ensure_marker(directory)
+            await self._contents.change(directory, change, may_defer=False)
+            if directory.is_private and change.mtime_ns is not None:
+                directory.entries_changed = version, change.mtime_ns
+
+    async def read_link(self, node: int) -> bytes:
+        """Return the target of a symbolic link."""
+        target = await self._contents.read(self._nodes[node], 0, _LINK_BYTES_MAX + 1)
+        if len(target) > _LINK_BYTES_MAX:
+            raise failure(errno.ENAMETOOLONG)
+        return target
+
+    # Opening and closing files
+
+    async def create(self, process: Process, parent: int, leaf: bytes, mode: int, flags: int) -> tuple[Stat, Opened]:
+        """Make and open a file that a lookup hasn't found. Without ``O_EXCL``, one that exists by now is opened."""
+        directory, node = self._nodes[parent], None
+        while node is None:
+            try:
+                node = await self._tree.make(process, directory, leaf, stat.S_IFREG | stat.S_IMODE(mode))
+                flags &= ~os.O_TRUNC
+            except FileExistsError:
+                if flags & os.O_EXCL:
+                    raise
+                with suppress(FileNotFoundError):
+                    node = await self._tree.find(process, directory, leaf)
+        found = self._nodes.looked_up(node, process.pid)
+        try:
+            if not stat.S_ISREG(found.mode):
+                raise failure(errno.EISDIR if node.is_directory else errno.ESTALE)
+            opened = await self._open(process, node, flags)
+        except OSError:
+            self._nodes.forget(node.number, 1)
+            raise
+        return self._nodes.stat(node), opened
+
+    async def open(self, process: Process, node: int, flags: int) -> Opened:
+        """Open a file as the cluster has it now, and truncate it if the flags say so."""
+        subject, now = self._nodes[node], self._remote.driver.now()
+        failed_at, looked_up = self._retries.pop(process.pid, (now, None))
+        if not subject.is_gone:
+            await self._coherence.refresh(subject)
+        # The kernel retries only once, and a file can be replaced again and again. The retry's lookup is recent enough.
+        is_retry = looked_up is subject and now < failed_at + _RETRY_SECONDS
+        is_misnamed = self._nodes.is_news(subject, process.pid) or (subject.is_gone and not subject.is_private)
+        if is_misnamed and not is_retry:
+            self._retries[process.pid] = self._remote.driver.now(), None
+            if len(self._retries) > _RETRIES_MAX:
+                del self._retries[next(iter(self._retries))]
+            raise failure(errno.ESTALE)
+        return await self._open(process, subject, flags)
+
+    async def _open(self, process: Process, node: Node, flags: int) -> Opened:
+        is_writable = flags & os.O_ACCMODE != os.O_RDONLY or bool(flags & os.O_TRUNC)
+        if is_writable:
+            self._lease.check_writable()
+        handle, keeps_content = next(self._handles), node.drops == node.completed_drops
+        file = self._files[handle] = _OpenFile(node, process.pid, is_writable, node.drops)
+        node.handles += 1
+        try:
+            if node.name.endswith(_SHARED_MEMORY_SUFFIX):
+                await self._locks.take(node, handle, is_writable=is_writable)
+            if flags & os.O_TRUNC:
+                await self._contents.change(node, StatChange(size=0), may_defer=True)
+        except OSError:
+            file.drops = 0
+            await self.release(handle, None)
+            raise
+        return Opened(handle, keeps_content, is_direct=is_writable and bool(flags & os.O_APPEND))
+
+    async def flush(self, handle: int, lock_owner: int) -> None:
+        """Save a file because a descriptor is closed, and release that process's ``fcntl`` locks on it."""
+        file = self._files[handle]
+        try:
+            if file.is_writable:
+                await self._contents.save(file.node)
+        finally:
+            await self._locks.unlock(file.node, FileLock(lock_owner, is_exclusive=False))
+        if file.error is not None:  # This stays, since the descriptor may be a copy whose result nobody looks at.
+            raise OSError(file.error.errno, file.error.strerror)
+
+    async def fsync(self, handle: int) -> None:
+        """Save a file. A failure is reported once to each handle, as on Linux."""
+        file = self._files[handle]
+        try:
+            await self._contents.save(file.node)
+        finally:
+            error, file.error = file.error, None
+        if error is not None:
+            raise OSError(error.errno, error.strerror)
+
+    async def release(self, handle: int, flock_owner: int | None) -> None:
+        """End a handle, with all locks that were taken through it. This never fails."""
+        file = self._files.pop(handle)
+        node = file.node
+        node.handles -= 1
+        node.completed_drops = max(node.completed_drops, file.drops)
+        if file.is_writable:
+            with suppress(OSError):  # These writes come from a mapping, or a close has reported the error.
+                await self._contents.save(node)
+        await self._locks.release(node, handle)
+        if not node.handles:
+            await self._contents.forget(node)
+
+    def _note_failure(self, node: Node, error: OSError) -> None:
+        for file in self._files.values():
+            if file.node is node and file.is_writable:
+                file.error = error
+
+    # Content
+
+    async def read(self, handle: int, offset: int, size: int) -> bytes:
+        """Return a range of a file."""
+        return await self._contents.read(self._files[handle].node, offset, size)
+
+    async def write(self, handle: int, offset: int, data: bytes, *, is_append: bool = False) -> None:
+        """Write at an offset, or with ``is_append`` wherever the file ends."""
+        node = self._files[handle].node
+        await (self._contents.append(node, data) if is_append else self._contents.write(node, offset, data))
+
+    # Directories
+
+    async def open_directory(self, process: Process, node: int) -> int:
+        """Return a handle for reading a directory."""
+        directory = self._nodes[node]
+        async with self._tree.mutex:
+            await self._coherence.enter(process, directory)
+        self._listings[handle := next(self._handles)] = Listing(directory, self._remote, self._nodes)
+        return handle
+
+    async def read_directory(self, handle: int, offset: int, fits: Callable[[bytes], bool]) -> list[Entry]:
+        """Return the entries from an offset on, while ``fits`` says that a name has room; none at the end."""
+        listing = self._listings[handle]
+        async with self._tree.mutex:
+            if listing.directory.is_stale:
+                await self._coherence.refresh(listing.directory)
+            return await listing.read(offset, fits)
+
+    def release_directory(self, handle: int) -> None:
+        """End the handle of a directory."""
+        del self._listings[handle]
+
+    # Locks
+
+    async def lock(self, handle: int, lock: FileLock, *, waits: bool, is_interrupted: Callable[[], bool]) -> None:
+        """Take or change a lock. Raises EAGAIN unless the caller waits, and EINTR once it is interrupted."""
+        await self._locks.lock(self._files[handle].node, handle, lock, waits=waits, is_interrupted=is_interrupted)
+
+    async def unlock(self, handle: int, lock: FileLock) -> None:
+        """Release a range."""
+        await self._locks.unlock(self._files[handle].node, lock)
+
+    async def test_lock(self, handle: int, lock: FileLock) -> FileLock | None:
+        """Return a lock that is in the way of another."""
+        return await self._locks.test(self._files[handle].node, lock)

@@ -1,0 +1,104 @@
+"""Reads a directory in pages.
+
+An offset counts the entries so far. A listing remembers their names, and goes on after the last one. So it neither
+skips nor repeats an entry while others are added or removed.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Final
+
+from fileserver.model.files import FOLDER, File, Name, identity_of
+from fileserver.model.names import path_of
+from fileserver.mount.interface import LEAF_BYTES_MAX, Entry, Stat
+from fileserver.mount.nodes import Node, NodeTable, split
+from fileserver.mount.remote import Remote
+
+PAGE_FILES = 1000
+_DOTS: Final = (b".", b"..")
+
+
+class Listing:
+    """An open directory."""
+
+    def __init__(self, directory: Node, remote: Remote, nodes: NodeTable) -> None:
+        self.directory: Final = directory
+        self._remote: Final = remote
+        self._nodes: Final = nodes
+        self._names: Final[list[Name]] = [*_DOTS]
+        """Those up to the end of the page, without the directory's own name."""
+        self._page: dict[int, File] = {}
+        """By offset."""
+        self._generation = 0
+        self._last: Name | None = b""
+        """Where the next page begins; None at the end."""
+
+    async def read(self, offset: int, fits: Callable[[bytes], bool]) -> list[Entry]:
+        """Return the entries from an offset on, as long as they fit. Raises OSError."""
+        first = max(offset, len(_DOTS))
+        if not offset or (first < len(self._names) and first not in self._page):
+            self._last = self._names[first - 1] if first > len(_DOTS) else b""
+            del self._names[first:]
+            self._page = {}
+        while first >= len(self._names) and self._last is not None and not self.directory.is_gone:
+            await self._fetch(self._last)
+        leaves: dict[int, bytes] = {}
+        for place in range(offset, len(self._names)):
+            if not fits(leaf := _leaf_of(self._names[place])):
+                break
+            leaves[place] = leaf
+        prefix, generation = self.directory.name, self._generation
+        files = {place: (prefix + self._names[place], self._page[place]) for place in leaves if place >= first}
+        markers = await self._markers([name for name, file in files.values() if not file.version])
+        entries = []
+        for place, leaf in leaves.items():
+            if place < len(_DOTS):
+                stat = self._stat_of_dots(leaf)
+            elif (name := files[place][0]) in markers:
+                stat = self._stat(name, markers[name] or FOLDER, generation)
+            else:
+                stat = self._stat(*files[place], generation) if files[place][1].version else self._preview(name)
+            entries.append(Entry(leaf, place + 1, stat))
+        return entries
+
+    async def _fetch(self, after: Name) -> None:
+        prefix, generation = self.directory.name, self._nodes.generation
+        listed = await self._remote.list(prefix, PAGE_FILES, start=prefix + after if after else b"", with_folders=True)
+        files = {name[len(prefix) :]: file for name, file in listed}
+        self._last = next(reversed(files)) if len(listed) == PAGE_FILES else None
+        self._page, self._generation = {}, generation
+        for name, file in files.items():
+            if name != after and _is_valid(_leaf_of(name)) and name + b"/" not in files:
+                self._page[len(self._names)] = file
+                self._names.append(name)
+
+    async def _markers(self, names: list[Name]) -> dict[Name, File | None]:
+        """Return the markers of directories, which a listing with folders leaves out."""
+        known = {name: node.file for name in names if (node := self._nodes.named(name)) and not node.is_stale}
+        return {**await self._remote.describe_all([name for name in names if name not in known]), **known}
+
+    def _stat(self, name: Name, file: File, generation: int) -> Stat:
+        nodes = self._nodes
+        known = nodes.named(name)
+        needs_lookup = known is not None and known.is_directory and known.identity != identity_of(file)
+        if needs_lookup or nodes.is_outdated(name, file, generation):
+            return nodes.preview(name, file)
+        node = nodes.install(name, file, generation)
+        return nodes.preview(name, file) if node is None else nodes.looked_up(node)
+
+    def _preview(self, name: Name) -> Stat:
+        return self._nodes.preview(name, FOLDER)
+
+    def _stat_of_dots(self, leaf: bytes) -> Stat:
+        parent = self._nodes.named(split(self.directory.name)[0]) if leaf == b".." else None
+        return self._nodes.stat(parent or self.directory)._replace(node=0)
+
+
+def _leaf_of(name: Name) -> bytes:
+    return path_of(name.removesuffix(b"/"))
+
+
+def _is_valid(leaf: bytes) -> bool:
+    """Return whether a directory can have an entry with this name. Other protocols allow more."""
+    return 0 < len(leaf) <= LEAF_BYTES_MAX and leaf not in _DOTS and b"\0" not in leaf

@@ -1,0 +1,338 @@
+"""Makes ``flock`` and ``fcntl`` hold across machines.
+
+The mount decides among its own processes (:mod:`~fileserver.mount.holdings`), and *claims* in the cluster at least what
+they hold. Unlocking first saves all edits, and locking waits until the caches have caught up with the claim. So the
+next holder sees all that the last one wrote.
+
+A SQLite commit locks and unlocks nine times. While no other machine wants a file, the mount therefore claims all of it
+as ``CACHED``, and decides alone. It shrinks the claim once the locks stop changing, or another machine has asked.
+
+SQLite's WAL mode shares memory through a file whose name ends in ``-shm``, which can't work between machines. Opening
+such a file *takes* it: that is a claim on all of it until it is closed.
+"""
+
+from __future__ import annotations
+
+import errno
+import math
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
+from functools import partial
+from typing import Final
+
+import attrs
+
+from fileserver.client.session import Event, Task, expect
+from fileserver.model.answers import Locks as Claims
+from fileserver.model.commands import Proposal, SetLocks
+from fileserver.model.file_locks import SPANS_MAX, Claim, Coverage, Mode, Span, conflict, encode_spans
+from fileserver.model.queries import ListLocks
+from fileserver.mount import holdings
+from fileserver.mount.coherence import Coherence
+from fileserver.mount.contents import Contents
+from fileserver.mount.exclusion import Mutex
+from fileserver.mount.holdings import FLOCK_START, Holding, Holdings
+from fileserver.mount.interface import FileLock
+from fileserver.mount.lease import Lease
+from fileserver.mount.nodes import Node
+from fileserver.mount.remote import Remote, RequestError, failure
+
+_CACHED: Final = (Span(0, FLOCK_START + 1, Mode.CACHED),)
+_TAKEN_END: Final = FLOCK_START + 2
+_POLL_SECONDS: Final = 0.05
+"""How often a mount looks whether its cached claim is wanted, or whether the lock that it waits for is free."""
+_FIRST_POLL_SECONDS: Final = 0.002
+_IDLE_SECONDS: Final = 0.5
+"""How long a cached claim outlasts the last change of the locks."""
+_RECALL_SECONDS: Final = 2.0
+"""How long a call that mustn't block waits for another mount to shrink its cached claim. That mount may be dead."""
+_CONTENDED_SECONDS: Final = 5.0
+"""How long a file isn't cached after two machines have wanted it."""
+_TURN_SECONDS: Final = 0.01
+"""How long a contended file stays unlocked before a call that may block gets it again, so that others get a turn."""
+_TAKE_SECONDS: Final = 0.5
+"""How long opening waits for a taken file. The kernel tells the other mount of a close only after it has returned."""
+
+
+@attrs.define(eq=False)
+class _File:
+    """A file that is locked, claimed or waited for."""
+
+    node: Node
+    mutex: Mutex
+    """Held while the holdings, the takers or the claim change."""
+    changed: Event
+    held: Holdings = ()
+    takers: dict[int, Mode] = attrs.Factory(dict)
+    """By handle."""
+    claimed: tuple[Span, ...] = ()
+    lease: bytes = b""
+    """The claim is void unless this is still the mount's lease."""
+    version: int = 0
+    """When the claim was made."""
+    used_at: float = -math.inf
+    contended_at: float = -math.inf
+    users: int = 0
+    """The calls in progress."""
+    shrinker: Task | None = None
+
+
+class Locks:
+    """The locks of one mount. The methods raise OSError."""
+
+    def __init__(self, remote: Remote, coherence: Coherence, lease: Lease, contents: Contents) -> None:
+        self._remote: Final = remote
+        self._driver: Final = remote.driver
+        self._coherence: Final = coherence
+        self._lease: Final = lease
+        self._contents: Final = contents
+        self._files: Final[dict[int, _File]] = {}
+        """By identity."""
+        self._contended: Final[dict[int, tuple[float, float]]] = {}
+        """When files that aren't in use were last contended and last used, by identity and oldest first."""
+
+    @property
+    def needs_lease(self) -> bool:
+        """Whether anything is locked, claimed or waited for."""
+        return bool(self._files)
+
+    async def close(self) -> None:
+        """End the background tasks. The claims end with the lease."""
+        tasks = [file.shrinker for file in self._files.values() if file.shrinker is not None]
+        for task in tasks:
+            task.cancel()
+        for task in tasks:
+            await task.join()
+
+    # Locking
+
+    async def lock(
+        self, node: Node, handle: int, lock: FileLock, *, waits: bool, is_interrupted: Callable[[], bool]
+    ) -> None:
+        """Take a lock. Raises EAGAIN if it is held and the caller doesn't wait, and EINTR."""
+        new = Holding(lock.owner, holdings.span_of(lock), handle, lock.pid)
+        with self._using(node) as file:
+            former = holdings.modes_within(file.held, new.owner, new.span)
+            if lock.is_flock and lock.is_exclusive and former == {Mode.SHARED}:
+                await self.unlock(node, lock)  # As on Linux. Two processes that upgrade would wait for each other.
+                former = set()
+            elif Mode.EXCLUSIVE in former and not lock.is_exclusive:
+                await self._contents.save_all()
+            if waits and not file.held and self._is_contended(file):
+                await self._driver.sleep(max(file.used_at + _TURN_SECONDS - self._driver.now(), 0))
+            await self._acquire(file, new, waits, is_interrupted)
+            try:
+                await self._coherence.catch_up(file.version)
+            except OSError:
+                if not former:
+                    await self.unlock(node, lock)
+                raise
+
+    async def _acquire(self, file: _File, new: Holding, waits: bool, is_interrupted: Callable[[], bool]) -> None:
+        recall_until = self._driver.now() + _RECALL_SECONDS
+        while not is_interrupted():
+            async with file.mutex:
+                is_held_here = holdings.obstacle(file.held, new.owner, new.span) is not None
+                if not is_held_here and await self._grant(file, holdings.with_lock(file.held, new), file.takers):
+                    return
+            if is_held_here and waits:
+                await file.changed.wait(_POLL_SECONDS)
+            elif is_held_here or await self._wait_for_others(
+                file, new.span, math.inf if waits else recall_until, is_interrupted
+            ):
+                raise failure(errno.EAGAIN)
+        raise failure(errno.EINTR)
+
+    async def _wait_for_others(
+        self, file: _File, span: Span, until: float, is_interrupted: Callable[[], bool]
+    ) -> Span | None:
+        """Wait until it is worth claiming a span again. Return the obstacle if the caller can't wait for it.
+
+        A caller with a deadline waits only for cached claims.
+        """
+        pause = _FIRST_POLL_SECONDS
+        while not is_interrupted():
+            word = await self._lease.ensure()
+            obstacles = [
+                (each, claim.is_wanted)
+                for claim in await self._claims(file, word)
+                for each in claim.spans
+                if claim.lease != word and conflict(each, span)
+            ]
+            if obstacles and until < math.inf:
+                first = obstacles[0][0]
+                if first.mode is not Mode.CACHED or self._driver.now() >= until:
+                    return first
+            if all(each.mode is Mode.CACHED and not is_wanted for each, is_wanted in obstacles):
+                break
+            await self._driver.sleep(pause)
+            pause = min(2 * pause, _POLL_SECONDS)
+        return None
+
+    async def test(self, node: Node, lock: FileLock) -> FileLock | None:
+        """Return a lock that is in the way of another."""
+        span, until = holdings.span_of(lock), self._driver.now() + _RECALL_SECONDS
+        with self._using(node) as file:
+            while (local := holdings.obstacle(file.held, lock.owner, span)) is None:
+                if self._remote.at is not None:
+                    return None
+                word = await self._lease.ensure()
+                if Coverage(self._claim_on(file)).includes(span):
+                    return None
+                others = [
+                    each for claim in await self._claims(file, word) if claim.lease != word for each in claim.spans
+                ]
+                first = next((each for each in others if conflict(each, span)), None)
+                if first is None or first.mode is not Mode.CACHED or self._driver.now() >= until:
+                    return first and holdings.lock_of(first)
+                async with file.mutex:  # Only a refused claim tells the other mount to show what it really holds.
+                    await self._claim(file, (*self._claim_on(file), span._replace(mode=Mode.SHARED)), word)
+                await self._driver.sleep(_POLL_SECONDS)
+            return holdings.lock_of(local.span, local.pid)
+
+    async def take(self, node: Node, handle: int, *, is_writable: bool) -> None:
+        """Keep other machines from opening a file until a handle is released. Raises EBUSY."""
+        until = self._driver.now() + _TAKE_SECONDS
+        with self._using(node) as file:
+            while True:
+                async with file.mutex:
+                    takers = file.takers | {handle: Mode.EXCLUSIVE if is_writable else Mode.SHARED}
+                    if await self._grant(file, file.held, takers):
+                        return
+                if self._driver.now() >= until:
+                    raise failure(errno.EBUSY)
+                await self._driver.sleep(_POLL_SECONDS)
+
+    async def _grant(self, file: _File, held: Holdings, takers: dict[int, Mode]) -> bool:
+        """Claim what processes are about to hold, and let them hold it. Return False if other machines prevent that."""
+        needed = _needed(held, takers)
+        if len(needed) > SPANS_MAX:
+            raise failure(errno.ENOLCK)
+        while self._remote.at is None:  # The past needs no protection.
+            word = await self._lease.ensure()
+            if all(map(Coverage(self._claim_on(file)).includes, needed)):
+                break
+            may_cache = not (takers or self._lease.is_read_only or self._is_contended(file))
+            if not (may_cache and await self._cache(file, word)) and not await self._claim(file, needed, word):
+                return False
+        await self._hold(file, held, takers)
+        return True
+
+    async def _cache(self, file: _File, word: bytes) -> bool:
+        try:
+            return await self._claim(file, _CACHED, word)
+        except RequestError as error:
+            if error.errno != errno.EACCES:
+                raise
+            file.contended_at = self._driver.now()  # The user may only read the file, which allows shared locks.
+            return False
+
+    # Unlocking
+
+    async def unlock(self, node: Node, lock: FileLock) -> None:
+        """Release what an owner has locked of a range."""
+        await self._release(node, lambda held: holdings.without(held, lock.owner, holdings.span_of(lock)))
+
+    async def release(self, node: Node, handle: int) -> None:
+        """Release all that was locked or taken through a handle."""
+        await self._release(node, lambda held: tuple(each for each in held if each.handle != handle), handle)
+
+    async def _release(self, node: Node, rest_of: Callable[[Holdings], Holdings], taker: int | None = None) -> None:
+        known = self._files.get(node.identity)
+        if known is None or (rest_of(known.held) == known.held and taker not in known.takers):
+            return
+        with self._using(node) as file:
+            await self._contents.save_all()
+            async with file.mutex:
+                takers = {handle: mode for handle, mode in file.takers.items() if handle != taker}
+                await self._hold(file, rest_of(file.held), takers)
+
+    async def _hold(self, file: _File, held: Holdings, takers: dict[int, Mode]) -> None:
+        """Change what processes hold. The claim must cover that already."""
+        self._lease.holders += bool(held or takers) - bool(file.held or file.takers)
+        file.held, file.takers, file.node.is_taken = held, takers, Mode.EXCLUSIVE in takers.values()
+        file.used_at = self._driver.now()
+        file.changed.set()
+        file.changed = self._driver.event()
+        if self._claim_on(file) != _CACHED:
+            await self._shrink(file)
+
+    # Claims
+
+    def _claim_on(self, file: _File) -> tuple[Span, ...]:
+        return file.claimed if file.lease == self._lease.word else ()
+
+    def _has_surplus(self, file: _File) -> bool:
+        return bool(claimed := self._claim_on(file)) and claimed != _needed(file.held, file.takers)
+
+    def _is_contended(self, file: _File) -> bool:
+        return self._driver.now() < file.contended_at + _CONTENDED_SECONDS
+
+    async def _claim(self, file: _File, spans: tuple[Span, ...], word: bytes) -> bool:
+        """Replace the claim on a file. Return False if another one is in the way."""
+        command = SetLocks(file.node.name, file.node.identity, word, encode_spans(spans))
+        try:
+            reply = await self._lease.use(word, partial(self._remote.session.call, Proposal((command,))))
+        except RequestError as error:
+            if error.errno != errno.EAGAIN:
+                raise
+            file.contended_at = self._driver.now()
+            return False
+        if not all(map(Coverage(self._claim_on(file)).includes, spans)):
+            file.version = expect(int, reply)
+        file.claimed, file.lease = spans, word
+        return True
+
+    async def _claims(self, file: _File, word: bytes) -> list[Claim]:
+        query = ListLocks(word, file.node.identity)
+        return [*expect(Claims, await self._lease.use(word, partial(self._remote.session.call, query))).claims]
+
+    async def _shrink(self, file: _File) -> None:
+        if self._has_surplus(file):
+            with suppress(OSError):  # The shrinker tries again.
+                await self._claim(file, _needed(file.held, file.takers), file.lease)
+
+    async def _shrink_later(self, identity: int, file: _File) -> None:
+        while self._has_surplus(file):
+            await self._driver.sleep(_POLL_SECONDS)
+            if self._claim_on(file) == _CACHED and self._driver.now() < file.used_at + _IDLE_SECONDS:
+                with suppress(OSError):
+                    if not any(each.is_wanted for each in await self._claims(file, file.lease)):
+                        continue
+                file.contended_at = self._driver.now()
+            async with file.mutex:
+                await self._shrink(file)
+        file.shrinker = None
+        self._tidy(identity, file)
+
+    @contextmanager
+    def _using(self, node: Node) -> Iterator[_File]:
+        identity = node.identity
+        if (file := self._files.get(identity)) is None:
+            file = self._files[identity] = _File(node, Mutex(self._driver), self._driver.event())
+            file.contended_at, file.used_at = self._contended.pop(identity, (-math.inf, -math.inf))
+        file.node = node
+        file.users += 1
+        try:
+            yield file
+        finally:
+            file.users -= 1
+            self._tidy(identity, file)
+
+    def _tidy(self, identity: int, file: _File) -> None:
+        """Arrange for a surplus to be given up, or forget a file that isn't in use."""
+        if file.shrinker is None and self._has_surplus(file):
+            file.shrinker = self._driver.spawn(partial(self._shrink_later, identity, file), "shrink a claim")
+        if not (file.users or file.held or file.takers or file.shrinker):
+            del self._files[identity]
+            if self._is_contended(file):
+                self._contended[identity] = file.contended_at, file.used_at
+                if len(self._contended) > SPANS_MAX:
+                    del self._contended[next(iter(self._contended))]
+
+
+def _needed(held: Holdings, takers: dict[int, Mode]) -> tuple[Span, ...]:
+    """Return the smallest claim for what processes hold."""
+    if Mode.EXCLUSIVE in takers.values():
+        return (Span(0, _TAKEN_END, Mode.EXCLUSIVE),)
+    return (*([Span(0, _TAKEN_END, Mode.SHARED)] if takers else []), *holdings.distinct_spans(held))

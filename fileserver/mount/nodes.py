@@ -1,0 +1,380 @@
+"""The files and directories that the kernel knows, and what this mount believes about them.
+
+Theory of operation
+    A node stands for an identity, so it stays with its file through renames. A directory has the identity of its
+    marker, or none if it exists only because files have its prefix.
+
+    A node's name and `File` are beliefs. Every change checks them in its transaction, so a wrong belief costs a retry
+    and never changes the wrong file. A node is *stale* once the cluster is known to have something newer.
+
+    Answers and events overtake each other. Versions put them in order: an event up to a node's version is no news, and
+    an answer below a version that an event has brought leaves the node stale.
+
+Invariants
+    The kernel may cache a node's `Stat` only while the node isn't stale. Whenever the content may have changed
+    elsewhere, the kernel is told to drop the pages that it has got since it was last told.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from hashlib import blake2b
+from typing import Final
+
+import attrs
+from sortedcontainers import SortedDict
+
+from fileserver.client.session import Driver
+from fileserver.model.files import FOLDER, File, Name, identity_of
+from fileserver.model.names import AFTER_ALL_PATHS, path_of
+from fileserver.mount.attributes import Metadata, metadata_in
+from fileserver.mount.edits import Edits
+from fileserver.mount.exclusion import Mutex
+from fileserver.mount.interface import ROOT, KernelCache, Stat
+from fileserver.mount.options import Options
+
+CACHE_SECONDS: Final = 60
+"""The watch ends a cached entry much sooner if the file changes."""
+_RECENT_NAMES: Final = 5000
+_DISPLACED_SECONDS: Final = 2.0
+"""The kernel has long forgotten a node's old name after this time."""
+
+
+@attrs.define(eq=False, weakref_slot=False)
+class Node:
+    """A file or directory."""
+
+    number: int
+    inode: int
+    name: Name
+    """That of a directory ends in a slash, or is empty."""
+    file: File
+    """Without content; `FOLDER` for a directory without a marker."""
+    mutex: Mutex
+    """Held while the content is changed or saved."""
+    lookups: int = 0
+    heard: int = 0
+    """The node is stale while its version is below this one."""
+    is_doubted: bool = False
+    """Whether the node is stale whatever its version is."""
+    is_gone: bool = False
+    displaced: tuple[float, set[int]] | None = None
+    """When another machine was found to have moved or removed the node, and the processes that know this."""
+    has_pages: bool = False
+    """Whether the kernel may have cached content that it hasn't been told to drop."""
+    drops: int = 0
+    """How often the kernel has been told to drop the content."""
+    completed_drops: int = 0
+    """How many of these are known to have taken effect."""
+    entries_changed: tuple[int, int] = (0, 0)
+    """The version and the date in nanoseconds of the last change in a directory that this mount has noticed."""
+    handles: int = 0
+    """How often the file is open."""
+    edits: Edits | None = None
+    is_private: bool = False
+    """Whether the edits are never saved, because the cluster has no file for the node."""
+    is_taken: bool = False
+    """Whether no other machine can open the file."""
+    failure: OSError | None = None
+    """Why the file can't be used until all handles are closed."""
+    parsed: tuple[File, Metadata] | None = None
+
+    @property
+    def is_directory(self) -> bool:
+        """Whether the node is a directory."""
+        return not self.name or self.name.endswith(b"/")
+
+    @property
+    def identity(self) -> int:
+        """0 for a directory without a marker."""
+        return identity_of(self.file)
+
+    @property
+    def is_stale(self) -> bool:
+        """Whether the cluster has to be asked before the node is shown."""
+        return (self.is_doubted or self.heard > self.file.version) and not self.is_gone
+
+
+def split(name: Name) -> tuple[Name, bytes]:
+    """Return the name of the directory that contains a file or directory, and the path within that."""
+    stem = name.removesuffix(b"/")
+    cut = stem.rfind(b"/") + 1
+    return stem[:cut], path_of(stem[cut:])
+
+
+class NodeTable:
+    """The nodes of one mount. This keeps the kernel's caches in step with them, and never waits."""
+
+    def __init__(self, folder: Name, driver: Driver, kernel: KernelCache, options: Options) -> None:
+        self.is_trusted = True
+        """Whether changes are known to arrive. If not, every node stays stale."""
+        self.changing: Final[dict[Node, None]] = {}
+        """The nodes with a change in flight. Its events can't be told from those of other machines until it ends."""
+        self._driver: Final = driver
+        self._kernel: Final = kernel
+        self._options: Final = options
+        self._mounted_ns: Final = options.date_ns()
+        self._by_number: Final[dict[int, Node]] = {}
+        self._by_identity: Final[dict[int, Node]] = {}
+        self._by_name: Final = SortedDict()
+        self._last_number = ROOT - 1
+        self.generation = 0
+        """Note this before a query, for `is_outdated`."""
+        self._recent: dict[Name, int] = {}
+        """The last version of each name that has changed in this generation."""
+        self._less_recent: dict[Name, int] = {}
+        self.root: Final = self._add(folder, FOLDER)
+        self.root.is_doubted, self.root.is_private = bool(folder), not folder
+
+    def __len__(self) -> int:
+        return len(self._by_number)
+
+    def __getitem__(self, number: int) -> Node:
+        return self._by_number[number]
+
+    def named(self, name: Name) -> Node | None:
+        """Return the node that is believed to have a name."""
+        node: Node | None = self._by_name.get(name)
+        return node
+
+    def forget(self, number: int, count: int) -> None:
+        """Undo lookups, and remove the node after the last one."""
+        node = self._by_number[number]
+        node.lookups -= count
+        if node.lookups <= 0 and node is not self.root:
+            self._unlist(node)
+            del self._by_number[number]
+
+    # What the kernel sees
+
+    def metadata(self, node: Node) -> Metadata:
+        """Return the mode, owner and times of a node, with its unsaved changes."""
+        file = node.file
+        if node.edits is None and node.parsed is not None and node.parsed[0] is file:
+            return node.parsed[1]
+        attributes = dict(file.attributes) | (node.edits.attributes if node.edits else {})
+        date_ns = file.modified_us * 1000 or self._mounted_ns
+        metadata = metadata_in(attributes, date_ns, self._options, is_directory=node.is_directory)
+        node.parsed = None if node.edits else (file, metadata)
+        return metadata
+
+    def stat(self, node: Node) -> Stat:
+        """Return what is believed about a node."""
+        mode, uid, gid, device, atime_ns, mtime_ns, ctime_ns = self.metadata(node)
+        size = node.file.size if node.edits is None else node.edits.size(node.file.size)
+        version, changed_ns = node.entries_changed
+        if version > node.file.version:
+            mtime_ns = ctime_ns = changed_ns
+        links, seconds = int(not node.is_gone), 0 if node.is_stale or node.is_gone else CACHE_SECONDS
+        return Stat(node.number, node.inode, mode, size, links, uid, gid, device, atime_ns, mtime_ns, ctime_ns, seconds)
+
+    def preview(self, name: Name, file: File) -> Stat:
+        """Return the type and inode number of a file, without making a node for it."""
+        node = Node(0, _inode_of(name, file), name, file, self.root.mutex)
+        return self.stat(node)._replace(cache_seconds=0)
+
+    def looked_up(self, node: Node, pid: int = 0) -> Stat:
+        """Count a lookup, and return its result."""
+        node.lookups += 1
+        if node.displaced is not None:
+            node.displaced[1].add(pid)
+        return self.stat(node)
+
+    def is_news(self, node: Node, pid: int) -> bool:
+        """Return whether a process may have reached a node by a name that it no longer has. That is true only once."""
+        if node.displaced is None:
+            return False
+        since, informed = node.displaced
+        if self._driver.now() > since + _DISPLACED_SECONDS:
+            node.displaced = None
+            return False
+        is_informed = pid in informed
+        informed.add(pid)
+        return not is_informed
+
+    # Answers
+
+    def is_outdated(self, name: Name, file: File, generation: int) -> bool:
+        """Return whether a file may have changed since it was read by a query that began in this generation."""
+        version = self._recent.get(name) or self._less_recent.get(name, 0)
+        return version > file.version > 0 or self.generation > generation + 1 or not self.is_trusted
+
+    def install(self, name: Name, file: File, generation: int) -> Node | None:
+        """Return the node for an answer, and update or add it. Return None if the file is known to have moved on."""
+        node = self._by_identity.get(identity_of(file))
+        if node is None or node.is_directory != name.endswith(b"/"):
+            node = self.named(name)
+            if node is None or node.file.version:
+                node = self._add(name, file)
+        elif node.name != name and node.file.version > file.version:
+            return None
+        self.update(node, name, file, generation)
+        return node
+
+    def update(self, node: Node, name: Name, file: File, generation: int) -> None:
+        """Take an answer about a node, unless a later one has come first."""
+        if 0 < file.version < node.file.version or node.is_gone:
+            return
+        if node.name != name:
+            self._displace(node)
+        if file.version != node.file.version:
+            self._drop_content(node)
+        self._relist(node, name, file)
+        node.is_doubted = False
+        if not file.version:
+            node.heard = 0
+        if self.is_outdated(name, file, generation):
+            self.doubt(node)
+
+    def lose(self, node: Node) -> None:
+        """Note that another machine has removed a node."""
+        if not node.is_gone:
+            self._displace(node)
+            self._unlist(node)
+            node.is_gone = True
+
+    # Changes by this mount
+
+    def edited(self, node: Node, file: File) -> None:
+        """Take the result of a change, unless an answer has brought it already."""
+        if file.version > node.file.version:
+            self._relist(node, node.name, file)
+
+    def removed(self, name: Name, version: int) -> None:
+        """Note that a name was removed, or given to another file."""
+        self._remember(name, version)
+        if (node := self.named(name)) is not None and node.file.version < version:
+            self._unlist(node)
+            node.is_doubted = True  # The node may have been renamed elsewhere, and another file removed.
+            node.is_gone = node.is_directory  # The kernel never revives a removed directory.
+
+    def renamed(self, source: Name, target: Name, version: int) -> None:
+        """Note that a file has another name, or a directory with all that it contains."""
+        is_directory = source.endswith(b"/")
+        names = [*self._by_name.irange(source, source + AFTER_ALL_PATHS)] if is_directory else [source]
+        for node in filter(None, [*map(self.named, names)]):
+            if node.file.version < version:
+                self._relist(node, target + node.name[len(source) :], node.file)
+                node.is_doubted = True  # The file has a new version.
+                self._kernel.drop_stat(node.number)
+        self._remember(source, version)
+        if is_directory:  # The listings that are in progress have the old names.
+            self.generation += 2
+
+    def touch(self, directory: Node, version: int) -> None:
+        """Note that the entries of a directory have changed. Storing that would take a second change for each one."""
+        if version > max(directory.entries_changed[0], directory.file.version):
+            directory.entries_changed = version, self._options.date_ns()
+
+    # Changes anywhere
+
+    def notice(self, name: Name, version: int, *, is_removal: bool) -> None:
+        """Take an event."""
+        self._remember(name, version)
+        if (node := self.named(name)) is not None:
+            if version <= max(node.file.version, node.heard):
+                return
+            node.heard = version
+            if node in self.changing:
+                return
+            self.invalidate(node)
+        for directory in self._ancestors(name):
+            if version <= max(directory.entries_changed[0], directory.file.version):
+                return
+            self.touch(directory, version)
+            self._kernel.drop_stat(directory.number)
+            if directory.file.version or not is_removal or directory is self.root:
+                return
+            directory.is_doubted = True  # Without a marker, a directory ends with its last file.
+
+    def doubt(self, node: Node) -> None:
+        """Make a node stale, because the cluster may have something else."""
+        node.is_doubted = bool(node.name)
+        self.invalidate(node)
+
+    def doubt_content(self, node: Node) -> None:
+        """Make a node stale although its name is known to be right."""
+        node.is_doubted = True
+        self._drop_content(node)
+
+    def doubt_all(self) -> None:
+        """Make all nodes stale, and all answers in flight, because events may have been missed."""
+        self.generation += 2
+        for node in self._by_number.values():
+            if not node.is_gone:
+                self.doubt(node)
+
+    def invalidate(self, node: Node) -> None:
+        """Tell the kernel that a node has changed."""
+        self._drop_content(node)
+        # A directory keeps its name until it is found to be gone. Older kernels would detach what is mounted on it.
+        if not node.is_directory:
+            self.drop_entry(node)
+
+    def drop_entry(self, node: Node) -> None:
+        """Make the kernel look up a node's name again."""
+        directory, leaf = split(node.name)
+        if node.lookups and node is not self.root and (parent := self.named(directory)) is not None:
+            self._kernel.drop_entry(parent.number, leaf)
+
+    def _drop_content(self, node: Node) -> None:
+        if node.lookups or node is self.root:
+            self._kernel.drop_stat(node.number)
+        if node.has_pages:
+            node.has_pages = False
+            node.drops += 1
+            self._kernel.drop_content(node.number)
+
+    def _displace(self, node: Node) -> None:
+        node.displaced = self._driver.now(), set()
+        self.drop_entry(node)
+        self._kernel.drop_stat(node.number)
+
+    def _remember(self, name: Name, version: int) -> None:
+        if len(self._recent) >= _RECENT_NAMES:
+            self._recent, self._less_recent = {}, self._recent
+            self.generation += 1
+        self._recent[name] = max(version, self._recent.get(name) or self._less_recent.get(name, 0))
+
+    def _ancestors(self, name: Name) -> Iterator[Node]:
+        while len(name) > len(self.root.name):
+            name = name[: name.rfind(b"/", 0, -1) + 1]
+            if (node := self.named(name)) is not None:
+                yield node
+
+    # The indexes
+
+    def _add(self, name: Name, file: File) -> Node:
+        self._last_number += 1
+        node = Node(self._last_number, _inode_of(name, file), name, file, Mutex(self._driver))
+        self._by_number[node.number] = node
+        self._relist(node, name, file)
+        return node
+
+    def _relist(self, node: Node, name: Name, file: File) -> None:
+        if node.number not in self._by_number:  # The kernel has forgotten the node while a request was in flight.
+            node.name, node.file = name, file
+            return
+        holder = self.named(name)
+        if holder is not node or identity_of(file) != node.identity:
+            self._unlist(node)
+            if holder is not None and holder is not node:  # Events for this name will no longer reach the holder.
+                self._by_name.pop(name)
+                self.doubt(holder)
+            self._by_name[name] = node
+        if name != node.name:
+            node.heard = 0  # That event was about the old name.
+        node.name, node.file = name, file
+        if file.version:
+            self._by_identity[node.identity] = node
+
+    def _unlist(self, node: Node) -> None:
+        if self.named(node.name) is node:
+            del self._by_name[node.name]
+        if self._by_identity.get(node.identity) is node:
+            del self._by_identity[node.identity]
+
+
+def _inode_of(name: Name, file: File) -> int:
+    """Return an inode number on which all machines agree."""
+    return identity_of(file) or 1 << 62 | int.from_bytes(blake2b(name, digest_size=7).digest())

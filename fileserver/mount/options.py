@@ -1,0 +1,30 @@
+"""What to mount, and how."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable
+from datetime import datetime
+from typing import NamedTuple
+
+
+def ignore(_line: str) -> None:
+    """Report nothing."""
+
+
+class Options(NamedTuple):
+    """The settings of one mount."""
+
+    folder: bytes = b""
+    """A path that is empty or ends in a slash."""
+    is_read_only: bool = False
+    at: int | datetime | None = None
+    """The instant of the past to show, which implies `is_read_only`."""
+    uid: int = 0
+    """With `gid`, the owner of files that have none."""
+    gid: int = 0
+    spool_directory: str | None = None
+    """Where unsaved writes are kept; None for the system's temporary directory."""
+    date_ns: Callable[[], int] = time.time_ns
+    report: Callable[[str], None] = ignore
+    """Takes a line for the operator, since an error number can't explain much."""

@@ -1,0 +1,163 @@
+"""The cluster as the mount uses it: requests in, and answers or error numbers out."""
+
+from __future__ import annotations
+
+import errno
+import math
+import os
+from collections.abc import Awaitable, Callable, Sequence
+from contextlib import suppress
+from functools import partial
+from typing import Final
+
+from fileserver.client.errors import (
+    ClientError,
+    DeniedError,
+    GoneError,
+    NoSuchFileError,
+    NotAppliedError,
+    OutcomeUnknownError,
+    ProtocolError,
+    UnreachableError,
+    VersionError,
+)
+from fileserver.client.session import Reply, Session, expect, files_in
+from fileserver.model.answers import Details, Excerpt
+from fileserver.model.contents import bytes_of
+from fileserver.model.errors import Reason
+from fileserver.model.files import File, Name
+from fileserver.model.keeping.kept import At
+from fileserver.model.queries import FindFile, Info, ListFiles, ReadRange
+from fileserver.protocol.requests import Request
+
+CONDITION_FAILED: Final = (NoSuchFileError, VersionError)
+"""These reach the caller unchanged. Their ``name`` tells which command of a transaction has failed."""
+_AFTERMATH_SECONDS: Final = 0.5
+"""How long requests fail at once after a timeout.
+
+Calls queue behind each other, also inside the kernel. Each of them would otherwise wait for a timeout of its own.
+"""
+_RECONNECT_SECONDS: Final = 0.2
+_ERROR_NUMBERS: Final = {
+    Reason.OVER_QUOTA: errno.EDQUOT,
+    Reason.OVER_QUOTA_KEPT: errno.EDQUOT,
+    Reason.TOO_LARGE: errno.EFBIG,
+    Reason.CONTENT_TOO_LARGE: errno.EFBIG,
+    Reason.TRANSACTION_TOO_LARGE: errno.EFBIG,
+    Reason.DISK_FULL: errno.ENOSPC,
+    Reason.DISK_EXHAUSTED: errno.ENOSPC,
+    Reason.MEMORY_FULL: errno.ENOSPC,
+    Reason.MEMORY_FULL_ELSEWHERE: errno.ENOSPC,
+    Reason.TOO_MANY_FILES: errno.EXDEV,
+    Reason.TOO_MUCH_WORK: errno.EXDEV,
+    Reason.PATH_TOO_LONG: errno.ENAMETOOLONG,
+    Reason.TOO_MANY_ATTRIBUTES: errno.ENOSPC,
+    Reason.LOCKED: errno.EAGAIN,
+    Reason.TOO_MANY_LOCKS: errno.ENOLCK,
+}
+
+
+def failure(number: int) -> OSError:
+    """Return the exception for an error number."""
+    return OSError(number, os.strerror(number))
+
+
+class RequestError(OSError):
+    """The cluster has refused a request, or hasn't answered in time."""
+
+    def __init__(self, error: ClientError) -> None:
+        is_unknown = isinstance(error, OutcomeUnknownError | ProtocolError)
+        number = errno.EACCES if isinstance(error, DeniedError) else errno.EIO
+        if error.reason in _ERROR_NUMBERS and not is_unknown:
+            number = _ERROR_NUMBERS[error.reason]
+        super().__init__(number, str(error))
+        self.reason: Final = error.reason
+        self.is_outcome_unknown: Final = is_unknown
+
+
+class Remote:
+    """Sends requests. The methods raise `RequestError`, and those that return a `Reply` also `CONDITION_FAILED`."""
+
+    def __init__(self, session: Session, report: Callable[[str], None]) -> None:
+        self.session: Final = session
+        self.driver: Final = session.driver
+        self.at: At | None = None
+        """The instant that queries are about; None for the present."""
+        self._report: Final = report
+        self._timeout: tuple[float, str] = -math.inf, ""
+        """When the last timeout ended, and its explanation."""
+
+    def call(self, request: Request) -> Awaitable[Reply]:
+        """Return the reply to a request."""
+        return self.perform(partial(self.session.call, request))
+
+    async def perform(self, send: Callable[[], Awaitable[Reply]]) -> Reply:
+        """Return the reply that a function gets from the session."""
+        started_at, (timed_out_at, why) = self.driver.now(), self._timeout
+        if started_at < timed_out_at + _AFTERMATH_SECONDS:
+            raise RequestError(NotAppliedError(why))
+        while True:
+            try:
+                return await send()
+            except CONDITION_FAILED:
+                raise
+            except ClientError as error:
+                # The client soon gives up if all servers refuse connections, but they may only be restarting.
+                is_late = self.driver.now() + _RECONNECT_SECONDS >= started_at + self.session.timeout_seconds
+                if is_late or not isinstance(error, UnreachableError):
+                    raise self._noted(error, started_at) from error
+            await self.driver.sleep(_RECONNECT_SECONDS)
+
+    def _noted(self, error: ClientError, started_at: float) -> RequestError:
+        translated = RequestError(error)
+        if translated.errno == errno.EIO and isinstance(error, NotAppliedError | OutcomeUnknownError):
+            if started_at > self._timeout[0]:
+                self._report(str(error))
+            self._timeout = self.driver.now(), str(error)
+        return translated
+
+    async def describe(self, name: Name) -> File | None:
+        """Return a file without its content; None if there is no such file."""
+        try:
+            return expect(Details, await self.call(Info(name, version=self.at))).file
+        except NoSuchFileError:
+            return None
+
+    async def describe_all(self, names: Sequence[Name]) -> dict[Name, File | None]:
+        """Ask `describe` about several files at once. Those for which it fails are left out."""
+        files: dict[Name, File | None] = {}
+
+        async def ask(name: Name) -> None:
+            with suppress(OSError):
+                files[name] = await self.describe(name)
+
+        for task in [self.driver.spawn(partial(ask, name), "describe") for name in names]:
+            await task.join()
+        return files
+
+    async def find(self, identity: int) -> Details | None:
+        """Return the file with an identity, if it has been renamed and still exists."""
+        try:
+            return expect(Details, await self.call(FindFile(identity)))
+        except NoSuchFileError:
+            return None
+
+    async def list(
+        self, prefix: Name, limit: int, *, start: Name = b"", with_folders: bool = False
+    ) -> list[tuple[Name, File]]:
+        """Return the first files with a prefix, from the name ``start`` on."""
+        query = ListFiles(prefix, start, limit, True, with_folders, None if self.at is None else self.at.version)
+        return files_in(await self.call(query))
+
+    async def read(self, name: Name, offset: int, size: int, version: int | None = None) -> tuple[File, bytes] | None:
+        """Return a file with some of its content; None if there is no such file or version."""
+        try:
+            reply = await self.call(ReadRange(name, offset, size, version or self.at, True, with_identity=True))
+        except NoSuchFileError:
+            return None
+        except RequestError as error:
+            if version and isinstance(error.__cause__, GoneError):
+                return None
+            raise
+        excerpt = expect(Excerpt, reply)
+        return excerpt.file, bytes_of(excerpt.content)
