@@ -436,6 +436,8 @@ class FilesModel:
         match command:
             case c.CheckIdentity() | c.SetAttributes():
                 return self._use_identity(index, command)
+            case c.Patch() | c.Truncate():
+                return self._edit(index, command)
             case c.CheckPrefix():
                 return self._check_prefix(command)
             case c.Check():
@@ -479,7 +481,7 @@ class FilesModel:
         exptime = getattr(command, "exptime", KEEP_EXPTIME)
         deadline_us = old.deadline_us if exptime == KEEP_EXPTIME else self._deadline(exptime)
         flags = old.flags & getattr(command, "keep_flags", old.flags) | getattr(command, "add_flags", 0)
-        kept = tuple((key, text) for key, text in old.attributes if key != "mtime" and key[:9] != "checksum-")
+        kept = _after_edit(old.attributes)
         match command:
             case c.Touch() | c.Fetch():
                 return self._become(
@@ -499,6 +501,21 @@ class FilesModel:
         if not isinstance(command, c.Write | c.Cas):
             new = attrs.evolve(new, made_by=self._lasting_identity(old))
         return self._record(index, EventKind.APPEND if appends else EventKind.WRITE, name, new, content)
+
+    def _edit(self, index: int, command: c.Patch | c.Truncate) -> int | Error:
+        old, data = self.past[command.name][-1], bytes_in(command)
+        if not old.version:
+            return NOT_FOUND
+        offset = command.offset if isinstance(command, c.Patch) else command.size
+        if offset + len(data) > max(command.size_max, len(old.content)):
+            return TOO_LARGE
+        rest = old.content[offset + len(data) :] if isinstance(command, c.Patch) else b""
+        content = old.content[:offset].ljust(offset, b"\0") + data + rest
+        attributes = _merged(_after_edit(old.attributes), command.attributes)
+        new = FileState(0, 0, content, old.deadline_us, 0, old.flags, attributes, self._date_us, made_by=old.identity)
+        if data and offset == len(old.content):
+            return self._record(index, EventKind.APPEND, command.name, new, data)
+        return self._record(index, EventKind.WRITE, command.name, new, content)
 
     def _lasting_identity(self, file: FileState) -> int:
         return file.identity if self.cluster_version >= 3 else 0
@@ -771,6 +788,10 @@ def batch_in(payload: bytes) -> tuple[list[Proposal], int]:
 
 def _staged_bytes(steps: tuple[c.StagePiece | c.StageBlob, ...]) -> int:
     return sum(step.size if isinstance(step, c.StageBlob) else len(bytes_in(step)) for step in steps)
+
+
+def _after_edit(attributes: Attributes) -> Attributes:
+    return tuple((key, text) for key, text in attributes if key != "mtime" and key[:9] != "checksum-")
 
 
 def _merged(old: Attributes, changes: Attributes) -> Attributes:
