@@ -14,13 +14,26 @@ from typing import Any, Final, TypeAlias
 from fileserver.client.errors import BadRequestError
 from fileserver.config import Address
 from fileserver.model import names
-from fileserver.model.commands import ANY_VERSION, KEEP_EXPTIME, Append, Cas, Copy, Delete, SetRule, Touch, Write
+from fileserver.model.commands import (
+    ANY_VERSION,
+    KEEP_EXPTIME,
+    Append,
+    Cas,
+    Copy,
+    Delete,
+    Patch,
+    SetAttributes,
+    SetRule,
+    Touch,
+    Truncate,
+    Write,
+)
 from fileserver.model.files import PATH_BYTES_MAX, VERSION_MAX, Attributes
 from fileserver.model.keeping.kept import AGE_US_MAX, DAY_US, RuleState
 from fileserver.model.names import is_forbidden, is_too_long, path_of, stored_name
 from fileserver.model.users import USER_BYTES_MAX
 from fileserver.protocol.details import attributes_of
-from fileserver.protocol.fields import EXPTIME, VERSION, Field, LineError
+from fileserver.protocol.fields import EXPTIME, OFFSET, SIZE, VERSION, Field, LineError
 
 ServerList: TypeAlias = str | Address | Iterable[str | Address]
 """Text can list several addresses, separated by commas or spaces."""
@@ -231,6 +244,17 @@ def append_command(name: bytes | str, content: Content, expires_in_seconds: Seco
     return Append(encode_name(name), encode_content(content), 0, exptime)
 
 
+def patch_command(name: bytes | str, offset: int, content: Content) -> Patch:
+    """Return the command that replaces some bytes of a file. The server fills in the size limit."""
+    offset = _not_negative(OFFSET, whole_number("the offset", offset))
+    return Patch(encode_name(name), offset, encode_content(content), 0)
+
+
+def truncate_command(name: bytes | str, size: int) -> Truncate:
+    """Return the command that gives a file a size. The server fills in the size limit."""
+    return Truncate(encode_name(name), _not_negative(SIZE, whole_number("the size", size)), 0)
+
+
 def delete_command(name: bytes | str, version: int | None) -> Delete:
     """Return the command that deletes a file, or a version of it."""
     return Delete(encode_name(name), ANY_VERSION if version is None else check_version(version))
@@ -239,6 +263,11 @@ def delete_command(name: bytes | str, version: int | None) -> Delete:
 def touch_command(name: bytes | str, expires_in_seconds: Seconds) -> Touch:
     """Return the command that sets when a file expires."""
     return Touch(encode_name(name), check_seconds(expires_in_seconds))
+
+
+def attributes_command(name: bytes | str, attributes: Mapping[str, str]) -> SetAttributes:
+    """Return the command that changes some attributes of a file."""
+    return SetAttributes(encode_name(name), encode_attributes(attributes))
 
 
 def copy_command(name: bytes | str, target: bytes | str, attributes: Mapping[str, str] | None) -> Copy:

@@ -200,6 +200,22 @@ class Client:
         """
         return run(self._core.append(name, content, expires_in_seconds=expires_in_seconds))
 
+    def patch(self, name: bytes | str, offset: int, content: Content | Readable) -> int:
+        """Replace the bytes of a file from an offset on, and return its version. A gap is filled with zeros.
+
+        Raises:
+            NoSuchFileError: there is no such file.
+        """
+        return run(self._core.patch(name, offset, content))
+
+    def truncate(self, name: bytes | str, size: int) -> int:
+        """Shorten a file, or extend it with zeros, and return its version.
+
+        Raises:
+            NoSuchFileError: there is no such file.
+        """
+        return run(self._core.truncate(name, size))
+
     def delete(self, name: bytes | str, version: int | None = None) -> None:
         """Delete a file; with ``version``, only if the file has it.
 
@@ -212,6 +228,13 @@ class Client:
     def touch(self, name: bytes | str, expires_in_seconds: Seconds) -> int:
         """Set when a file expires, 0 for never, and return its version. Raises NoSuchFileError."""
         return run(self._core.touch(name, expires_in_seconds))
+
+    def set_attributes(self, name: bytes | str, attributes: Mapping[str, str]) -> int:
+        """Change some attributes of a file, and return its new version. Raises NoSuchFileError.
+
+        An empty value removes its key. The other attributes, the content, the date and the expiry stay the same.
+        """
+        return run(self._core.set_attributes(name, attributes))
 
     def copy(self, name: bytes | str, target: bytes | str, *, attributes: Mapping[str, str] | None = None) -> int:
         """Create or replace ``target`` with a file's content, and return its version. Raises NoSuchFileError.

@@ -15,6 +15,7 @@ from fileserver.client.arguments import (
     Seconds,
     When,
     append_command,
+    attributes_command,
     cas_command,
     check_count,
     check_version,
@@ -24,7 +25,9 @@ from fileserver.client.arguments import (
     encode_name,
     encode_prefix,
     keep_command,
+    patch_command,
     touch_command,
+    truncate_command,
     whole_seconds,
     write_command,
 )
@@ -60,6 +63,7 @@ from fileserver.model.commands import (
     Checkpoint,
     Command,
     DeleteAll,
+    Patch,
     Proposal,
     Purge,
     Rename,
@@ -180,6 +184,14 @@ class Operations:
         """Add to the end of a file, creating it if necessary, and return its version."""
         return await self._put(append_command(name, _inline(content), expires_in_seconds), content)
 
+    async def patch(self, name: bytes | str, offset: int, content: Content | Readable) -> int:
+        """Replace the bytes of a file from an offset on, and return its version. A gap is filled with zeros."""
+        return await self._put(patch_command(name, offset, _inline(content)), content)
+
+    async def truncate(self, name: bytes | str, size: int) -> int:
+        """Shorten a file, or extend it with zeros, and return its version."""
+        return await self._change(truncate_command(name, size))
+
     async def delete(self, name: bytes | str, version: int | None = None) -> None:
         """Delete a file; with ``version``, only if the file has it."""
         await self.session.call(Proposal((delete_command(name, version),)))
@@ -187,6 +199,10 @@ class Operations:
     async def touch(self, name: bytes | str, expires_in_seconds: Seconds) -> int:
         """Set when a file expires, 0 for never, and return its version. Raises NoSuchFileError."""
         return await self._change(touch_command(name, expires_in_seconds))
+
+    async def set_attributes(self, name: bytes | str, attributes: Mapping[str, str]) -> int:
+        """Change some attributes of a file, and return its new version. Raises NoSuchFileError."""
+        return await self._change(attributes_command(name, attributes))
 
     async def copy(self, name: bytes | str, target: bytes | str, *, attributes: Mapping[str, str] | None = None) -> int:
         """Create or replace ``target`` with a file's content, and return its version. Raises NoSuchFileError."""
@@ -379,7 +395,7 @@ class Operations:
         """Send a command whose result is a number."""
         return expect(int, await self.session.call(Proposal((command,))))
 
-    async def _put(self, command: Write | Cas | Append, content: Content | Readable) -> int:
+    async def _put(self, command: Write | Cas | Append | Patch, content: Content | Readable) -> int:
         """Send a command that has content, and return the file's version."""
         if _is_file(content):
             return expect(int, await upload(self.session, command, content))

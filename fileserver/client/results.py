@@ -71,7 +71,7 @@ class FileInfo(_Named):
     """When the content was last changed, in UTC. None for a folder, and until all servers run 0.3.0 or later."""
     attributes: Mapping[str, str] = attrs.field(hash=False)
     identity: int = attrs.field(default=0, eq=False, kw_only=True)
-    """The version that made the file, which renames and edits keep. 0 for a folder."""
+    """The version that made the file, which renames and edits keep. 0 for a folder, or if it isn't known."""
 
     @property
     def is_folder(self) -> bool:
@@ -201,8 +201,11 @@ def logged(event: Event) -> LoggedChange:
 
 def versioned(version: Version) -> FileVersion:
     """Return the result for a version in a reply."""
+    fields = attrs.asdict(described(version.name, version.file), recurse=False)
+    if version.kind not in (VersionKind.CURRENT, VersionKind.KEPT):
+        fields["identity"] = 0  # A deletion has none, and the history doesn't have it.
     return FileVersion(
-        **attrs.asdict(described(version.name, version.file), recurse=False),
+        **fields,
         client=version.client.decode(),
         is_deletion=version.is_deletion,
         is_latest=version.is_latest,

@@ -8,12 +8,15 @@ from fileserver.client.arguments import (
     Content,
     Seconds,
     append_command,
+    attributes_command,
     cas_command,
     check_version,
     copy_command,
     delete_command,
     encode_name,
+    patch_command,
     touch_command,
+    truncate_command,
     write_command,
 )
 from fileserver.client.core.driver import run
@@ -21,6 +24,7 @@ from fileserver.client.core.messages import expect
 from fileserver.client.core.session import Session
 from fileserver.model.commands import (
     Check,
+    CheckIdentity,
     CheckPrefix,
     DeleteAll,
     Proposal,
@@ -60,6 +64,10 @@ class _Changes:
         """Require that a file has this version; 0 means that it doesn't exist."""
         self._add(Check(encode_name(name), check_version(version)))
 
+    def check_identity(self, name: bytes | str, identity: int) -> None:
+        """Require that a name has the file with this `FileInfo.identity`; or else raise VersionError."""
+        self._add(CheckIdentity(encode_name(name), check_version(identity)))
+
     def check_prefix(self, prefix: bytes | str, *, has_files: bool) -> None:
         """Require that some file has a prefix, or that none has; or else raise NoSuchFileError or VersionError."""
         self._add(CheckPrefix(encode_name(prefix), bool(has_files)))
@@ -91,6 +99,14 @@ class _Changes:
         """Add to the end of a file. Without ``expires_in_seconds`` its expiry stays the same."""
         self._add(append_command(name, content, expires_in_seconds))
 
+    def patch(self, name: bytes | str, offset: int, content: Content) -> None:
+        """Replace the bytes of a file from an offset on, and require that it exists. A gap is filled with zeros."""
+        self._add(patch_command(name, offset, content))
+
+    def truncate(self, name: bytes | str, size: int) -> None:
+        """Shorten a file or extend it with zeros, and require that it exists."""
+        self._add(truncate_command(name, size))
+
     def delete(self, name: bytes | str, version: int | None = None) -> None:
         """Delete a file, and require that it exists; with ``version``, that it has this one."""
         self._add(delete_command(name, version))
@@ -98,6 +114,10 @@ class _Changes:
     def touch(self, name: bytes | str, expires_in_seconds: Seconds) -> None:
         """Set when a file expires, 0 for never, and require that it exists."""
         self._add(touch_command(name, expires_in_seconds))
+
+    def set_attributes(self, name: bytes | str, attributes: Mapping[str, str]) -> None:
+        """Change some attributes of a file, and require that it exists. An empty value removes its key."""
+        self._add(attributes_command(name, attributes))
 
     def copy(self, name: bytes | str, target: bytes | str, *, attributes: Mapping[str, str] | None = None) -> None:
         """Copy a file, and require that it exists."""

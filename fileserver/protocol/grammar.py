@@ -1,6 +1,6 @@
 """The grammar of request lines. To add a request, add a `Rule` to `RULES`: parser, encoder and help follow from it.
 
-docs/protocol.md describes the requests, except for these, which are only for ``bin/fs`` and the gateway:
+docs/protocol.md describes the requests, except for these, which are only for ``bin/fs``, mounts and the gateway:
 
 * ``backup`` and ``export-all`` put users and quotas in front of a ``dump`` or ``export``, and ``import``,
   ``import-file`` and ``import-end`` load them.
@@ -11,6 +11,8 @@ docs/protocol.md describes the requests, except for these, which are only for ``
 * ``bucket`` and ``set-bucket`` read and replace a bucket's settings.
 * ``tag`` and ``check-tags`` replace and check the tags of a version.
 * ``set-key`` replaces a user's secret key, and ``add-key`` sets one only for a user without a key.
+* ``lease``, ``check-lease``, ``set-locks`` and ``locks`` serve mounts (:mod:`fileserver.model.file_locks`).
+* ``find`` describes the file with an identity, and ``excerpt`` is a ``fetch`` with ``#<identity>`` before the date.
 * ``locate``, ``get-key``, ``get-bucket``, ``act-as``, ``continue-as`` and ``wrong-signature`` get ``ERR_DENIED`` on
   every port.
 """

@@ -33,6 +33,7 @@ def fields_of(file: FileInfo) -> dict[str, Any]:
         "size": file.size_bytes,
         "expires_in": file.expires_in_seconds or None,
         "modified": json_date(file.modified),
+        **({} if file.identity in (0, file.version) else {"identity": file.identity}),
         "attributes": file.attributes,
     }
 

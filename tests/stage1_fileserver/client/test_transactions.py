@@ -84,3 +84,31 @@ async def test_a_transaction_without_a_reply_is_sent_again() -> None:
         assert await in_thread(conversation) == 7
     assert failing.requests == working.requests
     assert b"begin\r\ndelete a\r\nonce " in working.requests[0]
+
+
+async def test_a_file_is_followed_by_its_identity(client: Client) -> None:
+    def add_line(name: str, identity: int) -> None:
+        with client.transaction() as changes:
+            changes.check_identity(name, identity)
+            changes.append(name, "line\n")
+            changes.set_attributes(name, {"lines": "1"})
+
+    def conversation() -> None:
+        identity = client.write("log", "", attributes={"mode": "0644", "owner": "anna"})
+        assert client.set_attributes("log", {"mode": "0600", "owner": ""}) == 2
+        client.rename("log", "log.1")
+        client.write("log", "")
+        with pytest.raises(VersionError, match="log"):
+            add_line("log", identity)
+        with pytest.raises(NoSuchFileError):
+            client.set_attributes("none", {"mode": "0600"})
+        add_line("log.1", identity)
+        info = client.info("log.1")
+        assert (info.version, info.identity, info.attributes) == (7, identity, {"lines": "1", "mode": "0600"})
+        assert [each.identity for each in client.versions("log.1")] == [identity, 0, 0]
+        client.copy("log.1", "folder/copy")
+        assert [each.identity for each in client.dir()] == [0, 5, identity]
+        assert client.update("log.1", bytes.upper) == client.info("log.1").identity
+        assert client.info("log.1").attributes == client.info("folder/copy").attributes == info.attributes
+
+    await in_thread(conversation)

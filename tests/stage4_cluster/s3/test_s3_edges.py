@@ -484,3 +484,22 @@ def test_an_endless_document_is_refused_before_its_end(cluster):
     with begin(cluster, "POST /b?delete", "Transfer-Encoding: chunked") as connection:
         connection.sendall(b"%x\r\n%b\r\n" % (MIB, bytes(MIB)) * 10)
         assert first_status(connection) == 400
+
+
+def test_setting_attributes_leaves_an_object_as_it_is_and_copies_are_new_files(cluster, files, s3):
+    etag = s3.put_object(Bucket="b", Key="k", Body=b"x", Metadata={"a": "b"}, Tagging="c=d")["ETag"]
+    version = files.set_attributes("b/k", {"mode": "0600"})
+    attributes = files.info("b/k").attributes
+    s3.copy_object(Bucket="b", Key="copy", CopySource="b/k")
+    s3.copy_object(Bucket="b", Key="retagged", CopySource="b/k", TaggingDirective="REPLACE", Tagging="c=d")
+    for key in ("k", "copy", "retagged"):
+        head, info = s3.head_object(Bucket="b", Key=key), files.info(f"b/{key}")
+        assert (head["ETag"], head["Metadata"]["a"], info.attributes) == (etag, "b", attributes)
+        assert "" not in head["Metadata"]
+        assert s3.get_object_tagging(Bucket="b", Key=key)["TagSet"] == [{"Key": "c", "Value": "d"}]
+        assert info.identity == (version - 1 if key == "k" else info.version)
+    with closing(HTTPConnection(str(cluster.address(1, "http")), timeout=60)) as web:
+        web.request("PUT", "/files/b/k", b"new", {"Keep-Attributes": "true"})
+        assert web.getresponse().status == 200
+    info = files.info("b/k")
+    assert (info.identity, info.attributes["mode"]) == (info.version, "0600")
