@@ -26,13 +26,17 @@ class Spools:
     def __init__(self, directory: str | None) -> None:
         self._directory: Final = directory
         self._idle: Final[list[FileIO]] = []
+        self._taken: Final[set[FileIO]] = set()
 
     def take(self) -> FileIO:
         """Return an empty file without a name."""
-        return self._idle.pop() if self._idle else tempfile.TemporaryFile(buffering=0, dir=self._directory)
+        spool = self._idle.pop() if self._idle else tempfile.TemporaryFile(buffering=0, dir=self._directory)
+        self._taken.add(spool)
+        return spool
 
     def give_back(self, spool: FileIO) -> None:
         """Take back a file, and free its space."""
+        self._taken.discard(spool)
         if len(self._idle) < _IDLE_SPOOLS_MAX:
             spool.truncate(0)
             self._idle.append(spool)
@@ -40,9 +44,11 @@ class Spools:
             spool.close()
 
     def close(self) -> None:
-        """Close the idle files."""
-        while self._idle:
-            self._idle.pop().close()
+        """Close all files, also those that weren't given back."""
+        for spool in (*self._idle, *self._taken):
+            spool.close()
+        self._idle.clear()
+        self._taken.clear()
 
 
 class Edits:

@@ -110,8 +110,10 @@ class FileSystem:
         await self._locks.close()
         await self._lease.close()
         self._coherence.close()
-        for file in self._files.values():
-            self._contents.discard(file.node)
+        self.discard_edits()
+
+    def discard_edits(self) -> None:
+        """Free the local files without saving them. No operation may be running, or follow."""
         self._contents.spools.close()
 
     async def space(self) -> Space:
